@@ -89,8 +89,9 @@ impl Dispatcher {
         let mut full = None;
         while let Some((attempt, place)) = next {
             let bound = *route.bound(&attempt.candidate).ok_or_else(nothing_left)?;
-            if let Err(limited) = account.enter(route, &attempt.candidate) {
-                over = Some(limited);
+            let limited = account.enter(route, &attempt.candidate).err();
+            if limited.is_some() || !account.cover(&attempt).await {
+                over = limited.or(over);
                 route.leave_out_models(&[attempt.candidate.index]);
                 next = route.next(&self.view.load()).map(|attempt| (attempt, Duration::ZERO));
                 continue;

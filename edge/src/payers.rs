@@ -31,7 +31,7 @@ impl ModelBudgets {
                         compiled.by_model.entry(model.clone()).or_default().push(Arc::clone(&budget));
                     }
                 }
-                Scope::Provider(provider) => {
+                Scope::Provider(provider) | Scope::Overhead(provider) => {
                     compiled.by_provider.entry(provider.clone()).or_default().push(Arc::new(budget.clone()));
                 }
                 Scope::Tenant(_)
@@ -82,14 +82,21 @@ impl Payer {
         self.models.as_ref().is_none_or(|models| models.contains(&model))
     }
 
-    /// Whether it pays for what this attempt came to.
+    /// Whether it pays when this attempt answers.
     pub(crate) fn pays(&self, attempt: &Attempt) -> bool {
-        let served = match &self.budget.scope {
-            // A model may have replicas of its own beside its provider.
-            Scope::Provider(_) => matches!(attempt.path, Path::Central(_)),
-            _other => true,
-        };
-        served && self.pays_for(attempt.candidate.index)
+        match &self.budget.scope {
+            Scope::Provider(_) => self.pays_overhead(attempt),
+            Scope::Overhead(_) => false,
+            _other => self.pays_for(attempt.candidate.index),
+        }
+    }
+
+    /// Whether it pays when this attempt fails and is billed all the same.
+    pub(crate) fn pays_overhead(&self, attempt: &Attempt) -> bool {
+        // A model may have replicas of its own beside its provider.
+        matches!(self.budget.scope, Scope::Provider(_) | Scope::Overhead(_))
+            && matches!(attempt.path, Path::Central(_))
+            && self.pays_for(attempt.candidate.index)
     }
 
     /// Whether there may be a call that it does not pay for.

@@ -58,6 +58,7 @@ pub(crate) fn keep(edge: &Edge, closed: &Closed<'_>) {
         usage: receipt.usage,
         estimated: receipt.estimated,
         cost: receipt.cost,
+        overhead: open.overhead.clone(),
         waited_for_credit: open.times.waited_for_credit,
         hops: open.told(open.hops.iter()),
         ..blank(edge, &open.arrival, Some(&open.caller))
@@ -152,6 +153,7 @@ fn blank(edge: &Edge, arrival: &Arrival, caller: Option<&Caller>) -> CallRecord 
         usage: Usage::default(),
         estimated: false,
         cost: NanoUsd(0),
+        overhead: Vec::new(),
         waited_for_credit: false,
         hops: Vec::new(),
     }

@@ -9,6 +9,7 @@
 mod bill;
 mod leaving;
 mod metered;
+mod overhead;
 mod trying;
 
 use std::sync::Arc;
@@ -22,7 +23,7 @@ use edge_core::bound::Bound;
 use edge_core::plan::{Attempt, Candidate};
 use egress::{Failed, Left};
 use http::HeaderMap;
-use telemetry::record::Attempt as Told;
+use telemetry::record::{Attempt as Told, Overhead};
 use wire::call::{Hop, Note, Tail};
 use wire::ledger::{Outcome, Receipt};
 
@@ -71,6 +72,8 @@ pub(crate) struct Open {
     /// The provider's key that the last attempt was made with, as far as it was told.
     provider_key: Option<Name>,
     pub(crate) hops: Vec<Hop>,
+    /// Failed attempts that providers may bill.
+    pub(crate) overhead: Vec<Overhead>,
     /// What upstreams said, each with its place among all hops.
     notes: Vec<(usize, Note)>,
     pub(crate) status: u16,
@@ -135,6 +138,7 @@ impl Account {
             losses: Api::Openai.losses(),
             provider_key: None,
             hops: Vec::new(),
+            overhead: Vec::new(),
             notes: Vec::new(),
             status: 0,
             sent: Sent::default(),
@@ -203,7 +207,12 @@ impl Account {
     pub(crate) fn failed(&mut self, failed: &Failed) {
         self.note(failed.notes.clone());
         if let Some(open) = &mut self.0 {
-            open.tried(&failed.tail, open.edge.host.now());
+            let now = open.edge.host.now();
+            let overhead = open.overhead_bill(failed, now);
+            open.tried(&failed.tail, now);
+            if let Some(bill) = overhead {
+                open.pay_overhead(&bill, failed.failure.code);
+            }
             if let Some((attempt, _)) = &open.attempt {
                 open.edge.metrics.failed(&attempt.path, failed);
             }

@@ -108,6 +108,19 @@ pub struct Paid {
     pub tokens: u64,
     /// What its thresholds turned off.
     pub features_off: Vec<String>,
+    /// Its failed attempts that providers' budgets paid for.
+    pub overhead: Vec<Overhead>,
+}
+
+/// What a failed attempt was charged to its provider's budgets.
+#[derive(Clone, Debug, PartialEq, Eq, serde::Deserialize)]
+pub struct Overhead {
+    /// Whose budgets.
+    pub provider: String,
+    /// Input and output tokens.
+    pub tokens: u64,
+    /// Nano-dollars.
+    pub cost: u64,
 }
 
 /// A configuration that an edge put in force.

@@ -257,6 +257,8 @@ pub enum ServedEnd {
     Open,
     /// Answered whole.
     Complete,
+    /// Answered with a success that says nothing.
+    Empty,
     /// Answered with this status.
     Status(u16),
     /// Broken off by the server.

@@ -3,6 +3,7 @@
 
 mod acknowledged;
 mod adjusted;
+mod audited;
 mod balanced;
 mod baseline;
 mod billed;
@@ -54,7 +55,7 @@ pub struct Violation {
 }
 
 /// All invariants by name.
-pub const ALL: [(&str, Judge); 33] = [
+pub const ALL: &[(&str, Judge)] = &[
     ("budget", budget::judge),
     ("acknowledged", acknowledged::judge),
     ("adjusted", adjusted::judge),
@@ -78,6 +79,7 @@ pub const ALL: [(&str, Judge); 33] = [
     ("operated", operated::judge),
     ("terms", terms::judge),
     ("levels", levels::judge),
+    ("audited", audited::judge),
     ("rested", rested::judge),
     ("features", features::judge),
     ("places", places::judge),

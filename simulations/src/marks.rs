@@ -73,6 +73,10 @@ marks! {
     ThresholdCrossed,
     /// A feature was turned off.
     FeatureOff,
+    /// A provider's budgets paid for an attempt that gave no answer.
+    OverheadPaid,
+    /// A model server answered with a success that says nothing.
+    AnsweredEmpty,
     /// A provider refused a key's credential.
     KeyRevoked,
     /// A provider told a key to wait.
@@ -160,6 +164,8 @@ fn is_hit(mark: Mark, evidence: &Evidence) -> bool {
         Mark::AccountLimited => refused_by(evidence, |budget| budget.ends_with("_per_min")),
         Mark::ThresholdCrossed => history.extras.values().any(|extra| !extra.told.is_empty()),
         Mark::FeatureOff => evidence.records.iter().any(|record| !record.paid.features_off.is_empty()),
+        Mark::OverheadPaid => evidence.records.iter().any(|record| !record.paid.overhead.is_empty()),
+        Mark::AnsweredEmpty => history.served.iter().any(|served| served.end == ServedEnd::Empty),
         Mark::KeyRevoked => history.keyed.iter().any(|keyed| keyed.pass == Pass::Revoked),
         Mark::KeyPaced => history.keyed.iter().any(|keyed| matches!(keyed.pass, Pass::Wait(_))),
         Mark::Waited => waited(evidence, Duration::from_secs(1), |_call| true),

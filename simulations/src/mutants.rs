@@ -44,6 +44,7 @@ pub const fn scenarios(mutant: Mutant) -> &'static [&'static str] {
         Mutant::FirstModelHeld | Mutant::FirstModelBilled => &["dear-substitute"],
         Mutant::ReturnUntold => &["drain-and-return"],
         Mutant::TakeNotUndone | Mutant::SecondChargeDropped => &["several-budgets"],
+        Mutant::OverheadUnpaid => &["budgets-provider-dies"],
         Mutant::PaceIgnored => &["provider-keys"],
         Mutant::ListIgnored | Mutant::UpstreamKept => &["catalog-at-work"],
         Mutant::WaiterKept | Mutant::WeightIgnored | Mutant::BatchUnyielding => {

@@ -12,7 +12,7 @@ mod rtt;
 mod topology;
 
 use std::collections::BTreeMap;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use serde::Deserialize;
@@ -36,6 +36,8 @@ pub struct Scenario {
     pub name: String,
     /// What it shows, for people.
     pub about: String,
+    /// A file whose tables count as written at this one's end, relative to this one.
+    pub include: Option<PathBuf>,
     /// Whether it needs the feature `next-level`, a build that plays two.
     #[serde(default)]
     pub next_level: bool,
@@ -150,9 +152,12 @@ impl Scenario {
     /// [`ScenarioError`] says where it is wrong.
     pub fn load(path: &Path) -> Result<Self, ScenarioError> {
         let file = path.display().to_string();
-        let text =
-            crate::files::read(path).map_err(|source| ScenarioError::Read { file: file.clone(), source })?;
-        let scenario = Self::parse(&file, &text)?;
+        let text = read(path)?;
+        let table = toml::from_str::<toml::Table>(&text).unwrap_or_default();
+        let scenario = match table.get("include").and_then(toml::Value::as_str) {
+            Some(part) => Self::parse_with(&file, &text, &path.with_file_name(part))?,
+            None => Self::parse(&file, &text)?,
+        };
         if path.file_stem().and_then(|stem| stem.to_str()) == Some(&scenario.name) {
             return Ok(scenario);
         }
@@ -178,6 +183,17 @@ impl Scenario {
         }
         scenario.check().map_err(|what| wrong(1, what))?;
         Ok(scenario)
+    }
+
+    /// Reads a scenario's text followed by that of `part`; a mistake is placed in the file that has it.
+    fn parse_with(file: &str, text: &str, part: &Path) -> Result<Self, ScenarioError> {
+        let own = text.split('\n').count();
+        Self::parse(file, &format!("{text}\n{}", read(part)?)).map_err(|error| match error {
+            ScenarioError::Wrong { line, what, .. } if line > own => {
+                ScenarioError::Wrong { file: part.display().to_string(), line: line - own, what }
+            }
+            other => other,
+        })
     }
 
     /// All regions in which something stands.
@@ -228,6 +244,11 @@ impl Scenario {
         }
         Ok(())
     }
+}
+
+fn read(path: &Path) -> Result<String, ScenarioError> {
+    crate::files::read(path)
+        .map_err(|source| ScenarioError::Read { file: path.display().to_string(), source })
 }
 
 #[cfg(test)]

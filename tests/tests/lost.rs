@@ -93,6 +93,12 @@ async fn corrected(mesh: &Mesh, paid: u64) {
     .await;
     assert_eq!((&books["corrected"], &books["balanced"]), (&json!(-50_000_000), &json!(true)), "{books}");
     assert_eq!(books["overrun"], 0, "{books}");
+    let listed = mesh.operate(&["receipts", "--tenant", "lost", "--limit", "1000", "--json"]).unwrap();
+    let listed: Value = serde_json::from_str(&listed).unwrap();
+    let crashes =
+        listed["receipts"].as_array().unwrap().iter().filter(|one| one["values"]["kind"] == "crash");
+    let charged: u64 = crashes.map(|one| one["charges"][0]["amount"].as_u64().unwrap()).sum();
+    assert_eq!(books["crash"], charged, "receipts explain the crash charge: {listed}");
     let decided = mesh.operate(&["ledger", "decisions"]).unwrap();
     for part in ["its machine burnt", "ticket-1", "the provider's bill", "operator"] {
         assert!(decided.contains(part), "{decided}");

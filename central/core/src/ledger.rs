@@ -27,7 +27,7 @@ use std::collections::{BTreeMap, VecDeque};
 
 use base::{BudgetId, Era, Incarnation, Name, WallMs, WindowId};
 use serde::{Deserialize, Serialize};
-use wire::catalog::Budget;
+use wire::catalog::{Budget, Scope};
 use wire::ledger::{Charge, FinalReport, Receipt, ReceiptBatch};
 
 use crate::LogMs;
@@ -156,6 +156,11 @@ impl Ledger {
         }
         of.last_word(report);
         self.finish(edge, report.incarnation)
+    }
+
+    /// Whose calls an account's budget pays for, or did before it was removed.
+    pub(crate) fn scope(&self, account: BudgetId) -> Option<&Scope> {
+        self.books.get(&account.budget()).map(|book| &book.budget.scope)
     }
 
     /// The log's clock, as of the last entry that told it.

@@ -195,7 +195,9 @@ fn mentions(object: &Object, id: &ObjectId) -> bool {
                 tenant == gone
             }
             (Scope::Model(_, model), ObjectId::Model(gone) | ObjectId::Group(gone)) => model == gone,
-            (Scope::Provider(provider), ObjectId::Provider(gone)) => provider == gone,
+            (Scope::Provider(provider) | Scope::Overhead(provider), ObjectId::Provider(gone)) => {
+                provider == gone
+            }
             (_scope, _other) => false,
         },
         (_object, _other) => false,

@@ -1,6 +1,7 @@
 //! The whole replicated state and its one door.
 
 mod catalog;
+mod crash;
 mod nodes;
 mod revoked;
 
@@ -79,8 +80,8 @@ impl State {
             Command::Batch(_nested) => Reply::Refused(Refusal::Nested),
             Command::Register(who) => self.register(now, who, effects),
             Command::Reports(reports) => self.reports(now, reports, effects),
-            Command::Receipts { edge, batch } => self.receipts(edge, batch, effects),
-            Command::Final { edge, report } => self.close(edge, report, effects),
+            Command::Receipts { edge, batch } => self.receipts(now, edge, batch, effects),
+            Command::Final { edge, report } => self.close(now, edge, report, effects),
             Command::Bye { edge, boot } => self.bye(now, edge, *boot, effects),
             Command::ChangeCatalog(change) => self.change_catalog(now, change, effects),
             Command::Rollback { base, to, by } => self.roll_back(now, (*base, *to), by, effects),

@@ -214,12 +214,13 @@ impl Dimensions {
     }
 }
 
-const KINDS: [ReceiptKind; 2] = [ReceiptKind::Call, ReceiptKind::Crash];
+const KINDS: [ReceiptKind; 3] = [ReceiptKind::Call, ReceiptKind::Crash, ReceiptKind::Overhead];
 
 const fn kind(kind: ReceiptKind) -> &'static str {
     match kind {
         ReceiptKind::Call => "call",
         ReceiptKind::Crash => "crash",
+        ReceiptKind::Overhead => "overhead",
     }
 }
 

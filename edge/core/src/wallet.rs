@@ -16,6 +16,7 @@
 mod account;
 mod central;
 mod demand;
+mod held;
 mod journal;
 mod line;
 mod recalls;

@@ -2,12 +2,12 @@
 
 use std::sync::Arc;
 
-use base::{Amount, BudgetId, Mono, NanoUsd, RequestId};
+use base::{Amount, BudgetId, Mono, RequestId};
 use edge_core::wallet::{Held, Refused, WaitId, Wallet};
 use tokio::sync::oneshot;
-use wire::ledger::{Outcome, Receipt, ReceiptKind, Usage};
+use wire::ledger::{Receipt, ReceiptKind};
 
-use super::{Billed, Purse, Refusal};
+use super::{Billed, Purse, Refusal, State};
 
 /// Credit held for one call, or for an admitted call that no budget pays for. Settle it once; dropped unsettled it is
 /// charged in full.
@@ -41,6 +41,22 @@ impl Hold {
         }
     }
 
+    /// Settles only what is held under the budgets that `actual` names, with a receipt of its own.
+    pub(crate) fn settle_part(&mut self, receipt: Receipt, actual: &[(BudgetId, Amount)]) {
+        let Some(held) = &mut self.held else { return };
+        let part = held.split_off(|budget| actual.iter().any(|(named, _cost)| *named == budget));
+        self.purse.change(|state| drop(state.bill(part, receipt, actual)));
+    }
+
+    /// Holds anew under budgets whose part was settled, all or none. Says whether they could.
+    pub(crate) async fn renew(&mut self, asks: &[(BudgetId, Amount)]) -> bool {
+        let more = self.purse.hold(self.request, self.payer.clone(), asks).await;
+        let Some(mut more) = more.ok().and_then(|mut more| more.held.take()) else { return false };
+        let absorbed = self.held.as_mut().is_some_and(|held| held.absorb(&mut more));
+        self.purse.release(more);
+        absorbed
+    }
+
     /// Whether the call had to wait for credit.
     #[must_use]
     pub const fn waited(&self) -> bool {
@@ -56,30 +72,9 @@ impl Hold {
 
     /// The receipt of a call of which nobody said how it ended.
     fn lost(&self) -> Receipt {
-        Receipt {
-            request: self.request,
-            kind: ReceiptKind::Call,
-            at: self.purse.shared.host.wall(),
-            tenant: self.payer.tenant.clone(),
-            app: self.payer.app.clone(),
-            key: self.payer.key.clone(),
-            scenario: self.payer.scenario.clone(),
-            user: self.payer.user,
-            model: None,
-            operation: None,
-            region: self.payer.region.clone(),
-            served_by: None,
-            provider: None,
-            provider_key: None,
-            attempts: 0,
-            usage: Usage::default(),
-            estimated: true,
-            price_from: None,
-            cost: NanoUsd(0),
-            outcome: Outcome::Lost,
-            code: None,
-            charges: Vec::new(),
-        }
+        let Billed { tenant, app, key, scenario, user, region } = self.payer.clone();
+        let blank = Receipt::blank(ReceiptKind::Call, self.request, self.purse.shared.host.wall(), region);
+        Receipt { tenant, app, key, scenario, user, ..blank }
     }
 }
 
@@ -96,14 +91,28 @@ impl Drop for Hold {
 }
 
 impl Purse {
-    fn settle(&self, held: Held, mut receipt: Receipt, actual: &[(BudgetId, Amount)]) -> Receipt {
+    fn settle(&self, held: Held, receipt: Receipt, actual: &[(BudgetId, Amount)]) -> Receipt {
         self.change(|state| {
-            let settled = state.wallet.settle(held, actual);
-            receipt.charges = settled.charges;
-            state.spool.push(settled.incarnation, Arc::new(receipt.clone()));
             state.open = state.open.saturating_sub(1);
-            receipt
+            state.bill(held, receipt, actual)
         })
+    }
+
+    /// Gives back a hold that paid for nothing.
+    fn release(&self, held: Held) {
+        self.change(|state| {
+            drop(state.wallet.settle(held, &[]));
+            state.open = state.open.saturating_sub(1);
+        });
+    }
+}
+
+impl State {
+    fn bill(&mut self, held: Held, mut receipt: Receipt, actual: &[(BudgetId, Amount)]) -> Receipt {
+        let settled = self.wallet.settle(held, actual);
+        receipt.charges = settled.charges;
+        self.spool.push(settled.incarnation, Arc::new(receipt.clone()));
+        receipt
     }
 }
 
@@ -179,10 +188,7 @@ impl Drop for Waiting {
             return;
         }
         if let Ok(held) = self.end() {
-            self.purse.change(|state| {
-                drop(state.wallet.settle(held, &[]));
-                state.open = state.open.saturating_sub(1);
-            });
+            self.purse.release(held);
         }
     }
 }

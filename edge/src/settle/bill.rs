@@ -60,18 +60,39 @@ impl Bill {
         }
     }
 
+    /// The bill of an attempt that failed at `ended` and that its provider may charge for: what was reported, or else the most
+    /// that it can have cost.
+    pub(super) fn of_overhead(open: &Open, reported: Option<Usage>, ended: Mono) -> Option<Self> {
+        let (attempt, bound) = open.attempt.as_ref()?;
+        let most = Usage::of_text(bound.input.unwrap_or_default(), bound.output.unwrap_or_default());
+        let usage = open.with_pieces(reported.unwrap_or(most), ended);
+        let mut bill = Self::of_usage(open, usage, reported.is_none(), true);
+        if let Some(dearest) = bound.amount(Unit::NanoUsd).filter(|_| bill.estimated) {
+            bill.cost = NanoUsd(dearest.0);
+        }
+        let payers = open.permit.payers.iter().filter(|payer| payer.pays_overhead(attempt));
+        bill.actual =
+            payers.map(|payer| (payer.id(), amount(payer.budget.unit, &usage, bill.cost))).collect();
+        Some(bill)
+    }
+
     fn of_usage(open: &Open, usage: Usage, estimated: bool, worked: bool) -> Self {
         let price = open.price();
         let cost = price.filter(|_| worked).map_or(NanoUsd(0), |price| price.cost(&usage));
-        let pays = |unit| match unit {
-            Unit::Requests => Amount(u64::from(worked)),
-            Unit::Tokens => Amount(usage.input.saturating_add(usage.output).0),
-            Unit::InputTokens => Amount(usage.input.0),
-            Unit::OutputTokens => Amount(usage.output.0),
-            Unit::NanoUsd => Amount(cost.0),
-        };
+        let pays = |unit| if worked { amount(unit, &usage, cost) } else { Amount::ZERO };
         let actual = open.payers().map(|payer| (payer.id(), pays(payer.budget.unit))).collect();
         Self { usage, estimated, price_from: price.map(|price| price.from), cost, actual }
+    }
+}
+
+/// What one attempt comes to in a budget's unit.
+const fn amount(unit: Unit, usage: &Usage, cost: NanoUsd) -> Amount {
+    match unit {
+        Unit::Requests => Amount(1),
+        Unit::Tokens => Amount(usage.input.saturating_add(usage.output).0),
+        Unit::InputTokens => Amount(usage.input.0),
+        Unit::OutputTokens => Amount(usage.output.0),
+        Unit::NanoUsd => Amount(cost.0),
     }
 }
 

@@ -41,6 +41,12 @@ macro_rules! name {
         pub struct $type(Arc<str>);
 
         impl $type {
+            /// Stands on receipts for what no caller is charged: `_mesh`.
+            #[must_use]
+            pub fn mesh() -> Self {
+                Self("_mesh".into())
+            }
+
             /// The name as text.
             #[must_use]
             pub fn as_str(&self) -> &str {

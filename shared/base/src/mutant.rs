@@ -88,6 +88,8 @@ mutants! {
     TakeNotUndone,
     /// A call's second budget settles nothing.
     SecondChargeDropped,
+    /// An attempt that a provider worked on and that gave no answer is charged to nobody.
+    OverheadUnpaid,
     /// A key is used again though its provider said when.
     PaceIgnored,
     /// A call whose caller left stays in the queue.

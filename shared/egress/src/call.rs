@@ -211,8 +211,9 @@ impl Attempt<'_> {
         Ok((status, headers, content))
     }
 
-    /// Sends the request and waits for the answer's head. A kept connection that turns out to be closed is replaced by
-    /// a new one: its peer closed it before it saw the request.
+    /// Sends the request and waits for the answer's head. A kept connection that turns out to be closed within the
+    /// time that connecting may take is replaced by a new one: its peer closed it before it saw the request. One that
+    /// closes later may have been worked on, and billed.
     async fn send(
         &self,
         lease: &Lease,
@@ -248,7 +249,7 @@ impl Attempt<'_> {
             };
             match answer {
                 Ok(Ok(response)) => return Ok((response, connection)),
-                Ok(Err(gone)) if gone.closed && reused => {}
+                Ok(Err(gone)) if gone.closed && reused && self.now() <= now + self.limits.connect => {}
                 Ok(Err(gone)) => return Err(gone.fault),
                 Err(()) if due == self.limits.deadline => return Err(Fault::Deadline),
                 Err(()) => return Err(Fault::FirstByte),

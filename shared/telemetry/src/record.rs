@@ -7,7 +7,7 @@ use std::io::{self, Write as _};
 use std::path::PathBuf;
 use std::time::Duration;
 
-use base::{Code, ModelName, Name, NanoUsd, RegionName, RequestId, TenantName, WallMs};
+use base::{Code, ModelName, Name, NanoUsd, RegionName, RequestId, TenantName, Tokens, WallMs};
 use bytes::{Bytes, BytesMut};
 use prometheus_client::metrics::counter::Counter;
 use seam::{Host, Open, Stop};
@@ -98,10 +98,23 @@ pub struct CallRecord {
     pub estimated: bool,
     /// What the call cost.
     pub cost: NanoUsd,
+    /// Failed attempts that providers may bill; no part of `cost`.
+    pub overhead: Vec<Overhead>,
     /// Whether the call waited for credit.
     pub waited_for_credit: bool,
     /// Every attempt at every hop, in order.
     pub hops: Vec<Attempt>,
+}
+
+/// What a failed attempt was charged to its provider's budgets.
+#[derive(Clone, Debug, Serialize)]
+pub struct Overhead {
+    /// Who may bill it.
+    pub provider: Name,
+    /// Input and output.
+    pub tokens: Tokens,
+    /// Money.
+    pub cost: NanoUsd,
 }
 
 /// Who asked.
@@ -422,6 +435,7 @@ mod tests {
             usage: Usage::default(),
             estimated: false,
             cost: NanoUsd(0),
+            overhead: Vec::new(),
             waited_for_credit: false,
             hops: Vec::new(),
         }

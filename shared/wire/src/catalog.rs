@@ -305,10 +305,12 @@ pub enum Scope {
     Scenario(TenantName, Name),
     /// Those that this model, or a model of this group, answers; of one tenant or of all.
     Model(Option<TenantName>, ModelName),
-    /// Those that this provider answers, whoever calls.
+    /// Every attempt that this provider may bill, answered or not, whoever calls.
     Provider(Name),
     /// A tenant's, or one of its applications', each end user's from an account of their own.
     EachUser(TenantName, Option<Name>),
+    /// Only the attempts that this provider may bill although they gave no answer.
+    Overhead(Name),
 }
 
 impl Scope {
@@ -321,7 +323,7 @@ impl Scope {
             Self::Key(_) => "key",
             Self::Scenario(..) => "scenario",
             Self::Model(..) => "model",
-            Self::Provider(_) => "provider",
+            Self::Provider(_) | Self::Overhead(_) => "provider",
             Self::EachUser(..) => "user",
         }
     }

@@ -117,6 +117,8 @@ pub enum ReceiptKind {
     Call,
     /// What a crashed incarnation may have spent beyond its receipts.
     Crash,
+    /// An attempt that gave no answer and that its provider may bill all the same. No caller pays for it.
+    Overhead,
 }
 
 /// How a call ended.
@@ -148,7 +150,7 @@ pub struct Charge {
     pub overrun: Amount,
 }
 
-/// The bill of one call. Exactly one exists for each call that took a hold.
+/// A bill. Exactly one of [`ReceiptKind::Call`] exists for each call that took a hold.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Receipt {
     /// Which call.
@@ -196,6 +198,37 @@ pub struct Receipt {
     pub code: Option<Code>,
     /// What each budget paid.
     pub charges: Vec<Charge>,
+}
+
+impl Receipt {
+    /// A receipt of which no more is known than this: of no caller, for nothing, its outcome lost.
+    #[must_use]
+    pub fn blank(kind: ReceiptKind, request: RequestId, at: WallMs, region: RegionName) -> Self {
+        Self {
+            request,
+            kind,
+            at,
+            tenant: TenantName::mesh(),
+            app: Name::mesh(),
+            key: Name::mesh(),
+            scenario: None,
+            user: None,
+            model: None,
+            operation: None,
+            region,
+            served_by: None,
+            provider: None,
+            provider_key: None,
+            attempts: 0,
+            usage: Usage::default(),
+            estimated: true,
+            price_from: None,
+            cost: NanoUsd(0),
+            outcome: Outcome::Lost,
+            code: None,
+            charges: Vec::new(),
+        }
+    }
 }
 
 /// Receipts from an edge's spool, in order and without gaps.

@@ -72,6 +72,8 @@ struct Mood {
 enum Refusal {
     TooMany { retry_after: bool },
     Error(StatusCode),
+    OutOfMemory,
+    Empty,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -210,13 +212,17 @@ impl ModelServer {
 impl Mood {
     fn draw(does: &Behaviour, random: &mut Random) -> Self {
         let first_token = does.first_token.draw(random);
-        let between =
-            Duration::from_secs(1) / u32::try_from(does.tokens_per_s.draw(random).max(1)).unwrap_or(u32::MAX);
+        let per_s = if does.drip.draw(random) { 1 } else { does.tokens_per_s.draw(random).max(1) };
+        let between = Duration::from_secs(1) / u32::try_from(per_s).unwrap_or(u32::MAX);
         let refusal = if does.too_many.draw(random) {
             Some(Refusal::TooMany { retry_after: random.below(2) == 0 })
         } else if does.error.draw(random) {
             let statuses = [StatusCode::INTERNAL_SERVER_ERROR, StatusCode::SERVICE_UNAVAILABLE];
             usize::try_from(random.below(2)).ok().and_then(|at| statuses.get(at)).copied().map(Refusal::Error)
+        } else if does.out_of_memory.draw(random) {
+            Some(Refusal::OutOfMemory)
+        } else if does.empty.draw(random) {
+            Some(Refusal::Empty)
         } else {
             None
         };
@@ -241,15 +247,25 @@ impl Mood {
 
 impl Refusal {
     fn response(self, entry: &Entry) -> Response<Body> {
-        let (status, code) = match self {
-            Self::TooMany { .. } => (StatusCode::TOO_MANY_REQUESTS, "rate_limit_exceeded"),
-            Self::Error(status) => (status, "server_error"),
+        let (status, body) = match self {
+            Self::TooMany { .. } => (StatusCode::TOO_MANY_REQUESTS, error("rate_limit_exceeded")),
+            Self::Error(status) => (status, error("server_error")),
+            Self::OutOfMemory => {
+                (StatusCode::INTERNAL_SERVER_ERROR, json!({"error": {"message": "CUDA out of memory"}}))
+            }
+            Self::Empty => {
+                let message = json!({"role": "assistant", "content": ""});
+                (
+                    StatusCode::OK,
+                    json!({"choices": [{"index": 0, "message": message, "finish_reason": null}]}),
+                )
+            }
         };
-        let mut response = plain(status, &error(code));
+        let mut response = plain(status, &body);
         if self == (Self::TooMany { retry_after: true }) {
             response.headers_mut().insert(RETRY_AFTER, HeaderValue::from_static("1"));
         }
-        entry.end(ServedEnd::Status(status.as_u16()));
+        entry.end(if self == Self::Empty { ServedEnd::Empty } else { ServedEnd::Status(status.as_u16()) });
         response
     }
 }

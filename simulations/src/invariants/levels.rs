@@ -71,6 +71,7 @@ fn amount(evidence: &Evidence, level: &Level, call: &Call) -> Option<u64> {
             call.strict && !whole.is_empty() && whole.iter().all(|served| served.model == *model)
         }
         Of::Provider(name) => !whole.is_empty() && whole.iter().all(|served| served.server == *name),
+        Of::Overhead(_) => false,
     };
     let told = whole.iter().filter_map(|served| Some((&served.model, served.told?)));
     let amount = match level.unit {
@@ -92,18 +93,28 @@ fn differs(evidence: &Evidence, level: &Level) -> Option<Violation> {
             record.tenant.as_deref() == Some("strict") && record.paid.model.as_ref() == Some(model)
         }
         Of::Provider(provider) => record.paid.provider.as_ref() == Some(provider),
+        Of::Overhead(_) => false,
     };
-    let amount = |record: &Record| match level.unit {
-        Unit::Requests => u64::from(record.cost > 0),
-        Unit::Tokens => record.paid.tokens,
-        Unit::Usd => record.cost,
+    let amount = |(tokens, cost): (u64, u64)| match level.unit {
+        Unit::Requests => u64::from(cost > 0),
+        Unit::Tokens => tokens,
+        Unit::Usd => cost,
     };
-    let recorded: u128 = evidence.records.iter().filter(pays).map(|record| u128::from(amount(record))).sum();
+    let calls = evidence.records.iter().filter(pays).map(|record| (record.paid.tokens, record.cost));
+    let overhead = evidence.records.iter().flat_map(|record| &record.paid.overhead);
+    let overhead = overhead
+        .filter(|attempt| matches!(&level.of, Of::Provider(name) | Of::Overhead(name) if *name == attempt.provider))
+        .map(|attempt| (attempt.tokens, attempt.cost));
+    let recorded: u128 = calls.chain(overhead).map(amount).map(u128::from).sum();
     let what = || format!("{settled} of {} settled, {recorded} recorded", level.name);
     (settled != recorded && evidence.ledger.is_some()).then(|| violation("levels", None, what()))
 }
 
-fn rows(evidence: &Evidence, level: &Level, part: fn(&central::admin::api::LedgerRow) -> u64) -> u128 {
+pub(super) fn rows(
+    evidence: &Evidence,
+    level: &Level,
+    part: fn(&central::admin::api::LedgerRow) -> u64,
+) -> u128 {
     let rows = evidence.ledger.iter().flat_map(|ledger| &ledger.rows);
     rows.filter(|row| row.budget.as_str() == level.name).map(|row| u128::from(part(row))).sum()
 }

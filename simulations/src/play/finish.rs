@@ -304,6 +304,10 @@ fn paid(read: &serde_json::Value) -> Paid {
         provider: text("provider"),
         budget: text("budget"),
         tokens: tokens("/usage/input") + tokens("/usage/output"),
+        overhead: read
+            .get("overhead")
+            .and_then(|all| serde_json::from_value(all.clone()).ok())
+            .unwrap_or_default(),
         features_off: off.filter_map(|name| Some(name.as_str()?.to_owned())).collect(),
     }
 }

@@ -32,7 +32,7 @@ pub struct Level {
     pub threshold: Vec<Step>,
 }
 
-/// Which calls a budget pays for. All but the last are the strict tenant's, whose calls all say the same scenario, and
+/// Which calls a budget pays for. All but the last two are the strict tenant's, whose calls all say the same scenario, and
 /// the caller's name as the user's.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "snake_case")]
@@ -49,8 +49,10 @@ pub enum Of {
     User,
     /// Those that a model answers.
     Model(String),
-    /// Those that a provider answers, whoever calls.
+    /// Attempts that a provider may bill, whoever calls.
     Provider(String),
+    /// Those of them that gave no answer.
+    Overhead(String),
 }
 
 /// In what a budget counts.
@@ -151,6 +153,7 @@ impl Level {
             Of::User => "tenant: strict, each: user".to_owned(),
             Of::Model(model) => format!("tenant: strict, model: {model}"),
             Of::Provider(provider) => format!("provider: {provider}"),
+            Of::Overhead(provider) => format!("provider: {provider}, overhead: true"),
         };
         let (unit, limit, overdraft) = match self.unit {
             Unit::Usd => ("usd", dollars(self.limit), dollars(self.overdraft)),

@@ -131,6 +131,12 @@ pub struct Behaviour {
     pub too_many: Chance,
     /// It answers 500 or 503.
     pub error: Chance,
+    /// It answers 500 because its accelerator is out of memory.
+    pub out_of_memory: Chance,
+    /// It answers 200 without any content.
+    pub empty: Chance,
+    /// It sends a token a second: never silent for long enough to be given up.
+    pub drip: Chance,
     /// It stops after some tokens and keeps the connection.
     pub hang: Chance,
     /// It breaks the connection off after some tokens, or before the first.
@@ -149,6 +155,9 @@ impl Default for Behaviour {
             tokens_per_s: Counts { least: 40, most: 120 },
             too_many: Chance(0),
             error: Chance(0),
+            out_of_memory: Chance(0),
+            empty: Chance(0),
+            drip: Chance(0),
             hang: Chance(0),
             reset: Chance(0),
             no_usage: Chance(0),

@@ -371,7 +371,7 @@ impl Report<'_> {
                 "model",
                 format!("no model or group {model:?}"),
             ),
-            Scope::Provider(provider) => {
+            Scope::Provider(provider) | Scope::Overhead(provider) => {
                 (catalog.providers.contains_key(provider), "provider", format!("no provider {provider:?}"))
             }
         };

@@ -42,6 +42,19 @@ pub(super) fn budget(fields: &mut Fields<'_, '_>, _extra: &mut Extra<'_>) -> Opt
 }
 
 fn scope(fields: &mut Fields<'_, '_>) -> Option<Scope> {
+    let overhead = fields.or("overhead", flag, false);
+    match (calls(fields)?, overhead?) {
+        (scope, false) => Some(scope),
+        (Scope::Provider(provider), true) => Some(Scope::Overhead(provider)),
+        (_other, true) => {
+            let what = "only providers bill failed attempts; say `provider` and no other scope";
+            fields.at_fault("overhead", what.to_owned());
+            None
+        }
+    }
+}
+
+fn calls(fields: &mut Fields<'_, '_>) -> Option<Scope> {
     let tenant = fields.optional("tenant", word::<TenantName>);
     let app = fields.optional("app", word::<Name>);
     let key = fields.optional("key", word::<Name>);

@@ -196,6 +196,7 @@ fn budget_form(budget: &Budget) -> Value {
         Scope::Scenario(tenant, scenario) => json!({ "tenant": tenant, "scenario": scenario }),
         Scope::Model(tenant, model) => json!({ "tenant": tenant, "model": model }),
         Scope::Provider(provider) => json!({ "provider": provider }),
+        Scope::Overhead(provider) => json!({ "provider": provider, "overhead": true }),
         Scope::EachUser(tenant, None) => json!({ "tenant": tenant, "each": "user" }),
         Scope::EachUser(tenant, Some(app)) => json!({ "tenant": tenant, "app": app, "each": "user" }),
     };

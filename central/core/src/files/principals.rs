@@ -13,7 +13,7 @@ const STALE_S: u32 = 86_400;
 const SHORTEST_SECRET: usize = 20;
 
 pub(super) fn tenant(fields: &mut Fields<'_, '_>, _extra: &mut Extra<'_>) -> Option<Object> {
-    let name = fields.required("name", word);
+    let name = fields.required("name", unreserved);
     let limits = limits(fields);
     let max_stale_s = fields.or("max_stale_s", whole, STALE_S);
     let weight = fields.or("weight", whole, 1);
@@ -25,6 +25,15 @@ pub(super) fn tenant(fields: &mut Fields<'_, '_>, _extra: &mut Extra<'_>) -> Opt
         weight: weight?,
         priority: priority?,
     }))
+}
+
+fn unreserved(value: &Value) -> Result<TenantName, String> {
+    match word(value)? {
+        name if name == TenantName::mesh() => {
+            Err(format!("{name:?} stands on receipts that no tenant pays; take another name"))
+        }
+        name => Ok(name),
+    }
 }
 
 pub(super) fn app(fields: &mut Fields<'_, '_>, _extra: &mut Extra<'_>) -> Option<Object> {

@@ -8,7 +8,7 @@ use wire::control::{NodeAddr, Welcome};
 use wire::ledger::{FinalReport, ReceiptBatch, Report};
 
 use super::{Moment, State};
-use crate::ledger::{Closed, Decision, Registered, Verdict};
+use crate::ledger::{Decision, Registered, Verdict};
 use crate::{Effect, Refusal, Registration, Reply};
 
 impl State {
@@ -46,7 +46,13 @@ impl State {
         Reply::Done
     }
 
-    pub(super) fn receipts(&mut self, edge: &Name, batch: &ReceiptBatch, effects: &mut Vec<Effect>) -> Reply {
+    pub(super) fn receipts(
+        &mut self,
+        now: Moment,
+        edge: &Name,
+        batch: &ReceiptBatch,
+        effects: &mut Vec<Effect>,
+    ) -> Reply {
         let taken = self.ledger.receipts(edge, batch);
         taken.fresh.iter().for_each(|receipt| self.usage.add(receipt));
         if !taken.fresh.is_empty() {
@@ -55,12 +61,22 @@ impl State {
         }
         let incarnation = batch.incarnation;
         effects.push(Effect::ReceiptsApplied { edge: edge.clone(), incarnation, next: taken.next });
-        effects.extend(taken.closed.map(|closed| ended(edge, closed)));
+        if let Some(closed) = taken.closed {
+            self.ended(now, edge, closed, effects);
+        }
         Reply::Done
     }
 
-    pub(super) fn close(&mut self, edge: &Name, report: &FinalReport, effects: &mut Vec<Effect>) -> Reply {
-        effects.extend(self.ledger.close(edge, report).map(|closed| ended(edge, closed)));
+    pub(super) fn close(
+        &mut self,
+        now: Moment,
+        edge: &Name,
+        report: &FinalReport,
+        effects: &mut Vec<Effect>,
+    ) -> Reply {
+        if let Some(closed) = self.ledger.close(edge, report) {
+            self.ended(now, edge, closed, effects);
+        }
         Reply::Done
     }
 
@@ -110,8 +126,4 @@ impl State {
         self.nodes_stamp = now.stamp;
         effects.push(Effect::NodesChanged(now.stamp));
     }
-}
-
-fn ended(edge: &Name, closed: Closed) -> Effect {
-    Effect::Closed { edge: edge.clone(), incarnation: closed.incarnation, crash: closed.crash }
 }

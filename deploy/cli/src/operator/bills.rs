@@ -109,7 +109,7 @@ async fn compare(admin: &Admin, asked: &BillsCheck, bill: Bill, names: &Names) -
     Ok(Compared { bill, since, until, outside, lines })
 }
 
-/// What central counted of the provider's calls. Calls that failed before their first byte are billed by nobody.
+/// What central counted of the provider's calls. Failed attempts are left out: of them only a bound is known.
 async fn counted(
     admin: &Admin,
     asked: &BillsCheck,
@@ -127,6 +127,7 @@ async fn counted(
         let to = from.saturating_add(SLICE).min(until);
         let mut question = Query::default();
         question.put("by", &format!("{},model,provider_key,outcome", grain.as_str()));
+        question.put("kind", "call");
         question.put("provider", asked.provider.as_str());
         question.put("since", &instant(from));
         question.put("until", &instant(to));

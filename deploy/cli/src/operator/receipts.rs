@@ -15,7 +15,8 @@ use crate::out;
 const PAGE: usize = 1_000;
 
 /// The values of a receipt that its line shows.
-const SHOWN: [Dimension; 9] = [
+const SHOWN: [Dimension; 10] = [
+    Dimension::Kind,
     Dimension::Tenant,
     Dimension::App,
     Dimension::Key,

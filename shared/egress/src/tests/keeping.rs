@@ -36,6 +36,18 @@ async fn a_connection_that_dies_under_the_request_is_replaced_silently() {
     assert_eq!((fake.connections(), fake.requests().len()), (2, 3));
 }
 
+#[tokio::test(start_paused = true)]
+async fn a_request_that_may_have_been_worked_on_is_not_sent_again_unseen() {
+    let net = network::Memory::new();
+    let late = || vec![Step::Wait(Duration::from_millis(2_500)), Step::Close];
+    let fake = Fake::start(&net, move |request| if request == 1 { late() } else { vec![ok(ANSWER)] }).await;
+    let egress = egress(&net.host(), &[&fake]);
+    read(ask(&egress, false).await.unwrap()).await;
+    let failed = ask(&egress, false).await.unwrap_err();
+    assert_eq!((failed.failure.code, failed.tail.reached_upstream), (Code::UpstreamUnreachable, true));
+    assert_eq!(fake.requests().len(), 2);
+}
+
 /// llama.cpp closes after 5 s at rest or 100 calls, and says so.
 #[tokio::test(start_paused = true)]
 async fn what_the_peer_says_about_keeping_is_heeded() {

@@ -1,0 +1,66 @@
+//! Spend is per attempt, the charge per call. A provider bills work whose answer never arrived: a timeout, a broken link, an
+//! answer that could not be used. The caller does not pay for it; the provider's budgets do, with a receipt of their own,
+//! and must hold anew before that provider is asked again. Without this, retries would overspend them.
+
+use base::{Code, Mono, Name, TenantName};
+use edge_core::plan::Attempt;
+use egress::Failed;
+use telemetry::record::Overhead;
+use wire::ledger::{Outcome, Receipt, ReceiptKind};
+
+use super::{Account, Bill, Open};
+
+impl Account {
+    /// Has the budgets of the attempt's provider hold for it, where an earlier attempt used up what they held. Says
+    /// whether the attempt is covered.
+    pub(crate) async fn cover(&mut self, attempt: &Attempt) -> bool {
+        let Some(open) = self.0.as_mut().filter(|open| !open.overhead.is_empty()) else { return true };
+        let permit = &mut open.permit;
+        let Some(hold) = &mut permit.hold else { return false };
+        let held = hold.amounts();
+        let mut asks = permit.asks.clone();
+        asks.retain(|(budget, most)| {
+            let pays =
+                permit.payers.iter().any(|payer| payer.id() == *budget && payer.pays_overhead(attempt));
+            pays && most.0 > 0 && held.iter().all(|(holding, _amount)| holding != budget)
+        });
+        // Boxed, so that calls without a retry do not carry its state.
+        asks.is_empty() || Box::pin(hold.renew(&asks)).await
+    }
+}
+
+impl Open {
+    /// The bill of the attempt in progress, which failed; `None` when no provider can charge for it.
+    pub(super) fn overhead_bill(&self, failed: &Failed, now: Mono) -> Option<Bill> {
+        self.provider().filter(|_| may_be_billed(failed) && !base::mutant!(OverheadUnpaid))?;
+        Bill::of_overhead(self, failed.tail.usage, now)
+    }
+
+    /// Charges the last attempt to its provider's budgets.
+    pub(super) fn pay_overhead(&mut self, bill: &Bill, code: Code) {
+        let receipt = Receipt {
+            kind: ReceiptKind::Overhead,
+            tenant: TenantName::mesh(),
+            app: Name::mesh(),
+            key: Name::mesh(),
+            scenario: None,
+            user: None,
+            // The call's own receipt counts all of them.
+            attempts: 0,
+            ..self.receipt(bill, Outcome::Failed, Some(code))
+        };
+        let tokens = bill.usage.input.saturating_add(bill.usage.output);
+        self.overhead.extend(self.provider().map(|provider| Overhead { provider, tokens, cost: bill.cost }));
+        if let Some(hold) = &mut self.permit.hold {
+            hold.settle_part(receipt, &bill.actual);
+        }
+    }
+}
+
+/// Providers do not bill what they refuse, by an error status or by an error in a success that says as much.
+fn may_be_billed(failed: &Failed) -> bool {
+    let failure = &failed.failure;
+    let refused = failure.upstream_status.is_some_and(|status| status >= 300)
+        || matches!(failure.code, Code::UpstreamRateLimited | Code::UpstreamAuth | Code::ModelOverloaded);
+    failed.tail.reached_upstream && !refused
+}

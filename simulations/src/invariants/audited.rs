@@ -1,0 +1,63 @@
+//! An auditor at the provider: all that it worked on, whether or not a caller got the answer, was taken from each of its strict
+//! budgets (design.md §4: "an auditor at the provider sees Σ charges + Σ overhead"). That no more is taken than the limit is
+//! judged by `budget`.
+
+use super::levels::rows;
+use super::{Violation, violation};
+use crate::evidence::Evidence;
+use crate::history::{Served, ServedEnd};
+use crate::scenario::{Level, Of, Unit};
+
+pub(super) fn judge(evidence: &Evidence) -> Vec<Violation> {
+    let levels = evidence.facts.levels.iter().filter(|level| !level.soft && evidence.ledger.is_some());
+    levels.filter_map(|level| audit(evidence, level)).collect()
+}
+
+fn audit(evidence: &Evidence, level: &Level) -> Option<Violation> {
+    let Of::Provider(provider) = &level.of else { return None };
+    let amount = |served: &Served| {
+        let (input, output) = served.told.unwrap_or((served.input, served.output));
+        match level.unit {
+            Unit::Requests => 1,
+            Unit::Tokens => input + output,
+            Unit::Usd => evidence.cost(&served.model, (input, output)),
+        }
+    };
+    let served = evidence.history.served.iter().filter(|served| served.server == *provider);
+    let billed: u128 = served.filter(|served| is_billed(evidence, served)).map(amount).map(u128::from).sum();
+    let taken = rows(evidence, level, |row| {
+        row.receipts.0 + row.crash.0 + row.settling.0 + row.outstanding.0 + row.orphaned.0
+    });
+    let what = || format!("{provider} bills {billed}, and {taken} was taken from {}", level.name);
+    (billed > taken).then(|| violation("audited", None, what()))
+}
+
+/// A provider bills neither what it refused or broke off itself, nor what it died over.
+fn is_billed(evidence: &Evidence, served: &Served) -> bool {
+    let mut deaths = evidence.struck(&served.server, &["crash", "power_off", "lose_region"]);
+    match served.end {
+        ServedEnd::Complete | ServedEnd::Empty | ServedEnd::Open => true,
+        ServedEnd::Left => !deaths.any(|death| served.asked <= death.at && Some(death.at) <= served.ended),
+        ServedEnd::Status(_) | ServedEnd::Reset => false,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use base::Amount;
+
+    use super::*;
+    use crate::invariants::samples::{evidence, level, served};
+
+    #[test]
+    fn an_attempt_that_was_given_up_and_charged_to_nobody_is_found() {
+        let mut evidence = evidence();
+        evidence.facts.levels = vec![Level { of: Of::Provider(served().server), ..level() }];
+        let row = &mut evidence.ledger.as_mut().unwrap().rows[0];
+        (row.budget, row.receipts) = ("one".parse().unwrap(), Amount(1));
+        evidence.history.served.push(Served { end: ServedEnd::Status(429), ..served() });
+        assert_eq!(judge(&evidence), []);
+        evidence.history.served[1].end = ServedEnd::Left;
+        assert!(judge(&evidence)[0].what.ends_with("bills 2, and 1 was taken from one"));
+    }
+}

@@ -1,0 +1,89 @@
+//! A provider works on attempts whose answers never arrive. Its budgets pay for each of them and are not overspent by
+//! retries; callers pay only for the attempt that answered.
+
+#![expect(clippy::unwrap_used, reason = "a helper's failure is the test's failure")]
+#![expect(clippy::indexing_slicing, reason = "a missing field is the test's failure")]
+
+use serde_json::{Value, json};
+use tests::configure::Story;
+use tests::faulty::{Fault, Faulty};
+use tests::mesh::Mesh;
+use tests::until::until;
+
+const CENT: u64 = 10_000_000;
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn failed_attempts_are_paid_by_the_providers_budgets_until_those_are_spent() {
+    let mesh = Mesh::start(env!("CARGO_BIN_EXE_node"));
+    for (name, fault, scope, attempts, billed) in [
+        ("account", Fault::Silent, "", 2, 2),
+        ("waste", Fault::Html, ", overhead: true", 2, 2),
+        ("refused", Fault::Status500, "", 3, 0),
+    ] {
+        let (provider, own) = (Faulty::start().await, Faulty::start().await);
+        let story = Story::new(name).with(&catalog(name, fault, scope, (&provider, &own)));
+        story.apply(&mesh);
+        // Until credit and links are there, calls pass the provider over.
+        let request = until("a call that tries the provider", async || {
+            let request = call(&mesh, &story, name).await?;
+            (provider.calls() >= attempts).then_some(request)
+        })
+        .await;
+        if billed > 0 {
+            call(&mesh, &story, name).await.unwrap();
+            assert_eq!(provider.calls(), billed, "{name}: no attempt without a hold");
+        }
+
+        let calls = own.calls();
+        until("all receipts", async || {
+            (settled(&mesh, &format!("{name}-tenant")) == calls * CENT).then_some(())
+        })
+        .await;
+        assert_eq!(settled(&mesh, name), billed * CENT, "{name}");
+        let overhead = receipts(&mesh, &["--provider", name, "--tenant", "_mesh"]);
+        assert_eq!(overhead.len() as u64, billed, "{overhead:?}");
+        assert!(overhead.iter().all(|one| one["values"]["kind"] == "overhead" && one["cost"] == CENT));
+        let mut of_call = receipts(&mesh, &[&request]);
+        of_call.retain(|one| one["values"]["tenant"] == name);
+        assert_eq!((of_call.len(), &of_call[0]["cost"]), (1, &json!(CENT)), "{of_call:?}");
+    }
+}
+
+/// A route over two failing models of a provider, whose budget pays for two attempts, to a model that answers.
+fn catalog(name: &str, fault: Fault, scope: &str, (provider, own): (&Faulty, &Faulty)) -> String {
+    let priced = "price: {input: 0, output: 0, call: 0.01}, context: 8192, output_cap: 64";
+    let failing = format!(
+        "{priced}, provider: {name}, upstream_model: {}, timeouts: {{first_byte_ms: 1000}}",
+        fault.model()
+    );
+    format!(
+        "providers: [{{name: {name}, base_url: \"{}\", credential: sk-provider}}]\n\
+         models:\n- {{name: {name}-1, {failing}}}\n- {{name: {name}-2, {failing}}}\n\
+         - {{name: {name}-own, {priced}, replicas: [{{name: a, region: eu, url: \"{}\"}}]}}\n\
+         routes: [{{name: {name}, strategy: ordered, targets: [{name}-1, {name}-2, {name}-own]}}]\n\
+         budgets:\n- {{name: {name}, provider: {name}{scope}, unit: usd, window: total, limit: 0.02}}\n\
+         - {{name: {name}-tenant, tenant: {name}, unit: usd, window: total, limit: 100}}",
+        provider.url(),
+        own.url(),
+    )
+}
+
+/// The identifier of a call that was answered.
+async fn call(mesh: &Mesh, story: &Story, model: &str) -> Option<String> {
+    let body = json!({"model": model, "messages": [{"role": "user", "content": "hi"}]}).to_string();
+    let answer =
+        mesh.client().post(&mesh.plain("eu"), "/v1/chat/completions", &story.key(), body).await.ok()?;
+    (answer.status == 200).then(|| answer.headers["x-request-id"].to_str().unwrap().to_owned())
+}
+
+fn settled(mesh: &Mesh, budget: &str) -> u64 {
+    let books: Value = serde_json::from_str(&mesh.operate(&["ledger", "check", "--json"]).unwrap()).unwrap();
+    let row = books["rows"].as_array().unwrap().iter().find(|row| row["name"] == budget).unwrap();
+    assert_eq!(row["overrun"], 0, "{row}");
+    row["receipts"].as_u64().unwrap()
+}
+
+fn receipts(mesh: &Mesh, chosen: &[&str]) -> Vec<Value> {
+    let listed = mesh.operate(&[&["receipts", "--json"], chosen].concat()).unwrap();
+    serde_json::from_str::<Value>(&listed).unwrap()["receipts"].as_array().unwrap().clone()
+}
