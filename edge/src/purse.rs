@@ -1,4 +1,4 @@
-//! What calls spend from: the wallet, the spool, and the calls that wait, behind one short lock.
+//! What calls spend from: the wallet, the spool, and the calls that wait, behind one lock that the usual hold does without.
 //!
 //! Decided here: nothing about money (that is `edge_core::wallet`), only who waits for what. A hold is decided without
 //! an await unless credit is short; no call waits for a disk to be written, since ceilings are raised ahead of use.
@@ -10,11 +10,11 @@ mod session;
 
 use std::collections::BTreeMap;
 use std::path::Path;
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
+use std::sync::{Arc, MutexGuard};
 
 use base::{Amount, BudgetId, Mono, Name, RegionName, RequestId, TenantName, UserHash};
-use edge_core::wallet::{Decision, Held, Refused, Stands, WaitId, Wallet, Why};
+use edge_core::wallet::{Decision, FastPath, Held, Partial, Refused, Stands, Taken, WaitId, Wallet, Why};
 use seam::{Host, Lock};
 use tokio::sync::{Notify, oneshot};
 use wal::WalError;
@@ -39,6 +39,11 @@ pub struct Purse {
 struct Shared {
     host: Host,
     state: Lock<State>,
+    fast: Arc<FastPath>,
+    /// Calls that wait, and holds not yet settled.
+    open: AtomicU32,
+    /// The spool keeps as many receipts as it may, as of the last change.
+    backlogged: AtomicBool,
     /// Records wait for the journal; entries wait for the spool; something waits for central.
     journal: Notify,
     spool: Notify,
@@ -53,8 +58,6 @@ struct State {
     wallet: Wallet,
     spool: Spool,
     waiting: BTreeMap<WaitId, oneshot::Sender<Result<Held, Refused>>>,
-    /// Holds not yet settled.
-    open: u32,
 }
 
 /// On whose bill a call is.
@@ -152,7 +155,10 @@ impl Purse {
         let purse = Self {
             shared: Arc::new(Shared {
                 host: host.clone(),
-                state: Lock::new(State { wallet, spool, waiting: BTreeMap::new(), open: 0 }),
+                fast: wallet.fast_path(),
+                open: AtomicU32::new(0),
+                backlogged: AtomicBool::new(spool.is_full()),
+                state: Lock::new(State { wallet, spool, waiting: BTreeMap::new() }),
                 journal: Notify::new(),
                 spool: Notify::new(),
                 link: Notify::new(),
@@ -188,7 +194,7 @@ impl Purse {
 
     /// The share of a budget that is spent, in thousandths, its limit and what is spent, as far as central said.
     pub(crate) fn used(&self, budget: BudgetId) -> Option<(u64, Amount, Amount)> {
-        self.shared.state.lock().wallet.used(budget)
+        self.shared.fast.used(budget)
     }
 
     /// How a call's budgets stand here. What is not configured any more is left out.
@@ -210,39 +216,65 @@ impl Purse {
     /// Calls that hold or wait.
     #[must_use]
     pub fn open_calls(&self) -> u32 {
-        self.shared.state.lock().open
+        self.shared.open.load(Ordering::Relaxed)
     }
 
     fn ask(&self, asks: &[(BudgetId, Amount)]) -> Result<Asked, Refusal> {
         let strict = asks.iter().any(|(_budget, amount)| *amount > Amount::ZERO);
-        if strict && self.shared.spool_full.load(Ordering::Relaxed) {
+        let no_room = strict && self.shared.spool_full.load(Ordering::Relaxed);
+        if no_room || self.shared.backlogged.load(Ordering::Relaxed) {
             return Err(Refusal::StorageFull);
         }
         let now = self.shared.host.now();
-        self.change(|state| {
-            if state.spool.is_full() {
-                return Err(Refusal::StorageFull);
-            }
-            match state.wallet.ask(asks, now) {
-                Decision::Held(held) => {
-                    state.open += 1;
-                    Ok(Asked::Held(held))
+        let asked = match self.shared.fast.take(asks, now) {
+            Taken::All(held) => Asked::Held(held),
+            Taken::Low(held) => {
+                // Not worth a wait: the next hold, settlement or tick under these budgets raises them as well.
+                if let Some(mut state) = self.shared.state.try_lock() {
+                    state.wallet.raise_ceilings(&held);
+                    self.unlock(state);
                 }
-                Decision::Wait { id, until } => {
-                    let (answer, receiver) = oneshot::channel();
-                    state.waiting.insert(id, answer);
-                    state.open += 1;
-                    Ok(Asked::Waiting(Waiting::new(self.clone(), id, until, receiver)))
-                }
-                Decision::Refused(refused) => Err(self.refusal(refused)),
+                Asked::Held(held)
             }
+            Taken::Short(partial) => self.ask_wallet(partial, asks, now)?,
+        };
+        self.count_opened();
+        Ok(asked)
+    }
+
+    fn ask_wallet(&self, partial: Partial, asks: &[(BudgetId, Amount)], now: Mono) -> Result<Asked, Refusal> {
+        self.change(|state| match state.wallet.ask_after(partial, asks, now) {
+            Decision::Held(held) => Ok(Asked::Held(held)),
+            Decision::Wait { id, until } => {
+                let (answer, receiver) = oneshot::channel();
+                state.waiting.insert(id, answer);
+                Ok(Asked::Waiting(Waiting::new(self.clone(), id, until, receiver)))
+            }
+            Decision::Refused(refused) => Err(self.refusal(refused)),
         })
     }
 
-    /// Changes the state, then hands out what the change decided and wakes who has work now.
+    /// A call begins to hold or wait.
+    fn count_opened(&self) {
+        self.shared.open.fetch_add(1, Ordering::Relaxed);
+    }
+
+    /// A call that was counted neither holds nor waits any more.
+    fn count_closed(&self) {
+        self.shared.open.fetch_sub(1, Ordering::Relaxed);
+    }
+
+    /// Changes the state under its lock.
     fn change<T>(&self, work: impl FnOnce(&mut State) -> T) -> T {
         let mut state = self.shared.state.lock();
         let result = work(&mut state);
+        self.unlock(state);
+        result
+    }
+
+    /// Hands out what a change decided, and wakes who has work now.
+    fn unlock(&self, mut state: MutexGuard<'_, State>) {
+        self.shared.backlogged.store(state.spool.is_full(), Ordering::Relaxed);
         state.answer_waiting();
         let (records, entries) = (state.wallet.has_records(), state.spool.has_pending());
         let urgent = state.wallet.is_urgent();
@@ -254,7 +286,6 @@ impl Purse {
                 notify.notify_one();
             }
         }
-        result
     }
 
     fn refusal(&self, refused: Refused) -> Refusal {

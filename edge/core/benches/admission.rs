@@ -1,6 +1,7 @@
 //! A call's way through five gates, those of node, tenant, application, key and model with every limit that there is, and through
 //! the wallet under five budgets: a hold under each, and its settlement. Criterion tells the mean; what one of a hundred takes is
-//! printed first, for one thread and for two that share gates and wallet as an edge's calls do.
+//! printed first, for one thread and for two that share gates and wallet as an edge's calls do: holds by the fast path,
+//! settlements under the wallet's lock. Both threads use the same five budgets, which is the worst case.
 
 #![expect(
     clippy::unwrap_used,
@@ -21,7 +22,7 @@ use central_core::LogMs;
 use central_core::ledger::{Ledger, Registered};
 use criterion::{Criterion, Throughput, criterion_group, criterion_main};
 use edge_core::limits::{Ask, Entered, Gate};
-use edge_core::wallet::{Decision, Held, Recovered, Wallet};
+use edge_core::wallet::{FastPath, Held, Recovered, Taken, Wallet};
 use hdrhistogram::Histogram;
 use wire::calendar::Zone;
 use wire::catalog::{Budget, Limits, Mode, Scope, Window};
@@ -122,34 +123,46 @@ fn leave(gates: &Gates, entered: &[Entered; 5]) {
     gates.iter().zip(entered).for_each(|(gate, entered)| gate.lock().unwrap().leave(entered, 900));
 }
 
-fn hold(wallet: &mut Wallet, asks: &[(BudgetId, Amount)]) -> Held {
-    match wallet.ask(asks, NOW) {
-        Decision::Held(held) => held,
-        other => panic!("no credit: {other:?}"),
+/// Takes a hold as an edge's purse does.
+fn hold(fast: &FastPath, wallet: &Mutex<Wallet>, asks: &[(BudgetId, Amount)]) -> Held {
+    match fast.take(asks, NOW) {
+        Taken::All(held) => held,
+        Taken::Low(held) => {
+            if let Ok(mut wallet) = wallet.try_lock() {
+                wallet.raise_ceilings(&held);
+            }
+            held
+        }
+        Taken::Short(partial) => panic!("a call left the fast path: {partial:?}"),
     }
+}
+
+fn settle(wallet: &Mutex<Wallet>, held: Held, cost: &[(BudgetId, Amount)]) {
+    let mut wallet = wallet.lock().unwrap();
+    black_box(wallet.settle(held, cost));
+    flush(&mut wallet);
 }
 
 fn admission(criterion: &mut Criterion) {
     for threads in [1, 2] {
         tell_percentiles(threads);
     }
-    let (mut wallet, gates) = (funded(), gates());
+    let (wallet, gates) = (Mutex::new(funded()), gates());
+    let fast = wallet.lock().unwrap().fast_path();
     let (asked, cost) = (asks(HELD), asks(COST));
     let mut group = criterion.benchmark_group("five budgets");
     group.throughput(Throughput::Elements(1));
     group.bench_function("hold and settle", |bencher| {
         bencher.iter(|| {
-            let held = hold(&mut wallet, black_box(&asked));
-            black_box(wallet.settle(held, &cost));
-            flush(&mut wallet);
+            let held = hold(&fast, &wallet, black_box(&asked));
+            settle(&wallet, held, &cost);
         });
     });
     group.bench_function("five gates, hold, settle and leave", |bencher| {
         bencher.iter(|| {
             let entered = pass(&gates);
-            let held = hold(&mut wallet, black_box(&asked));
-            black_box(wallet.settle(held, &cost));
-            flush(&mut wallet);
+            let held = hold(&fast, &wallet, black_box(&asked));
+            settle(&wallet, held, &cost);
             leave(&gates, &entered);
         });
     });
@@ -165,6 +178,7 @@ fn tell_percentiles(threads: usize) {
             let (shared, start) = (Arc::clone(&shared), Arc::clone(&start));
             std::thread::spawn(move || {
                 let (gates, wallet) = &*shared;
+                let fast = wallet.lock().unwrap().fast_path();
                 let (asked, cost) = (asks(HELD), asks(COST));
                 let mut times = [(); 2].map(|()| Histogram::<u64>::new(3).unwrap());
                 start.wait();
@@ -172,14 +186,12 @@ fn tell_percentiles(threads: usize) {
                     let before = Instant::now();
                     let entered = pass(gates);
                     let passed = Instant::now();
-                    let held = hold(&mut wallet.lock().unwrap(), black_box(&asked));
+                    let held = hold(&fast, wallet, black_box(&asked));
+                    let ended = Instant::now();
                     for (times, began) in times.iter_mut().zip([before, passed]) {
-                        times.record(u64::try_from(began.elapsed().as_nanos()).unwrap()).unwrap();
+                        times.record(u64::try_from((ended - began).as_nanos()).unwrap()).unwrap();
                     }
-                    let mut wallet = wallet.lock().unwrap();
-                    black_box(wallet.settle(held, &cost));
-                    flush(&mut wallet);
-                    drop(wallet);
+                    settle(wallet, held, &cost);
                     leave(gates, &entered);
                 }
                 times

@@ -12,10 +12,14 @@
 //! given back cannot be spent from the moment of the decision, and is reported only once the decision is durable. The
 //! wallet does no I/O: the shell makes [`Record`]s durable in the order given and says so by [`Wallet::written`], and
 //! carries reports and grants to and from central in any order, any number of times.
+//!
+//! Credit below a durable ceiling is put on offer, and most calls take it through the [`FastPath`], without the wallet.
 
 mod account;
+mod allowance;
 mod central;
 mod demand;
+mod fast_path;
 mod held;
 mod journal;
 mod line;
@@ -23,7 +27,9 @@ mod recalls;
 mod users;
 mod waiting;
 
+use std::borrow::Cow;
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
 use base::{Amount, BudgetId, Era, Incarnation, Mono, Name, WindowId};
@@ -31,6 +37,7 @@ use wire::catalog::Budget;
 use wire::ledger::Charge;
 
 use account::Account;
+pub use fast_path::{FastPath, Partial, Taken};
 pub use journal::{Mark, Record, Recovered};
 pub use line::Facts;
 use line::Line;
@@ -65,6 +72,7 @@ pub struct Wallet {
     attached: bool,
     /// By budget, or by end user's account of one.
     lines: BTreeMap<BudgetId, Line>,
+    fast: Arc<FastPath>,
     users: Users,
     /// Earlier incarnations, until central closed them.
     former: BTreeMap<Incarnation, Life>,
@@ -228,24 +236,13 @@ impl Wallet {
         sums.into_iter()
     }
 
-    /// The share of a budget that is spent, in thousandths, its limit and what is spent, as far as central said.
-    #[must_use]
-    pub fn used(&self, budget: BudgetId) -> Option<(u64, Amount, Amount)> {
-        self.lines.get(&budget)?.used()
-    }
-
     /// How a budget's open window stands here. `None`: it is not configured, or of a user who is not remembered.
     #[must_use]
     pub fn stands(&self, budget: BudgetId) -> Option<Stands> {
         Some(self.lines.get(&budget)?.stands())
     }
 
-    /// Asks for a hold of each amount, all or none. Decides at once, and never waits itself. What costs nothing needs
-    /// no hold; a budget named twice is held for the sum.
-    pub fn ask(&mut self, asks: &[(BudgetId, Amount)], now: Mono) -> Decision {
-        if is_plain(asks) { self.ask_plain(asks, now) } else { self.ask_plain(&plain(asks), now) }
-    }
-
+    /// The slow path: decides with all credit of the call's budgets in hand.
     fn ask_plain(&mut self, asks: &[(BudgetId, Amount)], now: Mono) -> Decision {
         self.meet(asks);
         if let Some(refused) = self.refuse_at_once(asks, now) {
@@ -253,6 +250,7 @@ impl Wallet {
         }
         for (id, amount) in asks {
             if let Some(line) = self.lines.get_mut(id) {
+                line.withdraw();
                 line.demand.asked(*amount, now);
             }
         }
@@ -272,7 +270,7 @@ impl Wallet {
         for (budget, amount) in asks {
             if let Some(line) = self.lines.get_mut(budget) {
                 line.waiting.add(*amount);
-                line.plan(*budget, self.current, &mut self.outbox);
+                line.plan(*budget, self.current, &mut self.outbox, &self.fast);
             }
         }
         self.urgent = true;
@@ -297,9 +295,7 @@ impl Wallet {
                 charges.push(Charge { budget: part.budget, window: part.window, amount, overrun });
             }
         }
-        if held.parts.iter().any(|part| self.lines.get(&part.budget).is_some_and(Line::may_serve)) {
-            self.serve();
-        }
+        self.serve_after(&held);
         Settled { incarnation, charges }
     }
 
@@ -412,7 +408,7 @@ impl Wallet {
                 line.uncover(asked(asks, part.budget));
                 self.urgent = true;
             }
-            line.plan(part.budget, self.current, &mut self.outbox);
+            line.plan(part.budget, self.current, &mut self.outbox, &self.fast);
         }
         Held { incarnation, parts }
     }
@@ -425,7 +421,7 @@ impl Wallet {
     }
 
     fn part(&self, budget: BudgetId, amount: Amount) -> Option<Part> {
-        let line = self.lines.get(&budget)?;
+        let line = self.lines.get(&budget).filter(|line| !line.is_over_limit())?;
         let open = line.open();
         if let Some((window, account)) = open
             && self.usable(account) >= amount
@@ -439,14 +435,14 @@ impl Wallet {
     #[cfg(not(test))]
     #[expect(clippy::unused_self, reason = "a test's variant looks at its planted fault")]
     fn usable(&self, account: &Account) -> Amount {
-        account.usable()
+        account.unreserved()
     }
 
     #[cfg(test)]
     fn usable(&self, account: &Account) -> Amount {
         match self.mutant {
             Some(Mutant::IgnoreCeiling) => account.available(),
-            Some(Mutant::ReportReturnsEarly) | None => account.usable(),
+            Some(Mutant::ReportReturnsEarly) | None => account.unreserved(),
         }
     }
 
@@ -454,13 +450,27 @@ impl Wallet {
         if incarnation == self.current {
             if let Some(line) = self.lines.get_mut(&part.budget) {
                 line.settle(part, charge);
-                line.plan(part.budget, self.current, &mut self.outbox);
+                line.plan(part.budget, self.current, &mut self.outbox, &self.fast);
             }
             return;
         }
-        let life = incarnation.and_then(|incarnation| self.former.get_mut(&incarnation));
-        if let Some(account) = life.and_then(|life| life.accounts.get_mut(&(part.budget, part.window))) {
+        if let Some(account) = self.account(incarnation, part) {
             account.settle(part.amount, charge);
+        }
+    }
+
+    /// The account that a part was taken from.
+    fn account(&mut self, incarnation: Option<Incarnation>, part: &Part) -> Option<&mut Account> {
+        if incarnation == self.current {
+            return self.lines.get_mut(&part.budget)?.account(part.window);
+        }
+        self.former.get_mut(&incarnation?)?.accounts.get_mut(&(part.budget, part.window))
+    }
+
+    /// Serves calls that wait, if the end of a hold made room for one.
+    fn serve_after(&mut self, held: &Held) {
+        if held.parts.iter().any(|part| self.lines.get(&part.budget).is_some_and(Line::may_serve)) {
+            self.serve();
         }
     }
 
@@ -501,7 +511,7 @@ impl Wallet {
         self.serve();
         for (id, line) in &mut self.lines {
             line.give_back_recalled();
-            line.plan(*id, self.current, &mut self.outbox);
+            line.plan(*id, self.current, &mut self.outbox, &self.fast);
         }
     }
 
@@ -511,6 +521,7 @@ impl Wallet {
             return Refused { budget: BudgetId::default(), why: Why::Unavailable };
         };
         let why = match self.lines.get(budget) {
+            Some(line) if line.is_over_limit() => line.exceeded(waited),
             Some(line) if line.lacks_only_ceiling(*amount) => Why::Journal,
             Some(line) if self.attached && !line.can_hope_for(*amount) => line.exceeded(waited),
             // Central said that there is enough, and did not give it: its leader may be lost.
@@ -530,7 +541,10 @@ fn is_plain(asks: &[(BudgetId, Amount)]) -> bool {
         && asks.is_sorted_by(|(one, _amount), (other, _amount_too)| one < other)
 }
 
-fn plain(asks: &[(BudgetId, Amount)]) -> Vec<(BudgetId, Amount)> {
+fn plain(asks: &[(BudgetId, Amount)]) -> Cow<'_, [(BudgetId, Amount)]> {
+    if is_plain(asks) {
+        return Cow::Borrowed(asks);
+    }
     let mut sums = BTreeMap::new();
     for (budget, amount) in asks.iter().filter(|(_budget, amount)| *amount > Amount::ZERO) {
         let sum: &mut Amount = sums.entry(*budget).or_default();
@@ -555,6 +569,8 @@ pub(crate) enum Mutant {
 
 #[cfg(test)]
 mod economy;
+#[cfg(test)]
+mod interleavings;
 #[cfg(test)]
 mod law;
 #[cfg(test)]

@@ -93,7 +93,7 @@ impl Drop for Hold {
 impl Purse {
     fn settle(&self, held: Held, receipt: Receipt, actual: &[(BudgetId, Amount)]) -> Receipt {
         self.change(|state| {
-            state.open = state.open.saturating_sub(1);
+            self.count_closed();
             state.bill(held, receipt, actual)
         })
     }
@@ -102,7 +102,7 @@ impl Purse {
     fn release(&self, held: Held) {
         self.change(|state| {
             drop(state.wallet.settle(held, &[]));
-            state.open = state.open.saturating_sub(1);
+            self.count_closed();
         });
     }
 }
@@ -176,7 +176,7 @@ impl Waiting {
 impl Purse {
     /// A call that waited goes without a hold.
     fn no_hold(&self, refused: Refused) -> Refusal {
-        self.change(|state| state.open = state.open.saturating_sub(1));
+        self.count_closed();
         self.refusal(refused)
     }
 }

@@ -96,7 +96,10 @@ impl Purse {
     /// Whether everything was settled, sent and closed.
     pub(crate) fn is_settled(&self) -> bool {
         let state = self.shared.state.lock();
-        state.open == 0 && state.wallet.is_quiet() && state.wallet.is_closed() && state.spool.is_empty()
+        self.open_calls() == 0
+            && state.wallet.is_quiet()
+            && state.wallet.is_closed()
+            && state.spool.is_empty()
     }
 
     /// Waits until central should hear something.

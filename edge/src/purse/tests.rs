@@ -11,6 +11,7 @@ use base::{Amount, BudgetId, Era, Incarnation, Name, RequestId, Unit};
 use bytes::Bytes;
 use central_core::ledger::{Ledger, Registered};
 use edge_core::wallet::Record;
+use futures_util::FutureExt;
 use seam::{Bound, Boxed, Disk, DiskLock, File, Host, Open, Parts, Stopper};
 use wire::calendar::Zone;
 use wire::catalog::{Budget, Mode, Scope, Window};
@@ -31,6 +32,30 @@ async fn a_call_waits_for_its_first_credit_and_leaves_one_receipt() {
     world.settled().await;
     world.exchange().await;
     assert_eq!(world.row(), (Amount(7), true));
+}
+
+#[tokio::test(start_paused = true)]
+async fn holds_are_taken_and_thresholds_read_while_the_wallet_is_locked() {
+    let world = World::new(1_000).await;
+    let (first, ()) = tokio::join!(world.hold(10), world.exchange());
+    let locked = world.purse.shared.state.lock();
+    let holds = [(); 3].map(|()| world.hold(10).now_or_never());
+    let used = world.purse.used(BUDGET);
+    let held = locked.wallet.stands(BUDGET).map(|stands| stands.held);
+    drop(locked);
+    assert!(first.is_ok() && holds.iter().all(|hold| matches!(hold, Some(Ok(_)))));
+    assert_eq!((held, world.purse.open_calls()), (Some(Amount(40)), 4));
+    assert_eq!(used, Some((0, Amount(1_000), Amount::ZERO)));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_burst_raises_the_ceiling_before_it_reaches_it() {
+    let world = World::new(100_000).await;
+    let (_first, ()) = tokio::join!(world.hold(10), world.exchange());
+    let before = ceiling(&world.purse);
+    let _burst: Vec<_> =
+        (2..before.0 / 10).map(|_call| world.hold(10).now_or_never().unwrap().unwrap()).collect();
+    assert!(ceiling(&world.purse) > before);
 }
 
 #[tokio::test(start_paused = true)]

@@ -38,6 +38,18 @@ fn a_key_leads_to_its_holder_its_budgets_and_a_gate_that_outlives_the_snapshot()
     assert!(snapshots.load().principal(&KeyHash([8; 32])).is_none());
 }
 
+#[test]
+fn of_a_million_keys_only_those_in_the_configuration_have_a_gate() {
+    let limits = Limits { requests_per_s: Some(10), ..Limits::default() };
+    let (mut gates, mut former) = (BTreeMap::new(), Vec::<std::sync::Weak<_>>::new());
+    for first in (0..1_000_000).step_by(1_000) {
+        gates = callers::carry_over((first..first + 1_000).map(|key| (key, limits)), &gates, Mono::ZERO);
+        assert_eq!(gates.len(), 1_000);
+        assert!(former.iter().all(|gate| gate.strong_count() == 0), "gates go with their keys");
+        former = gates.values().map(Arc::downgrade).collect();
+    }
+}
+
 #[tokio::test]
 async fn watchers_hear_of_each_change() {
     let snapshots = Snapshots::new("here".parse().unwrap());

@@ -6,7 +6,7 @@ use base::{Amount, BudgetId, Incarnation, Name, WallMs, WindowId};
 use wire::catalog::Window;
 use wire::ledger::{GrantRow, Grants, Report, UsageRow, WindowState};
 
-use super::account::{Account, Holding};
+use super::account::{Account, Holding, narrow};
 use super::share::{Claim, share};
 use super::{Book, Edge, Ledger, Slot};
 use crate::LogMs;
@@ -16,6 +16,14 @@ const STALE_MS: u64 = 2_000;
 
 /// Rows to answer, by holder.
 type Answers = BTreeMap<(Name, Incarnation), BTreeSet<(BudgetId, WindowId)>>;
+
+/// Sums over an account's holders. They are the same in every answer of one entry, and so are made once.
+#[derive(Clone, Copy, Debug)]
+struct Sums {
+    spent: Amount,
+    /// The pool, and what live holders may give back.
+    attainable: u128,
+}
 
 impl Ledger {
     /// Merges edges' counters and grants what they ask for, all together, at the entry's time. The answers go to edges
@@ -36,7 +44,11 @@ impl Ledger {
                 book.distribute(budget, (self.now, self.clock), &self.edges, &mut answers);
             }
         }
-        answers.into_iter().map(|((edge, incarnation), rows)| self.answer(edge, incarnation, &rows)).collect()
+        let mut sums = BTreeMap::new();
+        answers
+            .into_iter()
+            .map(|((edge, incarnation), rows)| self.answer(edge, incarnation, &rows, &mut sums))
+            .collect()
     }
 
     fn hear(&mut self, edge: &Name, report: &Report, answers: &mut Answers, asked: &mut BTreeSet<BudgetId>) {
@@ -71,9 +83,8 @@ impl Ledger {
             {
                 book.claim((user, open), &holding, row, now);
                 rows.insert((row.budget, open));
-            }
-            // The answer to an ask may have been lost that brought credit of the window after.
-            if let Some(open) = open.filter(|open| book.knows((user, *open), &holding)) {
+            } else if let Some(open) = open.filter(|open| book.knows((user, *open), &holding)) {
+                // The answer to an ask may have been lost that brought credit of the window after.
                 rows.insert((row.budget, open));
             }
             asked.insert(row.budget);
@@ -90,11 +101,16 @@ impl Ledger {
         edge: Name,
         incarnation: Incarnation,
         rows: &BTreeSet<(BudgetId, WindowId)>,
+        sums: &mut BTreeMap<(BudgetId, WindowId), Sums>,
     ) -> (Name, Grants) {
         let holding = Holding::new(&edge, incarnation);
+        let live = is_live(&holding, &self.edges);
         let row = |(budget, window): &(BudgetId, WindowId)| {
             let book = self.books.get(&budget.budget())?;
-            Some(book.answer(*budget, *window, self.now, &holding, &self.edges))
+            let sums = sums
+                .entry((*budget, *window))
+                .or_insert_with(|| book.sums((budget.user(), *window), &self.edges));
+            Some(book.answer(*budget, *window, self.now, (&holding, live), *sums))
         };
         let rows = rows.iter().filter_map(row).collect();
         (edge, Grants { era: self.era, incarnation, rows })
@@ -107,8 +123,9 @@ impl Book {
         let Some(account) = self.accounts.get_mut(&(row.budget.user(), row.window)) else { return false };
         // Counters only rise, so that a row before one that was heard says nothing; and it may be of a time before its user was
         // forgotten, whose counters began anew.
-        let is_old = |number: u64| row.budget.user() != 0 && row.number < number;
-        if account.holders.get(holding).is_some_and(|holder| is_old(holder.number)) {
+        if row.budget.user() != 0
+            && account.holders.get(holding).is_some_and(|holder| row.number < holder.number)
+        {
             return true;
         }
         account.merge(holding, row.spent, row.returned);
@@ -187,17 +204,25 @@ impl Book {
         }
     }
 
+    fn sums(&self, slot: Slot, edges: &BTreeMap<Name, Edge>) -> Sums {
+        let nothing = Account::default();
+        let account = self.accounts.get(&slot).unwrap_or(&nothing);
+        let live = account.holders.iter().filter(|(holding, _holder)| is_live(holding, edges));
+        let unspent: u128 = live.map(|(_holding, holder)| u128::from(holder.unspent().0)).sum();
+        let pool = account.pool(account.limit(&self.budget));
+        Sums { spent: account.spent(), attainable: u128::from(pool.0) + unspent }
+    }
+
     fn answer(
         &self,
         budget: BudgetId,
         window: WindowId,
         now: WallMs,
-        holding: &Holding,
-        edges: &BTreeMap<Name, Edge>,
+        (holding, live): (&Holding, bool),
+        sums: Sums,
     ) -> GrantRow {
-        let nothing = Account::default();
-        let account = self.accounts.get(&(budget.user(), window)).unwrap_or(&nothing);
-        let holder = account.holders.get(holding).copied().unwrap_or_default();
+        let account = self.accounts.get(&(budget.user(), window));
+        let holder = account.and_then(|account| account.holders.get(holding)).copied().unwrap_or_default();
         let open = self.open(now) == Some(window);
         let state = match (open, holder.unspent() > Amount::ZERO) {
             (true, _) => WindowState::Open,
@@ -205,8 +230,9 @@ impl Book {
             (false, false) => WindowState::Settled,
         };
         let limit = self.budget.limit;
-        let left =
-            if open { account.attainable(account.limit(&self.budget), holding, edges) } else { Amount::ZERO };
+        // What it has itself cannot come to it.
+        let own = if live { holder.unspent() } else { Amount::ZERO };
+        let left = if open { narrow(sums.attainable.saturating_sub(own.0.into())) } else { Amount::ZERO };
         GrantRow {
             budget,
             window,
@@ -217,19 +243,10 @@ impl Book {
             state,
             keep: holder.keep,
             limit,
-            spent: account.spent(),
+            spent: sums.spent,
             left,
             exhausted: left == Amount::ZERO,
         }
-    }
-}
-
-impl Account {
-    /// Most that could still come to `holding`: the pool and what others may give back.
-    fn attainable(&self, limit: u128, holding: &Holding, edges: &BTreeMap<Name, Edge>) -> Amount {
-        let others =
-            self.holders.iter().filter(|(other, _holder)| *other != holding && is_live(other, edges));
-        others.fold(self.pool(limit), |sum, (_other, holder)| sum.saturating_add(holder.unspent()))
     }
 }
 

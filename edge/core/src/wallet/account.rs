@@ -1,16 +1,27 @@
 //! Counters of one (incarnation, budget, window), and how far the disk knows them.
+//!
+//! Credit on offer counts as if calls had taken it already: `spent + reserved ≤ ceiling`. Whatever lowers the ceiling empties
+//! the allowance first, so that the law holds whenever other threads take from it.
+
+use std::sync::Arc;
 
 use base::{Amount, Mono};
 use wire::ledger::UsageRow;
 
+use super::allowance::Allowance;
+
 /// Counters of one (incarnation, budget, window).
-#[derive(Clone, Debug, Default)]
+#[derive(Debug, Default)]
 pub(super) struct Account {
     granted: Amount,
     /// Given back by decision; durable as far as `durable` says.
     returned: Amount,
     spent: Amount,
-    held: Amount,
+    /// What calls hold and what is left of the allowance, together.
+    reserved: Amount,
+    pub(super) allowance: Arc<Allowance>,
+    /// All usable credit beyond this much is on offer; `None`: none is.
+    offers_beyond: Option<Amount>,
     durable: Level,
     /// The record on its way to the disk. One at a time.
     flying: Option<Level>,
@@ -38,20 +49,13 @@ pub(super) struct Level {
 
 impl Account {
     /// An account as its last record proves it: everything below the ceiling counts as spent.
-    pub(super) const fn recovered(level: Level) -> Self {
+    pub(super) fn recovered(level: Level) -> Self {
         Self {
             granted: level.granted,
             returned: level.returned,
             spent: level.ceiling,
-            held: Amount::ZERO,
             durable: level,
-            flying: None,
-            keep: None,
-            settled: false,
-            told: None,
-            numbers: (0, 0),
-            heard_returned: Amount::ZERO,
-            asking: false,
+            ..Self::default()
         }
     }
 
@@ -65,8 +69,8 @@ impl Account {
         self.granted
     }
 
-    pub(super) const fn held(&self) -> Amount {
-        self.held
+    pub(super) fn held(&self) -> Amount {
+        self.reserved.saturating_sub(self.allowance.left())
     }
 
     pub(super) const fn spent(&self) -> Amount {
@@ -97,7 +101,8 @@ impl Account {
 
     /// Whether nothing would be lost with it: central knows what was spent, all else went back, and nothing is on its way.
     pub(super) fn is_forgettable(&self) -> bool {
-        let is_settled = self.unspent() == Amount::ZERO && self.held == Amount::ZERO && self.flying.is_none();
+        let is_settled =
+            self.unspent() == Amount::ZERO && self.reserved == Amount::ZERO && self.flying.is_none();
         let all_is_told = self.told.is_some_and(|(row, _at)| {
             let wants = row.want > Amount::ZERO || row.waiting > Amount::ZERO;
             !wants && row.spent == self.spent && row.returned == self.returned
@@ -125,8 +130,8 @@ impl Account {
         self.durable.returned
     }
 
-    pub(super) const fn used(&self) -> Amount {
-        self.spent.saturating_add(self.held)
+    pub(super) fn used(&self) -> Amount {
+        self.spent.saturating_add(self.held())
     }
 
     /// Credit neither settled nor given back; holds included.
@@ -135,8 +140,8 @@ impl Account {
     }
 
     /// Credit that no call holds.
-    pub(super) const fn available(&self) -> Amount {
-        self.unspent().saturating_sub(self.held)
+    pub(super) fn available(&self) -> Amount {
+        self.unspent().saturating_sub(self.held())
     }
 
     /// What may be spent or held whatever the disk keeps of the records on their way.
@@ -147,10 +152,40 @@ impl Account {
 
     /// What a new hold may take at once.
     pub(super) fn usable(&self) -> Amount {
+        self.unreserved().saturating_add(self.allowance.left())
+    }
+
+    /// The part of that which is not on offer, so that no other thread can take it.
+    pub(super) fn unreserved(&self) -> Amount {
         if base::mutant!(CeilingIgnored) {
-            return self.available();
+            return self.unspent().saturating_sub(self.reserved);
         }
-        self.ceiling().saturating_sub(self.used())
+        self.ceiling().saturating_sub(self.spent).saturating_sub(self.reserved)
+    }
+
+    /// Offers what is unreserved beyond `kept`.
+    pub(super) fn offer(&mut self, kept: Amount) {
+        let more = self.unreserved().saturating_sub(kept);
+        self.offers_beyond = Some(kept);
+        self.reserved = self.reserved.saturating_add(more);
+        self.allowance.add(more);
+    }
+
+    /// Offers what came free, unless the offer was withdrawn.
+    pub(super) fn refill(&mut self) {
+        if let Some(kept) = self.offers_beyond {
+            self.offer(kept);
+        }
+    }
+
+    /// Ends the offer. Until the next, no other thread changes what is held.
+    pub(super) fn withdraw(&mut self) {
+        self.offers_beyond = None;
+        self.drain();
+    }
+
+    fn drain(&mut self) {
+        self.reserved = self.reserved.saturating_sub(self.allowance.drain());
     }
 
     pub(super) fn grant(&mut self, granted: Amount) {
@@ -161,24 +196,28 @@ impl Account {
         self.granted = self.granted.max(granted);
     }
 
-    /// Takes a hold that fits; the caller looked.
+    /// Takes a hold that fits what is unreserved; the caller looked.
     pub(super) fn take(&mut self, amount: Amount) {
-        self.held = self.held.saturating_add(amount);
+        self.reserved = self.reserved.saturating_add(amount);
     }
 
     pub(super) fn settle(&mut self, hold: Amount, charge: Amount) {
         if base::mutant!(HoldLeaked) && charge == Amount::ZERO {
             return;
         }
-        self.held = self.held.saturating_sub(hold);
+        self.reserved = self.reserved.saturating_sub(hold);
         self.spent = self.spent.saturating_add(charge);
     }
 
-    /// Decides to give back up to `amount` of what no call holds. Whether that is anything.
-    pub(super) fn give_back(&mut self, amount: Amount) -> bool {
+    /// Decides to give back up to `amount` of what no call holds. How much that is.
+    pub(super) fn give_back(&mut self, amount: Amount) -> Amount {
+        if amount > Amount::ZERO {
+            self.drain();
+        }
         let amount = amount.min(self.available());
         self.returned = self.returned.saturating_add(amount);
-        amount > Amount::ZERO
+        self.refill();
+        amount
     }
 
     /// The next record to make durable, when one is due and none is on its way. `goal` is the ceiling wished for.
@@ -198,6 +237,7 @@ impl Account {
 
     /// As [`Self::next_level`], with the ceiling lowered to what is used: nothing more will be held.
     pub(super) fn last_level(&mut self) -> Option<Level> {
+        self.withdraw();
         let next = Level { granted: self.granted, returned: self.returned, ceiling: self.used() };
         if self.flying.is_some() || next == self.durable {
             return None;

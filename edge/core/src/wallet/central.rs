@@ -49,6 +49,7 @@ impl Wallet {
     pub fn welcome(&mut self, welcome: &Welcome) {
         self.era = welcome.era;
         self.attached = true;
+        self.fast.set_attached(true);
         self.urgent = true;
         let incarnation = welcome.incarnation;
         if self.current == Some(incarnation) || self.last >= Some(incarnation) {
@@ -67,6 +68,7 @@ impl Wallet {
     /// The session ended; another may come.
     pub fn detached(&mut self) {
         self.attached = false;
+        self.fast.set_attached(false);
         self.latency.asked = None;
         for line in self.lines.values_mut() {
             line.detached();
@@ -103,6 +105,7 @@ impl Wallet {
         let mut life = Life::default();
         for (budget, line) in &mut self.lines {
             let accounts = line.take_accounts().into_iter();
+            line.unlist(*budget, &self.fast);
             life.accounts.extend(accounts.map(|(window, account)| ((*budget, window), account)));
         }
         self.former.insert(current, life);
@@ -134,7 +137,7 @@ impl Wallet {
             if let Some(line) = self.lines.get_mut(&row.budget) {
                 self.urgent |= line.ask_again();
                 line.give_back_recalled();
-                line.plan(row.budget, self.current, &mut self.outbox);
+                line.plan(row.budget, self.current, &mut self.outbox, &self.fast);
             }
         }
     }
@@ -238,7 +241,7 @@ impl Wallet {
         }
         if let Some(line) = self.lines.get_mut(&mark.budget) {
             self.urgent |= line.ask_again();
-            line.plan(mark.budget, self.current, &mut self.outbox);
+            line.plan(mark.budget, self.current, &mut self.outbox, &self.fast);
         }
     }
 

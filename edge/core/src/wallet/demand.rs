@@ -33,15 +33,20 @@ pub(super) struct Demand {
 impl Demand {
     /// A call asks for a hold.
     pub(super) fn asked(&mut self, amount: Amount, now: Mono) {
-        self.measured.get_or_insert(now);
-        self.held = self.held.saturating_add(u128::from(amount.0));
-        self.largest = self.largest.max(amount);
-        self.noticed(now);
+        self.asked_together(amount, amount, now);
+    }
+
+    /// Calls asked for holds of `sum` in all, the last of them at `last`.
+    pub(super) fn asked_together(&mut self, sum: Amount, largest: Amount, last: Mono) {
+        self.measured.get_or_insert(last);
+        self.held = self.held.saturating_add(u128::from(sum.0));
+        self.largest = self.largest.max(largest);
+        self.noticed(last);
     }
 
     /// A call came by, whatever became of it.
-    pub(super) const fn noticed(&mut self, now: Mono) {
-        self.noticed = Some(now);
+    pub(super) fn noticed(&mut self, now: Mono) {
+        self.noticed = self.noticed.max(Some(now));
     }
 
     /// A hold was settled.

@@ -1,6 +1,8 @@
 //! What the law costs: wallets and the ledger in virtual time, over links with delays and disks that take a while.
 //! Shown: a budget is used to its last unit, calls hardly wait while it is rich, and unused credit comes back.
 
+mod mesh;
+
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -104,12 +106,25 @@ struct Edge {
     wallet: Wallet,
     delay: u64,
     syncing: bool,
+    /// Gone with its disk: it says and hears nothing more.
+    lost: bool,
     reported: u64,
     waits: BTreeMap<WaitId, Call>,
 }
 
+impl Edge {
+    fn held(&self) -> u64 {
+        self.wallet.stands(BUDGET).unwrap().held.0
+    }
+
+    fn unspent(&self) -> u64 {
+        self.wallet.stands(BUDGET).unwrap().free.0 + self.held()
+    }
+}
+
 #[derive(Debug)]
 struct World {
+    budget: Budget,
     ledger: Ledger,
     edges: Vec<Edge>,
     ms: u64,
@@ -119,6 +134,13 @@ struct World {
     charged: u64,
     refused: u64,
     waited: u64,
+    /// Calls whose hold was on offer to the fast path.
+    fast: u64,
+    /// Refusals while a twentieth of the budget was neither charged nor held, nor lost with an edge.
+    falsely_refused: u64,
+    /// What was settled, held or granted when the first call was refused.
+    first_refusal: Option<u64>,
+    last_admitted: u64,
 }
 
 impl World {
@@ -138,13 +160,13 @@ impl World {
         };
         let mut ledger = Ledger::default();
         ledger.set_budget(&budget);
-        let budgets = [(name, budget)].into();
+        let budgets = [(name, budget.clone())].into();
         let edge = |(at, delay): (usize, &u64)| {
             ledger.register(&edge_name(at), 1, None, None);
             let mut wallet = Wallet::new(Recovered::default());
             wallet.install(&budgets);
             wallet.welcome(&Welcome { level: 1, era: Era(0), incarnation: Incarnation(1) });
-            Edge { wallet, delay: *delay, syncing: false, reported: 0, waits: BTreeMap::new() }
+            Edge { wallet, delay: *delay, syncing: false, lost: false, reported: 0, waits: BTreeMap::new() }
         };
         let edges = delays.iter().enumerate().map(edge).collect();
         Self {
@@ -157,6 +179,11 @@ impl World {
             charged: 0,
             refused: 0,
             waited: 0,
+            fast: 0,
+            falsely_refused: 0,
+            first_refusal: None,
+            last_admitted: 0,
+            budget,
         }
     }
 
@@ -171,8 +198,11 @@ impl World {
 
     fn call(&mut self, at: usize, call: Call) {
         let now = self.now();
+        let open = self.edges[at].wallet.lines[&BUDGET].open();
+        self.fast +=
+            u64::from(open.is_some_and(|(_window, account)| account.allowance.left().0 >= call.hold));
         match self.edges[at].wallet.ask(&[(BUDGET, Amount(call.hold))], now) {
-            Decision::Held(held) => self.after(call.time, Event::Settle(at, held, call)),
+            Decision::Held(held) => self.admit(at, held, call),
             Decision::Wait { id, until } => {
                 self.waited += 1;
                 self.edges[at].waits.insert(id, call);
@@ -184,8 +214,20 @@ impl World {
         self.pump(at);
     }
 
+    fn admit(&mut self, at: usize, held: Held, call: Call) {
+        self.last_admitted = self.ms;
+        self.after(call.time, Event::Settle(at, held, call));
+    }
+
     fn again(&mut self, at: usize, call: Call) {
         self.refused += 1;
+        let taken: u64 =
+            self.edges.iter().map(|edge| if edge.lost { edge.unspent() } else { edge.held() }).sum();
+        self.falsely_refused += u64::from((self.charged + taken) * 20 <= self.budget.limit.0 * 19);
+        self.first_refusal.get_or_insert_with(|| {
+            let out: u128 = self.ledger.check().iter().map(|row| row.granted - row.returned).sum();
+            u64::try_from(out).unwrap()
+        });
         if call.tries > 1 {
             self.after(250, Event::Again(at, Call { tries: call.tries - 1, ..call }));
         }
@@ -199,6 +241,9 @@ impl World {
                 self.happen(event);
             }
             for at in 0..self.edges.len() {
+                if self.edges[at].lost {
+                    continue;
+                }
                 if self.ms.is_multiple_of(u64::try_from(TICK.as_millis()).unwrap()) {
                     let now = self.now();
                     self.edges[at].wallet.tick(now);
@@ -211,6 +256,12 @@ impl World {
 
     fn happen(&mut self, event: Event) {
         match event {
+            Event::Grants(at, _)
+            | Event::Synced(at, _)
+            | Event::Settle(at, ..)
+            | Event::Late(at, _)
+            | Event::Again(at, _)
+                if self.edges[at].lost => {}
             Event::Report(at, report) => self.after(COMMIT_MS, Event::Commit(vec![(at, report)])),
             Event::Commit(reports) => {
                 let named: Vec<_> = reports.into_iter().map(|(at, report)| (edge_name(at), report)).collect();
@@ -254,7 +305,7 @@ impl World {
         for (id, answer) in self.edges[at].wallet.decided() {
             let Some(call) = self.edges[at].waits.remove(&id) else { continue };
             match answer {
-                Ok(held) => self.after(call.time, Event::Settle(at, held, call)),
+                Ok(held) => self.admit(at, held, call),
                 Err(_why) => self.again(at, call),
             }
         }

@@ -18,6 +18,14 @@ fn no_budget_is_overspent_whatever_fails() {
 }
 
 #[test]
+fn the_fast_path_changes_no_decision() {
+    for seed in 0..200 {
+        let [fast, slow] = [false, true].map(|slow| World::new(seed, None).outcome(STEPS, slow));
+        assert_eq!(fast, slow, "seed {seed}");
+    }
+}
+
+#[test]
 fn the_auditor_finds_credit_reclaimed_at_expiry() {
     assert_found(Fault::ReclaimAtExpiry);
 }

@@ -1,14 +1,17 @@
 //! One budget at this edge: the open window's account, those that close, and what central last said of the budget.
 
+mod offer;
+
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use base::{Amount, BudgetId, Incarnation, Mono, WindowId};
-use wire::catalog::{Budget, Mode};
+use wire::catalog::{Budget, Mode, Window};
 use wire::ledger::{GrantRow, UsageRow, WindowState};
 
 use super::account::Account;
 use super::demand::Demand;
+use super::fast_path::{FastPath, Listing};
 use super::journal::{Mark, Record};
 use super::recalls::Recalls;
 use super::waiting::Lacks;
@@ -27,6 +30,8 @@ pub(super) struct Line {
     /// As configured; `None` once removed.
     terms: Option<Terms>,
     open: Option<(WindowId, Account)>,
+    /// What the fast path knows of the open account.
+    listed: Option<Listing>,
     closing: BTreeMap<WindowId, Account>,
     /// The newest window that central closed.
     closed: Option<WindowId>,
@@ -56,6 +61,8 @@ struct Terms {
     overdraft: Option<Amount>,
     /// Calls that may take credit before the journal is asked again.
     calls_ahead: u64,
+    /// Whether what is spent is a sum over many spans, and so says nothing beside the limit.
+    rolling: bool,
 }
 
 /// What central last said of the open window.
@@ -103,10 +110,11 @@ impl Line {
             Mode::Soft { overdraft } => Some(overdraft),
         };
         let calls_ahead = if budget.is_each_users() { CALLS_AHEAD.1 } else { CALLS_AHEAD.0 };
-        let terms = Some(Terms { limit: budget.limit, horizon, overdraft, calls_ahead });
+        let rolling = matches!(budget.window, Window::Rolling { .. });
+        let terms = Some(Terms { limit: budget.limit, horizon, overdraft, calls_ahead, rolling });
         if self.terms != terms {
-            // What central said belongs to the old terms.
-            (self.terms, self.facts) = (terms, None);
+            // What central said of another limit holds no more.
+            (self.terms, self.facts) = (terms, self.facts.filter(|facts| facts.limit == budget.limit));
         }
     }
 
@@ -132,7 +140,7 @@ impl Line {
         open.chain(self.closing.iter().map(|(window, account)| (*window, account)))
     }
 
-    fn account(&mut self, window: WindowId) -> Option<&mut Account> {
+    pub(super) fn account(&mut self, window: WindowId) -> Option<&mut Account> {
         match &mut self.open {
             Some((open, account)) if *open == window => Some(account),
             Some(_) | None => self.closing.get_mut(&window),
@@ -143,6 +151,13 @@ impl Line {
         self.open().map_or(Amount::ZERO, |(_window, account)| account.available())
     }
 
+    /// Whether central said that more of a strict budget is spent than its limit, as after that was lowered. Credit
+    /// that is still here, or that calls in progress leave, then pays for no new call.
+    pub(super) fn is_over_limit(&self) -> bool {
+        let binds = self.terms.as_ref().is_some_and(|terms| terms.overdraft.is_none() && !terms.rolling);
+        binds && self.facts.is_some_and(|facts| facts.spent > facts.limit)
+    }
+
     /// Whether nothing central could grant makes room for `amount`, as far as its last answer tells.
     pub(super) fn is_hopeless(&self, amount: Amount, now: Mono) -> bool {
         // What goes back just now comes into the pool, whatever central's last answer said of that.
@@ -150,7 +165,9 @@ impl Line {
             |(_window, account): (WindowId, &Account)| account.unspent().saturating_add(account.returning());
         let unspent = self.open().map_or(Amount::ZERO, own);
         match (&self.facts, &self.terms) {
-            (Some(facts), _) if now.since(facts.at) < FRESH => amount > unspent.saturating_add(facts.left),
+            (Some(facts), _) if now.since(facts.at) < FRESH => {
+                self.is_over_limit() || amount > unspent.saturating_add(facts.left)
+            }
             (_, Some(terms)) => amount > terms.limit.max(unspent),
             (_, None) => true,
         }
@@ -222,13 +239,6 @@ impl Line {
         self.uncovered = self.uncovered.saturating_add(amount);
     }
 
-    /// The share of the limit that is spent, in thousandths, as far as central said.
-    pub(super) fn used(&self) -> Option<(u64, Amount, Amount)> {
-        let facts = self.facts?;
-        let share = u128::from(facts.spent.0) * 1_000 / u128::from(facts.limit.0.max(1));
-        Some((u64::try_from(share).unwrap_or(u64::MAX), facts.limit, facts.spent))
-    }
-
     /// How it stands.
     pub(super) fn stands(&self) -> Stands {
         let (free, held) = self
@@ -260,6 +270,7 @@ impl Line {
 
     /// Measures demand and sets the target.
     pub(super) fn tick(&mut self, now: Mono, latency: Duration) {
+        self.collect();
         self.demand.tick(now);
         self.aim(now, latency);
     }
@@ -300,14 +311,20 @@ impl Line {
             // Calls here that wait only for their ceiling come before calls elsewhere.
             let idle = account.available().saturating_sub(self.waiting.fitting(account.available()));
             let amount = account.unspent().saturating_sub(keep).min(idle);
-            account.give_back(amount);
-            self.recalls.gave(amount);
+            self.recalls.gave(account.give_back(amount));
         }
     }
 
-    /// Makes the records that are due: ceilings ahead of use, returns, grants.
-    pub(super) fn plan(&mut self, budget: BudgetId, current: Option<Incarnation>, outbox: &mut Vec<Record>) {
+    /// Makes the records that are due: ceilings ahead of use, returns, grants. Then offers what is usable.
+    pub(super) fn plan(
+        &mut self,
+        budget: BudgetId,
+        current: Option<Incarnation>,
+        outbox: &mut Vec<Record>,
+        fast: &FastPath,
+    ) {
         let Some(incarnation) = current else { return };
+        self.collect();
         let goal = self.goal();
         let open = self.open.iter_mut().map(|(window, account)| (*window, account, goal));
         let closing = self.closing.iter_mut().map(|(window, account)| (*window, account, Amount::ZERO));
@@ -316,6 +333,8 @@ impl Line {
                 outbox.push(Record::Mark(Mark::new(incarnation, (budget, window), level)));
             }
         }
+        self.offer();
+        self.list(budget, incarnation, fast);
     }
 
     /// Makes records that prove exactly what was used.
@@ -332,13 +351,17 @@ impl Line {
 
     fn goal(&self) -> Amount {
         let Some((_window, account)) = self.open() else { return Amount::ZERO };
-        let calls = self.terms.as_ref().map_or(CALLS_AHEAD.0, |terms| terms.calls_ahead);
-        let (ahead, least) = self.demand.ahead(calls);
+        let (ahead, least) = self.ahead();
         let waits = self.waiting.least().is_some();
         if self.resting || (!waits && account.usable() >= least) {
             return Amount::ZERO;
         }
         account.used().saturating_add(ahead).saturating_add(self.waiting.sum())
+    }
+
+    /// By how much the ceiling runs ahead of use, and by how little at least.
+    fn ahead(&self) -> (Amount, Amount) {
+        self.demand.ahead(self.terms.as_ref().map_or(CALLS_AHEAD.0, |terms| terms.calls_ahead))
     }
 
     /// Takes central's word. Whether the row concerned anything this edge has or wants.
@@ -394,6 +417,7 @@ impl Line {
     }
 
     fn close_open(&mut self) {
+        self.withdraw();
         if let Some((window, account)) = self.open.take() {
             self.closing.insert(window, account);
             self.closed = self.closed.max(Some(window));
@@ -416,6 +440,7 @@ impl Line {
         (now, latency): (Mono, Duration),
         rows: &mut Vec<UsageRow>,
     ) {
+        self.collect();
         self.aim(now, latency);
         let want = self.want();
         let waiting = self.lack();
@@ -486,6 +511,7 @@ impl Line {
 
     /// The accounts, for an incarnation that becomes a former one.
     pub(super) fn take_accounts(&mut self) -> BTreeMap<WindowId, Account> {
+        self.withdraw();
         let mut accounts = std::mem::take(&mut self.closing);
         accounts.extend(self.open.take());
         (self.closed, self.facts, self.introduced, self.unanswered) = (None, None, None, None);

@@ -9,10 +9,10 @@ use wire::ledger::{GrantRow, Grants, WindowState};
 
 use super::{Decision, Held, Recalls, Record, Recovered, Wallet, Why};
 
-const ONE: BudgetId = BudgetId(1);
-const TWO: BudgetId = BudgetId(2);
-const FIRST: Incarnation = Incarnation(1);
-const START: Mono = Mono::from_nanos(1_000);
+pub(super) const ONE: BudgetId = BudgetId(1);
+pub(super) const TWO: BudgetId = BudgetId(2);
+pub(super) const FIRST: Incarnation = Incarnation(1);
+pub(super) const START: Mono = Mono::from_nanos(1_000);
 
 #[test]
 fn a_call_takes_from_all_its_budgets_or_from_none() {
@@ -190,7 +190,7 @@ fn a_soft_budget_pays_without_credit_and_counts_it_beside() {
     // Nothing is left, says central, and calls go on: whether they may is for thresholds to say.
     let nothing = GrantRow { spent: Amount(1_000), left: Amount::ZERO, exhausted: true, ..row(ONE, 0) };
     wallet.granted(&grants(nothing), START);
-    assert_eq!(wallet.used(ONE), Some((1_000, Amount(1_000), Amount(1_000))));
+    assert_eq!(wallet.fast.used(ONE), Some((1_000, Amount(1_000), Amount(1_000))));
     let beyond = held(&mut wallet, &[(ONE, Amount(700))]);
     let told = wallet.settle(beyond, &[(ONE, Amount(700))]).charges;
     assert_eq!((told[0].amount, told[0].overrun, told[0].window), (Amount::ZERO, Amount(700), WindowId(0)));
@@ -397,7 +397,19 @@ fn a_process_that_ends_in_good_order_is_charged_only_what_it_spent() {
     assert_eq!(again.finals()[0].rows, [(ONE, WindowId(0), Amount(3))]);
 }
 
-fn wallet() -> Wallet {
+#[test]
+fn the_fast_path_stays_open_while_a_call_waits_and_leaves_it_its_credit() {
+    let mut wallet = wallet();
+    grant(&mut wallet, ONE, 100);
+    assert!(matches!(wallet.ask(&[(ONE, Amount(60)), (TWO, Amount(1))], START), Decision::Wait { .. }));
+    assert!(matches!(wallet.fast.take(&[(ONE, Amount(41))], START), super::Taken::Short(_)));
+    assert!(matches!(wallet.fast.take(&[(ONE, Amount(40))], START), super::Taken::Low(_)));
+    wallet.granted(&grants(row(TWO, 1)), START);
+    flush(&mut wallet);
+    assert!(wallet.decided()[0].1.is_ok());
+}
+
+pub(super) fn wallet() -> Wallet {
     let mut wallet = Wallet::new(Recovered::default());
     wallet.install(&budgets());
     wallet.welcome(&Welcome { level: 1, era: Era(0), incarnation: FIRST });
@@ -421,7 +433,7 @@ fn budgets() -> BTreeMap<base::Name, Budget> {
     [ONE, TWO].map(|id| (budget(id).name, budget(id))).into()
 }
 
-fn row(budget: BudgetId, granted: u64) -> GrantRow {
+pub(super) fn row(budget: BudgetId, granted: u64) -> GrantRow {
     GrantRow {
         budget,
         window: WindowId(0),
@@ -438,12 +450,12 @@ fn row(budget: BudgetId, granted: u64) -> GrantRow {
     }
 }
 
-fn grants(row: GrantRow) -> Grants {
+pub(super) fn grants(row: GrantRow) -> Grants {
     Grants { era: Era(0), incarnation: FIRST, rows: vec![row] }
 }
 
 /// Credit that a call asked for and did not use.
-fn grant(wallet: &mut Wallet, budget: BudgetId, granted: u64) {
+pub(super) fn grant(wallet: &mut Wallet, budget: BudgetId, granted: u64) {
     drop(wallet.ask(&[(budget, Amount(granted))], START));
     wallet.granted(&grants(row(budget, granted)), START);
     flush(wallet);
@@ -453,7 +465,7 @@ fn grant(wallet: &mut Wallet, budget: BudgetId, granted: u64) {
     flush(wallet);
 }
 
-fn flush(wallet: &mut Wallet) -> Vec<Record> {
+pub(super) fn flush(wallet: &mut Wallet) -> Vec<Record> {
     let mut written = Vec::new();
     loop {
         let records = wallet.records();
@@ -467,7 +479,7 @@ fn flush(wallet: &mut Wallet) -> Vec<Record> {
     }
 }
 
-fn held(wallet: &mut Wallet, asks: &[(BudgetId, Amount)]) -> Held {
+pub(super) fn held(wallet: &mut Wallet, asks: &[(BudgetId, Amount)]) -> Held {
     match wallet.ask(asks, START) {
         Decision::Held(held) => held,
         other => panic!("{other:?}"),

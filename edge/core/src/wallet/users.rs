@@ -85,6 +85,7 @@ impl Wallet {
                 users.kept += 1;
                 return true;
             }
+            line.unlist(*account, &self.fast);
             let (farewell, next) = line.farewell(*account);
             users.farewells.extend(farewell);
             line.recalls.note(*account, &mut users.recalls);

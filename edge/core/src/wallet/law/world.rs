@@ -53,6 +53,10 @@ pub(super) struct World {
     /// Messages on their way: from or to which edge.
     net: Vec<(usize, Message)>,
     lossless: bool,
+    /// Calls pass the fast path by.
+    slow: bool,
+    /// It is compared with a world that takes the other path.
+    compared: bool,
     /// A disk was lost, and with it receipts.
     wiped: bool,
     auditor: Auditor,
@@ -80,6 +84,8 @@ impl World {
             nodes,
             net: Vec::new(),
             lossless: false,
+            slow: false,
+            compared: false,
             wiped: false,
             auditor: Auditor::default(),
             granted: BTreeMap::new(),
@@ -111,6 +117,16 @@ impl World {
             }
         }
         if self.fault.is_none() { self.quiesce() } else { Ok(()) }
+    }
+
+    /// What the ledger, the provider and the wallets know after so many steps, with or without the fast path.
+    pub(super) fn outcome(mut self, steps: u32, slow: bool) -> (Ledger, String) {
+        (self.slow, self.compared) = (slow, true);
+        (0..self.nodes.len()).for_each(|at| self.start(at));
+        (0..steps).for_each(|_step| self.step().unwrap());
+        let images: Vec<_> =
+            self.nodes.iter().filter_map(|node| Some(node.wallet.as_ref()?.image())).collect();
+        (self.ledger, format!("{:?} {images:?}", self.auditor))
     }
 
     fn step(&mut self) -> Result<(), String> {
@@ -275,7 +291,13 @@ impl World {
         self.calls += 1;
         let call = Call { number: self.calls, asks, costs };
         let Some(wallet) = &mut self.nodes[at].wallet else { return };
-        match wallet.ask(&call.asks, self.now) {
+        if self.compared {
+            // The fast path serves waiting calls when it undoes a hold; otherwise they might wait until the next tick.
+            wallet.serve();
+        }
+        let decision =
+            if self.slow { wallet.ask_plain(&call.asks, self.now) } else { wallet.ask(&call.asks, self.now) };
+        match decision {
             Decision::Held(held) => self.begin(at, held, call),
             Decision::Wait { id, .. } => drop(self.nodes[at].waits.insert(id, call)),
             Decision::Refused(_why) => {}

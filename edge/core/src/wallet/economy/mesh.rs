@@ -1,0 +1,109 @@
+//! The figures that docs/budgets.md states of twenty edges, 4 to 200 ms of round trip from central, under uneven demand that
+//! shifts: 1,000 calls a second, each holding two to four times what it costs for 0.1 to 0.9 s.
+
+use base::Amount;
+
+use super::{BUDGET, COMMIT_MS, Call, World};
+
+const EDGES: u64 = 20;
+/// One way, in milliseconds.
+const DELAYS: [u64; 5] = [2, 15, 40, 70, 100];
+/// About 100,000 calls.
+const LIMIT: u64 = 1_000_000;
+/// Demand moves to other edges this often.
+const SHIFT_MS: u64 = 10_000;
+
+#[test]
+fn twenty_edges_use_a_budget_up_before_they_refuse() {
+    let mut world = mesh();
+    world.exhaust();
+    assert!(world.first_refusal >= Some(LIMIT / 1_000 * 999), "{:?}", world.first_refusal);
+    assert!((LIMIT / 1_000 * 999..=LIMIT).contains(&world.charged), "{}", world.charged);
+    assert!(world.falsely_refused * 2_000 <= world.served, "{} of {}", world.falsely_refused, world.served);
+    assert!(world.fast * 100 >= world.served * 90, "{} of {} without the lock", world.fast, world.served);
+}
+
+#[test]
+fn an_edge_lost_with_its_disk_strands_only_its_own_credit() {
+    let mut world = mesh();
+    world.load(9_000);
+    world.edges[0].lost = true;
+    let stranded = world.edges[0].unspent();
+    world.exhaust();
+    assert!(world.first_refusal >= Some(LIMIT / 100 * 99), "{:?}", world.first_refusal);
+    assert!(stranded <= LIMIT / 100 * 6, "{stranded} at the busiest edge");
+    assert!((LIMIT / 1_000 * 999..=LIMIT).contains(&(world.charged + stranded)), "{}", world.charged);
+}
+
+#[test]
+fn idle_credit_is_back_within_two_seconds() {
+    let mut world = mesh();
+    world.load(5_000);
+    let took = world.time_until(|world| world.ledger.check()[0].outstanding == Amount::ZERO);
+    assert!(took <= 2_000, "{took} ms");
+}
+
+#[test]
+fn recalled_credit_is_back_within_six_tenths_of_a_second() {
+    let mut world = World::new(1_000, &[100, 100]);
+    for _call in 0..100 {
+        world.call(0, Call { hold: 10, cost: 0, time: 1, tries: 1 });
+        world.run(10);
+    }
+    assert!(world.edges[0].unspent() > 0);
+    world.call(1, Call { hold: 1_000, cost: 1_000, time: 1, tries: 1 });
+    // Until the answer that takes all of the budget to the other edge sets out.
+    let took = world.time_until(|world| world.edges[1].unspent() == 1_000) - world.edges[1].delay;
+    assert!(took <= 600, "{took} ms");
+}
+
+#[test]
+fn a_limit_lowered_below_what_is_spent_stops_every_edge_within_six_tenths_of_a_second() {
+    let mut world = mesh();
+    // The worst moment: the last reports of a tick were just answered.
+    world.load(5_000 + 100 + COMMIT_MS);
+    world.budget.limit = Amount(world.charged / 2);
+    world.ledger.set_budget(&world.budget);
+    let lowered = world.ms;
+    world.load(5_000);
+    let took = world.last_admitted - lowered;
+    assert!(took <= 600, "{took} ms");
+    assert!(world.edges.iter().all(|edge| edge.wallet.stands(BUDGET).unwrap().free == Amount::ZERO));
+}
+
+fn mesh() -> World {
+    World::new(LIMIT, &DELAYS.repeat(4))
+}
+
+impl World {
+    /// A call each millisecond. The busiest edge has 22 % of them, the quietest 2.5 %; those of a lost edge go to the next.
+    fn load(&mut self, ms: u64) {
+        for _step in 0..ms {
+            let drawn = self.ms.wrapping_mul(0x9E37_79B9_7F4A_7C15) >> 24;
+            let rank = (drawn % 1_000).pow(2) * EDGES / 1_000_000;
+            let at = usize::try_from((rank + self.ms / SHIFT_MS * 7) % EDGES).unwrap();
+            let at = (at + usize::from(self.edges[at].lost)) % self.edges.len();
+            let cost = 5 + drawn % 11;
+            self.call(at, Call { hold: cost * (2 + drawn % 3), cost, time: 100 + drawn % 797, tries: 8 });
+            self.run(1);
+        }
+    }
+
+    /// Calls come until six seconds after the first refusal; then their retries end.
+    fn exhaust(&mut self) {
+        while self.first_refusal.is_none() {
+            self.load(1);
+        }
+        self.load(6_000);
+        self.run(10_000);
+    }
+
+    /// Milliseconds until it is so; ten seconds at most.
+    fn time_until(&mut self, is_so: impl Fn(&Self) -> bool) -> u64 {
+        let began = self.ms;
+        while !is_so(self) && self.ms < began + 10_000 {
+            self.run(1);
+        }
+        self.ms - began
+    }
+}
