@@ -6,6 +6,7 @@
 
 pub mod admin;
 mod books;
+mod claims;
 pub mod config;
 pub mod consensus;
 mod explain;

@@ -1,18 +1,21 @@
 //! The path of a call, top to bottom: every stage takes what the one before it gave, so that none can be left out.
 
+use std::ops::ControlFlow::{self, Break, Continue};
 use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
-use base::{Code, KeyHash, Name, RegionName, RequestId};
+use base::{Code, KeyHash, Mono, Name, RegionName, RequestId};
 use dialect::Api;
 use edge_core::limits::Ask;
 use egress::Room;
+use futures_util::TryFutureExt as _;
 use http::header::{ALT_SVC, CONTENT_LENGTH, HeaderValue};
 use http::{HeaderMap, HeaderName, Request, Response};
 use seam::{Host, Late, Stop};
 use telemetry::record::{Recorder, Sampling};
 use telemetry::trace::{Context, Tracer};
+use wire::idempotency::{Claim, Key};
 
 use crate::admission::{self, Denied, Level, Permit};
 use crate::config::Guard;
@@ -23,6 +26,7 @@ use crate::debug;
 use crate::dice::Dice;
 use crate::dispatch::{Begun, Dispatcher};
 use crate::hall::Hall;
+use crate::idempotency::{self, Entry, Idempotency, Replayed};
 use crate::identity;
 use crate::ingress::{self, Allowed, Answer, Arrival, Asks, Flows, Upload, Verb, Via, Wanted};
 use crate::metrics::Counters;
@@ -67,6 +71,7 @@ pub(crate) struct Edge {
     pub(crate) metrics: Counters,
     pub(crate) recorder: Recorder,
     pub(crate) refusals: Refusals,
+    pub(crate) idempotency: Arc<Idempotency>,
     /// The scenarios that receipts tell.
     pub(crate) scenarios: Scenarios,
     pub(crate) sampling: Sampling,
@@ -148,6 +153,7 @@ fn arrive(
     let (trace, parent) = trace(edge, &headers);
     let via = Arc::clone(via);
     let behalf = ingress::behalf(&headers)?;
+    let idempotency_key = idempotency::key(&headers)?;
     Ok(Arrival {
         request,
         started,
@@ -158,6 +164,8 @@ fn arrive(
         via,
         headers,
         behalf,
+        idempotency_key,
+        claim: None,
         debug: false,
         trace,
         parent,
@@ -194,20 +202,46 @@ async fn call(edge: &Arc<Edge>, mut arrival: Arrival, body: Upload) -> Result<Re
     entering.decided = true;
     let known = std::mem::take(&mut entering.known);
     drop(entering);
-    let (call, route, permit) = match admitted {
-        Ok(admitted) => admitted,
+    let claim = arrival.claim.clone();
+    let result = match admitted {
+        Ok(Continue(admitted)) => make(edge, arrival, caller, identified, admitted).await,
+        Ok(Break(replayed)) => {
+            record::replayed(edge, &arrival, &caller, &known, &replayed);
+            edge.metrics.edge().idempotency("replayed");
+            Ok(replayed.response())
+        }
         Err(rejection) => {
-            return Err(refused(edge, &arrival, Some(&caller), &known, rejection));
+            arrival.claim = None;
+            Err(refused(edge, &arrival, Some(&caller), &known, rejection))
         }
     };
-    // From here on the call owes a receipt, whatever becomes of it.
+    match claim {
+        Some(claim) => Box::pin(claim.finish(result)).await,
+        None => result,
+    }
+}
+
+/// A call that may be made, where it may go, and what was taken for it.
+type Admitted = (Call, Route, Permit);
+
+/// Makes a call that was admitted. From here on it owes a receipt, whatever becomes of it.
+fn make(
+    edge: &Arc<Edge>,
+    arrival: Arrival,
+    caller: identity::Caller,
+    identified: Option<Mono>,
+    (call, route, permit): Admitted,
+) -> impl Future<Output = Result<Response<Answer>, Rejection>> {
+    let host = &edge.host;
+    if let Some(claim) = &arrival.claim {
+        claim.admitted();
+    }
     let waited_for_credit = permit.waited();
     let times = Times { identified, admitted: Some(host.now()), waited_for_credit, ..Times::default() };
     let (notices, rates) =
         (permit.notices.clone(), permit.allowance.headers(arrival.asks.form.api, host.wall()));
     let account = Account::open(edge, arrival, caller, &call, permit, times);
-    let told = answered(edge, call, route, account).await;
-    told.map(|mut response| {
+    answered(edge, call, route, account).map_ok(move |mut response| {
         response.headers_mut().extend(rates);
         for notice in notices {
             response.headers_mut().append(thresholds::HEADER, notice);
@@ -238,7 +272,7 @@ async fn answered(
 
 /// A known caller's call until it is admitted or refused. Dropped before that, its caller is gone: it is recorded too.
 struct Entering<'a> {
-    edge: &'a Edge,
+    edge: &'a Arc<Edge>,
     arrival: &'a mut Arrival,
     caller: &'a identity::Caller,
     known: Known,
@@ -246,10 +280,21 @@ struct Entering<'a> {
 }
 
 impl Entering<'_> {
-    async fn admitted(&mut self, body: Upload) -> Result<(Call, Route, Permit), Rejection> {
+    async fn admitted(&mut self, body: Upload) -> Result<ControlFlow<Replayed, Admitted>, Rejection> {
         let Self { edge, arrival, caller, known, .. } = self;
         let host = &edge.host;
         let mut call = read(edge, arrival, body, known).await?;
+        // Whether it was made before: ahead of limits and budgets, which the first call may have used up.
+        if let Some((hash, fingerprint)) = arrival.idempotency_key.zip(known.fingerprint) {
+            let principal = caller.principal();
+            let key = Key { hash, tenant: principal.tenant.clone() };
+            let claim = Claim { key, fingerprint, request: arrival.request };
+            let fallback = principal.idempotency_fallback;
+            match Box::pin(idempotency::enter(edge, claim, arrival.key?, fallback)).await? {
+                Entry::First(claim) => arrival.claim = Some(claim),
+                Entry::Repeat(replayed) => return Ok(Break(replayed)),
+            }
+        }
         // How much it says: counted where a model's tokenizer is known, estimated elsewhere.
         if let Some(offer) = caller.snapshot().offer(call.model()).cloned() {
             call.count(&edge.counting, host, &offer).await;
@@ -266,7 +311,7 @@ impl Entering<'_> {
             known.stood = edge.purse.stands(route.payers(), &route.asks());
             denied.told(host.now(), host.wall(), arrival.asks.form.api)
         })?;
-        Ok((call, route, permit))
+        Ok(Continue((call, route, permit)))
     }
 }
 
@@ -283,6 +328,7 @@ pub(crate) async fn read(
     let allowed = Allowed { limit: guard.body_bytes, within: guard.body_time, room: &edge.bodies };
     let body = body.read(&edge.host, announced, allowed).await?;
     known.bytes_in = body.len() as u64;
+    known.fingerprint = arrival.idempotency_key.map(|_key| idempotency::fingerprint(&arrival.asks, &body));
     let call = convert::read(&arrival.asks, body)?;
     (known.asked, known.stream) = (call.model().parse().ok(), call.stream());
     Ok(call)

@@ -23,6 +23,7 @@ pub(crate) fn catalog() -> Catalog {
             name: tenant.clone(),
             limits,
             max_stale_s: 3_600,
+            idempotency_fallback: wire::idempotency::Fallback::Refuse,
             weight: 1,
             priority: Priority::Interactive,
         },

@@ -25,6 +25,7 @@ use crate::counting::Counting;
 use crate::dice::Dice;
 use crate::dispatch::Dispatcher;
 use crate::hall::Hall;
+use crate::idempotency::{Idempotency, Remote};
 pub use crate::ingress::{BindError, TlsError};
 use crate::ingress::{Flows, Handler, Listeners};
 use crate::link::{self, Link, LinkError};
@@ -194,7 +195,8 @@ impl Node {
         let egress = Egress::new(&host, Options { tracer: tracer.clone(), ..serving });
         let (links, counting) = (mesh::Links::new(endpoint.clone()), Counting::new());
         let link = Link::open(&host, links.clone(), options, (&snapshots, &purse, &counting)).await;
-        let (view, flows, refusals) = (View::default(), Flows::default(), Refusals::default());
+        let (view, flows) = (View::default(), Flows::default());
+        let remote = Remote::new(&host, &links, &snapshots, &purse);
         let edge = Arc::new(Edge {
             host: host.clone(),
             node: identity.node.clone(),
@@ -210,7 +212,8 @@ impl Node {
             dispatcher: Dispatcher::new(&host, egress.clone(), links.clone(), view.clone()),
             metrics: Counters::new(metrics),
             recorder,
-            refusals: refusals.clone(),
+            refusals: Refusals::default(),
+            idempotency: Idempotency::start(&host, remote, rest.clone()),
             scenarios: Scenarios::default(),
             sampling: config.record.sampling,
             tracer,
@@ -226,8 +229,7 @@ impl Node {
         let calls = Calls::new();
         drop(host.spawn("flows", flows.watch(host.clone(), config.guard.stall_time, rest.clone())));
         let follow = view.clone().follow(host.clone(), identity.node, snapshots, links, rest.clone());
-        let serving =
-            Serving { egress: egress.clone(), draining: drain.clone(), calls: calls.clone(), refusals };
+        let serving = Serving::of(&edge, egress.clone(), calls.clone());
         watch(&host, credentials, rest.clone());
         drop(host.spawn("links", follow));
         drop(host.spawn("peers", peers::serve(host.clone(), endpoint.clone(), serving)));
@@ -388,6 +390,7 @@ impl Running {
             let left = self.edge.gate.lock().in_progress().0;
             tracing::warn!(calls = left, "calls are cut off: they took longer than a drain may");
         }
+        self.edge.idempotency.flush().await;
     }
 
     /// Goes away as a process that dies, but for a word to the mesh.

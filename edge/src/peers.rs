@@ -12,6 +12,8 @@ use seam::{Host, Stop};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use wire::control::Opening;
 
+use crate::call::Edge;
+use crate::idempotency::Idempotency;
 use crate::refusals::Refusals;
 
 /// Calls of other nodes at once; more wait at their senders, which the mesh bounds too. And calls that were left.
@@ -24,6 +26,14 @@ pub(crate) struct Serving {
     pub(crate) draining: Stop,
     pub(crate) calls: Calls,
     pub(crate) refusals: Refusals,
+    pub(crate) idempotency: Arc<Idempotency>,
+}
+
+impl Serving {
+    pub(crate) fn of(edge: &Edge, egress: Egress, calls: Calls) -> Self {
+        let (draining, refusals) = (edge.draining.clone(), edge.refusals.clone());
+        Self { egress, draining, calls, refusals, idempotency: Arc::clone(&edge.idempotency) }
+    }
 }
 
 /// Serves other nodes until the endpoint is closed.
@@ -91,8 +101,16 @@ async fn connected(host: Host, connection: Connection, serving: Serving) {
                     }
                 }));
             }
+            Opening::Replay => {
+                let (idempotency, connection) = (Arc::clone(&serving.idempotency), connection.clone());
+                drop(host.spawn("replay", async move {
+                    if let Err(error) = idempotency.answer(&connection, sender, receiver).await {
+                        tracing::debug!(%error, "a stored answer was not wanted any more");
+                    }
+                }));
+            }
             // Dropping both directions resets the stream.
-            Opening::Control | Opening::Rpc | Opening::Status | Opening::Usage => {
+            Opening::Control | Opening::Rpc | Opening::Status | Opening::Usage | Opening::Claims => {
                 tracing::warn!(peer = %connection.peer(), "an edge answers calls only");
             }
         }

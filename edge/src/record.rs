@@ -5,10 +5,12 @@ use std::time::Duration;
 use base::{Code, ModelName, Mono, Name, NanoUsd};
 use edge_core::plan::Path;
 use telemetry::record::{CallRecord, Principal};
+use wire::idempotency::Digest;
 use wire::ledger::{Outcome, Usage};
 use wire::refusal::Stood;
 
 use crate::call::Edge;
+use crate::idempotency::Replayed;
 use crate::identity::Caller;
 use crate::ingress::Arrival;
 use crate::losses;
@@ -73,6 +75,8 @@ pub(crate) struct Known {
     pub(crate) asked: Option<ModelName>,
     pub(crate) stream: bool,
     pub(crate) bytes_in: u64,
+    /// The hash of its path and body, when it has an idempotency key.
+    pub(crate) fingerprint: Option<Digest>,
     /// The budget that refused it.
     pub(crate) budget: Option<Name>,
     /// The limit that did.
@@ -107,6 +111,24 @@ pub(crate) fn refused(
     });
 }
 
+/// Keeps the record of a call that got an earlier one's answer.
+pub(crate) fn replayed(edge: &Edge, arrival: &Arrival, caller: &Caller, known: &Known, replayed: &Replayed) {
+    if !edge.recorder.is_on() {
+        return;
+    }
+    edge.recorder.keep(CallRecord {
+        replay_of: Some(replayed.of.to_string()),
+        asked: known.asked.clone(),
+        stream: known.stream,
+        status: replayed.answer.status,
+        outcome: Outcome::Complete,
+        total_us: micros(edge.host.now().since(arrival.started)),
+        bytes_in: known.bytes_in,
+        bytes_out: replayed.answer.body.len() as u64,
+        ..blank(edge, arrival, Some(caller))
+    });
+}
+
 /// How a call that was not admitted ended.
 pub(crate) fn outcome(code: Code) -> Outcome {
     if code == Code::CallerGone { Outcome::CallerGone } else { Outcome::Failed }
@@ -134,6 +156,8 @@ fn blank(edge: &Edge, arrival: &Arrival, caller: Option<&Caller>) -> CallRecord 
         provider_key: None,
         scenario: arrival.behalf.scenario.clone(),
         user: arrival.behalf.named_user().map(|user| user.to_string()),
+        idempotency_key: arrival.idempotency_key.map(|key| key.to_string()),
+        replay_of: None,
         status: 0,
         outcome: Outcome::Failed,
         code: None,

@@ -4,6 +4,7 @@
 //! when to come back, in the error shape of the caller's API. Nothing internal is told: no addresses, no upstream's words unless the
 //! fault is the caller's.
 
+mod repeats;
 mod texts;
 
 use std::borrow::Cow;
@@ -104,6 +105,10 @@ impl Rejection {
         headers.insert(CONTENT_TYPE, JSON);
         if let Some(wait) = self.retry_after {
             headers.insert(RETRY_AFTER, HeaderValue::from(seconds(wait)));
+        }
+        // OpenAI's and Anthropic's clients repeat every 409 unless they are told not to.
+        if self.code == Code::IdempotencyKeyUsed {
+            headers.insert("x-should-retry", HeaderValue::from_static("false"));
         }
         if let Some(methods) = self.allow {
             headers.insert(ALLOW, HeaderValue::from_static(methods));

@@ -303,6 +303,9 @@ impl Open {
         let Some(hold) = permit.hold.take() else { return };
         let receipt = hold.settle(receipt, &bill.actual);
         let closed = Closed { open: &self, receipt: &receipt, ended };
+        if let Some(claim) = &self.arrival.claim {
+            claim.settled(&receipt, self.sent.pieces > 0);
+        }
         self.edge.metrics.closed(&closed);
         record::keep(&self.edge, &closed);
         spans::call(&self.edge, &closed);

@@ -110,6 +110,8 @@ pub struct Paid {
     pub features_off: Vec<String>,
     /// Its failed attempts that providers' budgets paid for.
     pub overhead: Vec<Overhead>,
+    /// The hash of its idempotency key.
+    pub idempotency_key: Option<String>,
 }
 
 /// What a failed attempt was charged to its provider's budgets.

@@ -169,7 +169,7 @@ pub(crate) fn sustained_calls(evidence: &Evidence) -> impl Iterator<Item = &Call
 
 /// Whether its caller was served.
 pub(crate) fn is_served(call: &Call) -> bool {
-    call.outcome == CallOutcome::Complete
+    matches!(call.outcome, CallOutcome::Complete | CallOutcome::Replayed)
 }
 
 /// For each region that a fault struck: how long after the fault the last of its calls began that was not served
@@ -313,7 +313,9 @@ fn bites(evidence: &Evidence, struck: &Struck) -> bool {
         slowest_before.filter_map(|call| call.ended.map(|ended| ended.since(call.started))).max();
     let call = history.ordinary_calls().any(|call| {
         let Some(ended) = call.ended.filter(|ended| during(*ended)) else { return false };
-        let wrong = !matches!(call.outcome, CallOutcome::Complete | CallOutcome::HungUp);
+        let wrong =
+            !matches!(call.outcome, CallOutcome::Complete | CallOutcome::Replayed | CallOutcome::HungUp)
+                && call.status != Some(409);
         let tries = history.served.iter().filter(|served| served.call == Some(call.id)).count();
         let slow = slowest_before.is_some_and(|before| ended.since(call.started) > before);
         wrong || slow || tries > 1 || !call.skipped.is_empty()

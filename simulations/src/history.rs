@@ -131,6 +131,8 @@ pub enum CallOutcome {
     Late,
     /// The run ended first.
     Abandoned,
+    /// Given the whole answer to an earlier call with its idempotency key.
+    Replayed,
 }
 
 /// A change of the configuration: adds the tenant [`Write::tenant`].

@@ -19,6 +19,7 @@ mod features;
 mod fresh;
 mod healed;
 mod held;
+mod idempotent;
 mod left;
 mod levels;
 mod linear;
@@ -88,6 +89,7 @@ pub const ALL: &[(&str, Judge)] = &[
     ("left", left::judge),
     ("yields", yields::judge),
     ("shares", shares::judge),
+    ("idempotent", idempotent::judge),
     ("ended", ended::judge),
     ("expect", expect::judge),
 ];

@@ -93,6 +93,10 @@ marks! {
     LeftWhileWaiting,
     /// A batch call was served once it had aged.
     BatchAged,
+    /// A repeat got the answer that another edge had given.
+    ReplayedElsewhere,
+    /// A repeat found its idempotency key used, and no answer.
+    IdempotencyKeyUsed,
 }
 
 /// The marks that a run hit.
@@ -174,6 +178,8 @@ fn is_hit(mark: Mark, evidence: &Evidence) -> bool {
         Mark::QueueFull => any_call(|call| call.code.as_deref() == Some("queue_full")),
         Mark::LeftWhileWaiting => left_while_waiting(evidence),
         Mark::EdgeMoved => edge_moved(evidence),
+        Mark::ReplayedElsewhere => replayed_elsewhere(evidence),
+        Mark::IdempotencyKeyUsed => any_call(|call| call.code.as_deref() == Some("idempotency_key_used")),
         Mark::ServedWithoutCentral => served_without_central(evidence),
         Mark::UsageEstimated => {
             history.served.iter().any(|served| served.end == ServedEnd::Complete && served.told.is_none())
@@ -206,6 +212,14 @@ fn left_while_waiting(evidence: &Evidence) -> bool {
         let is_late = wait.ended.since(wait.sent) > Duration::from_secs(1);
         is_late && wait.call.outcome == CallOutcome::HungUp && wait.served.is_none()
     })
+}
+
+fn replayed_elsewhere(evidence: &Evidence) -> bool {
+    let history = &evidence.history;
+    let first =
+        |call: &Call| history.calls.get(usize::try_from(history.extras.get(&call.id)?.answer_of?).ok()?);
+    let mut replays = history.calls.iter().filter(|call| call.outcome == CallOutcome::Replayed);
+    replays.any(|call| first(call).is_some_and(|first| first.edge != call.edge))
 }
 
 fn operated(evidence: &Evidence, what: &str) -> bool {

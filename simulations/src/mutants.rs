@@ -46,6 +46,7 @@ pub const fn scenarios(mutant: Mutant) -> &'static [&'static str] {
         Mutant::TakeNotUndone | Mutant::SecondChargeDropped => &["several-budgets"],
         Mutant::OverheadUnpaid => &["budgets-provider-dies"],
         Mutant::PaceIgnored => &["provider-keys"],
+        Mutant::ChargedKeyFreed => &["repeated-calls"],
         Mutant::ListIgnored | Mutant::UpstreamKept => &["catalog-at-work"],
         Mutant::WaiterKept | Mutant::WeightIgnored | Mutant::BatchUnyielding => {
             &["queues-under-load", "streams-at-the-door"]

@@ -215,7 +215,7 @@ impl Report {
 pub(crate) const fn outcome_name(outcome: CallOutcome) -> &'static str {
     match outcome {
         CallOutcome::Open | CallOutcome::Abandoned => "open",
-        CallOutcome::Complete => "complete",
+        CallOutcome::Complete | CallOutcome::Replayed => "complete",
         CallOutcome::Refused => "refused",
         CallOutcome::Failed => "failed",
         CallOutcome::Broken => "broken",

@@ -7,6 +7,7 @@ use base::{Epoch, Incarnation, Name, Stamp};
 use serde::{Deserialize, Serialize};
 use wire::catalog::Change;
 use wire::control::Welcome;
+use wire::idempotency::Verdict;
 use wire::ledger::{Charge, Grants, Receipt};
 
 use crate::ledger::{Decided, Undecided};
@@ -39,6 +40,8 @@ pub enum Reply {
     Refused(Refusal),
     /// An operator's decision, made now or before.
     Decided(Decided),
+    /// What became of claims to idempotency keys.
+    Claims(Verdict),
 }
 
 /// Why a command changed nothing.

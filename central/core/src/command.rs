@@ -7,6 +7,7 @@ use base::{Epoch, Name, NodeId, RegionName, WallMs};
 use serde::{Deserialize, Serialize};
 use wire::catalog::{Change, DEFAULT_KEY};
 use wire::control::{Hello, NodeAddr};
+use wire::idempotency::Ask;
 use wire::ledger::{FinalReport, ReceiptBatch, Report};
 
 use crate::Shipment;
@@ -83,6 +84,13 @@ pub enum Command {
     Decide(Decision),
     /// Receipts were taken by a store outside, or given up, and those that follow are sent next.
     Ship(Shipment),
+    /// An edge claims an idempotency key, or concludes claims.
+    Claims {
+        /// Which edge.
+        edge: Name,
+        /// What it asks.
+        ask: Ask,
+    },
 }
 
 /// Who registers.

@@ -6,6 +6,7 @@
 
 mod applied;
 pub mod catalog;
+mod claims;
 mod command;
 pub mod files;
 mod history;

@@ -13,6 +13,7 @@ use serde::{Deserialize, Serialize};
 use wire::catalog::{Budget, Catalog, Change, Scope, Window};
 use wire::control::NodeAddr;
 
+use crate::claims::Claims;
 use crate::ledger::Ledger;
 use crate::{
     Applied, Command, Effect, Entry, History, KeyOf, LogMs, Refusal, Registry, Reply, Sealed, Shipment, Usage,
@@ -40,6 +41,7 @@ pub struct State {
     /// Hashes of keys that were revoked and have since gone from the configuration.
     revoked: BTreeSet<KeyHash>,
     shipment: Shipment,
+    claims: Claims,
 }
 
 /// Numbers given to budgets. A budget that was removed and comes back with the same meaning gets its number again, and
@@ -66,6 +68,7 @@ impl State {
     pub fn apply(&mut self, revision: Revision, entry: &Entry) -> Applied {
         let now = Moment { at: entry.at, clock: entry.clock, stamp: Stamp { era: self.era, revision } };
         let mut effects = Vec::new();
+        self.claims.sweep(now.clock);
         let reply = match &entry.command {
             Command::Batch(commands) => {
                 Reply::Batch(commands.iter().map(|command| self.one(now, command, &mut effects)).collect())
@@ -90,6 +93,12 @@ impl State {
             Command::Joined(members) => self.joined(members),
             Command::Decide(decision) => self.decide(now, decision, effects),
             Command::Ship(next) => self.shipment.go_on(next),
+            Command::Claims { edge, ask } => {
+                let boot = |edge: &Name| {
+                    self.registry.edges.get(edge).filter(|node| !node.left).map(|node| node.boot)
+                };
+                Reply::Claims(self.claims.apply(now.clock, edge, ask, boot))
+            }
         }
     }
 
@@ -108,8 +117,8 @@ impl State {
 
     /// The log's clock, as of the last entry that told it.
     #[must_use]
-    pub const fn clock(&self) -> LogMs {
-        self.ledger.clock()
+    pub fn clock(&self) -> LogMs {
+        self.ledger.clock().max(self.claims.clock())
     }
 
     /// The configuration in force.

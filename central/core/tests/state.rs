@@ -54,6 +54,7 @@ fn tenant(name: &str) -> Object {
         name: name.parse().unwrap(),
         limits: Limits::default(),
         max_stale_s: 3_600,
+        idempotency_fallback: wire::idempotency::Fallback::Refuse,
         weight: 1,
         priority: Priority::Interactive,
     })

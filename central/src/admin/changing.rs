@@ -101,9 +101,11 @@ impl Door {
                 let epoch = self.consensus.read(central_core::State::epoch);
                 Ok(api::Changed { epoch, changed: true, text })
             }
-            Reply::Batch(_) | Reply::Superseded | Reply::Registered(_) | Reply::Decided(_) => {
-                Err(Refused::internal("the log answered another question"))
-            }
+            Reply::Batch(_)
+            | Reply::Superseded
+            | Reply::Registered(_)
+            | Reply::Decided(_)
+            | Reply::Claims(_) => Err(Refused::internal("the log answered another question")),
         }
     }
 }

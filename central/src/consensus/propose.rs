@@ -240,6 +240,7 @@ const fn is_idempotent(command: &Command) -> bool {
         | Command::RaiseLevel { .. }
         | Command::SetMembers(_)
         | Command::Joined(_)
+        | Command::Claims { .. }
         | Command::Decide(_)
         | Command::Ship(_) => true,
         // The second of two equal changes is a conflict, the second of two rollbacks another epoch.

@@ -8,6 +8,7 @@ use seam::{Host, Stop};
 use tokio::sync::watch;
 use wire::control::Opening;
 
+use crate::claims;
 use crate::consensus::Consensus;
 use crate::relay::Relay;
 use crate::sessions::Sessions;
@@ -99,10 +100,13 @@ impl Acceptor {
                 Ok(())
             }
             Opening::Call if peer.role == Role::Edge => self.call(connection, sender, receiver).await,
+            Opening::Claims if peer.role == Role::Edge => {
+                claims::answer(&self.consensus, &self.sessions, &peer.node, sender, receiver).await
+            }
             Opening::Rpc => self.consensus.answer(connection, sender, receiver).await,
             Opening::Status => self.overview.answer(connection, sender).await,
             Opening::Usage => self.usage.answer(&self.consensus, connection, sender, receiver).await,
-            Opening::Control | Opening::Call | Opening::Refusal => {
+            Opening::Control | Opening::Call | Opening::Refusal | Opening::Claims | Opening::Replay => {
                 tracing::warn!(%peer, ?opening, "a node opened a stream that it may not open here");
                 Ok(())
             }

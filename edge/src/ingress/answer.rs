@@ -91,6 +91,14 @@ impl Answer {
         Self(Inner::Flow(Flow { worker: flows.begin(Box::pin(work)), slot, ended: false }))
     }
 
+    /// The whole body, when it is here already.
+    pub(crate) const fn at_hand(&self) -> Option<&Bytes> {
+        match &self.0 {
+            Inner::Whole(bytes) => bytes.as_ref(),
+            Inner::Flow(_) => None,
+        }
+    }
+
     /// Length in bytes, when known.
     pub(crate) fn len(&self) -> Option<usize> {
         match &self.0 {

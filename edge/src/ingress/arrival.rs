@@ -7,8 +7,10 @@ use http::{HeaderMap, Uri};
 use ring::digest;
 use telemetry::trace::Context;
 use wire::catalog::Operation;
+use wire::idempotency::Digest;
 
 use super::{Asks, Via, query};
+use crate::idempotency::Guard;
 use crate::identity::Unknown;
 use crate::passes::Passes;
 
@@ -33,6 +35,10 @@ pub(crate) struct Arrival {
     pub(crate) headers: HeaderMap,
     /// On whose behalf, as its caller says.
     pub(crate) behalf: Behalf,
+    /// The hash of its idempotency key.
+    pub(crate) idempotency_key: Option<Digest>,
+    /// Its claim to that key, once it has it.
+    pub(crate) claim: Option<Arc<Guard>>,
     /// Whether hops, attempts and timings are asked for.
     pub(crate) debug: bool,
     /// This call's place in its trace.

@@ -54,7 +54,7 @@ pub(crate) struct Asks {
     pub(crate) model: String,
 }
 
-/// What a call wants of its model.
+/// What a call wants of its model. It grows at its end: fingerprints of requests hold its number.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum Verb {
     /// An answer; the body may ask for a stream.

@@ -123,6 +123,7 @@ impl Central {
                 name: tenant.clone(),
                 limits: Limits::default(),
                 max_stale_s: 3_600,
+                idempotency_fallback: wire::idempotency::Fallback::Refuse,
                 weight: 1,
                 priority: Priority::Interactive,
             }),

@@ -13,6 +13,7 @@ use wire::catalog::{Budget, Feature, Window};
 use super::Rejection;
 use crate::admission::{Denied, Level};
 use crate::convert::Unreadable;
+use crate::idempotency;
 use crate::identity::Unknown;
 use crate::ingress::{BadHeader, BodyError, NoCall, PRIORITY, USER};
 use crate::passes::Limited;
@@ -21,7 +22,7 @@ use crate::routing::NoRoute;
 use crate::settle::Stopped;
 
 /// When to come back after a limit on what is in progress: when something ends, nobody knows.
-const SOON: Duration = Duration::from_secs(1);
+pub(super) const SOON: Duration = Duration::from_secs(1);
 
 /// What a caller is told whose stream broke off.
 pub(super) const fn cut(code: Code) -> &'static str {
@@ -63,6 +64,7 @@ impl From<BadHeader> for Rejection {
     fn from(BadHeader(name): BadHeader) -> Self {
         let is = match name {
             USER => "1 to 256 bytes, once",
+            idempotency::HEADER => "1 to 255 printable ASCII characters, once",
             PRIORITY => "`interactive` or `batch`, once",
             _scenario => "one name of letters, digits, `-`, `_` and `.`",
         };

@@ -9,6 +9,7 @@ use base::{KeyHash, ModelName, Mono, Name, Priority, TenantName};
 use edge_core::limits::Gate;
 use seam::Lock;
 use wire::catalog::{Budget, Catalog, Key, Limits, Scope};
+use wire::idempotency::Fallback;
 
 /// A gate that calls of many connections pass. Locked for a few instructions, never across an await.
 pub type SharedGate = Arc<Lock<Gate>>;
@@ -28,6 +29,8 @@ pub struct Principal {
     pub debug: bool,
     /// The longest time its calls may be served from configuration that could not be refreshed.
     pub max_stale: Duration,
+    /// What becomes of its calls with an idempotency key while central cannot be asked.
+    pub idempotency_fallback: Fallback,
     /// The tenant's share where calls wait.
     pub weight: u32,
     /// How pressing its calls are at most.
@@ -103,6 +106,7 @@ impl Callers {
                     revoked: key.revoked,
                     debug: key.debug,
                     max_stale: Duration::from_secs(max_stale),
+                    idempotency_fallback: tenant.idempotency_fallback,
                     weight: tenant.weight,
                     priority: tenant.priority.max(key.priority),
                     tenant_gate: Arc::clone(tenant_gates.get(&key.tenant)?),

@@ -73,6 +73,7 @@ fn catalog() -> Catalog {
             name: tenant.clone(),
             limits: Limits::default(),
             max_stale_s: 60,
+            idempotency_fallback: wire::idempotency::Fallback::Refuse,
             weight: 1,
             priority: Priority::Interactive,
         },

@@ -146,6 +146,16 @@ codes! {
     Internal = "internal_error", 500, Node, No;
     /// So many calls wait already that this one may not; comes with Retry-After.
     QueueFull = "queue_full", 429, Upstream, No;
+    /// The first call with this idempotency key is in progress; comes with Retry-After.
+    IdempotencyInProgress = "idempotency_in_progress", 409, Caller, No;
+    /// The idempotency key was used with another path or body.
+    IdempotencyMismatch = "idempotency_mismatch", 422, Caller, No;
+    /// The first call with this idempotency key was charged, or may have been, and its answer cannot be replayed.
+    IdempotencyKeyUsed = "idempotency_key_used", 409, Caller, No;
+    /// The tenant, or the mesh, has as many idempotency keys as it may; comes with Retry-After.
+    IdempotencyKeysFull = "idempotency_keys_full", 429, Caller, No;
+    /// Central could not be asked about the idempotency key; the call was not made.
+    IdempotencyUnavailable = "idempotency_unavailable", 503, Mesh, No;
 }
 
 #[cfg(test)]

@@ -98,6 +98,8 @@ mutants! {
     WeightIgnored,
     /// Batch calls wait as interactive ones do.
     BatchUnyielding,
+    /// A call whose caller left frees its idempotency key, though it was charged.
+    ChargedKeyFreed,
 }
 
 /// Whether a mutant is planted: `if base::mutant!(LostSync) { … }`.

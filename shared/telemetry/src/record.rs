@@ -59,6 +59,10 @@ pub struct CallRecord {
     pub scenario: Option<Name>,
     /// The hash of the end user that the caller named.
     pub user: Option<String>,
+    /// The hash of its idempotency key.
+    pub idempotency_key: Option<String>,
+    /// The request whose answer it was given again.
+    pub replay_of: Option<String>,
     /// HTTP status sent.
     pub status: u16,
     /// How the call ended.
@@ -416,6 +420,8 @@ mod tests {
             provider_key: None,
             scenario: None,
             user: None,
+            idempotency_key: None,
+            replay_of: None,
             status: 200,
             outcome: Outcome::Complete,
             code: None,

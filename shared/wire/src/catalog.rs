@@ -13,6 +13,7 @@ use base::{
 use serde::{Deserialize, Serialize};
 
 use crate::calendar::Zone;
+use crate::idempotency::Fallback;
 
 mod dialect;
 mod thresholds;
@@ -50,6 +51,8 @@ pub struct Tenant {
     pub weight: u32,
     /// How pressing its calls are at most.
     pub priority: Priority,
+    /// What becomes of its calls with an idempotency key while central cannot be asked.
+    pub idempotency_fallback: Fallback,
 }
 
 /// One of a tenant's applications.

@@ -23,6 +23,10 @@ pub enum Opening {
     Usage,
     /// A central node asks an edge whether and why it refused a call.
     Refusal,
+    /// An edge claims an idempotency key at central, or concludes claims.
+    Claims,
+    /// An edge asks another for a stored answer.
+    Replay,
 }
 
 /// What an edge sends.

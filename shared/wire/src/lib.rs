@@ -10,6 +10,7 @@ pub mod catalog;
 pub mod codec;
 pub mod control;
 pub mod frame;
+pub mod idempotency;
 pub mod ledger;
 pub mod refusal;
 

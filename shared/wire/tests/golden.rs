@@ -41,6 +41,22 @@ fn dialects() {
 }
 
 #[test]
+fn idempotency() {
+    use wire::idempotency::{Ask, Claim, Conclusion, Digest, Holder, Key, Replay, StoredAnswer, Verdict};
+
+    let (request, fingerprint) = (RequestId(7), Digest([2; 16]));
+    let claim =
+        Claim { key: Key { hash: Digest([1; 16]), tenant: "acme".parse().unwrap() }, fingerprint, request };
+    let ends = [Conclusion::Release, Conclusion::Keep(Outcome::Cut)].map(|end| (claim.clone(), end));
+    let holder = Holder { request, fingerprint, edge: "e1".parse().unwrap(), outcome: Some(Outcome::Lost) };
+    let verdicts = [Verdict::Granted, Verdict::Taken(holder), Verdict::Full, Verdict::Concluded];
+    golden("claims", &(Opening::Claims, Ask::Claim(claim), Ask::Conclude(ends.into()), verdicts));
+    let head =
+        StoredAnswer { status: 200, headers: vec![("a".to_owned(), vec![1])], body: bytes::Bytes::new() };
+    golden("replay", &(Opening::Replay, Replay { request, api_key: KeyHash([3; 32]) }, head));
+}
+
+#[test]
 fn openings() {
     golden("openings", &[Opening::Control, Opening::Call, Opening::Rpc]);
     golden("opening-status", &Opening::Status);
@@ -378,6 +394,7 @@ fn all_objects() -> Vec<Object> {
             name: "acme".parse().unwrap(),
             limits,
             max_stale_s: 86_400,
+            idempotency_fallback: wire::idempotency::Fallback::Refuse,
             weight: 3,
             priority: Priority::Interactive,
         }),

@@ -2,6 +2,7 @@
 //! up at any moment, may ask again.
 
 mod exchange;
+mod repeats;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,6 +15,7 @@ use crate::history::{Call, CallOutcome, Recorder};
 use crate::scenario::{Crowd, Load};
 use crate::schedule::CallerPlan;
 use exchange::Request;
+use repeats::Repeated;
 
 /// Before a call is asked again.
 const BEFORE_RETRY: Duration = Duration::from_millis(250);
@@ -46,6 +48,8 @@ pub struct Caller {
     plan: CallerPlan,
     setup: CallerSetup,
     random: Random,
+    /// What it asks every time, when it repeats one request.
+    repeated: Option<Repeated>,
 }
 
 /// When a caller hangs up.
@@ -70,7 +74,7 @@ impl Caller {
     /// A caller on `host` who draws from `random`.
     #[must_use]
     pub const fn new(host: Host, plan: CallerPlan, setup: CallerSetup, random: Random) -> Self {
-        Self { host, plan, setup, random }
+        Self { host, plan, setup, random, repeated: None }
     }
 
     /// Calls until `stop`; the last call is let end.
@@ -98,14 +102,25 @@ impl Caller {
             None => self.setup.dns.edges(&self.plan.region, self.random.below(1 << 16)),
         };
         let most = self.setup.load.max_tokens.draw(&mut self.random).max(1);
+        let most = self.repeated.as_ref().map_or(most, |repeated| repeated.most);
+        let idempotency_key = self.repeated.as_ref().map(|repeated| repeated.key);
         let hang_up = self.hang_up(call.stream);
         let [strict, free] = self.setup.keys;
         let key = if self.plan.strict { strict } else { free };
         let crowd = self.setup.crowd.as_ref();
         let key = crowd.map_or_else(|| key.to_owned(), |crowd| crowd.secret());
         let recorder = self.setup.recorder.clone();
-        let tools = self.setup.load.tools && call.id.is_multiple_of(2);
-        let request = Request { host: self.host.clone(), recorder, id: call.id, key, most, tools, hang_up };
+        let tools = self.setup.load.tools && idempotency_key.unwrap_or(call.id).is_multiple_of(2);
+        let request = Request {
+            host: self.host.clone(),
+            recorder,
+            id: call.id,
+            key,
+            most,
+            tools,
+            hang_up,
+            idempotency_key,
+        };
         request.run(&call, &edges).await
     }
 
@@ -130,6 +145,10 @@ impl Caller {
     }
 
     async fn call_until_answered(&mut self) {
+        let idempotent = self.setup.load.idempotent;
+        if idempotent.0 > 0 && idempotent.draw(&mut self.random) {
+            return Box::pin(self.call_repeatedly()).await;
+        }
         let mut call = self.call(None, None).await;
         for _again in 0..self.setup.load.retries {
             let worth_it = match call.outcome {
@@ -139,6 +158,7 @@ impl Caller {
                 | CallOutcome::Complete
                 | CallOutcome::Short
                 | CallOutcome::Foreign
+                | CallOutcome::Replayed
                 | CallOutcome::HungUp
                 | CallOutcome::Late
                 | CallOutcome::Abandoned => false,
@@ -151,11 +171,19 @@ impl Caller {
         }
     }
 
-    fn begin(&mut self, retry_of: Option<u64>) -> Call {
+    /// The model to ask, and whether for a stream.
+    fn wish(&mut self) -> (String, bool) {
+        if let Some(repeated) = &self.repeated {
+            return (repeated.model.clone(), repeated.stream);
+        }
         let models = &self.setup.models;
         let at = usize::try_from(self.random.below(models.len() as u64)).unwrap_or(0);
         let model = models.get(at).cloned().unwrap_or_default();
-        let stream = self.setup.load.streamed.draw(&mut self.random);
+        (model, self.setup.load.streamed.draw(&mut self.random))
+    }
+
+    fn begin(&mut self, retry_of: Option<u64>) -> Call {
+        let (model, stream) = self.wish();
         let crowd = self.setup.crowd.clone();
         let batch = crowd.as_ref().is_some_and(|crowd| crowd.batch.draw(&mut self.random));
         let started = self.setup.recorder.now();

@@ -133,6 +133,8 @@ impl ModelServer {
         let path = request.uri().path().to_owned();
         let key =
             request.headers().get(AUTHORIZATION).and_then(|value| value.to_str().ok()).map(str::to_owned);
+        // Repeats of one request have one prompt, and name themselves in a header.
+        let named = request.headers().get("baggage").and_then(|value| reply::call_in(value.to_str().ok()?));
         let body = request.into_body().collect().await.map_err(|_gone| BrokeOff)?.to_bytes();
         if path != "/v1/chat/completions" {
             return Ok(plain(StatusCode::OK, &json!({"status": "ok", "object": "list", "data": []})));
@@ -149,9 +151,10 @@ impl ModelServer {
         if self.0.spec.provider && !is_known {
             return Ok(plain(StatusCode::UNAUTHORIZED, &error("invalid_api_key")));
         }
-        let Some(ask) = Ask::read(&body) else {
+        let Some(mut ask) = Ask::read(&body) else {
             return Ok(plain(StatusCode::BAD_REQUEST, &error("invalid_request")));
         };
+        ask.call = ask.call.or(named);
         let mut random = self.random(ask.call);
         let does = self.0.spec.does;
         let mood = Mood::draw(&does, &mut random);

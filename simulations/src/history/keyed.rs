@@ -11,6 +11,10 @@ pub struct Extra {
     pub told: Vec<String>,
     /// Of each request that a model server got for it, whether tools were offered.
     pub reached: Vec<bool>,
+    /// Its idempotency key.
+    pub idempotency_key: Option<u64>,
+    /// Of a call with such a key: the call whose answer its caller read, whole or in part.
+    pub answer_of: Option<u64>,
 }
 
 /// A request that a provider was asked with a key of several.

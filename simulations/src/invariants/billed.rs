@@ -100,6 +100,7 @@ fn owed(evidence: &Evidence, call: &Call) -> u128 {
         | CallOutcome::Failed
         | CallOutcome::Short
         | CallOutcome::Foreign
+        | CallOutcome::Replayed
         | CallOutcome::HungUp
         | CallOutcome::Unreachable
         | CallOutcome::Late

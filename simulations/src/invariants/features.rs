@@ -76,7 +76,10 @@ mod tests {
         evidence.facts.levels = vec![crate::scenario::Level { threshold: vec![step], ..level() }];
         evidence.records[0].paid.features_off = vec!["tools".to_owned()];
         let told = vec!["one; used=0.600; did=downgrade; off=tools".to_owned()];
-        evidence.history.extras.insert(0, Extra { tools: true, told, reached: vec![false] });
+        evidence
+            .history
+            .extras
+            .insert(0, Extra { tools: true, told, reached: vec![false], ..Extra::default() });
         evidence
     }
 

@@ -17,11 +17,16 @@ use crate::waits::waits;
 
 /// Until the last hop knows, and what it asked before that is at the server.
 const KNOWN_WITHIN: Duration = Duration::from_millis(500);
+/// The same from another region, where the packet that ends the connection may be lost and comes again 400 ms later.
+const KNOWN_AFAR_WITHIN: Duration = Duration::from_millis(900);
 
 pub(super) fn judge(evidence: &Evidence) -> Vec<Violation> {
     let mut found = Vec::new();
     for wait in waits(evidence).iter().filter(|wait| wait.call.outcome == CallOutcome::HungUp) {
-        if wait.asked() > Some(wait.ended + KNOWN_WITHIN) {
+        let is_afar =
+            evidence.facts.edges.get(&wait.call.edge).is_some_and(|region| *region != wait.call.region);
+        let within = if is_afar { KNOWN_AFAR_WITHIN } else { KNOWN_WITHIN };
+        if wait.asked() > Some(wait.ended + within) {
             let what = format!("{:?} was asked for a caller who had left: {:?}", wait.served, wait.call);
             found.push(violation("left", wait.asked(), what));
         }

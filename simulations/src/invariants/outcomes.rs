@@ -15,6 +15,7 @@ pub(super) fn judge(evidence: &Evidence) -> Vec<Violation> {
             CallOutcome::Foreign => "got the answer to another call",
             CallOutcome::Complete
             | CallOutcome::Refused
+            | CallOutcome::Replayed
             | CallOutcome::Failed
             | CallOutcome::Broken
             | CallOutcome::HungUp

@@ -303,6 +303,7 @@ fn paid(read: &serde_json::Value) -> Paid {
         model: text("model"),
         provider: text("provider"),
         budget: text("budget"),
+        idempotency_key: text("idempotency_key"),
         tokens: tokens("/usage/input") + tokens("/usage/output"),
         overhead: read
             .get("overhead")

@@ -108,6 +108,7 @@ impl Crowd {
             hang_up: self.hang_up,
             burst_every: self.burst_every,
             retries: 0,
+            idempotent: Chance(0),
             ..load.clone()
         }
     }

@@ -28,6 +28,8 @@ pub struct Load {
     pub hang_up: HangUps,
     /// How often a caller asks again when it got no answer or one that is worth it.
     pub retries: u64,
+    /// The share of calls that have an idempotency key and are sent several times, at any edge.
+    pub idempotent: Chance,
     /// Between an operator's changes of the configuration; absent: none.
     pub write_every: Option<Times>,
     /// Operators who change it: one goes through any central node, several each through one of their own.
@@ -71,6 +73,7 @@ impl Default for Load {
             max_tokens: Counts { least: 4, most: 32 },
             hang_up: HangUps::default(),
             retries: 0,
+            idempotent: Chance(0),
             write_every: Some(Times::ms(1_000, 3_000)),
             writers: 1,
             read_every: Some(Times::exactly(Duration::from_secs(1))),

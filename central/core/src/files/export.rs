@@ -66,6 +66,7 @@ fn tenant_form(tenant: &Tenant) -> Value {
         "max_stale_s": tenant.max_stale_s,
         "weight": tenant.weight,
         "priority": tenant.priority.as_str(),
+        "idempotency_fallback": tenant.idempotency_fallback.as_str(),
     })
 }
 

@@ -3,6 +3,7 @@
 use base::{KeyHash, Name, Priority, TenantName};
 use settings::{Fields, Value, flag, text, whole, word};
 use wire::catalog::{App, Key, Limits, Object, Tenant};
+use wire::idempotency::Fallback;
 
 use super::Extra;
 
@@ -18,12 +19,14 @@ pub(super) fn tenant(fields: &mut Fields<'_, '_>, _extra: &mut Extra<'_>) -> Opt
     let max_stale_s = fields.or("max_stale_s", whole, STALE_S);
     let weight = fields.or("weight", whole, 1);
     let priority = fields.or("priority", priority, Priority::Interactive);
+    let idempotency_fallback = fields.or("idempotency_fallback", fallback, Fallback::Refuse);
     Some(Object::Tenant(Tenant {
         name: name?,
         limits: limits?,
         max_stale_s: max_stale_s?,
         weight: weight?,
         priority: priority?,
+        idempotency_fallback: idempotency_fallback?,
     }))
 }
 
@@ -142,6 +145,14 @@ fn priority(value: &Value) -> Result<Priority, String> {
         "interactive" => Ok(Priority::Interactive),
         "batch" => Ok(Priority::Batch),
         other => Err(format!("{other:?} is not a priority; known are interactive and batch")),
+    }
+}
+
+fn fallback(value: &Value) -> Result<Fallback, String> {
+    match text(value)?.as_str() {
+        "refuse" => Ok(Fallback::Refuse),
+        "local" => Ok(Fallback::Local),
+        other => Err(format!("{other:?} is not a fallback; known are refuse and local")),
     }
 }
 

@@ -65,6 +65,7 @@ pub struct EdgeMetrics {
     tenant_calls: Family<Labels<2>, Counter>,
     rejections: Arc<[(Code, Counter)]>,
     refusals: Family<Labels<2>, Counter>,
+    idempotency: Family<Labels<1>, Counter>,
     call_seconds: Seconds,
     first_byte: Seconds,
     chunk_gap: Seconds,
@@ -129,6 +130,7 @@ impl EdgeMetrics {
             tenant_calls: Family::default(),
             rejections: by_code.collect(),
             refusals: Family::default(),
+            idempotency: Family::default(),
             call_seconds: Family::new_with_constructor(SECONDS),
             first_byte: Family::new_with_constructor(SECONDS),
             chunk_gap: Family::new_with_constructor(SECONDS),
@@ -173,6 +175,7 @@ impl EdgeMetrics {
         register(registry, names::CALLS, &self.calls);
         register(registry, names::TENANT_CALLS, &self.tenant_calls);
         register(registry, names::REFUSALS, &self.refusals);
+        register(registry, names::IDEMPOTENCY, &self.idempotency);
         register(registry, names::CALL_SECONDS, &self.call_seconds);
         register(registry, names::FIRST_BYTE_SECONDS, &self.first_byte);
         register(registry, names::CHUNK_GAP_SECONDS, &self.chunk_gap);
@@ -277,6 +280,11 @@ impl EdgeMetrics {
             spent: self.lease_spent.get_or_create_owned(&one),
             held: self.lease_held.get_or_create_owned(&one),
         }
+    }
+
+    /// Something became of a call with an idempotency key; `event` is from a closed list.
+    pub fn idempotency(&self, event: &'static str) {
+        self.idempotency.get_or_create(&[("event", event.to_owned())]).inc();
     }
 
     /// A call was answered with an error of ours.

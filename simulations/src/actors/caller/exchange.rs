@@ -31,6 +31,7 @@ pub(super) struct Request {
     /// Whether a tool is offered.
     pub(super) tools: bool,
     pub(super) hang_up: HangUp,
+    pub(super) idempotency_key: Option<u64>,
 }
 
 impl Request {
@@ -68,11 +69,13 @@ impl Request {
 
     async fn ask(&self, call: &Call, stream: ByteStream) -> CallOutcome {
         let edge = self.note(|call| call.edge.clone()).unwrap_or_default();
+        let name =
+            self.idempotency_key.map_or_else(|| format!("call-{}", self.id), |_key| "again".to_owned());
         let mut body = json!({
             "model": call.model,
             "stream": call.stream,
             "max_tokens": self.most,
-            "messages": [{"role": "user", "content": format!("call-{}: where are you?", self.id)}],
+            "messages": [{"role": "user", "content": format!("{name}: where are you?")}],
         });
         if self.tools {
             let look = json!([{"type": "function", "function": {"name": "look", "parameters": {}}}]);
@@ -86,7 +89,7 @@ impl Request {
             .header("x-portolan-scenario", SCENARIO)
             .header("x-portolan-user", &call.caller);
         let request = if call.batch { request.header("x-portolan-priority", "batch") } else { request };
-        let request = request.body(Full::new(Bytes::from(body.to_string())));
+        let request = self.keyed(request).body(Full::new(Bytes::from(body.to_string())));
         let (Ok(request), Ok((mut sender, connection))) =
             (request, http1::handshake(TokioIo::new(stream)).await)
         else {
@@ -112,6 +115,13 @@ impl Request {
         outcome
     }
 
+    /// The prompt is the same in every repeat, so that the call's number goes in a header that reaches the model server.
+    fn keyed(&self, request: http::request::Builder) -> http::request::Builder {
+        let Some(key) = self.idempotency_key else { return request };
+        self.note_extra(|extra| extra.idempotency_key = Some(key));
+        request.header("idempotency-key", key).header("baggage", format!("name=call-{}", self.id))
+    }
+
     async fn read(&self, call: &Call, answer: http::Response<Incoming>) -> CallOutcome {
         let status = answer.status().as_u16();
         let request = answer.headers().get("x-request-id").and_then(|value| value.to_str().ok());
@@ -126,6 +136,7 @@ impl Request {
         if !told.is_empty() {
             self.note_extra(|extra| extra.told = told);
         }
+        let is_replay = answer.headers().contains_key("idempotent-replayed");
         let mut body = answer.into_body();
         let mut bytes = Vec::new();
         let mut pieces = 0;
@@ -136,6 +147,9 @@ impl Request {
             };
             let Some(data) = frame.data_ref() else { continue };
             bytes.extend_from_slice(data);
+            if self.idempotency_key.is_some() {
+                self.note_extra(|extra| extra.answer_of = extra.answer_of.or_else(|| answer_of(&bytes)));
+            }
             if !is_begun && begins(call.stream, &bytes) {
                 is_begun = true;
                 let now = self.recorder.now();
@@ -146,7 +160,15 @@ impl Request {
                 return CallOutcome::HungUp;
             }
         }
-        self.judge(call, status, &String::from_utf8_lossy(&bytes))
+        match self.judge(call, status, &String::from_utf8_lossy(&bytes)) {
+            // Whose answer it may be is judged with all calls of the key.
+            CallOutcome::Foreign
+                if is_replay && self.idempotency_key.and_then(|_key| answer_of(&bytes)).is_some() =>
+            {
+                CallOutcome::Replayed
+            }
+            outcome => outcome,
+        }
     }
 
     fn judge(&self, call: &Call, status: u16, text: &str) -> CallOutcome {
@@ -187,6 +209,11 @@ impl Request {
 fn begins(stream: bool, bytes: &[u8]) -> bool {
     let event = b"data:";
     if stream { bytes.windows(event.len()).any(|window| window == event) } else { !bytes.is_empty() }
+}
+
+/// The call that an answer names.
+fn answer_of(bytes: &[u8]) -> Option<u64> {
+    String::from_utf8_lossy(bytes).split_once(" by ")?.0.rsplit_once("call-")?.1.parse().ok()
 }
 
 fn code_of(text: &str) -> Option<String> {

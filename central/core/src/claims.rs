@@ -1,0 +1,162 @@
+//! Which request has which idempotency key: the first that claimed it, until it releases it or a day has passed by the log's
+//! clock. Nothing else frees a key: a call whose edge went away may have been charged.
+//!
+//! Messages may be repeated and reordered. A claim that comes again is granted again; a release is remembered for a while, so
+//! that a claim which it overtook takes nothing; a charged call takes its key even if its claim never came. No step looks at
+//! more than a bounded number of keys.
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::time::Duration;
+
+use base::{Name, RequestId, TenantName};
+use serde::{Deserialize, Serialize};
+use wire::idempotency::{Ask, Claim, Conclusion, Holder, KEY_LIFETIME, Key, Verdict};
+use wire::ledger::Outcome;
+
+use crate::LogMs;
+
+/// Keys of one tenant.
+const TENANT_KEYS: usize = 100_000;
+/// Keys of all tenants. Each takes some 120 bytes of every snapshot.
+const ALL_KEYS: usize = 250_000;
+/// Releases remembered. Forgetting one early is safe: at worst a late claim takes a key that nobody uses.
+const RELEASES: usize = 65_536;
+/// How long a release is remembered: far longer than a claim can be on its way.
+const RELEASE_LIFETIME: Duration = Duration::from_secs(600);
+/// A call of which nothing was heard for so long is reported as lost, no longer as in progress.
+const OVERDUE: Duration = Duration::from_secs(3_600);
+/// Expired keys, and releases, removed in one step.
+const SWEEP: usize = 256;
+
+/// The keys that are taken: at most `TENANT` of one tenant, and `ALL` together.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Claims<const TENANT: usize = TENANT_KEYS, const ALL: usize = ALL_KEYS> {
+    /// As of the last ask; never goes back.
+    clock: LogMs,
+    taken: BTreeMap<Key, Taken>,
+    taken_by_age: BTreeSet<(LogMs, Key)>,
+    per_tenant: BTreeMap<TenantName, usize>,
+    released: BTreeSet<RequestId>,
+    released_by_age: VecDeque<(LogMs, RequestId)>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+struct Taken {
+    holder: Holder,
+    since: LogMs,
+    /// The process that was registered for the holder's edge.
+    boot: Option<u64>,
+}
+
+impl<const TENANT: usize, const ALL: usize> Claims<TENANT, ALL> {
+    /// Answers what `edge` asks. `boot` gives the process that is registered for an edge now.
+    pub(crate) fn apply(
+        &mut self,
+        now: LogMs,
+        edge: &Name,
+        ask: &Ask,
+        boot: impl Fn(&Name) -> Option<u64>,
+    ) -> Verdict {
+        self.clock = self.clock.max(now);
+        self.sweep(self.clock);
+        match ask {
+            Ask::Claim(claim) => self.claim(edge, claim, &boot),
+            Ask::Conclude(conclusions) => {
+                for (claim, conclusion) in conclusions {
+                    match conclusion {
+                        Conclusion::Release => self.release(claim),
+                        Conclusion::Keep(outcome) => self.keep(edge, claim, *outcome, &boot),
+                    }
+                }
+                Verdict::Concluded
+            }
+        }
+    }
+
+    /// Removes some of what has expired by `now`, the oldest first.
+    pub(crate) fn sweep(&mut self, now: LogMs) {
+        let expired = self.taken_by_age.iter().take_while(|(since, _)| age(*since, now) >= KEY_LIFETIME);
+        let expired: Vec<Key> = expired.take(SWEEP).map(|(_, key)| key.clone()).collect();
+        for key in &expired {
+            self.remove(key);
+        }
+        let old = self.released_by_age.iter().take_while(|(since, _)| age(*since, now) >= RELEASE_LIFETIME);
+        self.forget_releases(old.take(SWEEP).count());
+    }
+
+    /// The log's clock, as of the last ask.
+    pub(crate) const fn clock(&self) -> LogMs {
+        self.clock
+    }
+
+    fn claim(&mut self, edge: &Name, claim: &Claim, boot: &impl Fn(&Name) -> Option<u64>) -> Verdict {
+        if self.released.contains(&claim.request) {
+            return Verdict::Concluded;
+        }
+        if self.taken.get(&claim.key).is_some_and(|taken| age(taken.since, self.clock) >= KEY_LIFETIME) {
+            self.remove(&claim.key);
+        }
+        match self.taken.get(&claim.key) {
+            None => self.insert(edge, claim, boot(edge)),
+            Some(taken) if taken.holder.request == claim.request => Verdict::Granted,
+            Some(taken) => {
+                let is_lost =
+                    boot(&taken.holder.edge) != taken.boot || age(taken.since, self.clock) >= OVERDUE;
+                let outcome = taken.holder.outcome.or_else(|| is_lost.then_some(Outcome::Lost));
+                Verdict::Taken(Holder { outcome, ..taken.holder.clone() })
+            }
+        }
+    }
+
+    fn keep(&mut self, edge: &Name, claim: &Claim, outcome: Outcome, boot: &impl Fn(&Name) -> Option<u64>) {
+        if self.claim(edge, claim, boot) == Verdict::Granted
+            && let Some(taken) = self.taken.get_mut(&claim.key)
+        {
+            taken.holder.outcome = Some(outcome);
+        }
+    }
+
+    fn release(&mut self, claim: &Claim) {
+        if self.taken.get(&claim.key).is_some_and(|taken| taken.holder.request == claim.request) {
+            self.remove(&claim.key);
+        }
+        if self.released.insert(claim.request) {
+            self.released_by_age.push_back((self.clock, claim.request));
+            self.forget_releases(self.released_by_age.len().saturating_sub(RELEASES));
+        }
+    }
+
+    fn insert(&mut self, edge: &Name, claim: &Claim, boot: Option<u64>) -> Verdict {
+        let Claim { key, fingerprint, request } = claim.clone();
+        let of_tenant = self.per_tenant.get(&key.tenant).copied().unwrap_or(0);
+        if of_tenant >= TENANT || self.taken.len() >= ALL {
+            return Verdict::Full;
+        }
+        let holder = Holder { request, fingerprint, edge: edge.clone(), outcome: None };
+        self.per_tenant.insert(key.tenant.clone(), of_tenant + 1);
+        self.taken_by_age.insert((self.clock, key.clone()));
+        self.taken.insert(key, Taken { holder, since: self.clock, boot });
+        Verdict::Granted
+    }
+
+    fn remove(&mut self, key: &Key) {
+        let Some(taken) = self.taken.remove(key) else { return };
+        self.taken_by_age.remove(&(taken.since, key.clone()));
+        if let Some((tenant, count @ 2..)) = self.per_tenant.remove_entry(&key.tenant) {
+            self.per_tenant.insert(tenant, count - 1);
+        }
+    }
+
+    fn forget_releases(&mut self, oldest: usize) {
+        for (_since, request) in std::iter::from_fn(|| self.released_by_age.pop_front()).take(oldest) {
+            self.released.remove(&request);
+        }
+    }
+}
+
+const fn age(since: LogMs, now: LogMs) -> Duration {
+    Duration::from_millis(now.0.saturating_sub(since.0))
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,139 @@
+use proptest::prelude::*;
+use wire::idempotency::Digest;
+
+use super::*;
+
+const MINUTE: u64 = 60_000;
+const DAY: u64 = 1_440 * MINUTE;
+
+#[derive(Clone, Copy, Debug)]
+enum Step {
+    Claim(u16),
+    /// Requests with even numbers are charged; the others release their keys.
+    Conclude(u16),
+    Wait(u64),
+    RestartEdge,
+    Snapshot,
+}
+
+/// The same rules on plain lists.
+#[derive(Default)]
+struct Model {
+    now: u64,
+    /// With when it was granted, and how it ended.
+    taken: Vec<(Claim, u64, Option<Outcome>)>,
+    released: Vec<(RequestId, u64)>,
+}
+
+proptest! {
+    #[test]
+    fn the_table_answers_as_a_plain_list_does_in_any_order_of_messages(steps in prop::collection::vec(step(), 0..120)) {
+        let (mut table, mut model, mut boot) = (Claims::<2, 3>::default(), Model::default(), 0);
+        for step in steps {
+            let mut ask = |now, ask| table.apply(LogMs(now), &edge(), &ask, |_| Some(boot));
+            match step {
+                Step::Claim(n) => prop_assert_eq!(ask(model.now, Ask::Claim(claim(n, n % 7))), model.claim(&claim(n, n % 7))),
+                Step::Conclude(n) => {
+                    let conclusion = if n % 2 == 0 { Conclusion::Keep(Outcome::Cut) } else { Conclusion::Release };
+                    ask(model.now, Ask::Conclude(vec![(claim(n, n % 7), conclusion)]));
+                    model.conclude(&claim(n, n % 7), conclusion);
+                }
+                Step::Wait(ms) => model.wait(ms),
+                Step::RestartEdge => {
+                    boot += 1;
+                    model.lose_older_than(0);
+                }
+                Step::Snapshot => table = wire::codec::decode(&wire::codec::encode(&table).unwrap()).unwrap(),
+            }
+        }
+        table.sweep(LogMs(model.now + DAY));
+        prop_assert_eq!(&table, &Claims { clock: table.clock, ..Claims::default() });
+    }
+}
+
+#[test]
+fn many_keys_expire_a_few_at_a_time_and_each_is_free_on_time() {
+    let mut table: Claims = Claims::default();
+    let mut ask = |now, claim| table.apply(LogMs(now), &edge(), &Ask::Claim(claim), |_| None);
+    for n in 0..1_000 {
+        assert_eq!(ask(0, claim(n, n)), Verdict::Granted);
+    }
+    assert!(matches!(ask(DAY - 1, claim(1_000, 999)), Verdict::Taken(_)));
+    assert_eq!(ask(DAY, claim(1_000, 999)), Verdict::Granted);
+    assert_eq!(table.taken.len(), 1_000 - SWEEP);
+}
+
+impl Model {
+    fn claim(&mut self, claim: &Claim) -> Verdict {
+        if self.is_released(claim) {
+            return Verdict::Concluded;
+        }
+        let of_tenant = self.taken.iter().filter(|(first, ..)| first.key.tenant == claim.key.tenant).count();
+        match self.taken.iter().find(|(first, ..)| first.key == claim.key).cloned() {
+            Some((first, ..)) if first == *claim => Verdict::Granted,
+            Some((Claim { request, fingerprint, .. }, _, outcome)) => {
+                Verdict::Taken(Holder { request, fingerprint, edge: edge(), outcome })
+            }
+            None if of_tenant == 2 || self.taken.len() == 3 => Verdict::Full,
+            None => {
+                self.taken.push((claim.clone(), self.now, None));
+                Verdict::Granted
+            }
+        }
+    }
+
+    fn conclude(&mut self, claim: &Claim, conclusion: Conclusion) {
+        match conclusion {
+            Conclusion::Release if self.is_released(claim) => {}
+            Conclusion::Release => {
+                self.taken.retain(|(first, ..)| first != claim);
+                self.released.push((claim.request, self.now));
+            }
+            Conclusion::Keep(outcome) => {
+                self.claim(claim);
+                self.taken
+                    .iter_mut()
+                    .filter(|taken| taken.0 == *claim)
+                    .for_each(|taken| taken.2 = Some(outcome));
+            }
+        }
+    }
+
+    fn wait(&mut self, ms: u64) {
+        self.now += ms;
+        self.taken.retain(|(_, since, _)| self.now < since + DAY);
+        self.released.retain(|(_, since)| self.now < since + 10 * MINUTE);
+        self.lose_older_than(60 * MINUTE);
+    }
+
+    fn lose_older_than(&mut self, ms: u64) {
+        for (.., outcome) in self.taken.iter_mut().filter(|(_, since, _)| self.now >= since + ms) {
+            outcome.get_or_insert(Outcome::Lost);
+        }
+    }
+
+    fn is_released(&self, claim: &Claim) -> bool {
+        self.released.iter().any(|(request, _)| *request == claim.request)
+    }
+}
+
+fn step() -> impl Strategy<Value = Step> {
+    prop_oneof![
+        8 => (0..21_u16).prop_map(Step::Claim),
+        5 => (0..21_u16).prop_map(Step::Conclude),
+        3 => prop::sample::select(vec![1, 5 * MINUTE, 30 * MINUTE, DAY / 2]).prop_map(Step::Wait),
+        1 => Just(Step::RestartEdge),
+        1 => Just(Step::Snapshot),
+    ]
+}
+
+/// Two tenants use the same hashes.
+fn claim(request: u16, key: u16) -> Claim {
+    let digest = |n: u16| Digest(u128::from(n).to_be_bytes());
+    let key = Key { hash: digest(key / 2), tenant: format!("t{}", key % 2).parse().unwrap() };
+    Claim { key, fingerprint: digest(request), request: RequestId(request.into()) }
+}
+
+fn edge() -> Name {
+    "edge-eu".parse().unwrap()
+}

@@ -1,0 +1,76 @@
+//! The two hashes by which a repeat is recognised: of its key, and of what it asks for.
+
+use http::HeaderMap;
+use ring::digest::{Context, SHA256};
+use wire::idempotency::Digest;
+
+use crate::ingress::{Asks, BadHeader};
+
+/// Carries the key.
+pub(crate) const HEADER: &str = "idempotency-key";
+
+/// The longest key in bytes, as in Stripe's API.
+const LONGEST: usize = 255;
+
+/// The hash of a request's key, if it has one. The IETF draft puts the key in quotes and most clients do not; it is the same key.
+///
+/// # Errors
+/// [`BadHeader`] unless it is 1 to 255 printable ASCII characters, sent once.
+pub(crate) fn key(headers: &HeaderMap) -> Result<Option<Digest>, BadHeader> {
+    let mut values = headers.get_all(HEADER).iter();
+    let Some(value) = values.next() else { return Ok(None) };
+    let key = match value.as_bytes().trim_ascii() {
+        [b'"', quoted @ .., b'"'] => quoted,
+        bare => bare,
+    };
+    let is_printable = key.iter().all(|byte| (b' '..=b'~').contains(byte));
+    if !(1..=LONGEST).contains(&key.len()) || !is_printable || values.next().is_some() {
+        return Err(BadHeader(HEADER));
+    }
+    Ok(Some(digest(&[key])))
+}
+
+/// The hash of what a request's path says and of its body, byte for byte. Edges of different builds must agree on it.
+pub(crate) fn fingerprint(asks: &Asks, body: &[u8]) -> Digest {
+    let path = [asks.form.api as u8, asks.form.framing as u8, asks.verb as u8];
+    digest(&[&path, &(asks.model.len() as u64).to_be_bytes(), asks.model.as_bytes(), body])
+}
+
+fn digest(parts: &[&[u8]]) -> Digest {
+    let mut context = Context::new(&SHA256);
+    for part in parts {
+        context.update(part);
+    }
+    Digest(context.finish().as_ref().first_chunk().copied().unwrap_or_default())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::ingress::Verb;
+
+    #[test]
+    fn a_key_is_short_printable_and_sent_once_with_or_without_quotes() {
+        let of = |values: &[&str]| {
+            key(&values.iter().map(|value| (HEADER.parse().unwrap(), value.parse().unwrap())).collect())
+        };
+        assert_eq!(of(&[]), Ok(None));
+        assert_eq!(of(&["abc"]).unwrap().unwrap().to_string(), "ba7816bf8f01cfea414140de5dae2223");
+        assert_eq!(of(&["\"abc\""]), of(&["abc"]));
+        assert!(of(&[&"k".repeat(LONGEST)]).is_ok());
+        for bad in [&[""][..], &["\"\""], &["a\tb"], &["é"], &["a", "a"], &[&"k".repeat(LONGEST + 1)]] {
+            assert_eq!(of(bad), Err(BadHeader(HEADER)), "{bad:?}");
+        }
+    }
+
+    #[test]
+    fn another_path_or_body_is_another_request() {
+        let of = |verb, model: &str, body| {
+            fingerprint(&Asks { verb, model: model.to_owned(), ..Asks::default() }, body)
+        };
+        let first = of(Verb::Answer, "m", b"{}");
+        assert_ne!(first, of(Verb::Stream, "m", b"{}"));
+        assert_ne!(first, of(Verb::Answer, "m", b"{ }"));
+        assert_ne!(first, of(Verb::Answer, "", b"m{}"));
+    }
+}
