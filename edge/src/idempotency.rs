@@ -7,6 +7,7 @@
 mod answers;
 mod guard;
 mod keys;
+mod places;
 mod remote;
 mod request;
 
@@ -90,7 +91,12 @@ pub(crate) async fn enter(
         return repeat(edge, &claim, api_key, first).await;
     }
     let mut guard = Guard::new(edge, claim.clone(), api_key);
-    let is_local = match (guard.ask_central().await, fallback) {
+    let verdict = {
+        // Too many claims are no sign that central is away: no tenant falls back for that.
+        let _place = own.remote.place(&claim.key.tenant).await.ok_or(Unclaimed::Unavailable)?;
+        guard.ask_central().await
+    };
+    let is_local = match (verdict, fallback) {
         (Some(Verdict::Granted), _) => false,
         (None, Fallback::Local) => true,
         (Some(Verdict::Taken(first)), _) => {

@@ -195,7 +195,7 @@ impl Node {
         let egress = Egress::new(&host, Options { tracer: tracer.clone(), ..serving });
         let (links, counting) = (mesh::Links::new(endpoint.clone()), Counting::new());
         let link = Link::open(&host, links.clone(), options, (&snapshots, &purse, &counting)).await;
-        let (view, flows) = (View::default(), Flows::default());
+        let (view, flows, calls) = (View::default(), Flows::default(), Calls::new());
         let remote = Remote::new(&host, &links, &snapshots, &purse);
         let edge = Arc::new(Edge {
             host: host.clone(),
@@ -226,7 +226,6 @@ impl Node {
             draining: drain.clone(),
         });
         keep_tokenizers(&edge, config.tokenizers.clone(), rest.clone());
-        let calls = Calls::new();
         drop(host.spawn("flows", flows.watch(host.clone(), config.guard.stall_time, rest.clone())));
         let follow = view.clone().follow(host.clone(), identity.node, snapshots, links, rest.clone());
         let serving = Serving::of(&edge, egress.clone(), calls.clone());

@@ -298,8 +298,10 @@ impl Open {
         let bill = Bill::of(&self, &tail, ended);
         self.tried(&tail, ended);
         let receipt = self.receipt(&bill, tail.outcome, tail.code);
-        let Self { permit, .. } = &mut *self;
-        permit.settle(bill.usage.input.saturating_add(bill.usage.output));
+        let Self { permit, overhead, .. } = &mut *self;
+        // Limits count overhead, too: they bound what one tenant's failing calls take from a provider's budgets.
+        let answered = bill.usage.input.saturating_add(bill.usage.output);
+        permit.settle(overhead.iter().fold(answered, |sum, attempt| sum.saturating_add(attempt.tokens)));
         let Some(hold) = permit.hold.take() else { return };
         let receipt = hold.settle(receipt, &bill.actual);
         let closed = Closed { open: &self, receipt: &receipt, ended };

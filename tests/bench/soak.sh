@@ -9,7 +9,7 @@
 #   --portolan PATH     the executable; built (release) when not given
 #   --load PATH         the load tool; built (release) when not given
 #   --seconds 1800      how long
-#   --rate 30           calls started a second, at the edges of all three regions in turn
+#   --rate 100          calls started a second, at the edges of all three regions in turn
 #   --streams-share 0.5 how many of them are streams
 #   --storm-every 20    seconds between two storms
 #   --storm 120         streams of a storm, all begun at once and left
@@ -18,7 +18,7 @@
 set -euo pipefail
 export LC_ALL=C.UTF-8
 
-seconds=1800 rate=30 streams_share=0.5 storm_every=20 storm=120 every=5 out='' portolan='' load=''
+seconds=1800 rate=100 streams_share=0.5 storm_every=20 storm=120 every=5 out='' portolan='' load=''
 while [ $# -gt 0 ]; do
     case $1 in
         -h | --help) sed -n '2,/^set /s/^# \{0,1\}//p' "$0"; exit 0 ;;
@@ -109,8 +109,7 @@ awk -F, -v span="$seconds" '
         print "</svg>"
     }' "$csv" >"$out/soak.svg"
 
-# Grown: by more than a tenth, and by more than what comes and goes (2 MiB, 2 threads, 20 sockets, 5 series, 30 tasks). The usage
-# store of a central node keeps up to 16 MiB of its pages in memory.
+# Grown: by more than a tenth, and by more than what comes and goes (2 MiB, 8 threads, 20 sockets, 5 series, 30 tasks).
 awk -F, -v span="$seconds" '
     function median(count,    i, j, held) {
         for (i = 2; i <= count; i++) {
@@ -140,8 +139,7 @@ awk -F, -v span="$seconds" '
             printf "| %s |", order[c]
             for (i = 3; i <= last; i++) {
                 early = part(order[c], i, 1); late = part(order[c], i, 4)
-                room = slack[i] + (i == 3 && order[c] ~ /^central/ ? 16384 : 0)
-                grown = late > early * 1.1 && late > early + room
+                grown = late > early * 1.1 && late > early + slack[i]
                 printf " %s → %s%s |", early, late, grown ? " GREW" : ""
                 bad += grown
             }

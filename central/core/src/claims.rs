@@ -129,7 +129,9 @@ impl<const TENANT: usize, const ALL: usize> Claims<TENANT, ALL> {
     fn insert(&mut self, edge: &Name, claim: &Claim, boot: Option<u64>) -> Verdict {
         let Claim { key, fingerprint, request } = claim.clone();
         let of_tenant = self.per_tenant.get(&key.tenant).copied().unwrap_or(0);
-        if of_tenant >= TENANT || self.taken.len() >= ALL {
+        // The last fifth is kept for tenants with few keys, so that large ones cannot lock them out.
+        let room = if of_tenant < TENANT / 100 { ALL } else { ALL - ALL / 5 };
+        if of_tenant >= TENANT || self.taken.len() >= room {
             return Verdict::Full;
         }
         let holder = Holder { request, fingerprint, edge: edge.clone(), outcome: None };

@@ -111,6 +111,10 @@ impl Guard {
         while let Some(frame) = body.frame().await {
             let Ok(Ok(piece)) = frame.map(http_body::Frame::into_data) else { return End::Broken };
             copy.take_if(|copy| copy.len() + piece.len() > LONGEST || copy.push(piece.clone()).is_err());
+            // Clients hang up at this event, which may be before the body ends.
+            if let Some(whole) = copy.take_if(|_copy| dialect::openai::is_last(&piece)) {
+                self.keep(head.clone(), &whole.finish());
+            }
             outlet.send(piece).await;
         }
         if let Some(copy) = copy {

@@ -4,16 +4,17 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use base::{Name, Role};
+use base::{Name, Role, TenantName};
 use egress::Room;
 use mesh::{Links, MeshError, Receiver};
 use seam::{Host, Stopper};
 use serde::Serialize;
-use tokio::sync::{Semaphore, watch};
+use tokio::sync::watch;
 use wire::control::{NodeAddr, Opening};
 use wire::frame::Kind;
 use wire::idempotency::{Ask, Claim, Conclusion, MAX_CONCLUSIONS, Replay, StoredAnswer, Verdict};
 
+use super::places::{Place, Places};
 use crate::purse::Purse;
 use crate::snapshot::Snapshots;
 
@@ -23,8 +24,6 @@ const PATIENCE: Duration = Duration::from_secs(3);
 const TURN: Duration = Duration::from_millis(1_500);
 /// Between two tries.
 const PAUSE: Duration = Duration::from_millis(100);
-/// Claims under way at once: a quarter of the streams of a connection, which relayed calls need, too.
-const CLAIMS: usize = 512;
 /// Conclusions that may wait for central.
 const OUTBOX: usize = 65_536;
 
@@ -35,7 +34,7 @@ pub(crate) struct Remote {
     links: Links,
     snapshots: Snapshots,
     purse: Purse,
-    claims: Semaphore,
+    places: Places,
     outbox: watch::Sender<VecDeque<Unreported>>,
 }
 
@@ -53,16 +52,20 @@ impl Remote {
             links: links.clone(),
             snapshots: snapshots.clone(),
             purse: purse.clone(),
-            claims: Semaphore::new(CLAIMS),
+            places: Places::new(),
             outbox: watch::Sender::default(),
         }
+    }
+
+    /// A place among the claims under way; `None` when none came free in time.
+    pub(super) async fn place(&self, tenant: &TenantName) -> Option<Place<'_>> {
+        self.host.timeout(PATIENCE, self.places.take(tenant)).await.ok()?
     }
 
     /// Central's verdict; `None` when it gave none in time, and at once when it has been away for as long already. Sets
     /// `is_sent` before the claim first leaves.
     pub(super) async fn claim(&self, claim: &Claim, is_sent: &mut bool) -> Option<Verdict> {
         let asking = async {
-            let _place = self.claims.acquire().await.ok()?;
             let (ask, mut turn) = (Ask::Claim(claim.clone()), 0);
             loop {
                 // Central takes a claim for that of the process which is registered.

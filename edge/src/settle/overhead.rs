@@ -61,6 +61,7 @@ impl Open {
 fn may_be_billed(failed: &Failed) -> bool {
     let failure = &failed.failure;
     let refused = failure.upstream_status.is_some_and(|status| status >= 300)
-        || matches!(failure.code, Code::UpstreamRateLimited | Code::UpstreamAuth | Code::ModelOverloaded);
+        || matches!(failure.code, Code::UpstreamRateLimited | Code::UpstreamAuth | Code::ModelOverloaded)
+        || matches!(failure.code, Code::InvalidRequest | Code::ContextTooLong);
     failed.tail.reached_upstream && !refused
 }

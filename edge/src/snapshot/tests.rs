@@ -43,7 +43,7 @@ fn of_a_million_keys_only_those_in_the_configuration_have_a_gate() {
     let limits = Limits { requests_per_s: Some(10), ..Limits::default() };
     let (mut gates, mut former) = (BTreeMap::new(), Vec::<std::sync::Weak<_>>::new());
     for first in (0..1_000_000).step_by(1_000) {
-        gates = callers::carry_over((first..first + 1_000).map(|key| (key, limits)), &gates, Mono::ZERO);
+        gates = carry_over((first..first + 1_000).map(|key| (key, limits)), &gates, Mono::ZERO);
         assert_eq!(gates.len(), 1_000);
         assert!(former.iter().all(|gate| gate.strong_count() == 0), "gates go with their keys");
         former = gates.values().map(Arc::downgrade).collect();

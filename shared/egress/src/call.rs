@@ -249,7 +249,9 @@ impl Attempt<'_> {
             };
             match answer {
                 Ok(Ok(response)) => return Ok((response, connection)),
-                Ok(Err(gone)) if gone.closed && reused && self.now() <= now + self.limits.connect => {}
+                Ok(Err(gone)) if gone.closed && reused && self.now() <= now + self.limits.connect => {
+                    trial.connected = None;
+                }
                 Ok(Err(gone)) => return Err(gone.fault),
                 Err(()) if due == self.limits.deadline => return Err(Fault::Deadline),
                 Err(()) => return Err(Fault::FirstByte),

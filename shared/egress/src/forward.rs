@@ -76,10 +76,12 @@ impl Egress {
             return Err(unreachable(true));
         };
         match begun {
-            Err(seam::Late) => Err(failed(Code::DeadlineExceeded, "the call's time limit passed", true)),
+            Err(seam::Late) => {
+                Err(failed(Code::DeadlineExceeded, "the call's time limit passed", ongoing.sent))
+            }
             Ok(Err(error)) => {
                 tracing::debug!(peer = %connection.peer(), %error, "a forwarded call failed");
-                Err(unreachable(true))
+                Err(unreachable(ongoing.sent))
             }
             Ok(Ok(Begun::Failed(failed))) => Err(failed),
             Ok(Ok(Begun::Reply(head, notes))) => {

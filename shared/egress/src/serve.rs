@@ -125,7 +125,12 @@ impl<'a> Tale<'a> {
     fn note(&mut self, ended: Box<Ended>) {
         self.trying = None;
         self.wait_ms = [self.wait_ms, ended.wait_ms].into_iter().flatten().min();
-        self.reached |= ended.reached;
+        // A key that was turned away made nobody work.
+        let was_turned_away = self
+            .last
+            .as_ref()
+            .is_some_and(|last| last.trial.key.is_some() && last.verdict.health.is_of_key());
+        self.reached = ended.reached || (self.reached && !was_turned_away);
         if ended.status.is_some() || !ended.said.is_empty() {
             let hop = u16::try_from(self.hops.len()).unwrap_or(u16::MAX);
             self.notes.push(Note { hop, status: ended.status, said: ended.said.to_string() });

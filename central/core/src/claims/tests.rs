@@ -63,6 +63,14 @@ fn many_keys_expire_a_few_at_a_time_and_each_is_free_on_time() {
     assert_eq!(table.taken.len(), 1_000 - SWEEP);
 }
 
+#[test]
+fn a_large_tenant_leaves_room_for_a_small_one() {
+    let mut table = Claims::<100, 10>::default();
+    let mut ask = |n| table.apply(LogMs(0), &edge(), &Ask::Claim(claim(n, n)), |_| None);
+    assert_eq!((0..20).filter(|n| ask(n * 2) == Verdict::Granted).count(), 8);
+    assert_eq!([ask(1), ask(3)], [Verdict::Granted, Verdict::Full]);
+}
+
 impl Model {
     fn claim(&mut self, claim: &Claim) -> Verdict {
         if self.is_released(claim) {

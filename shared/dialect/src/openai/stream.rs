@@ -271,5 +271,11 @@ fn without_member(payload: &[u8], value: Range<usize>) -> Bytes {
     event(&parts.concat())
 }
 
+/// Whether whole events end with `[DONE]`, after which a stream says nothing more.
+#[must_use]
+pub fn is_last(events: &[u8]) -> bool {
+    crate::sse::ends_event(events) && events.trim_ascii_end().ends_with(b"data: [DONE]")
+}
+
 #[cfg(test)]
 mod tests;
