@@ -25,6 +25,12 @@ pub(super) struct Sweep {
     /// How long.
     #[arg(long, default_value_t = 5)]
     minutes: u64,
+    /// Ends earlier, after so many runs.
+    #[arg(long)]
+    runs: Option<usize>,
+    /// Only the scenarios whose names begin so; they need not hit every mark.
+    #[arg(long, value_name = "PREFIX")]
+    only: Option<String>,
     /// Where the scenarios are.
     #[arg(long, default_value = "simulations/scenarios")]
     scenarios: PathBuf,
@@ -67,13 +73,17 @@ pub(super) struct Workers {
 
 impl Sweep {
     pub(super) fn run(self) -> Result<bool, CliError> {
-        let mut scenarios = Vec::new();
+        let (mut scenarios, prefix) = (Vec::new(), self.only.as_deref().unwrap_or_default());
         for file in scenario_files(&self.scenarios)? {
-            if !super::can_play(&Scenario::load(&file)?) {
+            let found = Scenario::load(&file)?;
+            if !super::can_play(&found) || !found.name.starts_with(prefix) {
                 continue;
             }
             let scenario = Arc::new(super::scenario(&file, self.rtt.as_deref())?);
             scenarios.push((file, scenario));
+        }
+        if scenarios.is_empty() {
+            return Err(CliError::Asked(format!("no scenario that this build plays begins with {prefix:?}")));
         }
         let host = Host::real();
         let began: Mono = host.now();
@@ -85,7 +95,7 @@ impl Sweep {
         words.say(&format!("{} scenarios, seeds {}from {from}", scenarios.len(), fixed_words(fixed)))?;
         let mut next = 0usize;
         self.workers.work(&words, move || {
-            if host.now().since(began) >= most {
+            if host.now().since(began) >= most || self.runs == Some(next) {
                 return None;
             }
             let (file, scenario) = scenarios.get(next % scenarios.len().max(1))?;
@@ -94,7 +104,7 @@ impl Sweep {
             next += 1;
             Some(Job { file: file.clone(), scenario: Arc::clone(scenario), seed })
         })?;
-        words.sum(Some(ENOUGH))
+        words.sum(prefix.is_empty().then_some(ENOUGH))
     }
 }
 
