@@ -1,5 +1,5 @@
-//! Receipts per second through one node's log and into its usage store: sessions of edges that send batch after batch, until all
-//! is on the disk. Prints the best and the worst of five rounds, each in a new node.
+//! Receipts per second through the log and into the usage stores of one node, and of three in one process: sessions of edges that send batch after batch, until all
+//! is on the disk. Prints the best and the worst of three rounds, each with new nodes.
 
 #![expect(
     clippy::unwrap_used,
@@ -8,6 +8,7 @@
     reason = "a benchmark: it stops when it cannot set up, and says what it found"
 )]
 
+use std::collections::BTreeMap;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::Path;
 use std::time::Duration;
@@ -16,69 +17,109 @@ use base::{Amount, Incarnation, Name, NanoUsd, NodeId, RequestId, Role, Tokens, 
 use central::consensus::{Consensus, Options};
 use central::usage::{Kept, Usage};
 use central_core::{Command, Registration, Reply, State};
-use mesh::{Credentials, Endpoint, Identity, pki};
+use mesh::{Connection, Credentials, Endpoint, Identity, Purpose, pki};
 use seam::Host;
 use wire::control::{Hello, NodeAddr};
 use wire::ledger::{Charge, Outcome, Receipt, ReceiptBatch, ReceiptKind, Usage as Used};
 
 const LOOPBACK: SocketAddr = SocketAddr::new(std::net::IpAddr::V4(Ipv4Addr::LOCALHOST), 0);
-const ROUNDS: usize = 5;
+const DAY: Duration = Duration::from_secs(24 * 3_600);
+const ROUNDS: usize = 3;
 const EDGES: u64 = 16;
 const BATCHES: u64 = 250;
 const OF_ONE: u64 = 256;
 
 fn main() {
-    let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build().unwrap();
-    let rates: Vec<f64> = (0..ROUNDS).map(|_round| runtime.block_on(round())).collect();
-    let [worst, best] = [f64::min, f64::max].map(|of| rates.iter().copied().reduce(of).unwrap());
-    println!("receipts through one node's log and store: {worst:.0} to {best:.0} a second");
+    for nodes in [1, 3] {
+        let runtime =
+            || tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build().unwrap();
+        let rates: Vec<f64> = (0..ROUNDS).map(|_round| runtime().block_on(round(nodes))).collect();
+        let [worst, best] = [f64::min, f64::max].map(|of| rates.iter().copied().reduce(of).unwrap());
+        println!("receipts through log and store, a group of {nodes}: {worst:.0} to {best:.0} a second");
+    }
 }
 
-async fn round() -> f64 {
+async fn round(nodes: u64) -> f64 {
     let (host, dir) = (Host::real(), tempfile::tempdir().unwrap());
-    let endpoint = endpoint(&host, dir.path()).await;
-    let data = dir.path().join("data");
-    host.disk().create_dir_all(&data).await.unwrap();
-    let (usage, feed, _writing) = Usage::start(&host, &data, Kept::default());
-    let addr = NodeAddr {
-        name: "c1".parse().unwrap(),
-        role: Role::Central,
-        region: "eu".parse().unwrap(),
-        mesh: endpoint.local_addr().unwrap(),
-    };
-    let options = Options {
-        id: NodeId(1),
-        dir: data,
-        round_trip: Duration::from_millis(10),
-        first_members: [(NodeId(1), addr)].into(),
-        patience: Duration::from_secs(10),
-        feed,
-    };
-    let (consensus, mut events) =
-        Consensus::start(&host, options, &endpoint, State::default()).await.unwrap();
-    drop(host.spawn("events", async move { while events.recv().await.is_some() {} }));
+    let group = group(&host, dir.path(), nodes).await;
+    for (consensus, _usage) in &group {
+        consensus.read_index().await.unwrap();
+    }
     let began = host.now();
     let sessions: Vec<_> = (0..EDGES)
-        .map(|n| host.spawn("edge", session(consensus.clone(), format!("edge-{n}").parse().unwrap())))
+        .zip(group.iter().cycle())
+        .map(|(n, (node, _usage))| {
+            host.spawn("edge", session(node.clone(), format!("edge-{n}").parse().unwrap()))
+        })
         .collect();
     for session in sessions {
         session.await.unwrap();
     }
-    usage.reach(None).await.unwrap();
-    let took = host.now().since(began).as_secs_f64();
-    let calls: u64 = consensus.read(|state| state.usage().totals().map(|(_who, total)| total.calls).sum());
-    assert_eq!(calls, EDGES * BATCHES * OF_ONE, "each receipt counts once");
-    consensus.shutdown().await;
-    f64::from(u32::try_from(calls).unwrap()) / took
+    for (consensus, usage) in &group {
+        consensus.read_index().await.unwrap();
+        usage.reach(None).await.unwrap();
+    }
+    let (took, sent) = (host.now().since(began).as_secs_f64(), EDGES * BATCHES * OF_ONE);
+    for (consensus, _usage) in &group {
+        let calls: u64 =
+            consensus.read(|state| state.usage().totals().map(|(_who, total)| total.calls).sum());
+        assert_eq!(calls, sent, "each receipt counts once");
+        consensus.shutdown().await;
+    }
+    f64::from(u32::try_from(sent).unwrap()) / took
 }
 
-async fn endpoint(host: &Host, dir: &Path) -> Endpoint {
-    let day = Duration::from_secs(24 * 3_600);
-    let authority = pki::create_authority(host, &"bench".parse().unwrap(), day).unwrap();
-    let who: Identity = "portolan://bench/central/eu/c1".parse().unwrap();
-    let issued = pki::issue(host, &authority, &who, day).unwrap();
-    let files =
-        [("node.pem", issued.certificate), ("node.key", issued.key), ("ca.pem", authority.certificate)];
+async fn group(host: &Host, dir: &Path, nodes: u64) -> Vec<(Consensus, Usage)> {
+    let authority = pki::create_authority(host, &"bench".parse().unwrap(), DAY).unwrap();
+    let (mut members, mut places) = (BTreeMap::new(), Vec::new());
+    for n in 1..=nodes {
+        let name: Name = format!("c{n}").parse().unwrap();
+        let dir = dir.join(name.as_str());
+        host.disk().create_dir_all(&dir).await.unwrap();
+        let endpoint = endpoint(host, &dir, &authority, &name).await;
+        let (region, mesh) = ("eu".parse().unwrap(), endpoint.local_addr().unwrap());
+        members.insert(NodeId(n), NodeAddr { name, role: Role::Central, region, mesh });
+        places.push((NodeId(n), dir, endpoint));
+    }
+    let mut group = Vec::new();
+    for (id, dir, endpoint) in places {
+        let (usage, feed, _writing) = Usage::start(host, &dir, Kept::default());
+        let (round_trip, patience) = (Duration::from_millis(100), Duration::from_secs(30));
+        let options = Options { id, dir, round_trip, first_members: members.clone(), patience, feed };
+        let (consensus, mut events) =
+            Consensus::start(host, options, &endpoint, State::default()).await.unwrap();
+        drop(host.spawn("events", async move { while events.recv().await.is_some() {} }));
+        group.push((consensus.clone(), usage));
+        let spawner = host.clone();
+        drop(host.spawn("accept", async move {
+            while let Some(connection) = endpoint.accept().await {
+                drop(spawner.spawn("peer", serve(spawner.clone(), consensus.clone(), connection)));
+            }
+        }));
+    }
+    group
+}
+
+async fn serve(host: Host, consensus: Consensus, connection: Connection) {
+    if connection.purpose() == Purpose::Consensus {
+        return consensus.serve(connection).await;
+    }
+    while let Ok((_rpc, sender, receiver)) = connection.accept_stream().await {
+        let (consensus, connection) = (consensus.clone(), connection.clone());
+        drop(
+            host.spawn("answer", async move { drop(consensus.answer(&connection, sender, receiver).await) }),
+        );
+    }
+}
+
+async fn endpoint(host: &Host, dir: &Path, authority: &pki::Issued, name: &Name) -> Endpoint {
+    let who: Identity = format!("portolan://bench/central/eu/{name}").parse().unwrap();
+    let issued = pki::issue(host, authority, &who, DAY).unwrap();
+    let files = [
+        ("node.pem", issued.certificate),
+        ("node.key", issued.key),
+        ("ca.pem", authority.certificate.clone()),
+    ];
     for (file, text) in files {
         seam::write_atomic(host.disk().as_ref(), &dir.join(file), text.into()).await.unwrap();
     }
