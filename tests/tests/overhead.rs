@@ -5,6 +5,7 @@
 #![expect(clippy::indexing_slicing, reason = "a missing field is the test's failure")]
 
 use serde_json::{Value, json};
+use tests::client::Answer;
 use tests::configure::Story;
 use tests::faulty::{Fault, Faulty};
 use tests::mesh::Mesh;
@@ -15,6 +16,7 @@ const CENT: u64 = 10_000_000;
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn failed_attempts_are_paid_by_the_providers_budgets_until_those_are_spent() {
     let mesh = Mesh::start(env!("CARGO_BIN_EXE_node"));
+    assert!(!mesh.operate(&["budgets"]).unwrap().contains("1970-"), "windows are today's before any call");
     for (name, fault, scope, attempts, billed) in [
         ("account", Fault::Silent, "", 2, 2),
         ("waste", Fault::Html, ", overhead: true", 2, 2),
@@ -32,6 +34,9 @@ async fn failed_attempts_are_paid_by_the_providers_budgets_until_those_are_spent
         if billed > 0 {
             call(&mesh, &story, name).await.unwrap();
             assert_eq!(provider.calls(), billed, "{name}: no attempt without a hold");
+            let refused = ask(&mesh, &story, &format!("{name}-1")).await.json();
+            let words = refused["error"]["message"].as_str().unwrap();
+            assert!(words.contains(name) && !words.contains('$'), "what all spend is not told: {words}");
         }
 
         let calls = own.calls();
@@ -40,9 +45,9 @@ async fn failed_attempts_are_paid_by_the_providers_budgets_until_those_are_spent
         })
         .await;
         assert_eq!(settled(&mesh, name), billed * CENT, "{name}");
-        let overhead = receipts(&mesh, &["--provider", name, "--tenant", "_mesh"]);
+        let overhead = receipts(&mesh, &["--provider", name, "--kind", "overhead"]);
         assert_eq!(overhead.len() as u64, billed, "{overhead:?}");
-        assert!(overhead.iter().all(|one| one["values"]["kind"] == "overhead" && one["cost"] == CENT));
+        assert!(overhead.iter().all(|one| one["values"]["tenant"] == "_mesh" && one["cost"] == CENT));
         let mut of_call = receipts(&mesh, &[&request]);
         of_call.retain(|one| one["values"]["tenant"] == name);
         assert_eq!((of_call.len(), &of_call[0]["cost"]), (1, &json!(CENT)), "{of_call:?}");
@@ -70,10 +75,13 @@ fn catalog(name: &str, fault: Fault, scope: &str, (provider, own): (&Faulty, &Fa
 
 /// The identifier of a call that was answered.
 async fn call(mesh: &Mesh, story: &Story, model: &str) -> Option<String> {
-    let body = json!({"model": model, "messages": [{"role": "user", "content": "hi"}]}).to_string();
-    let answer =
-        mesh.client().post(&mesh.plain("eu"), "/v1/chat/completions", &story.key(), body).await.ok()?;
+    let answer = ask(mesh, story, model).await;
     (answer.status == 200).then(|| answer.headers["x-request-id"].to_str().unwrap().to_owned())
+}
+
+async fn ask(mesh: &Mesh, story: &Story, model: &str) -> Answer {
+    let body = json!({"model": model, "messages": [{"role": "user", "content": "hi"}]}).to_string();
+    mesh.client().post(&mesh.plain("eu"), "/v1/chat/completions", &story.key(), body).await.unwrap()
 }
 
 fn settled(mesh: &Mesh, budget: &str) -> u64 {

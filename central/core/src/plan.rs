@@ -247,6 +247,8 @@ fn flatten(path: String, value: &Value, flat: &mut BTreeMap<String, String>) {
                 flatten(format!("{path}[{at}]"), value, flat);
             }
         }
+        // An object that is not there has no fields.
+        Value::Null if path.is_empty() => {}
         Value::String(text) => drop(flat.insert(path, text.clone())),
         plain @ (Value::Null | Value::Bool(_) | Value::Number(_)) => {
             drop(flat.insert(path, plain.to_string()));

@@ -156,6 +156,20 @@ fn faults_of_the_whole_have_places_too() {
 }
 
 #[test]
+fn a_rolling_budget_takes_no_thresholds() {
+    let text = "tenants: [{name: a}]\nbudgets: [{name: b, tenant: a, unit: requests, window: rolling 5m, limit: 9, \
+                thresholds: [{at: 0.5, do: warn}]}]";
+    assert!(faults(&Catalog::default(), text)[0].contains("thresholds: a rolling budget"));
+}
+
+#[test]
+fn a_short_total_shortens_the_timeouts_that_are_not_given() {
+    let text = "models: [{name: m, timeouts: {total_ms: 900}, replicas: [{name: a, region: eu, url: \"http://a\"}]}]";
+    let timeouts = applied(&Catalog::default(), text).models["m"].timeouts;
+    assert_eq!([timeouts.connect_ms, timeouts.first_byte_ms, timeouts.idle_ms], [900; 3]);
+}
+
+#[test]
 fn text_that_is_not_yaml_says_where_and_spares_the_other_files() {
     let broken = Source { name: "broken.yaml".into(), text: "models: [\n".into() };
     let wrong = source("tenants:\n  - nam: acme\n");
@@ -207,6 +221,7 @@ fn applied_upsert(current: &Catalog, text: &str) -> Catalog {
 
 #[test]
 fn a_plan_shows_what_changes_and_what_a_removal_breaks() {
+    assert!(!resolved(&Catalog::default(), GOOD, true).plan.to_string().contains("(none)"));
     let catalog = applied(&Catalog::default(), GOOD);
     let dearer = GOOD.replace("input: 0.15", "input: 0.20");
     let plan = resolved(&catalog, &dearer, true).plan.to_string();

@@ -9,7 +9,7 @@ use base::{Amount, BudgetId, WindowId};
 use central_core::ledger::{LeaseRow, Ledger, LedgerRow};
 use central_core::{State as Replicated, files};
 
-use wire::catalog::Budget;
+use wire::catalog::{Budget, Mode};
 
 use super::{Answer, Shared, api};
 use crate::{books, status};
@@ -87,10 +87,12 @@ pub(super) async fn budgets(State(door): Shared) -> Answer<api::Budgets> {
         }
     }
     let budgets = door.consensus.read(|state| {
-        let ledger = state.ledger();
+        // The ledger's time stands still while no edge reports.
+        let now = state.ledger().now().max(door.host.wall());
         let account = |budget: &Budget| {
-            let row = open.get(&budget.id);
-            let since = row.map_or_else(|| budget.window_at(ledger.now()), |row| row.window);
+            let is_current = |row: &&LedgerRow| budget.window_end(row.window).is_none_or(|end| now < end);
+            let row = open.get(&budget.id).filter(is_current);
+            let since = row.map_or_else(|| budget.window_at(now), |row| row.window);
             account(budget, since, row, holders.remove(&(budget.id, since)).unwrap_or_default())
         };
         state.catalog().budgets.values().map(account).collect()
@@ -120,6 +122,7 @@ fn account(
         scope: status::scope(&budget.scope),
         unit: budget.unit,
         window: budget.window,
+        soft: budget.mode != Mode::Strict,
         since,
         until: budget.window_end(since),
         accounts: row.map_or_else(|| u64::from(!budget.is_each_users()), |row| row.accounts),

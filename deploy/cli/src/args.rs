@@ -307,6 +307,9 @@ pub(crate) struct Chosen {
     /// Calls that ended so: complete, `caller_gone`, cut, failed, lost
     #[arg(long)]
     pub(crate) outcome: Option<String>,
+    /// Receipts of this kind: call, overhead, crash
+    #[arg(long)]
+    pub(crate) kind: Option<String>,
     /// At most so many rows
     #[arg(long, value_name = "N", default_value_t = 100_000)]
     pub(crate) limit: usize,

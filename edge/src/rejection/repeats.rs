@@ -44,7 +44,9 @@ impl From<Unclaimed> for Rejection {
 
 const fn ended(outcome: Outcome) -> &'static str {
     match outcome {
-        Outcome::Complete => "was completed, but its answer cannot be replayed",
+        Outcome::Complete => {
+            "was completed, but its answer cannot be replayed: it is kept for a short time, and only for the API key that asked"
+        }
         Outcome::CallerGone => "was charged; its caller left before the answer ended",
         Outcome::Cut | Outcome::Failed => "was charged; its answer broke off",
         Outcome::Lost => "may have been charged; how it ended is not known",

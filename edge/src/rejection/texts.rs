@@ -8,7 +8,7 @@ use dialect::Api;
 use dialect::canon::Unfit;
 use edge_core::bound::Lacks;
 use edge_core::limits::{Per, Refused};
-use wire::catalog::{Budget, Feature, Window};
+use wire::catalog::{Budget, Feature, Scope, Window};
 
 use super::Rejection;
 use crate::admission::{Denied, Level};
@@ -312,6 +312,11 @@ fn spent_up(words: String, short: Option<&(Arc<Budget>, Amount)>, wall: WallMs) 
     }
 }
 
+/// What all tenants spend together is told to none of them.
+const fn is_shared(budget: &Budget) -> bool {
+    matches!(budget.scope, Scope::Provider(_) | Scope::Overhead(_) | Scope::Model(None, _))
+}
+
 /// When a budget starts anew.
 fn starts_anew(budget: &Budget, wall: WallMs) -> String {
     match (budget.window, budget.window_end(budget.window_at(wall))) {
@@ -339,6 +344,9 @@ fn reached(
     };
     let Some((budget, _most)) = short else { return format!("The budget {name} refuses {calls}.") };
     let reset = starts_anew(budget, wall);
+    if is_shared(budget) {
+        return format!("So much of the budget {name} is spent that it refuses {calls}. {reset}");
+    }
     let (limit, spent) = (budget.unit.show(limit), budget.unit.show(spent));
     format!("So much of the budget {name} is spent that it refuses {calls}: {spent} of {limit}. {reset}")
 }
@@ -366,6 +374,11 @@ fn exceeded(short: Option<&(Arc<Budget>, Amount)>, limit: Amount, spent: Amount,
     let (name, left) = (&budget.name, limit.saturating_sub(spent));
     let show = |amount| budget.unit.show(amount);
     let reset = starts_anew(budget, wall);
+    if is_shared(budget) {
+        return format!(
+            "The budget {name}, which all tenants share, has too little left for this call. Choose another model, or ask your operator. {reset}"
+        );
+    }
     let span = match budget.window {
         Window::Minute => "a minute".to_owned(),
         Window::Hour => "an hour".to_owned(),
@@ -375,6 +388,13 @@ fn exceeded(short: Option<&(Arc<Budget>, Amount)>, limit: Amount, spent: Amount,
         Window::Rolling { seconds } => format!("in any {seconds} s"),
     };
     let (limit, spent) = (show(limit), show(spent));
+    // What is spent of it is a sum over all spans.
+    if matches!(budget.window, Window::Rolling { .. }) {
+        let most = show(*most);
+        return format!(
+            "This call may need up to {most} of the budget {name} ({limit} {span}), of which at most a fifth is free at once, and less now. {reset}"
+        );
+    }
     if left == Amount::ZERO {
         return format!("The budget {name} ({limit} {span}) is exhausted: {spent} are spent. {reset}");
     }

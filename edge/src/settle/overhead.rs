@@ -45,8 +45,7 @@ impl Open {
             key: Name::mesh(),
             scenario: None,
             user: None,
-            // The call's own receipt counts all of them.
-            attempts: 0,
+            attempts: 1,
             ..self.receipt(bill, Outcome::Failed, Some(code))
         };
         let tokens = bill.usage.input.saturating_add(bill.usage.output);

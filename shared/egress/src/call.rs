@@ -28,6 +28,9 @@ use crate::spans::Trace;
 use crate::words::{explain, words};
 use crate::{Full, Room, headers, request, target_of};
 
+/// For how long a request and its peer's close may cross on the way: a round trip around the world, and some.
+const CROSSING: Duration = Duration::from_millis(500);
+
 /// Longest error body that is read, in bytes; callers get no more either.
 const MAX_ERROR: usize = 64 * 1024;
 
@@ -211,8 +214,8 @@ impl Attempt<'_> {
         Ok((status, headers, content))
     }
 
-    /// Sends the request and waits for the answer's head. A kept connection that turns out to be closed within the
-    /// time that connecting may take is replaced by a new one: its peer closed it before it saw the request. One that
+    /// Sends the request and waits for the answer's head. A kept connection that turns out to be closed within
+    /// [`CROSSING`] is replaced by a new one: its peer closed it before it saw the request. One that
     /// closes later may have been worked on, and billed.
     async fn send(
         &self,
@@ -249,7 +252,7 @@ impl Attempt<'_> {
             };
             match answer {
                 Ok(Ok(response)) => return Ok((response, connection)),
-                Ok(Err(gone)) if gone.closed && reused && self.now() <= now + self.limits.connect => {
+                Ok(Err(gone)) if gone.closed && reused && self.now() <= now + CROSSING => {
                     trial.connected = None;
                 }
                 Ok(Err(gone)) => return Err(gone.fault),

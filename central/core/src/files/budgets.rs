@@ -38,6 +38,11 @@ pub(super) fn budget(fields: &mut Fields<'_, '_>, _extra: &mut Extra<'_>) -> Opt
         fields.at_fault("time_zone", "only days and months begin at some place's midnight".to_owned());
         return None;
     }
+    if matches!(window, Window::Rolling { .. }) && !thresholds.is_empty() {
+        let what = "a rolling budget has no share that is spent; put them on a budget of a minute, hour, day or month";
+        fields.at_fault("thresholds", what);
+        return None;
+    }
     Some(Object::Budget(Budget { id, name, scope, unit, window, zone, limit, mode, thresholds, horizon_ms }))
 }
 

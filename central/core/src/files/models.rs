@@ -139,10 +139,11 @@ fn replica(fields: &mut Fields<'_, '_>) -> Option<Replica> {
 
 fn timeouts(fields: &mut Fields<'_, '_>) -> Option<Timeouts> {
     let usual = Timeouts::default();
-    let connect_ms = fields.or("connect_ms", whole, usual.connect_ms);
-    let first_byte_ms = fields.or("first_byte_ms", whole, usual.first_byte_ms);
-    let idle_ms = fields.or("idle_ms", whole, usual.idle_ms);
     let total_ms = fields.or("total_ms", whole, usual.total_ms);
+    let within = |usual| total_ms.map_or(usual, |total| total.max(1).min(usual));
+    let connect_ms = fields.or("connect_ms", whole, within(usual.connect_ms));
+    let first_byte_ms = fields.or("first_byte_ms", whole, within(usual.first_byte_ms));
+    let idle_ms = fields.or("idle_ms", whole, within(usual.idle_ms));
     Some(Timeouts {
         connect_ms: connect_ms?,
         first_byte_ms: first_byte_ms?,

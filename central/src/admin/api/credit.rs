@@ -22,6 +22,9 @@ pub struct BudgetAccount {
     pub unit: Unit,
     /// When it starts anew.
     pub window: Window,
+    /// Whether its thresholds decide about calls, rather than its credit.
+    #[serde(default)]
+    pub soft: bool,
     /// The open window's start; 0 for a total and for spans that move with time.
     pub since: WindowId,
     /// When it ends, in milliseconds since 1970; `None`: never.

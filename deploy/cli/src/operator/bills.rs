@@ -55,7 +55,7 @@ pub(super) async fn check(admin: &Admin, asked: &BillsCheck) -> Outcome {
     }
     let what = format!("{wrong} of {} lines do not agree", compared.lines.len());
     Err(Failure::new(Exit::Unsound, what).mend(
-        "`portolan receipts --provider NAME --since TIME --until TIME` lists the calls; `portolan budgets correct` charges or credits a budget",
+        "`portolan receipts --provider NAME --since TIME --until TIME` lists the calls, and with `--kind overhead` failed attempts, which its budgets have paid already; `portolan budgets correct` charges or credits a budget",
     ))
 }
 

@@ -40,7 +40,7 @@ pub(super) async fn show(admin: &Admin, asked: &args::Receipts) -> Outcome {
     if found.receipts.is_empty() && asked.request.is_some() {
         let what = "central has no receipt of that request";
         return Err(Failure::new(Exit::Refused, what).mend(
-            "a receipt arrives up to a second after its call ended; calls that were refused have none",
+            "a receipt arrives up to a second after its call ended; calls that were refused have none, and that of a replay is under its x-portolan-original-request",
         ));
     }
     match asked.chosen.format() {

@@ -40,8 +40,16 @@ fn lines(refusal: &Refusal) -> Vec<String> {
 }
 
 fn table(budgets: &[RefusalBudget]) -> out::Table {
-    let heading =
-        ["budget", "needed", "free there", "held there", "spent, then", "spent, now", "limit", "remaining"];
+    let heading = [
+        "budget",
+        "needed",
+        "free there",
+        "held there",
+        "spent, last heard",
+        "spent, now",
+        "limit",
+        "remaining",
+    ];
     let mut table = out::Table::new(&heading);
     for row in budgets {
         let of = |value: Amount| amount(row.unit.unwrap_or(Unit::Requests), value.0.into());
@@ -74,7 +82,8 @@ fn would_pass(row: &RefusalBudget) -> Option<String> {
         .filter(|holder| holder.held > Amount::ZERO)
         .map(|holder| format!("{} {}", holder.edge, of(holder.held)))
         .collect();
-    if row.needed <= now.remaining {
+    // A soft budget refuses by its thresholds, as the message says, and never for what remains.
+    if now.soft || row.needed <= now.remaining {
         return None;
     }
     let until =

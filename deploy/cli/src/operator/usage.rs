@@ -140,6 +140,7 @@ impl Query {
             ("provider_key", &chosen.provider_key),
             ("region", &chosen.region),
             ("outcome", &chosen.outcome),
+            ("kind", &chosen.kind),
         ];
         let mut query = Self::default();
         for (name, value) in given {

@@ -39,7 +39,7 @@ async fn a_connection_that_dies_under_the_request_is_replaced_silently() {
 #[tokio::test(start_paused = true)]
 async fn a_request_that_may_have_been_worked_on_is_not_sent_again_unseen() {
     let net = network::Memory::new();
-    let late = || vec![Step::Wait(Duration::from_millis(2_500)), Step::Close];
+    let late = || vec![Step::Wait(Duration::from_millis(600)), Step::Close];
     let fake = Fake::start(&net, move |request| if request == 1 { late() } else { vec![ok(ANSWER)] }).await;
     let egress = egress(&net.host(), &[&fake]);
     read(ask(&egress, false).await.unwrap()).await;
