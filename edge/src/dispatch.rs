@@ -140,7 +140,7 @@ impl Dispatcher {
                     if again == Some(Again::InLine) {
                         full.get_or_insert_with(|| attempt.clone());
                     }
-                    match route.next(&self.view.load()) {
+                    match self.after_failure(route) {
                         Some(other) => Some((other, Duration::ZERO)),
                         None => self.once_more(attempt, again, full.take(), &mut tries).await,
                     }
@@ -150,6 +150,19 @@ impl Dispatcher {
         let over = over.map(|limited: Box<Limited>| rejection::over(&limited, self.host.now()));
         let unfit = unfit.map(Rejection::from);
         Err(last.map(Rejection::from).or(unfit).or(over).unwrap_or_else(nothing_left))
+    }
+
+    /// The next attempt of a call that has lost time already: it waits for a dial only when no link that stands leads on.
+    fn after_failure(&self, route: &Route) -> Option<Attempt> {
+        let links = self.view.load();
+        let stands = |link: &Link| self.links.live(&link.node).is_some();
+        let best = route.next(&links)?;
+        match &best.path {
+            Path::Peer(link) | Path::Central(link) if !stands(link) => {
+                route.next(&links.only(stands)).or(Some(best))
+            }
+            Path::Peer(_) | Path::Central(_) | Path::Local => Some(best),
+        }
     }
 
     /// The planted fault: a timer for a second attempt that the first one's answer did not stop.

@@ -67,6 +67,13 @@ impl Links {
         Self { edges: edges.collect(), central: central.collect() }
     }
 
+    /// Those of them that are `wanted`, in the same order.
+    #[must_use]
+    pub fn only(&self, wanted: impl Fn(&Link) -> bool) -> Self {
+        let of = |links: &[Arc<Link>]| links.iter().filter(|link| wanted(link)).cloned().collect();
+        Self { edges: of(&self.edges), central: of(&self.central) }
+    }
+
     /// Edges of other regions, best first.
     #[must_use]
     pub fn edges(&self) -> &[Arc<Link>] {
