@@ -11,8 +11,8 @@ fi
 command -v jq >/dev/null || { apt-get update -qq && apt-get install -y -qq --no-install-recommends jq; }
 command -v curl >/dev/null || apt-get install -y -qq --no-install-recommends curl
 
-cargo build -p portolan --locked --quiet
-portolan=$PWD/${CARGO_TARGET_DIR:-target}/debug/portolan
+[ -n "${PORTOLAN:-}" ] || cargo build -p portolan --locked --quiet
+portolan=${PORTOLAN:-$PWD/${CARGO_TARGET_DIR:-target}/debug/portolan}
 data=$(mktemp -d)
 mesh=
 failed=0
