@@ -8,7 +8,7 @@ use std::time::Duration;
 use base::{Code, Mono, Usage};
 use bytes::Bytes;
 use dialect::openai::StreamFault;
-use dialect::sse::Splitter;
+use dialect::sse::{Data, Splitter, read_event};
 use dialect::{Meter, Target};
 use upstream::{Fault, Health, Verdict, of_fault, of_status};
 
@@ -17,6 +17,9 @@ use crate::source::Source;
 /// How long the connection may take to end after the end mark; then it is not kept.
 const END_WITHIN: Duration = Duration::from_millis(100);
 
+/// Most pieces that wait for the first choice. Azure sends one, with the results of its prompt filters.
+const MOST_EARLY: usize = 4;
+
 /// A stream under way or ended.
 #[derive(Debug)]
 pub(crate) struct Events {
@@ -24,7 +27,7 @@ pub(crate) struct Events {
     source: Option<Source>,
     splitter: Splitter,
     meter: Meter,
-    /// Whole events not handed on yet, all from one read.
+    /// Whole events not handed on yet: those of one read, and chunks that came before the answer began.
     out: VecDeque<Bytes>,
     failed: Option<Verdict>,
     first_byte: Option<Mono>,
@@ -43,7 +46,7 @@ impl Events {
     }
 
     /// Reads until the answer begins, so that a failure before is one that another instance may mend. Comments until
-    /// then say nothing and are dropped.
+    /// then say nothing and are dropped; the first few chunks without a choice wait.
     ///
     /// # Errors
     /// Why it does not begin.
@@ -61,7 +64,8 @@ impl Events {
             if self.source.is_none() {
                 return Poll::Ready(Err(of_fault(Fault::Empty)));
             }
-            self.out.clear();
+            self.out.retain(|events| has_chunk(events));
+            self.out.truncate(MOST_EARLY);
             ready!(self.poll_read(cx));
         }
     }
@@ -166,6 +170,12 @@ impl Events {
         }
         self.failed = Some(verdict);
     }
+}
+
+/// Comments have no data, and pings have a name.
+fn has_chunk(events: &[u8]) -> bool {
+    let read = read_event(events);
+    read.kind.is_none() && !matches!(read.data, Data::Absent)
 }
 
 /// What an error sent as an event means: as if it had come as a status, 500 when it names none.

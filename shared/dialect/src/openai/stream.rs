@@ -20,6 +20,7 @@ use crate::sse::{Data, Judged, read_event};
 
 static USAGE: LazyLock<Finder<'static>> = LazyLock::new(|| Finder::new(b"\"usage\""));
 static ERROR: LazyLock<Finder<'static>> = LazyLock::new(|| Finder::new(b"\"error\""));
+static CHOICES: LazyLock<Finder<'static>> = LazyLock::new(|| Finder::new(b"\"choices\""));
 static FINISH: LazyLock<Finder<'static>> = LazyLock::new(|| Finder::new(b"\"finish_reason\""));
 
 const DONE: &[u8] = b"[DONE]";
@@ -30,7 +31,7 @@ const DONE_EVENT: &[u8] = b"data: [DONE]\n\n";
 pub enum StreamFault {
     /// The upstream sent an error as an event.
     Error(UpstreamError),
-    /// An event that is not JSON, or the stream broke off within one.
+    /// An event that is not JSON, the stream broke off within one, or its end mark came before any choice.
     Malformed,
     /// It ended before the answer did.
     Cut,
@@ -77,7 +78,7 @@ impl Meter {
         self.usage
     }
 
-    /// Whether an event with a payload came, comments not counted.
+    /// Whether the answer began: a chunk with a choice came.
     #[must_use]
     pub const fn started(&self) -> bool {
         self.started
@@ -86,7 +87,7 @@ impl Meter {
     /// Whether the answer is whole: a finish reason or the end mark came. Nothing else proves it.
     #[must_use]
     pub const fn complete(&self) -> bool {
-        self.finished || self.done
+        self.started && (self.finished || self.done)
     }
 
     /// Whether the end mark came.
@@ -143,8 +144,11 @@ impl Meter {
         if payload.is_empty() {
             return Judged::Drop;
         }
-        self.started = true;
+        self.started = self.started || has_choice(payload);
         if payload == DONE {
+            if !self.started {
+                return self.stop(StreamFault::Malformed);
+            }
             self.done = true;
             return Judged::Keep;
         }
@@ -222,6 +226,11 @@ fn said(payload: &[u8]) -> StreamFault {
 
 fn is_json(payload: &[u8]) -> bool {
     serde_json::from_slice::<IgnoredAny>(payload).is_ok()
+}
+
+fn has_choice(payload: &[u8]) -> bool {
+    let mut lists = values(&CHOICES, payload).filter_map(|value| value.strip_prefix(b"["));
+    lists.any(|list| list.trim_ascii_start().starts_with(b"{"))
 }
 
 /// Whether some choice says why it ended. An empty text is no reason.

@@ -3,6 +3,7 @@
 use bytes::Bytes;
 use serde::Deserialize;
 
+use super::meter::DONE;
 use super::{Meter, Target};
 use crate::sse::{Data, Judged, Splitter, read_event};
 
@@ -31,10 +32,19 @@ impl Target {
                 ended |= stops(event);
                 Judged::Drop
             }
+            // The node that followed the whole stream lets the end mark pass only after a choice.
+            Self::Openai if is_end_mark(event) => {
+                ended = true;
+                Judged::Drop
+            }
             Self::Openai | Self::Gemini => meter.judge(event),
         };
         Splitter::new(usize::MAX).push(events, judge, drop).is_ok() && (ended || meter.complete())
     }
+}
+
+fn is_end_mark(event: &[u8]) -> bool {
+    matches!(read_event(event).data, Data::One(payload) if payload.trim_ascii() == DONE)
 }
 
 fn stops(event: &[u8]) -> bool {

@@ -12,7 +12,7 @@ use crate::sse::{Data, Judged, read_event};
 const MESSAGE_STOP: &[u8] = b"event: message_stop\ndata: {\"type\":\"message_stop\"}\n\n";
 
 /// The end mark of chat completions, with which some servers end every stream.
-const DONE: &[u8] = b"[DONE]";
+pub(super) const DONE: &[u8] = b"[DONE]";
 
 /// Follows one stream.
 #[derive(Debug)]
@@ -56,7 +56,7 @@ impl Meter {
         }
     }
 
-    /// Whether an event with a payload came; comments and pings are none.
+    /// Whether the answer began; comments, pings and chunks without a choice do not begin it.
     #[must_use]
     pub fn started(&self) -> bool {
         match &self.0 {

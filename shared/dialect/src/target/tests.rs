@@ -145,4 +145,5 @@ fn the_last_events_alone_tell_whether_the_answer_is_whole() {
     assert!(ends(Target::Gemini, &GEMINI[1..]) && !ends(Target::Gemini, &GEMINI[..1]));
     let finish = "data: {\"choices\":[{\"index\":0,\"delta\":{},\"finish_reason\":\"stop\"}]}\n\n";
     assert!(ends(Target::Openai, &[finish]) && !ends(Target::Openai, &[]));
+    assert!(ends(Target::Openai, &["data: {\"choices\":[],\"usage\":{}}\n\n", "data:[DONE]\n\n"]));
 }

@@ -52,6 +52,8 @@ async fn a_stream_that_does_not_begin_moves_the_call_on() {
     let cases = [
         (vec![chunk(quota), chunk(DONE), sent(LAST_CHUNK)], Code::UpstreamRateLimited),
         (vec![chunk(": busy\n\n"), sent(LAST_CHUNK)], Code::UpstreamInvalid),
+        (vec![chunk("data: {}\n\n"), chunk(DONE), sent(LAST_CHUNK)], Code::UpstreamInvalid),
+        (vec![chunk(USAGE), chunk(DONE), sent(LAST_CHUNK)], Code::UpstreamInvalid),
         (vec![chunk("data: <html>\n\n"), sent(LAST_CHUNK)], Code::UpstreamInvalid),
         (vec![chunk(": busy\n\n"), Step::Close], Code::UpstreamUnreachable),
         (vec![Step::Close], Code::UpstreamUnreachable),
@@ -65,6 +67,14 @@ async fn a_stream_that_does_not_begin_moves_the_call_on() {
         assert_eq!(hops(&tail), [("a", Err(code)), ("b", Ok(200))], "{shown}");
         assert_eq!(body, [TEXT, FINISH, DONE].concat());
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_chunk_before_the_first_choice_waits_for_it() {
+    let events = ["data: {\"choices\":[],\"prompt_filter_results\":[]}\n\n", TEXT, FINISH, DONE];
+    let steps = [vec![sent(STREAM)], events.map(chunk).into(), vec![sent(LAST_CHUNK)]].concat();
+    let (exchange, _egress) = first_does(steps, true).await;
+    assert_eq!(read(exchange.unwrap()).await.0, events.concat());
 }
 
 /// Cases B098 and B091: the caller's mistake is the caller's to see, and no other instance is asked.

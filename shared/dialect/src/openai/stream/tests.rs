@@ -84,6 +84,17 @@ fn a_missing_end_mark_is_added_and_nothing_follows_one() {
     assert_eq!(follow(&events(&[STOP, "[DONE]", "[DONE]", TEXT]), true).0, events(&[STOP, "[DONE]"]));
 }
 
+/// Case B090, streamed.
+#[test]
+fn an_end_mark_without_any_choice_is_no_answer() {
+    for before in ["", "{}", COUNT, r#"{"choices": [ ]}"#, r#"{"choices":null}"#] {
+        let (out, meter) = follow(&events(&[before, "[DONE]"]), false);
+        assert!(!meter.started() && !meter.complete() && !out.contains("[DONE]"), "{before}");
+        assert_eq!(meter.fault(), Some(&StreamFault::Malformed));
+    }
+    assert!(follow(&events(&["{}", r#"{"choices" : [ {"delta":{}}]}"#, "[DONE]"]), false).1.complete());
+}
+
 /// Case B016.
 #[test]
 fn an_end_without_a_finish_is_not_complete() {
