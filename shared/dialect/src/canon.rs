@@ -13,6 +13,7 @@ mod gather;
 mod loss;
 mod members;
 mod part;
+mod results;
 mod spread;
 mod usage;
 
@@ -25,5 +26,6 @@ pub use loss::{Facet, Fidelity, Fields, Loss, Losses, Unfit};
 pub(crate) use members::numbered;
 pub use members::{Items, Members};
 pub use part::{Media, MediaKind, Part, Source, ToolCall, ToolResult};
+pub(crate) use results::{LONGEST_NAME, name_results};
 pub use spread::spread;
 pub use usage::Usage;

@@ -1,19 +1,18 @@
 //! Messages as turns.
 
-use std::collections::BTreeMap;
 use std::mem;
 
 use serde_json::Value;
 
 use super::block;
 use crate::anthropic::marks;
-use crate::canon::{Items, Losses, Members, Part, Role, Turn, Unfit};
+use crate::canon::{Items, Losses, Members, Part, Role, Turn, Unfit, name_results};
 
 /// All turns, in order. A text that is empty says nothing and is left out, and so is the last message when it is the
 /// assistant's and says nothing.
 pub(super) fn turns(messages: Items, losses: &mut Losses) -> Result<Vec<Turn>, Unfit> {
     let last = messages.len().saturating_sub(1);
-    let (mut turns, mut tools) = (Vec::new(), BTreeMap::new());
+    let mut turns = Vec::new();
     for (index, (path, message)) in messages.into_iter().enumerate() {
         let before = turns.len();
         let mut message = Members::of(path, message)?;
@@ -24,10 +23,8 @@ pub(super) fn turns(messages: Items, losses: &mut Losses) -> Result<Vec<Turn>, U
             return Err(Unfit::new(message.path("content"), "says nothing; leave the message out"));
         }
         message.finish(losses);
-        for turn in turns.iter_mut().skip(before) {
-            turn.parts.iter_mut().for_each(|part| name_result(part, &mut tools));
-        }
     }
+    name_results(&mut turns);
     match turns.is_empty() {
         true => Err(Unfit::new("messages", "hold no message; send at least one")),
         false => Ok(turns),
@@ -90,23 +87,6 @@ fn rejoined(parts: Vec<Part>) -> Vec<Part> {
         joined.push(part);
     }
     joined
-}
-
-/// Results name their call by its id alone.
-fn name_result(part: &mut Part, tools: &mut BTreeMap<String, String>) {
-    match part {
-        Part::ToolCall(call) => {
-            tools.insert(call.id.clone(), call.name.clone());
-        }
-        Part::ToolResult(result) => {
-            result.name = tools.get(&result.id).cloned().unwrap_or_default();
-        }
-        Part::Text { .. }
-        | Part::Media(_)
-        | Part::Thought { .. }
-        | Part::SealedThought { .. }
-        | Part::Refusal { .. } => {}
-    }
 }
 
 /// Marks the end of the conversation, as the field of the whole body does.

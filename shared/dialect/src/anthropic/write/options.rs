@@ -1,5 +1,7 @@
 //! Tools, sampling, the answer's form, and notes.
 
+use std::collections::BTreeSet;
+
 use serde_json::{Map, Number, Value, json};
 
 use super::Out;
@@ -23,6 +25,7 @@ impl Out<'_> {
         let offered: Vec<&Tool> = match choice {
             Some(ToolChoice::Named(names)) if names.len() > 1 => {
                 self.meet(Facet::ToolChoiceSeveral)?;
+                let names: BTreeSet<_> = names.iter().collect();
                 tools.iter().filter(|tool| names.contains(&tool.name)).collect()
             }
             Some(_) | None => tools.iter().collect(),

@@ -1,5 +1,7 @@
 //! Tools, and how they may be called.
 
+use std::collections::BTreeSet;
+
 use crate::canon::{Call, Losses, Members, Tool, ToolChoice, Unfit};
 use crate::gemini::{names, schema};
 
@@ -64,6 +66,7 @@ fn choice(mut calling: Members, call: &mut Call, losses: &mut Losses) -> Result<
     }
     // Where the model decides, it is as if the other functions were not sent.
     if !names.is_empty() {
+        let names: BTreeSet<_> = names.iter().collect();
         call.tools.retain(|tool| names.contains(&tool.name));
     }
     calling.finish(losses);

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use serde_json::{Map, Value, json};
 
-use crate::canon::{Facet, Losses, Part, Role, ToolCall, ToolResult, Turn, Unfit};
+use crate::canon::{Facet, LONGEST_NAME, Losses, Part, Role, ToolCall, ToolResult, Turn, Unfit};
 use crate::gemini::fidelity::fidelity;
 use crate::gemini::{Line, Target, media, piece};
 
@@ -150,6 +150,10 @@ impl Writing<'_> {
         if name.is_empty() {
             let field = self.losses.field(Facet::Tools);
             return Err(Unfit::new(field, format!("have a result for `{id}`, which no call before it has")));
+        }
+        if name.len() > LONGEST_NAME {
+            let mend = format!("have a call whose name is longer than {LONGEST_NAME} bytes; shorten it");
+            return Err(Unfit::new(self.losses.field(Facet::Tools), mend));
         }
         let key = if *failed == Some(true) { "error" } else { "output" };
         let mut response = Map::new();

@@ -2,6 +2,8 @@
 
 mod message;
 
+use std::collections::BTreeSet;
+
 use serde_json::{Map, Value, json};
 
 use super::fidelity::fidelity;
@@ -112,6 +114,7 @@ impl Out<'_> {
             && names.len() > 1
         {
             self.losses.meet(Facet::ToolChoiceSeveral, fidelity(Facet::ToolChoiceSeveral))?;
+            let names: BTreeSet<_> = names.iter().collect();
             offered.retain(|tool| names.contains(&tool.name));
         }
         let tools = offered.into_iter().map(|tool| self.tool(tool)).collect::<Result<Vec<_>, _>>()?;

@@ -3,7 +3,9 @@
 use serde_json::Value;
 
 use super::piece;
-use crate::canon::{Call, Items, Losses, Members, Part, Role, ToolCall, ToolResult, Turn, Unfit};
+use crate::canon::{
+    Call, Items, Losses, Members, Part, Role, ToolCall, ToolResult, Turn, Unfit, name_results,
+};
 use crate::openai::chat::said;
 
 /// Reads all messages, in order. Results of tools that follow one another become one turn.
@@ -22,6 +24,7 @@ pub(super) fn messages(items: Items, call: &mut Call, losses: &mut Losses) -> Re
         }
         message.finish(losses);
     }
+    name_results(&mut call.turns);
     Ok(())
 }
 
@@ -88,7 +91,7 @@ fn tool_call(mut item: Members, losses: &mut Losses) -> Result<ToolCall, Unfit> 
 }
 
 /// Only functions are known to models of other APIs.
-pub(super) fn function_only(item: &mut Members) -> Result<(), Unfit> {
+pub(crate) fn function_only(item: &mut Members) -> Result<(), Unfit> {
     match item.text("type")?.as_deref() {
         None | Some("function") => Ok(()),
         Some(other) => {
@@ -102,7 +105,7 @@ pub(super) fn function_only(item: &mut Members) -> Result<(), Unfit> {
 }
 
 /// No arguments at all are an empty object.
-fn arguments_of(place: &str, arguments: String) -> Result<String, Unfit> {
+pub(crate) fn arguments_of(place: &str, arguments: String) -> Result<String, Unfit> {
     if arguments.trim().is_empty() {
         return Ok("{}".to_owned());
     }
@@ -118,10 +121,11 @@ fn tool(message: &mut Members, call: &mut Call, losses: &mut Losses) -> Result<(
     let parts = piece::pieces(message, losses)?;
     // Some clients repeat the tool's name; the call has it.
     message.take("name");
-    let name = called(call, &id).unwrap_or_default();
-    let result = Part::ToolResult(ToolResult { id, name, parts, failed: None, cache: false });
+    let result = Part::ToolResult(ToolResult { id, name: String::new(), parts, failed: None, cache: false });
     match call.turns.last_mut() {
-        Some(Turn { role: Role::User, parts, .. }) if parts.iter().all(is_result) => parts.push(result),
+        Some(Turn { role: Role::User, parts, .. }) if parts.last().is_some_and(is_result) => {
+            parts.push(result);
+        }
         Some(_) | None => speak(call, Role::User, None, vec![result]),
     }
     Ok(())
@@ -129,21 +133,6 @@ fn tool(message: &mut Members, call: &mut Call, losses: &mut Losses) -> Result<(
 
 const fn is_result(part: &Part) -> bool {
     matches!(part, Part::ToolResult(_))
-}
-
-/// The name of the tool that was called by this id, latest first.
-fn called(call: &Call, id: &str) -> Option<String> {
-    let parts = call.turns.iter().rev().flat_map(|turn| turn.parts.iter().rev());
-    parts.into_iter().find_map(|part| match part {
-        Part::ToolCall(call) if call.id == id => Some(call.name.clone()),
-        Part::ToolCall(_)
-        | Part::Text { .. }
-        | Part::Media(_)
-        | Part::ToolResult(_)
-        | Part::Thought { .. }
-        | Part::SealedThought { .. }
-        | Part::Refusal { .. } => None,
-    })
 }
 
 /// Adds a turn, unless it says nothing.

@@ -1,5 +1,7 @@
 //! All of a request but its messages.
 
+use std::collections::BTreeSet;
+
 use serde_json::Value;
 
 use super::message::function_only;
@@ -75,6 +77,7 @@ fn allow(names: Vec<String>, mode: ToolChoice, call: &mut Call) {
     call.tool_choice = Some(match mode {
         ToolChoice::Any => ToolChoice::Named(names),
         other @ (ToolChoice::Auto | ToolChoice::None | ToolChoice::Named(_)) => {
+            let names: BTreeSet<_> = names.iter().collect();
             call.tools.retain(|tool| names.contains(&tool.name));
             other
         }

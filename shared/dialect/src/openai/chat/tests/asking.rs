@@ -248,3 +248,19 @@ fn thoughts_come_back_as_they_were_given() {
     let replayed = asked(json!([{"role": "user", "content": "x"}, body["choices"][0]["message"]])).unwrap();
     assert_eq!(replayed.turns[1].parts, parts);
 }
+
+#[test]
+fn many_results_are_named_by_the_latest_call_before_them_unless_its_name_is_endless() {
+    let mut messages = Vec::new();
+    for (name, results) in [("f", 20_000), ("g", 1), (&"h".repeat(513), 1)] {
+        messages.push(json!({"role": "assistant", "tool_calls": [{"id": "c", "function": {"name": name}}]}));
+        messages.extend(vec![json!({"role": "tool", "tool_call_id": "c"}); results]);
+    }
+    let call = read(&json!({"model": "m", "messages": messages})).unwrap();
+    for (turn, name) in [(1, "f"), (3, "g"), (5, "")] {
+        let named = |part: &Part| matches!(part, Part::ToolResult(result) if result.name == name);
+        assert!(call.turns[turn].parts.iter().all(named), "{turn}");
+    }
+    let unfit = crate::Target::Gemini.write_call(&call, None, &mut Losses::of(field)).unwrap_err();
+    assert!(unfit.message.ends_with("shorten it"), "{unfit}");
+}
