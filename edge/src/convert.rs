@@ -14,6 +14,7 @@ use base::Tokens;
 use bytes::Bytes;
 use dialect::canon::{Losses, Unfit};
 use dialect::gemini::Batch;
+use dialect::openai::responses::Echo;
 use dialect::openai::{self, Ask, BadRequest, Encoding, Facts, Media, Off, Patch};
 use dialect::{Api, Form, Place, Target};
 use edge_core::bound::{Bound, Size};
@@ -114,7 +115,7 @@ pub(crate) fn read(asks: &Asks, body: Bytes) -> Result<Call, Unreadable> {
     let operation = asks.verb.operation();
     let (foreign, body) = match asks.form.api {
         Api::Openai => (None, body),
-        Api::Anthropic | Api::Gemini => {
+        Api::Anthropic | Api::Gemini | Api::Responses => {
             let (foreign, form) = Foreign::read(asks, body).map_err(Unreadable::Unfit)?;
             (Some(foreign), form)
         }
@@ -150,6 +151,12 @@ impl Call {
     /// Whether an event stream was asked for.
     pub(crate) const fn stream(&self) -> bool {
         self.ask.stream
+    }
+
+    /// What its answer repeats of it.
+    pub(crate) fn echo(&self) -> Echo {
+        let repeated = self.foreign.as_ref().filter(|_foreign| self.form.api == Api::Responses);
+        repeated.and_then(Foreign::chat).map(Echo::of).unwrap_or_default()
     }
 
     /// In which form its caller is told.

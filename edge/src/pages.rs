@@ -40,7 +40,7 @@ pub(crate) fn models(edge: &Edge, key: Key, api: Api) -> Result<Response<Answer>
     let names: Vec<_> = names.filter(|name| principal.may_ask(name)).collect();
     let entry = |id| ListedModel { id, owner: owner(&caller, id), created: 0 };
     Ok(json(match api {
-        Api::Openai => models_list(&names.into_iter().map(entry).collect::<Vec<_>>()),
+        Api::Openai | Api::Responses => models_list(&names.into_iter().map(entry).collect::<Vec<_>>()),
         Api::Anthropic => anthropic::models_list(&names),
         Api::Gemini => {
             gemini::models_list(&names.into_iter().map(|name| listed(&caller, name)).collect::<Vec<_>>())
@@ -55,7 +55,7 @@ pub(crate) fn model(edge: &Edge, key: Key, api: Api, name: &str) -> Result<Respo
         return Err(crate::routing::NoRoute::Unknown.into());
     }
     match api {
-        Api::Openai => {}
+        Api::Openai | Api::Responses => {}
         Api::Anthropic => return Ok(json(anthropic::model(name))),
         Api::Gemini => return Ok(json(gemini::model(&listed(&caller, name)))),
     }

@@ -104,7 +104,7 @@ impl Allowance {
         let (requests, tokens) = (self.requests.map(told), self.tokens.map(told));
         let headers = match api {
             // Gemini's API has no headers of its own for it.
-            Api::Openai | Api::Gemini => openai::rate_headers(requests, tokens),
+            Api::Openai | Api::Gemini | Api::Responses => openai::rate_headers(requests, tokens),
             Api::Anthropic => anthropic::rate_headers(requests, tokens, now),
         };
         let header =

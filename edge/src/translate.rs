@@ -35,11 +35,13 @@ impl Telling {
             Api::Openai => "chatcmpl-",
             Api::Anthropic => "msg_",
             Api::Gemini => "",
+            Api::Responses => "resp_",
         };
         let stamp = Stamp {
             id: format!("{prefix}{}", arrival.request),
             created: arrival.at.as_millis() / 1_000,
             model: call.model().to_owned(),
+            echo: call.echo(),
         };
         Self { target, operation: call.operation(), form, encoding, batch: call.batch(), stamp }
     }
@@ -55,7 +57,7 @@ impl Telling {
                 let vectors = self.target.read_embeddings(body)?;
                 match self.form.api {
                     Api::Gemini => gemini::write_embeddings(&vectors, self.batch),
-                    Api::Openai | Api::Anthropic => {
+                    Api::Openai | Api::Anthropic | Api::Responses => {
                         write_embeddings(&vectors, self.encoding, &self.stamp.model)
                     }
                 }

@@ -40,6 +40,7 @@ async fn openai_callers_use_models_of_other_apis_and_pay_what_they_used() {
     ] {
         answers(&mesh, &server, &asking, (model, cost, path)).await;
         streams(&mesh, &asking, (model, cost)).await;
+        responds(&mesh, &asking, (model, cost)).await;
     }
 
     let vectors = asking.embed("vectors").await;
@@ -56,6 +57,8 @@ async fn openai_callers_use_models_of_other_apis_and_pay_what_they_used() {
     // 529 moves the call on, too.
     let moved = asking.saying("either", "busy", json!({})).await;
     assert_eq!((moved.status.as_u16(), plain.calls()), (200, 2), "{moved:?}");
+    let response = asking.respond(json!({"model": "plain", "input": "hi"})).await.json();
+    assert_eq!(response["status"], "completed", "{response}");
 
     let books = until("every receipt is applied", async || {
         let books: Value =
@@ -122,6 +125,40 @@ async fn streams(mesh: &Mesh, asking: &Asking, (model, cost): (&str, u64)) {
     assert!(last["error"]["code"].is_string(), "{said}");
 }
 
+/// The Responses API: a call of a function, its result answered as a stream, a stream that breaks, and stored state.
+async fn responds(mesh: &Mesh, asking: &Asking, (model, cost): (&str, u64)) {
+    let tools = json!([{"type": "function", "name": "weather"}]);
+    let answer = asking.respond(json!({"model": model, "input": "hi", "tools": tools, "store": true})).await;
+    assert_eq!(recorded(mesh, &answer).await["cost"], cost);
+    assert_eq!(answer.headers["x-portolan-lost"], "store (nothing is stored)");
+    let body = answer.json();
+    let call = body["output"].as_array().unwrap().last().unwrap();
+    assert_eq!([&call["arguments"], &body["tools"][0]["name"]], ["{\"city\":\"Köln\"}", "weather"], "{body}");
+
+    let last = |answer: &Answer| -> Value {
+        serde_json::from_str(String::from_utf8_lossy(&answer.body).rsplit("data: ").next().unwrap()).unwrap()
+    };
+    let result = json!({"type": "function_call_output", "call_id": call["call_id"], "output": "sun"});
+    let input = json!([{"role": "user", "content": "hi"}, call, result]);
+    let answer = asking.respond(json!({"model": model, "input": input, "stream": true})).await;
+    assert_eq!(recorded(mesh, &answer).await["cost"], cost);
+    let response = &last(&answer)["response"];
+    assert_eq!(
+        [&response["status"], &response["output"][0]["content"][0]["text"]],
+        ["completed", "all is well"]
+    );
+    assert_eq!(response["usage"]["input_tokens_details"]["cached_tokens"], 5, "{response}");
+
+    let broken = asking.respond(json!({"model": model, "input": "break", "stream": true})).await;
+    assert_eq!(last(&broken)["type"], "response.failed", "{broken:?}");
+    let refused =
+        asking.respond(json!({"model": model, "input": "hi", "previous_response_id": body["id"]})).await;
+    assert!(
+        refused.status == 400 && refused.json()["error"]["param"] == "previous_response_id",
+        "{refused:?}"
+    );
+}
+
 struct Asking {
     client: Client,
     url: String,
@@ -137,6 +174,10 @@ impl Asking {
         let mut body = json!({"model": model, "messages": [{"role": "user", "content": words}]});
         body.as_object_mut().unwrap().extend(more.as_object().unwrap().clone());
         self.client.post(&self.url, "/v1/chat/completions", &self.key, body.to_string()).await.unwrap()
+    }
+
+    async fn respond(&self, body: Value) -> Answer {
+        self.client.post(&self.url, "/v1/responses", &self.key, body.to_string()).await.unwrap()
     }
 
     async fn embed(&self, model: &str) -> Answer {

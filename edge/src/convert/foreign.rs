@@ -57,6 +57,14 @@ impl Foreign {
         Ok((Self { said, read, formed, body }, form.into()))
     }
 
+    /// The conversation, if it is one.
+    pub(super) fn chat(&self) -> Option<&canon::Call> {
+        match &self.said {
+            Said::Chat(call) => Some(call),
+            Said::Embed(_) => None,
+        }
+    }
+
     /// Length of its body in bytes.
     pub(super) const fn len(&self) -> usize {
         self.body.len()

@@ -107,6 +107,8 @@ pub(crate) fn form(uri: &Uri, headers: &HeaderMap) -> Form {
         Api::Anthropic
     } else if path.starts_with("/v1beta/") || verb.is_some() {
         Api::Gemini
+    } else if path == RESPONSES {
+        Api::Responses
     } else if path == CHAT || path == EMBEDDINGS {
         Api::Openai
     } else if headers.contains_key("anthropic-version") {
@@ -129,7 +131,7 @@ pub(crate) fn form(uri: &Uri, headers: &HeaderMap) -> Form {
 pub(crate) fn wanted(method: &Method, uri: &Uri, form: Form, via: &Via) -> Result<Wanted, NoCall> {
     let call = |verb| Wanted::Call(Asks { form, verb, model: String::new() });
     let wanted = match uri.path() {
-        CHAT | MESSAGES => call(Verb::Answer),
+        CHAT | RESPONSES | MESSAGES => call(Verb::Answer),
         COUNT => call(Verb::Count),
         EMBEDDINGS => call(Verb::Embed),
         "/v1/models" | "/v1beta/models" => Wanted::Models,
@@ -156,6 +158,7 @@ pub(crate) fn wanted(method: &Method, uri: &Uri, form: Form, via: &Via) -> Resul
 }
 
 const CHAT: &str = "/v1/chat/completions";
+const RESPONSES: &str = "/v1/responses";
 const EMBEDDINGS: &str = "/v1/embeddings";
 const MESSAGES: &str = "/v1/messages";
 const COUNT: &str = "/v1/messages/count_tokens";
@@ -254,6 +257,7 @@ mod tests {
         assert_eq!(api("/v1/models", "x-goog-api-key"), Api::Gemini);
         assert_eq!(api("/v1/models", "authorization"), Api::Openai);
         assert_eq!(api("/v1/chat/completions", "anthropic-version"), Api::Openai);
+        assert_eq!(api("/v1/responses", "anthropic-version"), Api::Responses);
         assert_eq!(api("/v1beta/nothing", "anthropic-version"), Api::Gemini);
         assert_eq!(api("/v1/messages/nothing", "authorization"), Api::Anthropic);
         assert_eq!(api("/v1/messages2", "authorization"), Api::Openai);

@@ -47,7 +47,7 @@ impl From<NoCall> for Rejection {
         match error {
             NoCall::Path => Self::new(
                 Code::NotFound,
-                "There is no such path. Calls go to /v1/chat/completions, /v1/embeddings, /v1/messages or /v1beta/models/MODEL:generateContent; GET /v1/models lists what can be asked for.",
+                "There is no such path. Calls go to /v1/chat/completions, /v1/responses, /v1/embeddings, /v1/messages or /v1beta/models/MODEL:generateContent; GET /v1/models lists what can be asked for.",
             ),
             NoCall::Headers { limit } => {
                 Self::new(Code::HeadersTooLarge, format!("The headers exceed the limit of {limit} bytes."))

@@ -7,6 +7,7 @@ use bytes::Bytes;
 
 use crate::canon::{Answer, Call, Event, Losses, Unfit};
 use crate::gemini::Framing;
+use crate::openai::responses;
 use crate::sse::{Data, Judged, Splitter, read_event};
 use crate::{Reader, Target, anthropic, gemini, openai};
 
@@ -20,6 +21,8 @@ pub enum Api {
     Anthropic,
     /// Google's.
     Gemini,
+    /// OpenAI's Responses API.
+    Responses,
 }
 
 /// In which form a caller is told of its call.
@@ -51,11 +54,13 @@ pub struct Stamp {
     pub created: u64,
     /// The model, as the caller named it.
     pub model: String,
+    /// What the answer repeats of the call, in the Responses API.
+    pub echo: responses::Echo,
 }
 
 impl Api {
     /// All of them.
-    pub const ALL: [Self; 3] = [Self::Openai, Self::Anthropic, Self::Gemini];
+    pub const ALL: [Self; 4] = [Self::Openai, Self::Anthropic, Self::Gemini, Self::Responses];
 
     /// Its name in records, metrics and documents.
     #[must_use]
@@ -64,6 +69,7 @@ impl Api {
             Self::Openai => "openai",
             Self::Anthropic => "anthropic",
             Self::Gemini => "gemini",
+            Self::Responses => "responses",
         }
     }
 
@@ -74,6 +80,7 @@ impl Api {
             Self::Openai => openai::chat::field,
             Self::Anthropic => anthropic::field,
             Self::Gemini => gemini::field,
+            Self::Responses => responses::field,
         })
     }
 
@@ -86,6 +93,7 @@ impl Api {
             Self::Openai => openai::chat::read_call(body, losses),
             Self::Anthropic => anthropic::read_call(body, losses),
             Self::Gemini => gemini::read_call(place.model, place.stream, body, losses),
+            Self::Responses => responses::read_call(body, losses),
         }
     }
 
@@ -98,6 +106,7 @@ impl Api {
             Self::Openai => openai::chat::read_call(body, losses),
             Self::Anthropic => anthropic::read_count(body, losses),
             Self::Gemini => gemini::read_count(model, body, losses),
+            Self::Responses => responses::read_call(body, losses),
         }
     }
 
@@ -105,7 +114,7 @@ impl Api {
     #[must_use]
     pub fn write_counted(self, tokens: u64) -> Vec<u8> {
         match self {
-            Self::Openai | Self::Anthropic => anthropic::write_counted(tokens),
+            Self::Openai | Self::Anthropic | Self::Responses => anthropic::write_counted(tokens),
             Self::Gemini => gemini::write_counted(tokens),
         }
     }
@@ -117,6 +126,7 @@ impl Api {
             Self::Openai => openai::chat::write_answer(answer, &stamp.openai()),
             Self::Anthropic => anthropic::write_answer(answer, &stamp.anthropic()),
             Self::Gemini => gemini::write_answer(answer, &stamp.gemini()),
+            Self::Responses => responses::write_answer(answer, stamp),
         }
     }
 
@@ -130,7 +140,7 @@ impl Api {
         retry: Option<Duration>,
     ) -> Bytes {
         match self {
-            Self::Openai => openai::error_body(code, message, param),
+            Self::Openai | Self::Responses => openai::error_body(code, message, param),
             Self::Anthropic => anthropic::error_body(code, message, param),
             Self::Gemini => gemini::error_body(code, message, param, retry),
         }
@@ -144,6 +154,7 @@ impl Form {
         match self.api {
             Api::Openai => openai::error_event(code, message),
             Api::Anthropic => anthropic::error_event(code, message),
+            Api::Responses => responses::error_event(code, message),
             Api::Gemini => {
                 let (mut out, stamp) = (Vec::new(), gemini::Stamp { id: "", model: "" });
                 gemini::Writer::new(&stamp, self.framing).fail(code, message, &mut out);
@@ -157,7 +168,7 @@ impl Form {
     pub const fn keep_alive(self) -> Bytes {
         Bytes::from_static(match self.api {
             // Comments of an event stream (WHATWG HTML §9.2.6): parsers pass over them.
-            Api::Openai | Api::Anthropic => b": keep-alive\n\n",
+            Api::Openai | Api::Anthropic | Api::Responses => b": keep-alive\n\n",
             // Google's own clients take any line that is not blank for a response.
             Api::Gemini => b"\n",
         })
@@ -202,6 +213,7 @@ enum Writer {
     Openai(openai::chat::Writer),
     Anthropic(anthropic::Writer),
     Gemini(gemini::Writer),
+    Responses(Box<responses::Writer>),
 }
 
 impl Translator {
@@ -212,6 +224,7 @@ impl Translator {
             Api::Openai => Writer::Openai(openai::chat::Writer::new(&stamp.openai(), form.include_usage)),
             Api::Anthropic => Writer::Anthropic(anthropic::Writer::new(&stamp.anthropic())),
             Api::Gemini => Writer::Gemini(gemini::Writer::new(&stamp.gemini(), form.framing)),
+            Api::Responses => Writer::Responses(Box::new(responses::Writer::new(stamp))),
         };
         let (splitter, reader) = (Splitter::new(max_event), Reader::of(target));
         Self { splitter, reader, writer, events: Vec::new(), broken: false }
@@ -220,7 +233,7 @@ impl Translator {
     /// What the next bytes of the target's stream are to the caller: whole events, or nothing yet.
     ///
     /// # Errors
-    /// [`Untold`] when they are no stream of this kind. Nothing more is to be read then.
+    /// [`Untold`] when they are no stream of this kind, or more than the caller's API can repeat at its end. Nothing more is to be read then.
     pub fn push(&mut self, bytes: &Bytes) -> Result<Bytes, Untold> {
         let Self { splitter, reader, events, broken, .. } = self;
         let read = |event: &[u8]| {
@@ -255,6 +268,7 @@ impl Translator {
             Writer::Openai(writer) => writer.fail(code, message, &mut out),
             Writer::Anthropic(writer) => writer.fail(code, message, &mut out),
             Writer::Gemini(writer) => writer.fail(code, message, &mut out),
+            Writer::Responses(writer) => writer.fail(code, message, &mut out),
         }
         out.into()
     }
@@ -266,6 +280,10 @@ impl Translator {
                 Writer::Openai(writer) => writer.write(&event, &mut out),
                 Writer::Anthropic(writer) => writer.write(&event, &mut out),
                 Writer::Gemini(writer) => writer.write(&event, &mut out),
+                Writer::Responses(writer) => {
+                    writer.write(&event, &mut out);
+                    self.broken |= writer.is_full();
+                }
             }
         }
         if self.broken { Err(Untold { before: out.into() }) } else { Ok(out.into()) }

@@ -1,4 +1,4 @@
-//! OpenAI's HTTP API, as it and its many compatible servers speak it: chat completions, embeddings, models.
+//! OpenAI's HTTP API, as it and its many compatible servers speak it: chat completions, responses, embeddings, models.
 
 mod ask;
 pub mod chat;
@@ -10,6 +10,7 @@ mod limits;
 mod models;
 mod reply;
 mod reshape;
+pub mod responses;
 pub(crate) mod scan;
 mod sound;
 mod stream;

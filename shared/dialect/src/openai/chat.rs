@@ -6,7 +6,7 @@
 mod answer;
 mod fidelity;
 mod finish;
-mod read;
+pub(super) mod read;
 mod reader;
 mod said;
 mod write;

@@ -125,7 +125,7 @@ pub fn error_event(code: Code, message: &str) -> Bytes {
     [&b"data: "[..], &body, b"\n\n"].concat().into()
 }
 
-const fn kind(code: Code) -> &'static str {
+pub(super) const fn kind(code: Code) -> &'static str {
     match code.status() {
         401 => "authentication_error",
         402 => "insufficient_quota",
@@ -137,7 +137,7 @@ const fn kind(code: Code) -> &'static str {
 }
 
 /// The code as OpenAI's clients know it, where they act on one: agents compact on this code only.
-const fn spelled(code: Code) -> &'static str {
+pub(super) const fn spelled(code: Code) -> &'static str {
     match code {
         Code::ContextTooLong => "context_length_exceeded",
         other => other.as_str(),

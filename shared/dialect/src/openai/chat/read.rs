@@ -1,8 +1,8 @@
 //! A caller's request as a canonical call.
 
-mod message;
-mod options;
-mod piece;
+pub(crate) mod message;
+pub(crate) mod options;
+pub(crate) mod piece;
 
 use serde_json::Value;
 
@@ -60,7 +60,7 @@ pub fn read_call(body: &[u8], losses: &mut Losses) -> Result<Call, Unfit> {
     Ok(call)
 }
 
-fn whole(body: &[u8]) -> Result<Value, Unfit> {
+pub(crate) fn whole(body: &[u8]) -> Result<Value, Unfit> {
     let checked = scan::object(body, &["model"]).map_err(unfit)?;
     let _model = checked;
     serde_json::from_slice(body)

@@ -36,24 +36,27 @@ fn tool(mut item: Members, losses: &mut Losses) -> Result<Tool, Unfit> {
 }
 
 fn choice(place: &str, value: Value, call: &mut Call) -> Result<(), Unfit> {
-    let word = |word: &str| match word {
-        "auto" => Ok(ToolChoice::Auto),
-        "none" => Ok(ToolChoice::None),
-        "required" => Ok(ToolChoice::Any),
-        _other => Err(Unfit::new(place, "must be none, auto, required, a function or allowed_tools")),
-    };
     if let Value::String(text) = &value {
-        call.tool_choice = Some(word(text)?);
+        call.tool_choice = Some(mode(place, text)?);
         return Ok(());
     }
     let mut choice = Members::of(place, value)?;
     if let Some(mut allowed) = choice.object("allowed_tools")? {
-        let mode = word(&allowed.need_text("mode")?)?;
+        let mode = mode(place, &allowed.need_text("mode")?)?;
         allow(names(&mut allowed)?, mode, call);
         return Ok(());
     }
     call.tool_choice = Some(ToolChoice::Named(vec![function_name(&mut choice)?]));
     Ok(())
+}
+
+pub(crate) fn mode(place: &str, word: &str) -> Result<ToolChoice, Unfit> {
+    match word {
+        "auto" => Ok(ToolChoice::Auto),
+        "none" => Ok(ToolChoice::None),
+        "required" => Ok(ToolChoice::Any),
+        _other => Err(Unfit::new(place, "must be none, auto, required, a function or allowed_tools")),
+    }
 }
 
 fn function_name(item: &mut Members) -> Result<String, Unfit> {
@@ -73,7 +76,7 @@ fn names(allowed: &mut Members) -> Result<Vec<String>, Unfit> {
 }
 
 /// Of the tools that were sent, only some may be called. Where the model decides, it is as if the others were not sent.
-fn allow(names: Vec<String>, mode: ToolChoice, call: &mut Call) {
+pub(crate) fn allow(names: Vec<String>, mode: ToolChoice, call: &mut Call) {
     call.tool_choice = Some(match mode {
         ToolChoice::Any => ToolChoice::Named(names),
         other @ (ToolChoice::Auto | ToolChoice::None | ToolChoice::Named(_)) => {
@@ -150,7 +153,7 @@ pub(super) fn output(body: &mut Members, call: &mut Call, losses: &mut Losses) -
     Ok(())
 }
 
-fn thinking(place: &str, word: &str) -> Result<Thinking, Unfit> {
+pub(crate) fn thinking(place: &str, word: &str) -> Result<Thinking, Unfit> {
     Ok(match word {
         "none" => Thinking::Off,
         "minimal" => Thinking::Effort(Effort::Minimal),
@@ -183,7 +186,7 @@ fn format(format: &mut Members, losses: &mut Losses) -> Result<Format, Unfit> {
     }
 }
 
-pub(super) fn notes(body: &mut Members, call: &mut Call) -> Result<(), Unfit> {
+pub(crate) fn notes(body: &mut Members, call: &mut Call) -> Result<(), Unfit> {
     call.user = body.text("user")?;
     if let Some(metadata) = body.object("metadata")? {
         call.metadata = metadata.rest();

@@ -110,7 +110,7 @@ fn file(part: &mut Members) -> Result<Media, Unfit> {
 }
 
 /// The media type, in lower case, and the bytes of a data URL (RFC 2397); `None` when it is another URL.
-fn data_url(place: &str, url: &str) -> Result<Option<(String, Vec<u8>)>, Unfit> {
+pub(crate) fn data_url(place: &str, url: &str) -> Result<Option<(String, Vec<u8>)>, Unfit> {
     let Some((scheme, rest)) = url.split_at_checked(5) else { return Ok(None) };
     if !scheme.eq_ignore_ascii_case("data:") {
         return Ok(None);
@@ -125,6 +125,6 @@ fn data_url(place: &str, url: &str) -> Result<Option<(String, Vec<u8>)>, Unfit> 
     Ok(Some((media_type.to_ascii_lowercase(), decoded(place, data)?)))
 }
 
-fn decoded(place: &str, data: &str) -> Result<Vec<u8>, Unfit> {
+pub(crate) fn decoded(place: &str, data: &str) -> Result<Vec<u8>, Unfit> {
     STANDARD.decode(data.trim()).map_err(|error| Unfit::new(place, format!("is not base64: {error}")))
 }

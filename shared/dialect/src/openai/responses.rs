@@ -1,0 +1,20 @@
+//! The Responses API as callers speak it, to and from the canonical call, answer and stream. No target is spoken to in it.
+//!
+//! Nothing is stored: every call brings its whole conversation, and what refers to stored state is refused by name. Shapes are
+//! those of `openai.types.responses` in OpenAI's Python SDK 3.75.
+
+mod answer;
+mod echo;
+mod field;
+mod item;
+mod read;
+mod writer;
+
+pub use answer::write_answer;
+pub use echo::Echo;
+pub use field::field;
+pub use read::read_call;
+pub use writer::{Writer, error_event};
+
+#[cfg(test)]
+mod tests;

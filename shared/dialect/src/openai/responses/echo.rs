@@ -1,0 +1,52 @@
+//! What a response repeats of its request.
+
+use bytes::Bytes;
+use serde_json::{Value, json};
+
+use crate::canon::{Call, Tool, ToolChoice};
+
+/// The settings that a response repeats; by default none. Kept as JSON text, which takes the least room while a stream lasts.
+#[derive(Clone, Debug, Default)]
+pub struct Echo(Bytes);
+
+impl Echo {
+    /// Those of a call.
+    #[must_use]
+    pub fn of(call: &Call) -> Self {
+        let settings = json!({
+            "tools": call.tools.iter().map(tool).collect::<Value>(),
+            "tool_choice": choice(call.tool_choice.as_ref()),
+            "parallel_tool_calls": call.parallel_tools.unwrap_or(true),
+            "max_output_tokens": call.max_tokens,
+            "temperature": call.sampling.temperature,
+            "top_p": call.sampling.top_p,
+            "metadata": call.metadata,
+        });
+        Self(settings.to_string().into())
+    }
+
+    pub(super) fn members(&self) -> Value {
+        serde_json::from_slice(&self.0).unwrap_or_default()
+    }
+}
+
+fn tool(tool: &Tool) -> Value {
+    let Tool { name, description, schema, strict, cache: _ } = tool;
+    json!({"type": "function", "name": name, "description": description, "parameters": schema, "strict": strict})
+}
+
+fn choice(choice: Option<&ToolChoice>) -> Value {
+    let function = |name: &String| json!({"type": "function", "name": name});
+    match choice {
+        None | Some(ToolChoice::Auto) => "auto".into(),
+        Some(ToolChoice::None) => "none".into(),
+        Some(ToolChoice::Any) => "required".into(),
+        Some(ToolChoice::Named(names)) => match names.as_slice() {
+            [name] => function(name),
+            names => {
+                let tools: Value = names.iter().map(function).collect();
+                json!({"type": "allowed_tools", "mode": "required", "tools": tools})
+            }
+        },
+    }
+}
