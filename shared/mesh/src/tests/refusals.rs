@@ -115,6 +115,9 @@ async fn by_both(from: &Endpoint, to: &Endpoint, role: Role) -> (Check, Side) {
 /// Dials, finds itself refused, and checks that each side wrote one warning with the check that failed.
 async fn refusal(from: &Endpoint, to: &Endpoint, expect: &Expect, purpose: Purpose) -> (Check, Side) {
     let warnings = Warnings::default();
+    // While there is only one subscriber, tracing asks the thread that first reaches a warning whether anybody listens, and
+    // remembers the answer; that may be another test's thread. With two it asks them.
+    let _second = tracing::Dispatch::new(Warnings::default());
     let listening = tracing::subscriber::set_default(warnings.clone());
     let error = from.connect(to.local_addr().unwrap(), expect, purpose).await.unwrap_err();
     let found = match error {
@@ -123,7 +126,9 @@ async fn refusal(from: &Endpoint, to: &Endpoint, expect: &Expect, purpose: Purpo
         other => panic!("{other}"),
     };
     // The acceptor's task runs on this thread too: let it come to its end.
-    while warnings.0.lock().len() < 2 {
+    let host = Host::real();
+    let began = host.now();
+    while warnings.0.lock().len() < 2 && host.now().since(began).as_secs() < 30 {
         tokio::task::yield_now().await;
     }
     drop(listening);
