@@ -83,7 +83,7 @@ async fn group(host: &Host, dir: &Path, nodes: u64) -> Vec<(Consensus, Usage)> {
     }
     let mut group = Vec::new();
     for (id, dir, endpoint) in places {
-        let (usage, feed, _writing) = Usage::start(host, &dir, Kept::default());
+        let (usage, feed, writing) = Usage::start(host, &dir, Kept::default());
         let (round_trip, patience) = (Duration::from_millis(100), Duration::from_secs(30));
         let options = Options { id, dir, round_trip, first_members: members.clone(), patience, feed };
         let (consensus, mut events) =
@@ -92,6 +92,8 @@ async fn group(host: &Host, dir: &Path, nodes: u64) -> Vec<(Consensus, Usage)> {
         group.push((consensus.clone(), usage));
         let spawner = host.clone();
         drop(host.spawn("accept", async move {
+            // The store is written for as long as this lives.
+            let _writing = writing;
             while let Some(connection) = endpoint.accept().await {
                 drop(spawner.spawn("peer", serve(spawner.clone(), consensus.clone(), connection)));
             }
