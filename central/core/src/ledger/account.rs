@@ -168,27 +168,35 @@ impl Account {
         narrow(self.totals.spent(&self.holders))
     }
 
-    /// Grants more to a holder. The caller keeps within [`Self::pool`].
-    pub(super) fn grant(&mut self, holding: &Holding, more: Amount) {
-        let Some(holder) = self.holders.get_mut(holding) else { return };
+    /// Grants more to a holder, and returns it if it is known. The caller keeps within [`Self::pool`].
+    pub(super) fn grant(&mut self, holding: &Holding, more: Amount) -> Option<&mut Holder> {
+        let holder = self.holders.get_mut(holding)?;
         // A counter that would overflow grants nothing more; the next incarnation starts anew.
-        let Some(granted) = holder.granted.checked_add(more) else { return };
-        holder.granted = granted;
-        self.totals.granted += u128::from(more.0);
+        if let Some(granted) = holder.granted.checked_add(more) {
+            holder.granted = granted;
+            self.totals.granted += u128::from(more.0);
+        }
+        Some(holder)
     }
 
-    /// Merges what a holder says it spent and returned. Counters that no lawful edge sends are ignored.
-    pub(super) fn merge(&mut self, holding: &Holding, spent: Amount, returned: Amount) {
-        let Some(holder) = self.holders.get_mut(holding) else { return };
+    /// Merges what a holder says it spent and gave back, and returns it if it is known. Counters that no lawful edge sends
+    /// are ignored.
+    pub(super) fn merge(
+        &mut self,
+        holding: &Holding,
+        spent: Amount,
+        returned: Amount,
+    ) -> Option<&mut Holder> {
+        let holder = self.holders.get_mut(holding)?;
         let (spent, mut returned) = (spent.max(holder.spent), returned.max(holder.returned));
         if base::mutant!(ReturnsSummed) {
             returned = returned.saturating_add(holder.returned);
         }
-        if spent.checked_add(returned).is_none_or(|sum| sum > holder.granted) {
-            return;
+        if spent.checked_add(returned).is_some_and(|sum| sum <= holder.granted) {
+            self.totals.returned += u128::from(returned.0 - holder.returned.0);
+            (holder.spent, holder.returned) = (spent, returned);
         }
-        self.totals.returned += u128::from(returned.0 - holder.returned.0);
-        (holder.spent, holder.returned) = (spent, returned);
+        Some(holder)
     }
 
     /// Applies one receipt's charge. What its credit does not cover counts as an overrun.

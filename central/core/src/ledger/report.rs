@@ -128,8 +128,7 @@ impl Book {
         {
             return true;
         }
-        account.merge(holding, row.spent, row.returned);
-        let Some(holder) = account.holders.get_mut(holding) else { return false };
+        let Some(holder) = account.merge(holding, row.spent, row.returned) else { return false };
         if !row.forgotten {
             holder.number = holder.number.max(row.number);
         }
@@ -191,8 +190,7 @@ impl Book {
         }
         let awards = share(pool, account.excess(limit), &claims);
         for (holding, award) in holdings.iter().zip(awards) {
-            account.grant(holding, award.grant);
-            let Some(holder) = account.holders.get_mut(holding) else { continue };
+            let Some(holder) = account.grant(holding, award.grant) else { continue };
             if award.grant >= holder.waiting {
                 holder.waiting = Amount::ZERO;
             }
