@@ -3,9 +3,9 @@
 use std::sync::Arc;
 
 use central_core::{KeyOf, Sealed, State};
-use egress::{Credential, Egress, Key, KeyTerms, Origin, Terms, Upstream};
+use egress::{Adapter, Credential, Egress, Key, KeyTerms, Origin, Terms, Upstream};
 use wire::call::ServeAt;
-use wire::catalog::{Catalog, DEFAULT_KEY, Provider, ProviderKey};
+use wire::catalog::{Auth, Catalog, DEFAULT_KEY, Provider, ProviderKey};
 
 use crate::consensus::Consensus;
 use crate::seal::SealKeys;
@@ -34,7 +34,8 @@ impl Relay {
     pub(crate) fn refresh(&self) {
         let (catalog, credentials) =
             self.shared.consensus.read(|state: &State| (state.shared_catalog(), state.credentials().clone()));
-        let open = |of: &KeyOf| self.open(of, credentials.get(of)?);
+        let open =
+            |of: &KeyOf| self.open(of, credentials.get(of)?, &catalog.providers.get(&of.provider)?.auth);
         self.shared.egress.install(upstreams(&catalog, open));
     }
 
@@ -44,13 +45,13 @@ impl Relay {
         &self.shared.egress
     }
 
-    fn open(&self, of: &KeyOf, sealed: &Sealed) -> Option<Credential> {
+    fn open(&self, of: &KeyOf, sealed: &Sealed, auth: &Auth) -> Option<Credential> {
         let Some(keys) = &self.shared.keys else {
             tracing::warn!(%of, "this node has no sealing keys; it calls the provider without this credential");
             return None;
         };
         match keys.open(of, sealed) {
-            Ok(secret) => Credential::of(&secret),
+            Ok(secret) => Some(Credential::new(auth.clone(), &secret)),
             Err(error) => {
                 tracing::error!(%error, "a provider is called without one of its credentials");
                 None
@@ -77,6 +78,8 @@ fn upstreams(catalog: &Catalog, open: impl Fn(&KeyOf) -> Option<Credential>) -> 
             model: model.name.clone(),
             name: provider.name.clone(),
             dialect: model.dialect,
+            adapter: Adapter::of(model.dialect, model.mapping.as_ref()),
+            request: model.request.over(&provider.request),
             upstream_model: model.upstream_name().to_owned(),
             origin: origin.clone(),
             keys: keys.clone(),

@@ -12,11 +12,11 @@ use std::time::Duration;
 
 use base::Tokens;
 use bytes::Bytes;
-use dialect::canon::{Losses, Unfit};
+use dialect::canon::{self, Losses, Unfit};
 use dialect::gemini::Batch;
 use dialect::openai::responses::Echo;
 use dialect::openai::{self, Ask, BadRequest, Encoding, Facts, Media, Off, Patch};
-use dialect::{Api, Form, Place, Target};
+use dialect::{Adapter, Api, Form, Place, Target};
 use edge_core::bound::{Bound, Size};
 use edge_core::plan::{Attempt, Offer, Path};
 use http::HeaderMap;
@@ -214,7 +214,19 @@ impl Call {
         let media = media(facts, model);
         let likely_media = facts.media(media).unwrap_or_default();
         let likely = self.said.likely(model).saturating_add(Tokens(framing)).saturating_add(likely_media);
-        let input = facts.token_bound(self.said.counted(model), media);
+        // What the model is sent beyond the call's form in OpenAI's API.
+        let added = match model.dialect {
+            Dialect::Openai | Dialect::Responses => None,
+            Dialect::Anthropic | Dialect::Gemini | Dialect::Bedrock => {
+                self.foreign.as_ref().map(Foreign::thought_bytes)
+            }
+            Dialect::Mapped => {
+                model.mapping.as_ref().map(|mapping| dialect::added_bytes(mapping, facts.messages))
+            }
+        };
+        let input = facts
+            .token_bound(self.said.counted(model), media)
+            .map(|most| most.saturating_add(Tokens(added.unwrap_or_default())));
         Size {
             input: input.ok(),
             unbounded: input.err(),
@@ -336,16 +348,16 @@ impl Call {
     /// The call in the API of its target.
     fn written(&self, target: Target, (model, bound): (&Model, &Bound)) -> Result<Written, Unfit> {
         let encoding = Encoding::default();
-        match (&self.foreign, target) {
-            (foreign, Target::Openai) => {
+        match (&self.foreign, model.dialect) {
+            (foreign, Dialect::Openai) => {
                 let losses = foreign.as_ref().map_or_else(|| Api::Openai.losses(), |of| of.lost().clone());
                 Ok(Written { body: self.patched(model, bound), losses, encoding })
             }
-            (Some(foreign), Target::Anthropic | Target::Gemini) => {
+            (Some(foreign), _other) => {
                 let (body, losses) = foreign.written(target, (model, bound), &self.off)?;
                 Ok(Written { body, losses, encoding })
             }
-            (None, Target::Anthropic | Target::Gemini) => self.converted(target, (model, bound)),
+            (None, _other) => self.converted(target, (model, bound)),
         }
     }
 
@@ -355,8 +367,7 @@ impl Call {
         let (body, encoding) = match self.operation {
             Operation::Chat => {
                 let call = Api::Openai.read_call(Place::default(), &form, &mut losses)?;
-                let most = model.output_cap.map(|most| most.0);
-                (target.write_call(&call, most, &mut losses)?, Encoding::default())
+                (write_call(model, &call, &mut losses)?, Encoding::default())
             }
             Operation::Embeddings => {
                 let (embed, encoding) = openai::read_embeddings_call(&form, &mut losses)?;
@@ -364,6 +375,16 @@ impl Call {
             }
         };
         Ok(Written { body: body.into(), losses, encoding })
+    }
+}
+
+/// A conversation in the API of `model`.
+fn write_call(model: &Model, call: &canon::Call, losses: &mut Losses) -> Result<Vec<u8>, Unfit> {
+    match Adapter::of(model.dialect, model.mapping.as_ref()) {
+        Some(adapter) => adapter.write_call(call, losses),
+        None => {
+            egress::target_of(model.dialect).write_call(call, model.output_cap.map(|most| most.0), losses)
+        }
     }
 }
 
@@ -419,6 +440,22 @@ mod tests {
         assert_eq!(counted.likely, tokens.saturating_add(Tokens(MESSAGE + REPLY)));
         let error = unknown.likely.0.abs_diff(counted.likely.0) * 1_000;
         assert!(error <= counted.likely.0 * tokens::estimate::ERROR_PER_MILLE, "{sizes:?}");
+    }
+
+    #[test]
+    fn earlier_thoughts_are_held_where_the_model_is_given_them() {
+        let thought = serde_json::json!({"type": "thinking", "thinking": "t".repeat(9_000), "signature": "s".repeat(500)});
+        let turns =
+            format!(r#"{{"role":"assistant","content":[{thought}]}},{{"role":"user","content":"hi"}}"#);
+        let asks = Asks { form: Form { api: Api::Anthropic, ..Form::default() }, ..Asks::default() };
+        let call =
+            read(&asks, format!(r#"{{"model":"m","max_tokens":1,"messages":[{turns}]}}"#).into()).unwrap();
+        let held = |dialect| {
+            call.size(&Model { dialect, ..fixtures::model("m", "http://127.0.0.1:1") }).input.unwrap().0
+        };
+        for dialect in [Dialect::Anthropic, Dialect::Gemini, Dialect::Bedrock] {
+            assert_eq!(held(dialect), held(Dialect::Openai) + 9_500);
+        }
     }
 
     #[tokio::test]

@@ -59,6 +59,8 @@ pub(crate) fn model(name: &str, url: &str) -> Model {
         name: name.parse().unwrap(),
         upstream_model: None,
         dialect: Dialect::Openai,
+        request: Box::default(),
+        mapping: None,
         operations: vec![Operation::Chat, Operation::Embeddings],
         price: None,
         context: None,

@@ -74,6 +74,17 @@ route "local" eu smollm2-135m all-minilm-l6-v2
 route "peer region" ap smollm2-135m all-minilm-l6-v2
 route "relayed by central" us smollm2-relayed minilm-relayed
 
+# Each family's SDK at a server of each API; the paths take turns.
+operate apply -f tests/real/dialects.yaml
+across() { # region, model, checks that its API cannot serve
+    run "three SDKs, $2 from $1" "openai anthropic gemini" BASE_URL="$(edge "$1" url)" MODEL="$2" GEMINI_MODEL="$2" \
+        SKIP="models embeddings audio audio_stream bad_key ${3:-}"
+}
+across eu smollm2-135m
+across ap by-messages
+across us by-responses
+across ap by-mapping "tools tools_stream tools_json_schema json_schema"
+
 # A proxy must pass a stream on as it comes: several reads, the first well before the last.
 unbuffered() { # label, url, more arguments of curl
     local label=$1 url=$2 spread

@@ -17,5 +17,6 @@ pub mod foreign;
 pub mod http1;
 pub mod load;
 pub mod mesh;
+pub mod private;
 pub mod recording;
 pub mod until;

@@ -46,6 +46,7 @@ fn every_field_that_is_read_is_documented() {
         "mapping(",
         "mappings(",
         "items(",
+        "entries(",
         "need(",
         "small(",
         "millis(",
@@ -75,7 +76,9 @@ fn example(kind: &str) -> String {
 }
 
 fn page() -> String {
-    std::fs::read_to_string(root().join("docs/configuration.md")).unwrap()
+    ["configuration", "providers", "mappings"]
+        .map(|name| std::fs::read_to_string(root().join(format!("docs/{name}.md"))).unwrap())
+        .concat()
 }
 
 fn sources(path: &Path) -> Vec<PathBuf> {

@@ -71,6 +71,80 @@ async fn openai_callers_use_models_of_other_apis_and_pay_what_they_used() {
     assert_eq!(books["balanced"], true, "{books}");
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_private_api_is_served_by_configuration_alone_on_every_path() {
+    let (mesh, mut tasks) = (Mesh::start(env!("CARGO_BIN_EXE_node")), tokio::task::JoinSet::new());
+    let url = tests::private::start(&mut tasks).await;
+    let example =
+        include_str!("../../deploy/examples/private-api.yaml").replace("http://127.0.0.1:18301", &url);
+    let replicas = format!("replicas: [{{name: a, region: eu, url: '{url}/open'}}]");
+    let near = example
+        .split_once("models:")
+        .unwrap()
+        .1
+        .replace("pythia", "near")
+        .replace("provider: oracle", &replicas);
+    let story = Story::new("private").with(&example).with(&near);
+    story.apply(&mesh);
+
+    for (region, model) in [("eu", "near"), ("us", "near"), ("eu", "pythia")] {
+        let asking = Asking { client: mesh.client(), url: mesh.plain(region), key: story.key() };
+        let served = async |words, more: Value| {
+            until("it is served", async || {
+                Some(asking.saying(model, words, more.clone()).await).filter(|answer| answer.status == 200)
+            })
+            .await
+        };
+        let whole = served("Good day", json!({"seed": 1})).await;
+        assert_eq!(whole.json()["choices"][0]["message"]["content"], "Good day");
+        assert!(whole.headers["x-portolan-lost"].as_bytes().starts_with(b"seed"));
+        let stream = served("Good day", json!({"stream": true})).await;
+        assert_eq!(
+            [&whole.headers["content-type"], &stream.headers["content-type"]],
+            ["application/json", "text/event-stream"]
+        );
+        assert!(stream.body.ends_with(b"data: [DONE]\n\n"), "{stream:?}");
+        for answer in [&whole, &stream].into_iter().filter(|_answer| region == "eu") {
+            assert_eq!(recorded(&mesh, answer).await["cost"], 3 * 1_000 + 2 * 2_000);
+        }
+        let response = asking.respond(json!({"model": model, "input": "Good day"})).await.json();
+        assert_eq!(response["output"][0]["content"][0]["text"], "Good day", "{response}");
+
+        let wrong = asking.saying(model, "wrong", json!({})).await;
+        assert_eq!(
+            (wrong.status.as_u16(), &wrong.json()["error"]["message"]),
+            (400, &json!("heat is too high"))
+        );
+        let cut = format!("{:?}", served("cut", json!({"stream": true})).await.body);
+        assert!(cut.contains("upstream_cut") && !cut.contains("[DONE]"), "{cut}");
+        let busy = asking.saying(model, "busy", json!({"stream": true})).await;
+        assert!(busy.status.is_server_error() && !format!("{busy:?}").contains("inner"), "{busy:?}");
+    }
+}
+
+#[test]
+fn fixtures_pass_with_their_mapping_and_fail_with_another() {
+    let (examples, dir) =
+        (concat!(env!("CARGO_MANIFEST_DIR"), "/../deploy/examples"), tempfile::tempdir().unwrap());
+    let (file, fixtures) = (dir.path().join("models.yaml"), format!("{examples}/private-api.fixtures.yaml"));
+    let example = tests::mesh::text(format!("{examples}/private-api.yaml").as_ref());
+    for (meaning, code, told) in [
+        ("length", 0, "PASS a stream\n"),
+        ("stop", 6, "FAIL a stream\n  finish: expected \"length\", got \"stop\""),
+    ] {
+        tests::mesh::rewrite(&file, &example.replace("LIMIT: length", &format!("LIMIT: {meaning}")));
+        let ran = std::process::Command::new(env!("CARGO_BIN_EXE_node"))
+            .args(["models", "test", &fixtures, "-f"])
+            .arg(&file)
+            .output()
+            .unwrap();
+        assert!(
+            ran.status.code() == Some(code) && String::from_utf8_lossy(&ran.stdout).contains(told),
+            "{ran:?}"
+        );
+    }
+}
+
 /// Whole answers, and what the server was asked.
 async fn answers(mesh: &Mesh, server: &Foreign, asking: &Asking, (model, cost, path): (&str, u64, &str)) {
     let answer = asking.chat(model, json!({"seed": 7})).await;

@@ -10,10 +10,11 @@ use std::path::{Path, PathBuf};
 use base::Code;
 
 /// Packages that decide and never act (their manifests name no I/O, clock or randomness).
-const PURE: [&str; 7] = [
+const PURE: [&str; 8] = [
     "shared/base",
     "shared/wire",
     "shared/dialect",
+    "shared/signing",
     "shared/tokens",
     "shared/upstream",
     "edge/core",
@@ -22,7 +23,7 @@ const PURE: [&str; 7] = [
 
 /// The files that may use what `.clippy.toml` bans, in whole or in one place: the seam itself, what stands outside of
 /// every node, and tests of what is real. Nothing else of a node may.
-const DOORS: [&str; 34] = [
+const DOORS: [&str; 35] = [
     "central/usage/src/tests.rs",
     "deploy/cli/src/files.rs",
     "deploy/cli/tests/commands.rs",
@@ -35,6 +36,7 @@ const DOORS: [&str; 34] = [
     "shared/seam/src/lock.rs",
     "shared/seam/src/quic.rs",
     "shared/seam/src/real.rs",
+    "shared/signing/src/jwt.rs",
     "shared/wire/tests/golden.rs",
     "simulations/hooks/src/steps.rs",
     "simulations/hooks/tests/interposed.rs",

@@ -2,7 +2,7 @@
 
 mod check;
 mod diff;
-mod url;
+pub(crate) mod url;
 
 pub use check::{Problem, check, unsealed};
 pub use diff::changes;

@@ -5,11 +5,16 @@
 //! somebody already read; nothing here opens one.
 
 pub(crate) mod accounts;
+mod auth;
 mod budgets;
 mod export;
+mod mapping;
 mod models;
+mod overrides;
+mod presets;
 mod prices;
 mod principals;
+mod values;
 mod zones;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -23,6 +28,8 @@ use wire::catalog::{Budget, Catalog, Object, ObjectId};
 use crate::KeyOf;
 use crate::catalog::Problem;
 pub use export::{export, object as export_object};
+pub use presets::PRESETS;
+pub use values::json;
 
 /// One file's text.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -158,10 +165,16 @@ impl Reading<'_> {
         let mut faults = Vec::new();
         let root = Node { file: &source.name, path: String::new(), value: &value };
         if let Some(mut fields) = Fields::open(&root, &mut faults) {
-            let lists: Vec<_> = LISTS.into_iter().map(|(name, read)| (fields.items(name), read)).collect();
+            let lists: Vec<_> =
+                LISTS.into_iter().map(|(name, read)| (name, fields.items(name), read)).collect();
             fields.finish();
-            for (items, read) in lists {
-                items.iter().for_each(|item| self.item(item, read, &mut faults));
+            for (list, items, read) in lists {
+                for item in items {
+                    match presets::expand(list, &item) {
+                        Ok(value) => self.item(&Node { value: &value, ..item }, read, &mut faults),
+                        Err(fault) => faults.push(fault),
+                    }
+                }
             }
         }
         self.faults.append(&mut faults);

@@ -366,3 +366,68 @@ proptest! {
         }
     }
 }
+
+const PRIVATE: &str = include_str!("../../../deploy/examples/private-api.yaml");
+
+#[test]
+fn every_preset_and_scheme_reads_and_is_shown_as_it_can_be_applied_again() {
+    let presets = files::json(&settings::yaml(files::PRESETS).unwrap()).unwrap();
+    let own_auth = [
+        ("bedrock", "{region: eu-west-1}"),
+        ("vertex", "{claims: {iss: us}}"),
+        ("vertex-anthropic", "{scheme: bearer}"),
+        ("groq", "{scheme: query, name: key}"),
+        ("ark", "{scheme: hmac, sign: '{{body}}', headers: {X-Sig: '{{signature}}'}}"),
+    ];
+    let of_preset = |name: &String| {
+        let auth =
+            own_auth.iter().find(|(of, _auth)| of == name).map(|(_of, auth)| format!(", auth: {auth}"));
+        format!(
+            "providers: [{{name: p, preset: {name}, base_url: 'https://p.example'{}}}]\n\
+             models: [{{name: m, preset: {name}, provider: p, output_cap: 9}}]",
+            auth.unwrap_or_default()
+        )
+    };
+    for text in presets.as_object().unwrap().keys().map(of_preset).chain([PRIVATE.to_owned()]) {
+        let catalog = applied(&Catalog::default(), &text);
+        let shown = files::export(&catalog).to_string();
+        assert_eq!(applied(&Catalog::default(), &shown), catalog, "{shown}");
+        assert!(!shown.contains("example-secret"));
+    }
+}
+
+#[test]
+fn an_operators_fields_count_before_a_presets() {
+    let text = "providers: [{name: p, preset: mistral, request: {rename: {seed: null, a: b}}}]";
+    let provider = &applied(&Catalog::default(), text).providers["p"];
+    assert_eq!(provider.base_url, "https://api.mistral.ai");
+    assert_eq!(provider.request.rename.keys().collect::<Vec<_>>(), ["a"]);
+}
+
+#[test]
+fn an_api_that_cannot_be_called_bounded_or_trusted_is_refused_at_its_place() {
+    for (good, bad, told) in [
+        ("portolan:example", "example", "10:17: providers[0].credential: must be CLIENT_ID:CLIENT_SECRET"),
+        ("dialect: mapped", "preset: nobody", "4:13: providers[0].preset: no such preset"),
+        ("token_url: http://", "token_url: http://me:pw@", "auth.token_url: may not hold a user"),
+        ("{{max_tokens}}", "100", "mapping.call: must hold \"{{max_tokens}}\""),
+        ("{{temperature}}", "{{heat}}", "mapping.call: \"heat\" is no placeholder"),
+        ("{{temperature}}", "{{temperature}", "mapping.call: opens a placeholder"),
+        ("finish: /why, ", "", "mapping.stream.finish: nothing tells a whole stream"),
+        ("/result/utterance", "result.utterance", "mapping.answer.text: must be a JSON Pointer"),
+        ("LIMIT: length", "LIMIT: long", "mapping.finish.LIMIT: unknown value `long`"),
+        ("chat_path", "stream_path", "request.chat_path: is required"),
+        (
+            "request: {",
+            "request: {remove: [max_tokens], ",
+            "request.remove[0]: is a member on which budgets rely",
+        ),
+        ("request: {", "request: {headers: {Authorization: x}, ", "headers.Authorization: carries a secret"),
+    ] {
+        let faults = faults(&Catalog::default(), &PRIVATE.replacen(good, bad, 1));
+        assert!(
+            matches!(&faults[..], [fault] if fault.contains(told) && !fault.contains("-secret")),
+            "{bad}: {faults:?}"
+        );
+    }
+}

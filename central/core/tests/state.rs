@@ -12,8 +12,8 @@ use central_core::{
 use proptest::prelude::*;
 use wire::calendar::Zone;
 use wire::catalog::{
-    App, Budget, Catalog, Change, Dialect, Key, Limits, Mode, Object, ObjectId, Provider, ProviderKey, Scope,
-    Tenant, Window,
+    App, Auth, Budget, Catalog, Change, Dialect, Key, Limits, Mode, Object, ObjectId, Overrides, Provider,
+    ProviderKey, Scope, Tenant, Window,
 };
 use wire::control::Hello;
 
@@ -240,6 +240,8 @@ fn a_credential_lives_as_long_as_an_epoch_mentions_its_provider() {
     let provider = Provider {
         name: name.clone(),
         dialect: Dialect::Openai,
+        auth: Auth::Dialect,
+        request: Overrides::default(),
         base_url: "https://p.example".into(),
         keys: Vec::new(),
     };
@@ -284,6 +286,8 @@ fn a_key_that_goes_takes_its_credential_along_and_none_comes_without() {
         Change::Put(Object::Provider(Provider {
             name: name.clone(),
             dialect: Dialect::Openai,
+            auth: Auth::Dialect,
+            request: Overrides::default(),
             base_url: "https://p.example".into(),
             keys: keys.iter().map(|one| key(one)).collect(),
         }))

@@ -1,6 +1,7 @@
 //! The command line.
 
 mod bills;
+mod models;
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -9,6 +10,7 @@ use base::{ModelName, Name, RegionName, RequestId, Role};
 use clap::{Args, Parser, Subcommand};
 
 pub(crate) use bills::{Bills, BillsCheck};
+pub(crate) use models::Models;
 
 /// A multi-region AI gateway.
 #[derive(Debug, Parser)]
@@ -122,6 +124,11 @@ pub(crate) enum Command {
     },
     /// Print what of a call reaches targets of another API than its own
     Dialects,
+    /// Presets and mappings of models; needs no mesh
+    Models {
+        #[command(subcommand)]
+        command: Models,
+    },
     /// Nodes' configuration files
     Config {
         #[command(subcommand)]

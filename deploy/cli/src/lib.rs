@@ -9,6 +9,7 @@ mod bills;
 pub mod demo;
 mod failure;
 mod files;
+mod models;
 mod node;
 mod operator;
 mod out;
@@ -60,6 +61,7 @@ fn run(arguments: Arguments) -> Outcome {
         Command::ExplainRefusal { request, report } => operator::explain_refusal(request, &report),
         Command::Level { to, reach } => operator::level(to, &reach),
         Command::Members { command } => operator::members(command),
+        Command::Models { command } => models::run(&command),
         Command::Dialects => {
             out::raw(&dialect::fidelity_table());
             Ok(())

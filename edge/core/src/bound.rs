@@ -353,6 +353,8 @@ mod tests {
             name: "m".parse().unwrap(),
             upstream_model: None,
             dialect: Dialect::Openai,
+            request: Box::default(),
+            mapping: None,
             operations: vec![Operation::Chat, Operation::Embeddings],
             price: Some(Price::flat(rates())),
             context: None,

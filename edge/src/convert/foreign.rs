@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
-use dialect::canon::{self, Embed, Losses, Unfit};
+use dialect::canon::{self, Embed, Losses, Part, Unfit};
 use dialect::gemini::{self, Batch};
 use dialect::{Place, Target};
 use edge_core::bound::Bound;
@@ -65,6 +65,19 @@ impl Foreign {
         }
     }
 
+    /// Bytes of earlier thoughts, which its form as an OpenAI call lacks. Signatures count: they hold thoughts, encrypted.
+    pub(super) fn thought_bytes(&self) -> u64 {
+        let signed = |signature: &Option<String>| signature.as_ref().map_or(0, String::len);
+        let bytes = |part: &Part| match part {
+            Part::Thought { text, signature } => text.len() + signed(signature),
+            Part::SealedThought { data } => data.len(),
+            Part::ToolCall(call) => signed(&call.signature),
+            Part::Text { .. } | Part::Media(_) | Part::ToolResult(_) | Part::Refusal { .. } => 0,
+        };
+        self.chat().iter().flat_map(|call| &call.turns).flat_map(|turn| &turn.parts).map(bytes).sum::<usize>()
+            as u64
+    }
+
     /// Length of its body in bytes.
     pub(super) const fn len(&self) -> usize {
         self.body.len()
@@ -94,7 +107,7 @@ impl Foreign {
                 if let Some(cap) = bound.wire_cap {
                     call.max_tokens = Some(call.max_tokens.map_or(cap.0, |most| most.min(cap.0)));
                 }
-                target.write_call(&call, model.output_cap.map(|most| most.0), &mut losses)?
+                super::write_call(model, &call, &mut losses)?
             }
             Said::Embed(embed) => {
                 let embed = Embed { model: name, ..embed.clone() };

@@ -1,7 +1,7 @@
 //! The replicas of this region, as the configuration in force names them, for whatever talks to them.
 
 use base::RegionName;
-use egress::{Origin, Terms, Upstream};
+use egress::{Adapter, Origin, Terms, Upstream};
 use wire::call::ServeAt;
 use wire::catalog::Catalog;
 
@@ -24,6 +24,8 @@ pub(super) fn of(catalog: &Catalog, home: &RegionName) -> Vec<Upstream> {
                 model: model.name.clone(),
                 name: replica.name.clone(),
                 dialect: model.dialect,
+adapter: Adapter::of(model.dialect, model.mapping.as_ref()),
+request: (*model.request).clone(),
                 upstream_model: model.upstream_name().to_owned(),
                 origin,
                 keys: Vec::new(),

@@ -2,6 +2,7 @@
 
 use base::{Amount, BudgetId, Mono, NanoUsd, PriceVersion, Tokens, Unit, Usage, WallMs};
 use wire::call::Tail;
+use wire::catalog::Dialect;
 use wire::ledger::Outcome;
 
 use super::Open;
@@ -37,7 +38,16 @@ impl Bill {
         if !worked {
             return Self::of_usage(open, Usage::default(), false, false);
         }
+        let reports_early =
+            open.attempt.as_ref().is_some_and(|(of, _)| of.candidate.model.dialect != Dialect::Openai);
         match (tail.usage, &open.stopped) {
+            // Its output has a token for each byte since the last report, which may be more than the model could write.
+            (Some(so_far), stopped) if reports_early && open.stream && tail.outcome != Outcome::Complete => {
+                let most = stopped.as_ref().map(|stopped| stopped.written).max(output);
+                let usage =
+                    Usage { output: most.map_or(so_far.output, |most| most.min(so_far.output)), ..so_far };
+                Self::of_usage(open, open.with_pieces(usage, ended), true, true)
+            }
             (Some(reported), _) => Self::of_usage(open, open.with_pieces(reported, ended), false, true),
             (None, Some(Stopped { written, .. })) => {
                 let likely = bound.map(|bound| bound.likely).unwrap_or_default();

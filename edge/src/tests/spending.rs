@@ -93,6 +93,24 @@ async fn a_model_of_another_api_is_cancelled_too() {
 }
 
 #[tokio::test]
+async fn a_stream_that_ends_early_pays_for_more_than_its_first_report() {
+    for (lines, charged) in [(1, 1 + LINE.len() as u64), (4, 64)] {
+        let events = [
+            serde_json::json!({"type": "message_start", "message": {"usage": {"input_tokens": 5, "output_tokens": 1}}}),
+            serde_json::json!({"type": "content_block_start", "index": 0, "content_block": {"type": "text", "text": LINE.repeat(lines)}}),
+        ];
+        let events = events.map(|event| &*format!("data: {event}\n\n").leak()).to_vec();
+        let server = Server::start(&seam::Host::real(), Act::Events(events.leak())).await;
+        let (world, _central) = world_of(&server, (Unit::OutputTokens, None, Dialect::Anthropic)).await;
+        world.caller().chat(STREAM).await;
+        world.quiet().await;
+        let receipt = world.receipts(1).await.remove(0);
+        assert_eq!((receipt.usage.input.0, receipt.usage.output.0, receipt.estimated), (5, charged, true));
+        assert_eq!(receipt.charges[0].overrun, Amount::ZERO);
+    }
+}
+
+#[tokio::test]
 async fn a_model_that_keeps_to_its_cap_is_never_ended() {
     for unit in [Unit::OutputTokens, Unit::Tokens] {
         for tokenizer in [Some("o200k_base"), Some("cl100k_base"), None] {

@@ -9,6 +9,7 @@ pub mod mutant;
 mod pace;
 mod price;
 mod priority;
+pub mod template;
 mod time;
 mod units;
 mod usage;

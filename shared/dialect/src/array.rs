@@ -90,7 +90,7 @@ impl Splitter {
     ///
     /// # Errors
     /// [`Broken::Unfinished`] when the array did not.
-    pub fn close(self) -> Result<(), Broken> {
+    pub fn close(&self) -> Result<(), Broken> {
         if self.place == Place::End { Ok(()) } else { Err(Broken::Unfinished) }
     }
 

@@ -4,16 +4,25 @@
 //! replace, and every other byte passes untouched. [`sse`] and [`mod@array`] know bytes and nothing of models; [`openai`] and
 //! [`gemini`] know JSON and nothing of bytes in flight. Nothing here does I/O, reads a clock or keeps state between calls.
 
+mod adapter;
 pub mod anthropic;
 mod api;
 pub mod array;
+mod bedrock;
 pub mod canon;
+pub mod eventstream;
 pub mod gemini;
+pub mod lines;
+mod mapped;
 pub mod openai;
+mod overrides;
 pub mod sse;
 mod table;
 mod target;
 
+pub use adapter::{Adapter, Transcoder};
 pub use api::{Api, Form, Place, Stamp, Translator, Untold};
+pub use mapped::added_bytes;
+pub use overrides::overridden;
 pub use table::fidelity_table;
 pub use target::{Meter, Reader, Target};

@@ -97,7 +97,12 @@ impl Account {
         };
         let is_new = |name: &Name| credential(&self.keys, name) != credential(keys, name);
         self.run.state.lock().change(&terms(keys), is_new, now);
-        Self { name: self.name.clone(), keys: keys.to_vec(), run: Arc::clone(&self.run) }
+        // A credential that stays keeps its access token.
+        let kept = |key: &Key| {
+            let old = self.keys.iter().find(|old| old.credential == key.credential);
+            Key { terms: key.terms.clone(), credential: old.unwrap_or(key).credential.clone() }
+        };
+        Self { name: self.name.clone(), keys: keys.iter().map(kept).collect(), run: Arc::clone(&self.run) }
     }
 
     /// From now on these are the lines before its models.

@@ -3,16 +3,17 @@
 
 use std::borrow::Cow;
 
-use dialect::Target;
-use http::header::AUTHORIZATION;
+use base::template;
+use dialect::{Adapter, Target};
 use http::{HeaderMap, HeaderName, HeaderValue};
 use wire::call::CallHead;
 use wire::catalog::{Dialect, Operation};
 
-use crate::Credential;
+use crate::Upstream;
 
-const X_API_KEY: HeaderName = HeaderName::from_static("x-api-key");
-const X_GOOG_API_KEY: HeaderName = HeaderName::from_static("x-goog-api-key");
+/// The header of a bearer token, and what stands before the token.
+pub(crate) const BEARER: (&str, &str) = ("authorization", "Bearer ");
+
 const ANTHROPIC_VERSION: HeaderName = HeaderName::from_static("anthropic-version");
 
 /// The one version of Anthropic's API that there is (<https://docs.anthropic.com/en/api/versioning>, read 2026-12-01).
@@ -21,19 +22,31 @@ const VERSION: HeaderValue = HeaderValue::from_static("2023-06-01");
 /// Whose headers begin so.
 const OWN: [(&str, Dialect); 2] = [("openai-", Dialect::Openai), ("anthropic-", Dialect::Anthropic)];
 
-/// The conversion of an API.
+/// In which API the answers of a dialect are handed on.
 #[must_use]
 pub const fn target_of(dialect: Dialect) -> Target {
     match dialect {
-        Dialect::Openai => Target::Openai,
+        Dialect::Openai | Dialect::Responses | Dialect::Bedrock | Dialect::Mapped => Target::Openai,
         Dialect::Anthropic => Target::Anthropic,
         Dialect::Gemini => Target::Gemini,
     }
 }
 
-/// Where a call to the model that the upstream calls `model` goes, behind the root of the upstream's API; `None` where the
-/// API has no such operation.
-pub(crate) fn path(call: &CallHead, model: &str) -> Option<Cow<'static, str>> {
+/// Where a call goes, behind the root of the upstream's API; `None` where the API has no such operation.
+pub(crate) fn path(call: &CallHead, upstream: &Upstream) -> Option<Cow<'static, str>> {
+    let (own, model) = (&upstream.request, &upstream.upstream_model);
+    let whole_only = matches!(&upstream.adapter, Some(Adapter::Mapped(mapping)) if mapping.stream.is_none());
+    let given = match call.operation {
+        Operation::Chat if call.stream && !whole_only => own.stream_path.as_ref().or(own.chat_path.as_ref()),
+        Operation::Chat => own.chat_path.as_ref(),
+        Operation::Embeddings => own.embeddings_path.as_ref(),
+    };
+    given
+        .map(|path| template::fill(path, |_model| signing::encoded(model)).into())
+        .or_else(|| usual_path(call, model))
+}
+
+fn usual_path(call: &CallHead, model: &str) -> Option<Cow<'static, str>> {
     let of_model = |method: &str| {
         // Models of one's own have a collection of their own.
         let collection = if model.contains('/') { "" } else { "models/" };
@@ -42,7 +55,13 @@ pub(crate) fn path(call: &CallHead, model: &str) -> Option<Cow<'static, str>> {
     Some(match (call.dialect, call.operation) {
         (Dialect::Openai, operation) => operation.openai_path().into(),
         (Dialect::Anthropic, Operation::Chat) => "/v1/messages".into(),
-        (Dialect::Anthropic, Operation::Embeddings) => return None,
+        (Dialect::Responses, Operation::Chat) => "/v1/responses".into(),
+        (Dialect::Bedrock, Operation::Chat) => {
+            let method = if call.stream { "converse-stream" } else { "converse" };
+            format!("/model/{}/{method}", signing::encoded(model)).into()
+        }
+        (Dialect::Anthropic | Dialect::Responses | Dialect::Bedrock, Operation::Embeddings)
+        | (Dialect::Mapped, _) => return None,
         (Dialect::Gemini, Operation::Chat) if call.stream => of_model("streamGenerateContent?alt=sse"),
         (Dialect::Gemini, Operation::Chat) => of_model("generateContent"),
         (Dialect::Gemini, Operation::Embeddings) => of_model("batchEmbedContents"),
@@ -63,16 +82,17 @@ fn encoded(name: &str) -> String {
     path
 }
 
-/// Puts what makes us known, and what else the API demands.
-pub(crate) fn introduce(dialect: Dialect, credential: Option<&Credential>, headers: &mut HeaderMap) {
-    let (name, value) = match dialect {
-        Dialect::Openai => (AUTHORIZATION, credential.map(Credential::bearer)),
-        Dialect::Anthropic => (X_API_KEY, credential.map(Credential::secret)),
-        Dialect::Gemini => (X_GOOG_API_KEY, credential.map(Credential::secret)),
-    };
-    if let Some(value) = value {
-        headers.insert(name, value.clone());
+/// The header in which an API takes its key, and what stands before the key.
+pub(crate) const fn key_header(dialect: Dialect) -> (&'static str, &'static str) {
+    match dialect {
+        Dialect::Openai | Dialect::Responses | Dialect::Bedrock | Dialect::Mapped => BEARER,
+        Dialect::Anthropic => ("x-api-key", ""),
+        Dialect::Gemini => ("x-goog-api-key", ""),
     }
+}
+
+/// Puts the headers that an API demands.
+pub(crate) fn demand(dialect: Dialect, headers: &mut HeaderMap) {
     if dialect == Dialect::Anthropic {
         headers.entry(ANTHROPIC_VERSION).or_insert(VERSION);
     }

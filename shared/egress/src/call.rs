@@ -8,10 +8,11 @@ use std::time::Duration;
 
 use base::{Blame, Code, Elsewhere, Mono, Name, Usage};
 use bytes::Bytes;
-use dialect::Target;
+use dialect::openai::chat::Stamp;
 use dialect::openai::{BadReply, UpstreamError};
+use dialect::{Meter, Target, Transcoder};
 use http::header::{CONTENT_ENCODING, CONTENT_TYPE, HeaderMap, RETRY_AFTER};
-use http::{HeaderValue, Response};
+use http::{HeaderValue, Response, StatusCode};
 use hyper::body::Incoming;
 use telemetry::redact::redact;
 use telemetry::trace::{Context, Tracer};
@@ -20,13 +21,14 @@ use wire::call::{CallHead, Hop};
 use wire::catalog::Operation;
 
 use crate::connection::Connection;
+use crate::credential::{NoToken, Proof};
 use crate::events::Events;
 use crate::instance::Lease;
 use crate::pool::Shared;
 use crate::source::{Limits, Opened, Source, Timer};
 use crate::spans::Trace;
 use crate::words::{explain, words};
-use crate::{Full, Room, headers, request, target_of};
+use crate::{Full, Room, Upstream, headers, request, target_of};
 
 /// For how long a request and its peer's close may cross on the way: a round trip around the world, and some.
 const CROSSING: Duration = Duration::from_millis(500);
@@ -154,6 +156,23 @@ impl Miss {
         }
     }
 
+    fn no_token(why: &NoToken) -> Self {
+        let verdict = why.verdict();
+        let message = match why {
+            NoToken::Unusable(_) | NoToken::Refused(..) => explain(verdict.code, String::new()),
+            NoToken::Unavailable(_) => "the model's provider gave no access token; try again shortly".into(),
+        };
+        Self { verdict, message, status: None, said: why.to_string().into(), body: None, wait_ms: None }
+    }
+
+    /// Without the secrets that the upstream repeated.
+    fn scrubbed(self, proof: Option<&Proof>) -> Self {
+        let Some(proof) = proof else { return self };
+        let text = |text: &str| String::from_utf8_lossy(&proof.scrubbed(text.as_bytes())).into_owned();
+        let body = self.body.as_ref().map(|body| proof.scrubbed(body));
+        Self { message: text(&self.message).into(), said: text(&self.said).into(), body, ..self }
+    }
+
     /// This node holds as many answers as it can. The upstream did its work: asked again, it would do it twice.
     fn no_room(_full: Full) -> Self {
         let verdict = Verdict { code: Code::Overloaded, health: Health::Unknown, elsewhere: Elsewhere::No };
@@ -173,7 +192,7 @@ impl Attempt<'_> {
         match exchanged {
             Ok((status, headers, content)) => Ok(Answer { status, headers, content, trial }),
             Err(Miss { verdict, message, status, said, body, wait_ms }) => {
-                let reached = trial.reached();
+                let (reached, said) = (trial.reached(), shown(&said));
                 Err(Box::new(Ended { verdict, message, status, said, body, wait_ms, trial, reached }))
             }
         }
@@ -181,11 +200,10 @@ impl Attempt<'_> {
 
     async fn exchange(&self, mut lease: Lease, trial: &mut Trial) -> Result<(u16, HeaderMap, Content), Miss> {
         let mut timer = Timer::new(self.shared.host.clone());
-        let sent = self.send(&lease, &mut timer, trial).await;
-        let (response, connection) = match sent {
+        let sent = self.send_proven(&lease, &mut timer, trial).await;
+        let (response, connection, proof) = match sent {
             Ok(sent) => sent,
-            Err(fault) => {
-                let miss = Miss::fault(fault);
+            Err(miss) => {
                 lease.judge(miss.verdict.health);
                 if trial.connected.is_none() {
                     lease.settle(Some(Usage::default()));
@@ -195,23 +213,62 @@ impl Attempt<'_> {
         };
         let (parts, incoming) = response.into_parts();
         lease.learn(&parts.headers);
+        let adapted = lease.instance().spec.adapter.is_some();
         // One limit covers the head and what follows it: a head alone is no answer.
         let sent = trial.connected.unwrap_or_else(|| self.now());
         let (limits, keeping) = (self.limits, self.shared.keeping);
         let source = Source::new(Opened { connection, incoming, lease, timer, limits, keeping, sent });
         let status = parts.status.as_u16();
         if !parts.status.is_success() {
-            return Err(self.refusal(source, status, &parts.headers).await);
+            return Err(self.refusal(source, status, &parts.headers).await.scrubbed(proof.as_ref()));
         }
         let mut headers = parts.headers;
-        let content = self.content(source, &headers, trial).await?;
+        let content =
+            self.content(source, &headers, trial).await.map_err(|miss| miss.scrubbed(proof.as_ref()))?;
         headers::for_caller(&mut headers);
-        if let (Content::Whole(..), true) = (&content, self.call.stream) {
+        if let Some(proof) = &proof {
+            proof.scrub(&mut headers);
+        }
+        if self.call.stream && (adapted || matches!(content, Content::Whole(..))) {
             headers.insert(CONTENT_TYPE, HeaderValue::from_static(EVENT_STREAM));
-        } else if !self.call.stream && starts_with(headers.get(CONTENT_TYPE), EVENT_STREAM) {
+        } else if !self.call.stream && (adapted || starts_with(headers.get(CONTENT_TYPE), EVENT_STREAM)) {
             headers.insert(CONTENT_TYPE, HeaderValue::from_static(JSON));
         }
         Ok((status, headers, content))
+    }
+
+    /// Sends the request with what makes us known. An access token may have been revoked: one that is refused is replaced, once.
+    async fn send_proven(
+        &self,
+        lease: &Lease,
+        timer: &mut Timer,
+        trial: &mut Trial,
+    ) -> Result<(Response<Incoming>, Connection, Option<Proof>), Miss> {
+        let mut replaced = false;
+        loop {
+            let proof = self.proof(lease).await?;
+            let (response, connection) =
+                self.send(lease, proof.as_ref(), timer, trial).await.map_err(Miss::fault)?;
+            let refused =
+                response.status() == StatusCode::UNAUTHORIZED && proof.as_ref().is_some_and(Proof::refused);
+            if !refused || replaced {
+                return Ok((response, connection, proof));
+            }
+            (replaced, trial.connected) = (true, None);
+        }
+    }
+
+    async fn proof(&self, lease: &Lease) -> Result<Option<Proof>, Miss> {
+        let Some(credential) = lease.credential() else { return Ok(None) };
+        let (host, left) = (&self.shared.host, self.limits.deadline.since(self.now()));
+        let proof = host
+            .timeout(
+                left.min(self.limits.first_byte),
+                credential.proof(host, self.shared.options.tls.as_ref()),
+            )
+            .await;
+        let proof = proof.unwrap_or_else(|_late| Err(NoToken::unavailable("the call's time ran out")));
+        proof.map(Some).map_err(|why| Miss::no_token(&why))
     }
 
     /// Sends the request and waits for the answer's head. A kept connection that turns out to be closed within
@@ -220,6 +277,7 @@ impl Attempt<'_> {
     async fn send(
         &self,
         lease: &Lease,
+        proof: Option<&Proof>,
         timer: &mut Timer,
         trial: &mut Trial,
     ) -> Result<(Response<Incoming>, Connection), Fault> {
@@ -234,7 +292,8 @@ impl Attempt<'_> {
             let now = self.now();
             trial.connected = Some(now);
             let request = request::build(
-                (&instance.spec, lease.credential()),
+                &self.shared.host,
+                (&instance.spec, proof),
                 self.call,
                 self.body,
                 connection.is_shared(),
@@ -279,17 +338,42 @@ impl Attempt<'_> {
             source.lease.judge(Health::Failed);
             return Err(Miss::fault(Fault::Malformed));
         }
-        let streams = starts_with(headers.get(CONTENT_TYPE), EVENT_STREAM);
+        let (kind, upstream) = (headers.get(CONTENT_TYPE), &source.lease.instance().spec);
+        let transcoder = upstream.adapter.as_ref().filter(|_adapter| self.call.stream).and_then(|adapter| {
+            let max = self.shared.options.max_event;
+            self.stamped(upstream, |stamp| {
+                Transcoder::new(adapter, starts_with(kind, JSON), stamp, max).map(Box::new)
+            })
+        });
+        let streams = transcoder.is_some() || (upstream.adapter.is_none() && starts_with(kind, EVENT_STREAM));
         if streams && self.call.stream {
-            self.events(source, trial).await
+            self.events(source, transcoder, trial).await
         } else {
             self.whole(source, trial).await
         }
     }
 
-    async fn events(&self, source: Source, trial: &mut Trial) -> Result<Content, Miss> {
+    /// With the names that an adapted API's answer is given.
+    fn stamped<T>(&self, upstream: &Upstream, make: impl FnOnce(&Stamp<'_>) -> T) -> T {
+        let (id, created) =
+            (format!("chatcmpl-{}", self.call.request), self.shared.host.wall().as_millis() / 1_000);
+        make(&Stamp { id: &id, created, model: upstream.model.as_str() })
+    }
+
+    fn completion(&self, upstream: &Upstream, body: Bytes) -> Result<Bytes, Miss> {
+        let Some(adapter) = &upstream.adapter else { return Ok(body) };
+        self.stamped(upstream, |stamp| adapter.completion(&body, stamp)).map_err(|bad| self.bad(bad, &body))
+    }
+
+    async fn events(
+        &self,
+        source: Source,
+        transcoder: Option<Box<Transcoder>>,
+        trial: &mut Trial,
+    ) -> Result<Content, Miss> {
         let max = self.shared.options.max_event;
-        let mut events = Box::new(Events::new(source, self.target(), self.call.hide_usage, max));
+        let mut events =
+            Box::new(Events::new(source, transcoder, Meter::new(self.target(), self.call.hide_usage), max));
         let started = poll_fn(|cx| events.poll_started(cx)).await;
         trial.first_byte = events.first_byte();
         match started {
@@ -298,7 +382,7 @@ impl Attempt<'_> {
                 let said = events.said().unwrap_or_default().to_owned();
                 Err(Miss {
                     verdict,
-                    said: shown(&said),
+                    said: said.as_str().into(),
                     message: explain(verdict.code, said),
                     status: None,
                     body: None,
@@ -312,7 +396,7 @@ impl Attempt<'_> {
         let options = &self.shared.options;
         let read = read_all(&mut source, options.max_reply, &options.answers).await;
         trial.first_byte = source.first_byte();
-        let judged = read.and_then(|body| self.judge(body));
+        let judged = read.and_then(|body| self.judge(self.completion(&source.lease.instance().spec, body)?));
         match judged {
             Ok((body, usage)) => {
                 source.lease.judge(Health::Good);
@@ -368,7 +452,7 @@ impl Attempt<'_> {
         let wait = self.target().retry_after(body);
         let verdict = of_status(error.status.unwrap_or(500), error.meaning(), wait)
             .unwrap_or_else(|| of_fault(Fault::Malformed));
-        let said = shown(&error.message);
+        let said = error.message.as_str().into();
         let message = explain(verdict.code, error.message);
         Miss { verdict, message, status: Some(200), said, body: None, wait_ms: wait.map(wait_ms) }
     }
@@ -377,17 +461,22 @@ impl Attempt<'_> {
     async fn refusal(&self, mut source: Source, status: u16, headers: &HeaderMap) -> Miss {
         let read = read_all(&mut source, MAX_ERROR, &self.shared.options.answers).await;
         let (said, target) = (read.as_ref().ok(), self.target());
-        let error = said.and_then(|body| target.upstream_error(body));
+        let adapter = source.lease.instance().spec.adapter.clone();
+        let error = said.and_then(|body| match &adapter {
+            Some(adapter) => adapter.upstream_error(body),
+            None => target.upstream_error(body),
+        });
+        let meant = adapter.as_ref().and_then(|_adapter| error.as_ref()?.status).unwrap_or(status);
         let wait = headers.get(RETRY_AFTER).and_then(|value| value.to_str().ok());
         let wait = wait.and_then(|value| retry_after(value, self.shared.host.wall()));
         let wait = wait.or_else(|| said.and_then(|body| target.retry_after(body)));
         let meaning = error.as_ref().and_then(UpstreamError::meaning);
-        let verdict = of_status(status, meaning, wait).unwrap_or_else(|| of_fault(Fault::Malformed));
+        let verdict = of_status(meant, meaning, wait).unwrap_or_else(|| of_fault(Fault::Malformed));
         source.lease.judge(verdict.health);
         source.lease.settle(Some(Usage::default()));
-        let theirs = error.is_some() && verdict.code.blame() == Blame::Caller;
+        let theirs = adapter.is_none() && error.is_some() && verdict.code.blame() == Blame::Caller;
         let words = error.map(|error| error.message).unwrap_or_default();
-        let said = shown(&words);
+        let said = words.as_str().into();
         let message = explain(verdict.code, words);
         let body = read.ok();
         if body.is_some() {

@@ -9,7 +9,7 @@ use base::{Code, Mono, Usage};
 use bytes::Bytes;
 use dialect::openai::StreamFault;
 use dialect::sse::{Data, Splitter, read_event};
-use dialect::{Meter, Target};
+use dialect::{Meter, Transcoder};
 use upstream::{Fault, Health, Verdict, of_fault, of_status};
 
 use crate::source::Source;
@@ -25,6 +25,8 @@ const MOST_EARLY: usize = 4;
 pub(crate) struct Events {
     /// Gone when the stream has ended.
     source: Option<Source>,
+    /// Where the upstream's API is an adapted one.
+    transcoder: Option<Box<Transcoder>>,
     splitter: Splitter,
     meter: Meter,
     /// Whole events not handed on yet: those of one read, and chunks that came before the answer began.
@@ -34,11 +36,17 @@ pub(crate) struct Events {
 }
 
 impl Events {
-    pub(crate) fn new(source: Source, target: Target, hide_usage: bool, max_event: usize) -> Self {
+    pub(crate) fn new(
+        source: Source,
+        transcoder: Option<Box<Transcoder>>,
+        meter: Meter,
+        max_event: usize,
+    ) -> Self {
         Self {
             source: Some(source),
             splitter: Splitter::new(max_event),
-            meter: Meter::new(target, hide_usage),
+            transcoder,
+            meter,
             out: VecDeque::new(),
             failed: None,
             first_byte: None,
@@ -90,7 +98,9 @@ impl Events {
 
     /// What was reported so far.
     pub(crate) fn usage(&self) -> Option<Usage> {
-        self.meter.usage()
+        // The last report of an answer that is whole may still be on its way.
+        let unfinished = self.transcoder.as_ref().filter(|_transcoder| !self.complete());
+        self.meter.usage().or_else(|| unfinished?.usage())
     }
 
     /// Whether the answer is whole.
@@ -108,10 +118,14 @@ impl Events {
 
     /// What the upstream said when it sent an error as an event.
     pub(crate) fn said(&self) -> Option<&str> {
-        match self.meter.fault() {
+        match self.fault() {
             Some(StreamFault::Error(error)) => Some(&error.message),
             Some(StreamFault::Malformed | StreamFault::Cut) | None => None,
         }
+    }
+
+    fn fault(&self) -> Option<&StreamFault> {
+        self.meter.fault().or_else(|| self.transcoder.as_ref()?.fault())
     }
 
     fn poll_read(&mut self, cx: &mut Context<'_>) -> Poll<()> {
@@ -119,7 +133,10 @@ impl Events {
         let read = ready!(source.poll(cx));
         self.first_byte = source.first_byte();
         match read {
-            Ok(Some(read)) => self.take(&read),
+            Ok(Some(read)) => {
+                let chunks = self.transcoder.as_mut().map(|transcoder| transcoder.push(&read));
+                self.take(&chunks.unwrap_or(read));
+            }
             Ok(None) => self.close(true),
             // What breaks after the answer is whole breaks nothing.
             Err(_late) if self.meter.complete() => self.close(false),
@@ -133,7 +150,7 @@ impl Events {
         let Self { splitter, meter, out, .. } = self;
         let was_done = meter.done();
         let taken = splitter.push(read, |event| meter.judge(event), |events| out.push_back(events));
-        if let Some(verdict) = self.meter.fault().map(judge) {
+        if let Some(verdict) = self.fault().map(judge) {
             self.fail(verdict);
         } else if taken.is_err() {
             self.fail(of_fault(Fault::Malformed));
@@ -146,9 +163,15 @@ impl Events {
     }
 
     fn close(&mut self, in_order: bool) {
+        if let Some(last) = self.transcoder.as_mut().map(|transcoder| transcoder.close(in_order)) {
+            self.take(&last);
+            if self.source.is_none() {
+                return;
+            }
+        }
         let rest = mem::replace(&mut self.splitter, Splitter::new(0)).rest();
         self.out.extend(self.meter.close(&rest));
-        if let Some(verdict) = self.meter.fault().map(judge) {
+        if let Some(verdict) = self.fault().map(judge) {
             return self.fail(verdict);
         }
         if !self.meter.complete() {
@@ -156,7 +179,7 @@ impl Events {
         }
         if let Some(mut source) = self.source.take() {
             source.lease.judge(Health::Good);
-            source.lease.settle(self.meter.usage());
+            source.lease.settle(self.usage());
             if in_order {
                 source.finish();
             }
@@ -166,7 +189,7 @@ impl Events {
     fn fail(&mut self, verdict: Verdict) {
         if let Some(mut source) = self.source.take() {
             source.lease.judge(verdict.health);
-            source.lease.settle(self.meter.usage());
+            source.lease.settle(self.usage());
         }
         self.failed = Some(verdict);
     }

@@ -1,6 +1,5 @@
-//! Where an upstream is and how we make ourselves known to it.
+//! Where an upstream is.
 
-use std::fmt;
 use std::str::FromStr;
 
 use http::HeaderValue;
@@ -86,42 +85,6 @@ impl Origin {
     }
 }
 
-/// What makes us known to an upstream. It never shows itself.
-#[derive(Clone, PartialEq, Eq)]
-pub struct Credential {
-    secret: HeaderValue,
-    bearer: HeaderValue,
-}
-
-impl Credential {
-    /// Of a secret; `None` when it cannot stand in a header.
-    #[must_use]
-    pub fn of(secret: &str) -> Option<Self> {
-        let hidden = |text: &str| {
-            let mut value = HeaderValue::from_str(text).ok()?;
-            value.set_sensitive(true);
-            Some(value)
-        };
-        Some(Self { secret: hidden(secret)?, bearer: hidden(&format!("Bearer {secret}"))? })
-    }
-
-    /// As it is.
-    pub(crate) const fn secret(&self) -> &HeaderValue {
-        &self.secret
-    }
-
-    /// As a bearer token.
-    pub(crate) const fn bearer(&self) -> &HeaderValue {
-        &self.bearer
-    }
-}
-
-impl fmt::Debug for Credential {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("Credential(..)")
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -140,12 +103,5 @@ mod tests {
         for text in ["", "models:80", "ftp://x", "/v1", "http://user:key@host", "http://host?key=1"] {
             assert!(text.parse::<Origin>().is_err(), "{text}");
         }
-    }
-
-    #[test]
-    fn a_credential_does_not_show_itself() {
-        let credential = Credential::of("sk-secret").unwrap();
-        let shown = format!("{credential:?} {:?} {:?}", credential.bearer(), credential.secret());
-        assert_eq!(shown, "Credential(..) Sensitive Sensitive");
     }
 }

@@ -7,12 +7,13 @@ use std::time::Duration;
 
 use arc_swap::ArcSwap;
 use base::{ModelName, Mono, Name};
+use dialect::Adapter;
 use seam::{Bound, Host, Lock};
 use telemetry::metrics::{KeyMetrics, QueueMetrics};
 use telemetry::trace::Tracer;
 use upstream::{Barred, Bounds, Choice, Terms, choose};
 use wire::call::{CallHead, ServeAt};
-use wire::catalog::Dialect;
+use wire::catalog::{Dialect, Overrides};
 
 use crate::account::{Account, Key, KeyState};
 use crate::instance::{Instance, Keeping, Lease};
@@ -95,6 +96,10 @@ pub struct Upstream {
     pub name: Name,
     /// The API it speaks.
     pub dialect: Dialect,
+    /// What makes chat completions of its answers, where its dialect needs that.
+    pub adapter: Option<Adapter>,
+    /// Where its requests differ from its dialect's.
+    pub request: Overrides,
     /// What it calls the model.
     pub upstream_model: String,
     /// Root of its API.

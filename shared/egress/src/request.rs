@@ -4,24 +4,35 @@ use bytes::Bytes;
 use http::header::{ACCEPT_ENCODING, CONTENT_TYPE, HOST};
 use http::{HeaderMap, HeaderName, HeaderValue, Method, Request};
 use http_body_util::Full;
+use seam::Host;
 use telemetry::trace::Context;
 use wire::call::CallHead;
+use wire::catalog::Operation;
 
-use crate::{Credential, Upstream, api, headers};
+use crate::credential::Proof;
+use crate::{Upstream, api, headers};
 
 /// The request, made within `span` if this node traces it; `absolute` where the target carries scheme and host. `None`
 /// when the origin cannot stand in one, or the upstream's API has no such operation.
 pub(crate) fn build(
-    (upstream, credential): (&Upstream, Option<&Credential>),
+    host: &Host,
+    (upstream, proof): (&Upstream, Option<&Proof>),
     call: &CallHead,
     body: &Bytes,
     absolute: bool,
     span: Option<Context>,
 ) -> Option<Request<Full<Bytes>>> {
+    let body = match call.operation {
+        Operation::Chat => dialect::overridden(body, &upstream.request),
+        Operation::Embeddings => body.clone(),
+    };
     let mut request = Request::new(Full::new(body.clone()));
     *request.method_mut() = Method::POST;
-    let path = api::path(call, &upstream.upstream_model)?;
-    *request.uri_mut() = upstream.origin.target(&path, absolute)?;
+    let mut path = api::path(call, upstream)?;
+    if let Some(query) = proof.and_then(Proof::query) {
+        path = format!("{path}{}{query}", if path.contains('?') { '&' } else { '?' }).into();
+    }
+    let uri = upstream.origin.target(&path, absolute)?;
     let headers = request.headers_mut();
     if !absolute {
         headers.insert(HOST, upstream.origin.host_header().clone());
@@ -30,7 +41,15 @@ pub(crate) fn build(
     headers.entry(CONTENT_TYPE).or_insert(HeaderValue::from_static("application/json"));
     // We read what passes; an upstream that compresses all the same is refused.
     headers.insert(ACCEPT_ENCODING, HeaderValue::from_static("identity"));
-    api::introduce(call.dialect, credential, headers);
+    api::demand(call.dialect, headers);
+    for (name, value) in &upstream.request.headers {
+        headers.insert(name.parse::<HeaderName>().ok()?, value.parse().ok()?);
+    }
+    if let Some(proof) = proof {
+        let (name, target) = (upstream.origin.host_header().to_str().ok()?, uri.path_and_query()?.as_str());
+        let signed = signing::Request { method: "POST", host: name, target, body: &body, at: host.wall() };
+        proof.sign(host, call.dialect, &signed, headers)?;
+    }
     let trace = match span {
         Some(span) => HeaderValue::try_from(span.to_string()).ok(),
         None => call.traceparent.as_ref().and_then(|value| HeaderValue::from_str(value).ok()),
@@ -38,6 +57,7 @@ pub(crate) fn build(
     if let Some(value) = trace {
         headers.insert("traceparent", value);
     }
+    *request.uri_mut() = uri;
     Some(request)
 }
 

@@ -1,6 +1,7 @@
 //! Upstreams that behave and misbehave, over an in-memory network on a paused clock. What they share is here, each theme
 //! has its file.
 
+mod auth;
 mod cancelling;
 mod dialects;
 mod failing;
@@ -21,7 +22,7 @@ use base::{Code, Name, Priority, RequestId};
 use bytes::Bytes;
 use seam::Host;
 use wire::call::{CallHead, ServeAt, Tail};
-use wire::catalog::{Dialect, Operation, Timeouts};
+use wire::catalog::{Auth, Dialect, Operation, Overrides, Timeouts};
 use wire::ledger::Outcome;
 
 use self::network::{Fake, Step};
@@ -110,6 +111,8 @@ fn upstream(name: &str, fake: &Fake) -> Upstream {
         model: "m".parse().unwrap(),
         name: node(name),
         dialect: Dialect::Openai,
+        adapter: None,
+        request: Overrides::default(),
         upstream_model: "m".to_owned(),
         origin: fake.url().parse().unwrap(),
         keys: vec![key("sk-ours", 1)],
@@ -120,7 +123,7 @@ fn upstream(name: &str, fake: &Fake) -> Upstream {
 /// A key of a weight, named as its credential.
 fn key(secret: &str, weight: u32) -> Key {
     let terms = KeyTerms { name: node(secret), weight, terms: Terms::default() };
-    Key { terms, credential: Credential::of(secret).unwrap() }
+    Key { terms, credential: Credential::new(Auth::Dialect, secret) }
 }
 
 /// An egress whose model `m` is served by `fakes`, named a, b, c.

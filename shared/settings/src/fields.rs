@@ -1,5 +1,6 @@
 //! Reads the fields of one mapping; what no one asked for is a fault.
 
+use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::str::FromStr;
@@ -150,6 +151,24 @@ impl<'a, 'f> Fields<'a, 'f> {
         let whole = items.len();
         let read: Vec<T> = items.iter().filter_map(|item| self.read(item, read)).collect();
         (read.len() == whole).then_some(Some(read))
+    }
+
+    /// A field that is a mapping whose names are the writer's; empty when absent, `None` when at fault.
+    pub fn entries<T>(
+        &mut self,
+        name: &'static str,
+        read_name: Read<String>,
+        read: Read<T>,
+    ) -> Option<BTreeMap<String, T>> {
+        let Some(node) = self.take(name) else { return Some(BTreeMap::new()) };
+        let fields = Fields::open(&node, self.faults)?.fields;
+        let mut entry = |key: &Key, value| {
+            let of = Node { file: node.file, path: join(&node.path, &key.name), value };
+            let name = Value { at: key.at, kind: Kind::Text(key.name.clone()) };
+            self.read(&Node { value: &name, ..of.clone() }, read_name).zip(self.read(&of, read))
+        };
+        let entries: Vec<_> = fields.into_iter().map(|(key, value, _taken)| entry(key, value)).collect();
+        entries.into_iter().collect()
     }
 
     fn has(&self, name: &str) -> bool {

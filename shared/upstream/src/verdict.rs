@@ -66,6 +66,8 @@ pub fn of_status(status: u16, meaning: Option<Code>, wait: Option<Duration>) -> 
         // The path, the method and the model's name are ours, so that these do not blame the caller.
         (_, 404 | 405 | 410 | 411 | 414 | 431 | 499) => stays(Code::UpstreamError),
         (_, 408 | 504 | 524) => fails(Code::UpstreamTimeout),
+        // Bedrock's word for a model that failed.
+        (_, 424) => fails(Code::UpstreamError),
         (_, 413) => stays(Code::BodyTooLarge),
         (_, 415) => stays(Code::UnsupportedMediaType),
         (_, 400..500) => stays(Code::InvalidRequest),

@@ -5,6 +5,7 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
+use std::sync::Arc;
 
 use base::{
     Amount, BudgetId, Epoch, KeyHash, ModelName, Name, Price, Priority, RegionName, TenantName, Tokens, Unit,
@@ -15,10 +16,16 @@ use serde::{Deserialize, Serialize};
 use crate::calendar::Zone;
 use crate::idempotency::Fallback;
 
+mod auth;
 mod dialect;
+pub mod mapping;
+mod overrides;
 mod thresholds;
 
+pub use auth::{Auth, ClientAuth, Encoding, Hmac, Jwt, JwtAlgorithm, Oauth2, Sigv4};
 pub use dialect::Dialect;
+pub use mapping::Mapping;
+pub use overrides::Overrides;
 pub use thresholds::{Action, Feature, Threshold};
 
 /// Limits at one level; `None` is unlimited.
@@ -100,6 +107,10 @@ pub struct Provider {
     pub base_url: String,
     /// Its keys; none: it has the one that is called [`DEFAULT_KEY`], or is called without a credential.
     pub keys: Vec<ProviderKey>,
+    /// How a credential makes us known to it.
+    pub auth: Auth,
+    /// Where its requests differ from its dialect's.
+    pub request: Overrides,
 }
 
 impl Provider {
@@ -231,6 +242,10 @@ pub struct Model {
     pub timeouts: Timeouts,
     /// Limits of its calls at one edge, whoever calls and wherever it is served.
     pub limits: Limits,
+    /// Where its requests differ from its dialect's; counts before its provider's.
+    pub request: Box<Overrides>,
+    /// Its API, where its dialect is [`Dialect::Mapped`].
+    pub mapping: Option<Arc<Mapping>>,
 }
 
 impl Model {

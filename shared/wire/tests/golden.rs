@@ -14,9 +14,9 @@ use serde::de::DeserializeOwned;
 use wire::calendar::Zone;
 use wire::call::{CallHead, Failure, Hop, ReplyHead, ServeAt, Tail};
 use wire::catalog::{
-    Action, App, Audio, Budget, Change, Dialect, Feature, Group, Key, Limits, Mode, Model, Object, ObjectId,
-    Operation, Provider, ProviderKey, Replica, Route, Scope, Strategy, Target, Tenant, Threshold, Timeouts,
-    Window,
+    Action, App, Audio, Auth, Budget, Change, Dialect, Feature, Group, Key, Limits, Mode, Model, Object,
+    ObjectId, Operation, Overrides, Provider, ProviderKey, Replica, Route, Scope, Strategy, Target, Tenant,
+    Threshold, Timeouts, Window,
 };
 use wire::control::{Health, Hello, MissingTokenizer, NodeAddr, Opening, ToCentral, ToEdge, Welcome};
 use wire::ledger::{
@@ -338,11 +338,30 @@ fn price() -> Price {
     Price { versions: vec![PriceVersion::default(), later] }
 }
 
+fn provider() -> Provider {
+    Provider {
+        name: "p".parse().unwrap(),
+        dialect: Dialect::Openai,
+        auth: Auth::Dialect,
+        request: Overrides::default(),
+        base_url: "https://api.example".into(),
+        keys: vec![ProviderKey {
+            name: "team-a".parse().unwrap(),
+            weight: 3,
+            concurrency: Some(50),
+            requests_per_min: Some(500),
+            tokens_per_min: Some(200_000),
+        }],
+    }
+}
+
 fn model() -> Model {
     Model {
         name: "m".parse().unwrap(),
         upstream_model: Some("vendor/m".into()),
         dialect: Dialect::Openai,
+        request: Box::default(),
+        mapping: None,
         operations: vec![Operation::Chat, Operation::Embeddings],
         price: Some(price()),
         context: Some(Tokens(8_192)),
@@ -414,18 +433,7 @@ fn all_objects() -> Vec<Object> {
             revoked: false,
             priority: Priority::Batch,
         }),
-        Object::Provider(Provider {
-            name: "p".parse().unwrap(),
-            dialect: Dialect::Openai,
-            base_url: "https://api.example".into(),
-            keys: vec![ProviderKey {
-                name: "team-a".parse().unwrap(),
-                weight: 3,
-                concurrency: Some(50),
-                requests_per_min: Some(500),
-                tokens_per_min: Some(200_000),
-            }],
-        }),
+        Object::Provider(provider()),
         Object::Model(model()),
         Object::Group(Group { name: "g".parse().unwrap(), models: vec!["m".parse().unwrap()] }),
         Object::Route(Route {

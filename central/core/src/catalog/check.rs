@@ -252,6 +252,12 @@ impl Report<'_> {
     /// What its API has no word for, and what it demands.
     fn speaks(&mut self, id: &ObjectId, model: &Model) {
         let has = |operation| model.operations.contains(&operation);
+        self.mapped(id, model);
+        if matches!(model.dialect, Dialect::Responses | Dialect::Bedrock | Dialect::Mapped)
+            && has(Operation::Embeddings)
+        {
+            self.add(id, "operations", "this dialect serves conversations only; leave `embeddings` out");
+        }
         if model.dialect != Dialect::Anthropic {
             return;
         }
@@ -262,6 +268,25 @@ impl Report<'_> {
             let what = "is required with `dialect: anthropic`, whose API demands a cap of each call; give the most \
                         tokens that the model answers with";
             self.add(id, "output_cap", what);
+        }
+    }
+
+    /// A mapping and its dialect come together, and every upstream needs a path.
+    fn mapped(&mut self, id: &ObjectId, model: &Model) {
+        let provider = model.provider.as_ref().and_then(|name| self.catalog.providers.get(name));
+        let providers_path =
+            model.replicas.is_empty() && provider.is_some_and(|of| of.request.chat_path.is_some());
+        match (model.dialect == Dialect::Mapped, model.mapping.is_some()) {
+            (true, false) => self.add(id, "mapping", "is required with `dialect: mapped`; describe the API"),
+            (false, true) => self.add(id, "mapping", "is read with `dialect: mapped` only; add that"),
+            (true, true) if model.request.chat_path.is_none() && !providers_path => {
+                self.add(
+                    id,
+                    "request.chat_path",
+                    "is required with `dialect: mapped`; say where calls go, such as /generate",
+                );
+            }
+            (true, true) | (false, false) => {}
         }
     }
 

@@ -2,7 +2,7 @@
 
 /// Why a text is not the root of an upstream's API.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub(super) enum UrlError {
+pub(crate) enum UrlError {
     /// Neither http nor https.
     #[error("must begin with http:// or https://")]
     Scheme,
@@ -50,6 +50,15 @@ pub(super) fn check(text: &str) -> Result<(), UrlError> {
         return Err(UrlError::Version);
     }
     check_authority(authority)
+}
+
+/// Checks a URL that is called as it stands.
+///
+/// # Errors
+/// The first [`UrlError`] found.
+pub(crate) fn check_endpoint(text: &str) -> Result<(), UrlError> {
+    // It may have a query and end in a version, which only a root may not.
+    check(&format!("{}/-", text.replace('?', "/")))
 }
 
 fn check_authority(authority: &str) -> Result<(), UrlError> {

@@ -11,7 +11,7 @@ use wire::catalog::{
     Route, Scope, Strategy, Tenant, Threshold, Window,
 };
 
-use super::{accounts, prices};
+use super::{accounts, auth, mapping, overrides, prices};
 
 /// The whole configuration, as one file.
 #[must_use]
@@ -112,6 +112,8 @@ fn provider_form(provider: &Provider) -> Value {
         "name": provider.name,
         "dialect": provider.dialect.as_str(),
         "base_url": provider.base_url,
+        "auth": auth::form(&provider.auth),
+        "request": overrides::form(&provider.request),
         "keys": (!provider.keys.is_empty()).then(|| provider.keys.iter().map(provider_key_form).collect::<Vec<_>>()),
     })
 }
@@ -139,6 +141,8 @@ fn model_form(model: &Model) -> Value {
         "name": model.name,
         "upstream_model": model.upstream_model,
         "dialect": model.dialect.as_str(),
+        "request": overrides::form(&model.request),
+        "mapping": model.mapping.as_deref().map(mapping::form),
         "operations": model.operations.iter().copied().map(Operation::as_str).collect::<Vec<_>>(),
         "price": model.price.as_ref().map(prices::form),
         "context": model.context,

@@ -1,23 +1,26 @@
 //! Providers, models, groups and routes.
 
+use std::sync::Arc;
+
 use base::{Name, Tokens};
 use settings::{Fields, Kind, Value, text, whole, word};
 use tokens::Reference;
 use wire::catalog::{
-    Audio, DEFAULT_KEY, Dialect, Group, Model, Object, Operation, Provider, ProviderKey, Replica, Route,
-    Strategy, Target, Timeouts,
+    Audio, Auth, DEFAULT_KEY, Dialect, Group, Model, Object, Operation, Provider, ProviderKey, Replica,
+    Route, Strategy, Target, Timeouts,
 };
 
 use super::principals::limits;
-use super::{Credential, Extra, accounts, prices};
+use super::{Credential, Extra, accounts, auth, mapping, overrides, prices};
 use crate::KeyOf;
 
 pub(super) fn provider(fields: &mut Fields<'_, '_>, extra: &mut Extra<'_>) -> Option<Object> {
     let name: Option<Name> = fields.required("name", word);
     let dialect = fields.or("dialect", dialect, Dialect::Openai);
     let base_url = fields.required("base_url", text);
-    let credential = fields.optional("credential", credential);
-    let keys = fields.mappings("keys", provider_key);
+    let (auth, request) = (auth::read(fields), overrides::read(fields));
+    let credential = credential(fields, auth.as_ref());
+    let keys = fields.mappings("keys", |key| provider_key(key, auth.as_ref()));
     let limits = accounts::read(fields, name.as_ref());
     if matches!(credential, Some(Some(_))) && keys.as_ref().is_some_and(|keys| !keys.is_empty()) {
         fields.at_fault(
@@ -35,13 +38,20 @@ pub(super) fn provider(fields: &mut Fields<'_, '_>, extra: &mut Extra<'_>) -> Op
     extra.credentials.extend(named.chain(unnamed).filter_map(|(key, secret)| {
         Some(Credential { of: KeyOf { provider: provider.clone(), key: key? }, secret })
     }));
-    Some(Object::Provider(Provider { name: provider, dialect: dialect?, base_url: base_url?, keys }))
+    Some(Object::Provider(Provider {
+        name: provider,
+        dialect: dialect?,
+        base_url: base_url?,
+        keys,
+        auth: auth?,
+        request: request?,
+    }))
 }
 
 /// A key, and its credential unless the one that is sealed stays.
-fn provider_key(fields: &mut Fields<'_, '_>) -> Option<(ProviderKey, Option<String>)> {
+fn provider_key(fields: &mut Fields<'_, '_>, auth: Option<&Auth>) -> Option<(ProviderKey, Option<String>)> {
     let name = fields.required("name", word);
-    let credential = fields.optional("credential", credential);
+    let credential = credential(fields, auth);
     let weight = fields.or("weight", whole, 1);
     let concurrency = fields.optional("concurrency", whole);
     let requests_per_min = fields.optional("requests_per_min", whole);
@@ -75,6 +85,7 @@ pub(super) fn model(fields: &mut Fields<'_, '_>, _extra: &mut Extra<'_>) -> Opti
     let provider = fields.optional("provider", word);
     let timeouts = fields.mapping("timeouts", timeouts);
     let limits = limits(fields);
+    let (request, mapping) = (overrides::read(fields), fields.mapping("mapping", mapping::read));
     Some(Object::Model(Model {
         name: name?,
         upstream_model: upstream_model?,
@@ -91,6 +102,8 @@ pub(super) fn model(fields: &mut Fields<'_, '_>, _extra: &mut Extra<'_>) -> Opti
         provider: provider?,
         timeouts: timeouts?.unwrap_or_default(),
         limits: limits?,
+        request: Box::new(request?),
+        mapping: mapping?.map(Arc::new),
     }))
 }
 
@@ -210,19 +223,22 @@ fn tokenizer(value: &Value) -> Result<String, String> {
     Ok(name)
 }
 
-/// A secret that goes into a header.
-fn credential(value: &Value) -> Result<String, String> {
-    let secret = text(value)?;
-    if secret.is_empty() || !secret.bytes().all(|byte| byte.is_ascii_graphic()) {
-        return Err("must be visible ASCII characters without spaces, as a header can carry".to_owned());
+/// A secret that fits its scheme, where that could be read.
+fn credential(fields: &mut Fields<'_, '_>, auth: Option<&Auth>) -> Option<Option<String>> {
+    let secret = fields.optional("credential", text)?;
+    if let Some(Err(bad)) = auth.zip(secret.as_ref()).map(|(auth, secret)| signing::check(auth, secret)) {
+        fields.at_fault("credential", bad.to_string());
+        return None;
     }
-    Ok(secret)
+    Some(secret)
 }
 
 fn dialect(value: &Value) -> Result<Dialect, String> {
     let given = text(value)?;
     let known = Dialect::ALL.into_iter().find(|dialect| dialect.as_str() == given);
-    known.ok_or_else(|| format!("{given:?} is not a dialect; known are openai, anthropic and gemini"))
+    known.ok_or_else(|| {
+        format!("{given:?} is not a dialect; known are {}", Dialect::ALL.map(Dialect::as_str).join(", "))
+    })
 }
 
 fn operation(value: &Value) -> Result<Operation, String> {

@@ -39,7 +39,7 @@ keys:
 providers:
   - base_url: https://x.example #! name: is required
   - name: p
-    dialect: smtp #! known are openai, anthropic and gemini
+    dialect: smtp #! known are openai, anthropic, gemini
     base_url: https://x.example
     credential: "with space" #! visible ASCII
   - name: q

@@ -173,6 +173,8 @@ fn model(title: &str, regions: &[&str], provider: bool) -> Model {
         name: name(title),
         upstream_model: None,
         dialect: Dialect::Openai,
+        request: Box::default(),
+        mapping: None,
         operations: vec![Operation::Chat],
         price: None,
         context: None,

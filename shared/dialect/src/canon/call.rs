@@ -1,8 +1,10 @@
 //! A conversation that a model is asked to continue.
 
+use std::collections::BTreeSet;
+
 use serde_json::{Map, Number, Value};
 
-use super::Part;
+use super::{Facet, Part};
 
 /// What is asked.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -43,6 +45,17 @@ pub struct Call {
     pub service_tier: Option<String>,
 }
 
+impl Call {
+    /// Its tools; where one of several must be called, those alone.
+    pub(crate) fn offered(&self) -> impl Iterator<Item = &Tool> {
+        let only: Option<BTreeSet<_>> = match &self.tool_choice {
+            Some(ToolChoice::Named(names)) if names.len() > 1 => Some(names.iter().collect()),
+            Some(_) | None => None,
+        };
+        self.tools.iter().filter(move |tool| only.as_ref().is_none_or(|only| only.contains(&tool.name)))
+    }
+}
+
 /// One turn of the conversation.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Turn {
@@ -63,6 +76,17 @@ pub enum Role {
     User,
     /// The model.
     Assistant,
+}
+
+impl Role {
+    /// As most APIs call it.
+    pub(crate) const fn as_str(self) -> &'static str {
+        match self {
+            Self::System => "system",
+            Self::User => "user",
+            Self::Assistant => "assistant",
+        }
+    }
 }
 
 /// A function that the model may call.
@@ -114,6 +138,22 @@ pub struct Sampling {
     pub repetition_penalty: Option<Number>,
     /// What is added to tokens' log-odds, by token.
     pub logit_bias: Map<String, Value>,
+}
+
+impl Sampling {
+    /// Each number with its facet and its usual name.
+    pub(crate) const fn numbers(&self) -> [(Facet, &'static str, &Option<Number>); 8] {
+        [
+            (Facet::Temperature, "temperature", &self.temperature),
+            (Facet::TopP, "top_p", &self.top_p),
+            (Facet::TopK, "top_k", &self.top_k),
+            (Facet::MinP, "min_p", &self.min_p),
+            (Facet::Seed, "seed", &self.seed),
+            (Facet::FrequencyPenalty, "frequency_penalty", &self.frequency_penalty),
+            (Facet::PresencePenalty, "presence_penalty", &self.presence_penalty),
+            (Facet::RepetitionPenalty, "repetition_penalty", &self.repetition_penalty),
+        ]
+    }
 }
 
 /// How much the model thinks before it answers.

@@ -43,6 +43,31 @@ impl Part {
     pub fn text(text: impl Into<String>) -> Self {
         Self::Text { text: text.into(), cache: false }
     }
+
+    /// Whether the prompt up to here may be kept by the provider.
+    pub(crate) fn is_cached(&self) -> bool {
+        match self {
+            Self::Text { cache, .. }
+            | Self::Media(Media { cache, .. })
+            | Self::ToolCall(ToolCall { cache, .. }) => *cache,
+            Self::ToolResult(result) => result.cache || result.parts.iter().any(Self::is_cached),
+            Self::Thought { .. } | Self::SealedThought { .. } | Self::Refusal { .. } => false,
+        }
+    }
+
+    /// What it says where it is text, a refusal or a document of text.
+    pub(crate) fn as_text(&self) -> Option<&str> {
+        match self {
+            Self::Text { text, .. }
+            | Self::Refusal { text }
+            | Self::Media(Media { source: Source::Text(text), .. }) => Some(text),
+            Self::Media(_)
+            | Self::ToolCall(_)
+            | Self::ToolResult(_)
+            | Self::Thought { .. }
+            | Self::SealedThought { .. } => None,
+        }
+    }
 }
 
 /// An image, a sound, a film or a file.

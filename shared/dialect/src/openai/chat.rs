@@ -16,6 +16,7 @@ pub use answer::{Stamp, read_answer, write_answer};
 pub use fidelity::{fidelity, field};
 pub use read::read_call;
 pub use reader::Reader;
+pub(crate) use write::effort_of;
 pub use write::{CapField, write_call};
 pub use writer::Writer;
 

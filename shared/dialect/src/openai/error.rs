@@ -61,6 +61,7 @@ fn worded(message: &str) -> Option<Code> {
         || says(&["exceed", "context size"])
         || says(&["exceed", "context window"])
         || says(&["prompt is too long"])
+        || says(&["input is too long"])
         || says(&["input token count", "exceeds the maximum"]);
     if memory {
         Some(Code::ModelGpuOom)

@@ -8,6 +8,7 @@ mod echo;
 mod field;
 mod item;
 mod read;
+pub(crate) mod target;
 mod writer;
 
 pub use answer::write_answer;

@@ -4,7 +4,7 @@ use base::Usage;
 use bytes::Bytes;
 
 use super::{Reader, Target};
-use crate::canon::{self, Event};
+use crate::canon::{Event, Tally};
 use crate::openai::{self, StreamFault};
 use crate::sse::{Data, Judged, read_event};
 
@@ -31,7 +31,7 @@ struct Read {
     reader: Reader,
     /// Of the event that is read; kept for its room.
     events: Vec<Event>,
-    usage: Option<canon::Usage>,
+    tally: Tally,
     started: bool,
     done: bool,
     fault: Option<StreamFault>,
@@ -47,12 +47,13 @@ impl Meter {
         })
     }
 
-    /// What the upstream reported so far; the latest report counts.
+    /// What the upstream reported so far; the latest report counts. In APIs that report before the end, an answer that
+    /// is not whole has a token more for each byte written since.
     #[must_use]
     pub fn usage(&self) -> Option<Usage> {
         match &self.0 {
             Kind::Openai(meter) => meter.usage(),
-            Kind::Other(read) => read.usage.map(|usage| usage.as_billed()),
+            Kind::Other(read) => read.tally.usage(read.reader.is_whole()),
         }
     }
 
@@ -113,7 +114,7 @@ impl Meter {
 impl Read {
     fn of(target: Target) -> Self {
         let (reader, events) = (Reader::of(target), Vec::new());
-        Self { reader, events, usage: None, started: false, done: false, fault: None }
+        Self { reader, events, tally: Tally::default(), started: false, done: false, fault: None }
     }
 
     fn judge(&mut self, event: &[u8]) -> Judged {
@@ -138,9 +139,9 @@ impl Read {
             return Judged::Stop;
         }
         for event in self.events.drain(..) {
+            self.tally.add(&event);
             match event {
-                Event::Ping => {}
-                Event::Usage(usage) => self.usage = Some(usage),
+                Event::Ping | Event::Usage(_) => {}
                 Event::End => self.done = true,
                 Event::Start { .. }
                 | Event::Open { .. }

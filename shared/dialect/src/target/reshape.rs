@@ -86,7 +86,7 @@ impl Target {
                 serde_json::from_slice(stream).map_err(|_not_json| BadReply::Malformed)?;
             fault = items.iter().try_for_each(|item| read(None, item.get().as_bytes()));
         }
-        fault.and_then(|()| reader.close(&mut events)).map_err(bad)?;
+        fault.and_then(|()| reader.close(&mut events))?;
         let mut gather = Gather::default();
         for event in events {
             gather.add(event).map_err(|_out_of_order| BadReply::Malformed)?;
@@ -95,9 +95,11 @@ impl Target {
     }
 }
 
-fn bad(fault: StreamFault) -> BadReply {
-    match fault {
-        StreamFault::Error(error) => BadReply::Error(error),
-        StreamFault::Malformed | StreamFault::Cut => BadReply::Malformed,
+impl From<StreamFault> for BadReply {
+    fn from(fault: StreamFault) -> Self {
+        match fault {
+            StreamFault::Error(error) => Self::Error(error),
+            StreamFault::Malformed | StreamFault::Cut => Self::Malformed,
+        }
     }
 }

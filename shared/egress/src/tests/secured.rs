@@ -83,6 +83,8 @@ async fn ask_twice(server: &Secured, host: &Host, trusted: &str) -> Result<usize
         model,
         name,
         dialect: Dialect::Openai,
+        adapter: None,
+        request: Overrides::default(),
         upstream_model: "m".to_owned(),
         origin,
         keys: vec![key("sk-ours", 1)],

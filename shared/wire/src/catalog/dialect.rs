@@ -13,11 +13,18 @@ pub enum Dialect {
     Anthropic,
     /// Google's Gemini API.
     Gemini,
+    /// OpenAI's Responses API.
+    Responses,
+    /// Amazon Bedrock's Converse API.
+    Bedrock,
+    /// A JSON API that the model's [`Mapping`](super::Mapping) describes.
+    Mapped,
 }
 
 impl Dialect {
     /// All of them.
-    pub const ALL: [Self; 3] = [Self::Openai, Self::Anthropic, Self::Gemini];
+    pub const ALL: [Self; 6] =
+        [Self::Openai, Self::Anthropic, Self::Gemini, Self::Responses, Self::Bedrock, Self::Mapped];
 
     /// Its name in files and records.
     #[must_use]
@@ -26,6 +33,9 @@ impl Dialect {
             Self::Openai => "openai",
             Self::Anthropic => "anthropic",
             Self::Gemini => "gemini",
+            Self::Responses => "responses",
+            Self::Bedrock => "bedrock",
+            Self::Mapped => "mapped",
         }
     }
 }

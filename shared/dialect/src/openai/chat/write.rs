@@ -8,7 +8,7 @@ use serde_json::{Map, Value, json};
 
 use super::fidelity::fidelity;
 use crate::canon::{
-    Call, Effort, Facet, Format, Losses, Sampling, Schema, Thinking, Tool, ToolChoice, Unfit,
+    Call, Effort, Facet, Format, Losses, Sampling, Schema, Thinking, Tool, ToolChoice, Unfit, of_thinking,
 };
 
 /// Below so many tokens of thinking, little effort comes nearest; and some effort below so many: a fifth and a half of 32,768, a
@@ -186,16 +186,8 @@ impl Out<'_> {
     }
 
     fn thinking(&mut self, thinking: Option<Thinking>) -> Result<(), Unfit> {
-        let (facet, effort) = match thinking {
-            None => return Ok(()),
-            Some(Thinking::Off) => (Facet::ThinkingOff, "none"),
-            Some(Thinking::Adaptive) => (Facet::ThinkingAdaptive, "medium"),
-            Some(Thinking::Effort(effort)) => (Facet::ThinkingEffort, word(effort)),
-            Some(Thinking::Budget(..LITTLE)) => (Facet::ThinkingBudget, "low"),
-            Some(Thinking::Budget(LITTLE..SOME)) => (Facet::ThinkingBudget, "medium"),
-            Some(Thinking::Budget(SOME..)) => (Facet::ThinkingBudget, "high"),
-        };
-        self.facet(facet, "reasoning_effort", Some(effort))
+        let Some(thinking) = thinking else { return Ok(()) };
+        self.facet(of_thinking(thinking), "reasoning_effort", Some(effort_of(thinking)))
     }
 
     fn format(&mut self, format: &Format) -> Result<(), Unfit> {
@@ -214,6 +206,17 @@ impl Out<'_> {
         let Some(top) = top else { return Ok(()) };
         self.facet(Facet::Logprobs, "logprobs", Some(true))?;
         self.facet(Facet::Logprobs, "top_logprobs", (top > 0).then_some(top))
+    }
+}
+
+/// The effort that comes nearest; `None` where the model is left to think as it does.
+pub(crate) const fn effort_of(thinking: Thinking) -> Option<&'static str> {
+    match thinking {
+        Thinking::Off | Thinking::Adaptive => None,
+        Thinking::Effort(effort) => Some(word(effort)),
+        Thinking::Budget(..LITTLE) => Some("low"),
+        Thinking::Budget(LITTLE..SOME) => Some("medium"),
+        Thinking::Budget(SOME..) => Some("high"),
     }
 }
 

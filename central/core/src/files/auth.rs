@@ -1,0 +1,123 @@
+//! `auth` of a provider, read and written.
+
+use base::template;
+use serde::Deserialize;
+use serde_json::{Value as Json, json};
+use settings::{Fields, Value, text, whole};
+use signing::hmac::PLACEHOLDERS;
+use wire::catalog::{Auth, ClientAuth, Encoding, Hmac, Jwt, Oauth2, Sigv4};
+
+use super::values::{header_name, header_value, text_template, token, variant};
+use crate::catalog::url;
+
+#[derive(Deserialize)]
+#[serde(rename_all = "snake_case")]
+enum Scheme {
+    Bearer,
+    Header,
+    Query,
+    Oauth2,
+    Hmac,
+    Sigv4,
+    Jwt,
+}
+
+pub(super) fn read(fields: &mut Fields<'_, '_>) -> Option<Auth> {
+    fields.mapping("auth", auth).map(Option::unwrap_or_default)
+}
+
+fn auth(fields: &mut Fields<'_, '_>) -> Option<Auth> {
+    Some(match fields.required("scheme", variant)? {
+        Scheme::Bearer => Auth::Bearer,
+        Scheme::Header => {
+            let (name, prefix) =
+                (fields.required("name", header_name), fields.or("prefix", header_value, String::new()));
+            Auth::Header { name: name?, prefix: prefix? }
+        }
+        Scheme::Query => Auth::Query { name: fields.required("name", token)? },
+        Scheme::Oauth2 => Auth::Oauth2(oauth2(fields)?),
+        Scheme::Hmac => Auth::Hmac(hmac(fields)?),
+        Scheme::Sigv4 => {
+            let [region, service] = ["region", "service"].map(|name| fields.required(name, token));
+            Auth::Sigv4(Sigv4 { region: region?, service: service? })
+        }
+        Scheme::Jwt => Auth::Jwt(jwt(fields)?),
+    })
+}
+
+fn oauth2(fields: &mut Fields<'_, '_>) -> Option<Oauth2> {
+    let token_url = fields.required("token_url", endpoint);
+    let params =
+        fields.entries("params", |name| none_of(name, &["grant_type", "client_id", "client_secret"]), text);
+    let client_auth = fields.or("client_auth", variant, ClientAuth::Basic);
+    Some(Oauth2 { token_url: token_url?, params: params?, client_auth: client_auth? })
+}
+
+fn hmac(fields: &mut Fields<'_, '_>) -> Option<Hmac> {
+    let sign =
+        fields.required("sign", |value| text_template(value, &[&PLACEHOLDERS[..], &["body"]].concat()));
+    let encoding = fields.or("encoding", variant, Encoding::Hex);
+    let headers = fields.entries("headers", header_name, |value| {
+        header_value(value)?;
+        text_template(value, &[&PLACEHOLDERS[..], &["signature"]].concat())
+    })?;
+    if !headers.values().flat_map(|value| template::names(value)).any(|name| name == "signature") {
+        fields
+            .missing("headers", "none carries the signature; add one such as x-signature: \"{{signature}}\"");
+    }
+    Some(Hmac { sign: sign?, headers, encoding: encoding? })
+}
+
+fn jwt(fields: &mut Fields<'_, '_>) -> Option<Jwt> {
+    let algorithm = fields.required("algorithm", variant);
+    let key_id = fields.optional("key_id", text);
+    let lifetime_s = fields.or("lifetime_s", lifetime, 600);
+    let token_url = fields.optional("token_url", endpoint);
+    let claims = fields.entries("claims", |name| none_of(name, &["iat", "exp", "jti"]), text)?;
+    if matches!(token_url, Some(Some(_))) && !claims.contains_key("iss") {
+        fields
+            .missing("claims.iss", "is required with `token_url`; give the account that the key belongs to");
+    }
+    Some(Jwt {
+        algorithm: algorithm?,
+        key_id: key_id?,
+        claims,
+        lifetime_s: lifetime_s?,
+        token_url: token_url?,
+    })
+}
+
+pub(super) fn form(auth: &Auth) -> Json {
+    let (scheme, mut form) = match auth {
+        Auth::Dialect => return Json::Null,
+        Auth::Bearer => ("bearer", json!({})),
+        Auth::Header { name, prefix } => ("header", json!({"name": name, "prefix": prefix})),
+        Auth::Query { name } => ("query", json!({"name": name})),
+        Auth::Oauth2(scheme) => ("oauth2", json!(scheme)),
+        Auth::Hmac(scheme) => ("hmac", json!(scheme)),
+        Auth::Sigv4(scheme) => ("sigv4", json!(scheme)),
+        Auth::Jwt(scheme) => ("jwt", json!(scheme)),
+    };
+    if let Some(fields) = form.as_object_mut() {
+        fields.insert("scheme".to_owned(), scheme.into());
+    }
+    form
+}
+
+fn lifetime(value: &Value) -> Result<u32, String> {
+    Some(whole(value)?)
+        .filter(|seconds| (30..=86_400).contains(seconds))
+        .ok_or_else(|| "must be from 30 to 86400".to_owned())
+}
+
+fn endpoint(value: &Value) -> Result<String, String> {
+    let given = text(value)?;
+    url::check_endpoint(&given).map_err(|fault| fault.to_string())?;
+    Ok(given)
+}
+
+fn none_of(name: &Value, ours: &[&str]) -> Result<String, String> {
+    Some(text(name)?)
+        .filter(|name| !ours.contains(&name.as_str()))
+        .ok_or_else(|| "is written by the gateway; leave it out".to_owned())
+}

@@ -1,0 +1,158 @@
+//! `mapping` of a model, read and written. One that could not bound an answer, or tell a whole stream from a cut one, is refused.
+
+use base::template;
+use serde_json::{Value as Json, json};
+use settings::{Fields, Value, flag, text, whole};
+use wire::catalog::mapping::{CALL_PLACEHOLDERS, Errors, Mapping, Pointers, Stream, TURN_PLACEHOLDERS};
+
+use super::values::{json_form, json_template, text_template, variant};
+
+const MESSAGE: &str = r#"{"content":"{{text}}","role":"{{role}}"}"#;
+const TURN: &str = "{{role}}: {{text}}\n";
+
+pub(super) fn read(fields: &mut Fields<'_, '_>) -> Option<Mapping> {
+    let call = fields.required("call", call);
+    let message = fields.or(
+        "message",
+        |value| with_text(json_template(value, &TURN_PLACEHOLDERS)?),
+        MESSAGE.to_owned(),
+    );
+    let turn =
+        fields.or("turn", |value| with_text(text_template(value, &TURN_PLACEHOLDERS)?), TURN.to_owned());
+    let roles = fields.entries("roles", role, text);
+    let answer = fields.mapping("answer", pointers);
+    let stream = fields.mapping("stream", stream);
+    let finish = fields.entries("finish", text, variant);
+    let error = fields.mapping("error", errors);
+    let Some(answer) = answer? else {
+        fields.missing("answer", "is required; say where an answer has its text, as {text: /result/text}");
+        return None;
+    };
+    let (stream, finish) = (stream?, finish?);
+    if finish.is_empty() && stream.iter().map(|of| &of.event).chain([&answer]).any(|at| at.finish.is_some()) {
+        fields.missing(
+            "finish",
+            "is required where finish reasons are read; say what each means, as {eos: stop, limit: length}",
+        );
+    }
+    Some(Mapping {
+        call: call?,
+        message: message?,
+        turn: turn?,
+        roles: roles?,
+        answer,
+        stream,
+        finish,
+        error: error?,
+    })
+}
+
+pub(super) fn form(of: &Mapping) -> Json {
+    let mut stream = json!(of.stream);
+    if let Some(fields) = stream.as_object_mut()
+        && let Some(Json::Object(pointers)) = fields.remove("event")
+    {
+        fields.extend(pointers);
+    }
+    json!({
+        "call": json_form(&of.call),
+        "message": json_form(&of.message),
+        "turn": of.turn,
+        "roles": of.roles,
+        "answer": of.answer,
+        "stream": stream,
+        "finish": of.finish,
+        "error": of.error,
+    })
+}
+
+fn call(value: &Value) -> Result<String, String> {
+    let call = json_template(value, &CALL_PLACEHOLDERS)?;
+    // The names that are looked for when a call is written are those of the whole text.
+    template::check(&call, &CALL_PLACEHOLDERS)?;
+    if times(&call, "messages") + times(&call, "prompt") != 1 || times(&call, "system") > 1 {
+        return Err("must hold the conversation once, as \"{{messages}}\" or \"{{prompt}}\"".to_owned());
+    }
+    if times(&call, "max_tokens") == 0 {
+        return Err("must hold \"{{max_tokens}}\": budgets rely on the cap reaching the model".to_owned());
+    }
+    Ok(call)
+}
+
+fn with_text(template: String) -> Result<String, String> {
+    if times(&template, "text") == 1 { Ok(template) } else { Err("must hold \"{{text}}\" once".to_owned()) }
+}
+
+fn times(text: &str, placeholder: &str) -> usize {
+    template::names(text).filter(|name| *name == placeholder).count()
+}
+
+fn role(value: &Value) -> Result<String, String> {
+    let known = |role: &String| matches!(role.as_str(), "system" | "user" | "assistant");
+    Some(text(value)?)
+        .filter(known)
+        .ok_or_else(|| "is not a role; known are system, user and assistant".to_owned())
+}
+
+fn pointers(fields: &mut Fields<'_, '_>) -> Option<Pointers> {
+    let text = fields.required("text", pointer);
+    let [thought, finish, input, cached, output] =
+        ["thought", "finish", "input_tokens", "cached_tokens", "output_tokens"]
+            .map(|name| fields.optional(name, pointer));
+    let (input_tokens, cached_tokens, output_tokens) = (input?, cached?, output?);
+    let counts = input_tokens.is_some() || cached_tokens.is_some() || output_tokens.is_some();
+    for (name, given) in [("input_tokens", &input_tokens), ("output_tokens", &output_tokens)] {
+        if counts && given.is_none() {
+            fields.missing(
+                name,
+                "is required with the other counts; without any, calls are charged their bounds",
+            );
+        }
+    }
+    Some(Pointers {
+        text: text?,
+        thought: thought?,
+        finish: finish?,
+        input_tokens,
+        cached_tokens,
+        output_tokens,
+    })
+}
+
+fn stream(fields: &mut Fields<'_, '_>) -> Option<Stream> {
+    let framing = fields.required("framing", variant);
+    let event = pointers(fields);
+    let skip = fields.optional("skip", pointer);
+    let end_mark = fields.optional("end_mark", text);
+    let [cumulative, ends_with_body] =
+        ["cumulative", "ends_with_body"].map(|name| fields.or(name, flag, false));
+    let (event, end_mark, ends_with_body) = (event?, end_mark?, ends_with_body?);
+    if event.finish.is_none() && end_mark.is_none() && !ends_with_body {
+        fields.missing(
+            "finish",
+            "nothing tells a whole stream from a cut one; give `finish`, `end_mark` or `ends_with_body`",
+        );
+    }
+    Some(Stream { framing: framing?, event, skip: skip?, cumulative: cumulative?, end_mark, ends_with_body })
+}
+
+fn errors(fields: &mut Fields<'_, '_>) -> Option<Errors> {
+    let message = fields.required("message", pointer);
+    let code = fields.optional("code", pointer);
+    let status = fields.entries("status", text, status)?;
+    if code == Some(None) && !status.is_empty() {
+        fields.missing("code", "is required with `status`; say where an error has its code");
+    }
+    Some(Errors { message: message?, code: code?, status })
+}
+
+fn status(value: &Value) -> Result<u16, String> {
+    Some(whole(value)?)
+        .filter(|status| matches!(status, 200 | 400..600))
+        .ok_or_else(|| "must be an HTTP status from 400 to 599, or 200 for no error".to_owned())
+}
+
+fn pointer(value: &Value) -> Result<String, String> {
+    let fits = |pointer: &String| pointer.is_empty() || pointer.starts_with('/');
+    Some(text(value)?).filter(fits).ok_or_else(|| "must be a JSON Pointer, such as /result/0/text".to_owned())
+}

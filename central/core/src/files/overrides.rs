@@ -1,0 +1,92 @@
+//! `request` of a provider or a model, read and written.
+
+use base::template;
+use serde_json::{Value as Json, json};
+use settings::{Fields, Value, text};
+use wire::catalog::Overrides;
+
+use super::values::{header_name, header_value, json_form, json_template, text_template, token};
+
+/// Members by which calls are bounded and metered.
+const BOUNDS: [&str; 8] = [
+    "max_tokens",
+    "max_completion_tokens",
+    "max_output_tokens",
+    "generationConfig",
+    "inferenceConfig",
+    "n",
+    "stream",
+    "messages",
+];
+
+const SECRET: [&str; 5] = ["authorization", "api-key", "x-api-key", "x-goog-api-key", "cookie"];
+
+pub(super) fn read(fields: &mut Fields<'_, '_>) -> Option<Overrides> {
+    fields.mapping("request", overrides).map(Option::unwrap_or_default)
+}
+
+fn overrides(fields: &mut Fields<'_, '_>) -> Option<Overrides> {
+    let [chat, stream, embeddings] =
+        ["chat_path", "stream_path", "embeddings_path"].map(|name| fields.optional(name, path));
+    let headers = fields.entries("headers", public_header, header_value);
+    let rename = fields.entries("rename", free_member, free_member);
+    let remove = fields.list("remove", free_member);
+    let set = fields.entries("set", free_member, |value| json_template(value, &[]));
+    let cap_field = fields.optional("cap_field", token);
+    Some(Overrides {
+        chat_path: chat?,
+        stream_path: stream?,
+        embeddings_path: embeddings?,
+        headers: headers?,
+        cap_field: cap_field?,
+        rename: rename?,
+        remove: remove?.into_iter().flatten().collect(),
+        set: set?,
+    })
+}
+
+pub(super) fn form(of: &Overrides) -> Option<Json> {
+    let set: Json = of.set.iter().map(|(name, value)| (name, json_form(value))).collect();
+    (*of != Overrides::default()).then(|| {
+        json!({
+            "chat_path": of.chat_path,
+            "stream_path": of.stream_path,
+            "embeddings_path": of.embeddings_path,
+            "headers": (!of.headers.is_empty()).then_some(&of.headers),
+            "cap_field": of.cap_field,
+            "rename": (!of.rename.is_empty()).then_some(&of.rename),
+            "remove": (!of.remove.is_empty()).then_some(&of.remove),
+            "set": (!of.set.is_empty()).then_some(set),
+        })
+    })
+}
+
+fn path(value: &Value) -> Result<String, String> {
+    let path = text_template(value, &["model"])?;
+    let fits = |byte: u8| byte.is_ascii_alphanumeric() || b"-._~!$&'()*+,;=:@/?%".contains(&byte);
+    if path.starts_with('/') && template::fill(&path, |_model| "").bytes().all(fits) {
+        Ok(path)
+    } else {
+        Err("must begin with / and hold only what a URL's path and query can, such as /v2/{{model}}/generate"
+            .to_owned())
+    }
+}
+
+fn public_header(value: &Value) -> Result<String, String> {
+    match header_name(value)? {
+        name if SECRET.contains(&name.as_str()) => {
+            Err("carries a secret, and these headers are not sealed; give a provider `credential` and `auth`"
+                .to_owned())
+        }
+        name => Ok(name),
+    }
+}
+
+fn free_member(value: &Value) -> Result<String, String> {
+    match text(value)? {
+        name if BOUNDS.contains(&name.as_str()) => {
+            Err("is a member on which budgets rely; leave it out (`cap_field` renames the cap)".to_owned())
+        }
+        name => Ok(name),
+    }
+}

@@ -1,0 +1,62 @@
+//! `preset: NAME` of a provider or a model stands for fields of [`PRESETS`]. It is expanded as the file is read, so that no later
+//! release changes what was applied.
+
+use std::borrow::Cow;
+use std::sync::LazyLock;
+
+use settings::{Fault, Key, Kind, Node, Place, Value, text};
+
+/// Every preset, as YAML.
+pub const PRESETS: &str = include_str!("presets.yaml");
+
+static KNOWN: LazyLock<Vec<(Key, Value)>> =
+    LazyLock::new(|| settings::yaml(PRESETS).map(|all| fields(&all).to_vec()).unwrap_or_default());
+
+/// An item of `list` with the fields of its preset, where it gives none of its own.
+pub(super) fn expand<'a>(list: &str, item: &Node<'a>) -> Result<Cow<'a, Value>, Fault> {
+    let (taken, named): (&[&str], _) = match (list, field(fields(item.value), "preset")) {
+        ("providers", Some(named)) => (&["dialect", "base_url", "auth", "request"], named),
+        ("models", Some(named)) => (&["dialect", "request", "mapping"], named),
+        _without => return Ok(Cow::Borrowed(item.value)),
+    };
+    let preset = text(named).ok().and_then(|name| field(&KNOWN, &name)).ok_or_else(|| {
+        let known: Vec<_> = KNOWN.iter().map(|(key, _preset)| key.name.as_str()).collect();
+        let node = Node { file: item.file, path: format!("{}.preset", item.path), value: named };
+        node.fault(format!("no such preset; known are {}", known.join(", ")))
+    })?;
+    let mut own = fields(item.value).to_vec();
+    own.retain(|(key, _value)| key.name != "preset");
+    // The fields of one scheme mean nothing to another.
+    let scheme = |of: &Value| text(field(fields(field(fields(of), "auth")?), "scheme")?).ok();
+    let other_scheme = scheme(item.value).is_some_and(|own| Some(own) != scheme(preset));
+    let mut preset = fields(preset).to_vec();
+    preset
+        .retain(|(key, _value)| taken.contains(&key.name.as_str()) && !(other_scheme && key.name == "auth"));
+    fill(&mut own, &preset, named.at);
+    Ok(Cow::Owned(Value { at: item.value.at, kind: Kind::Map(own) }))
+}
+
+/// Adds what `own` lacks, as if written `at` that place. A field that `own` gives as null is gone.
+fn fill(own: &mut Vec<(Key, Value)>, preset: &[(Key, Value)], at: Place) {
+    for (key, value) in preset {
+        if field(own, &key.name).is_none() {
+            let kind =
+                if matches!(value.kind, Kind::Map(_)) { Kind::Map(Vec::new()) } else { value.kind.clone() };
+            own.push((Key { at, name: key.name.clone() }, Value { at, kind }));
+        }
+        own.retain(|(given, value)| given.name != key.name || !value.is_null());
+        if let Some((_key, Value { kind: Kind::Map(inner), .. })) =
+            own.iter_mut().find(|(given, _value)| given.name == key.name)
+        {
+            fill(inner, fields(value), at);
+        }
+    }
+}
+
+fn fields(value: &Value) -> &[(Key, Value)] {
+    if let Kind::Map(fields) = &value.kind { fields } else { &[] }
+}
+
+fn field<'a>(fields: &'a [(Key, Value)], name: &str) -> Option<&'a Value> {
+    fields.iter().find(|(key, _value)| key.name == name).map(|(_key, value)| value)
+}

@@ -1,0 +1,111 @@
+# What `preset: NAME` stands for. A provider takes dialect, base_url, auth and request; a model takes dialect, request and mapping.
+
+openai:
+  base_url: https://api.openai.com
+  # Reasoning models refuse the older name of the cap.
+  request: &newer_cap {cap_field: max_completion_tokens}
+openai-responses: {dialect: responses, base_url: "https://api.openai.com"}
+anthropic: {dialect: anthropic, base_url: "https://api.anthropic.com"}
+gemini: {dialect: gemini, base_url: "https://generativelanguage.googleapis.com"}
+
+# Give base_url: https://RESOURCE.openai.azure.com, and the deployment as upstream_model.
+azure:
+  auth: {scheme: header, name: api-key}
+  request:
+    chat_path: /openai/v1/chat/completions
+    embeddings_path: /openai/v1/embeddings
+    cap_field: max_completion_tokens
+azure-deployments:
+  auth: {scheme: header, name: api-key}
+  request:
+    chat_path: "/openai/deployments/{{model}}/chat/completions?api-version=2024-10-21"
+    embeddings_path: "/openai/deployments/{{model}}/embeddings?api-version=2024-10-21"
+    cap_field: max_completion_tokens
+
+# Give base_url: https://bedrock-runtime.REGION.amazonaws.com, and auth: {region: REGION}.
+bedrock:
+  dialect: bedrock
+  auth: {scheme: sigv4, service: bedrock}
+
+# Give base_url: https://REGION-aiplatform.googleapis.com/v1/projects/PROJECT/locations/REGION, auth: {claims: {iss: SERVICE_ACCOUNT}},
+# and the account's private key as credential.
+vertex:
+  dialect: gemini
+  auth: &service_account
+    scheme: jwt
+    algorithm: RS256
+    token_url: https://oauth2.googleapis.com/token
+    claims: {aud: "https://oauth2.googleapis.com/token", scope: "https://www.googleapis.com/auth/cloud-platform"}
+  request:
+    chat_path: "/publishers/google/models/{{model}}:generateContent"
+    stream_path: "/publishers/google/models/{{model}}:streamGenerateContent?alt=sse"
+vertex-anthropic:
+  dialect: anthropic
+  auth: *service_account
+  request:
+    chat_path: "/publishers/anthropic/models/{{model}}:rawPredict"
+    stream_path: "/publishers/anthropic/models/{{model}}:streamRawPredict"
+    remove: [model]
+    set: {anthropic_version: vertex-2023-10-16}
+
+deepseek:
+  base_url: https://api.deepseek.com
+  # A server that passes over the newer name of the cap would answer without one.
+  request: &older_cap {cap_field: max_tokens}
+dashscope: {base_url: "https://dashscope.aliyuncs.com/compatible-mode", request: *older_cap}
+dashscope-intl: {base_url: "https://dashscope-intl.aliyuncs.com/compatible-mode", request: *older_cap}
+moonshot: {base_url: "https://api.moonshot.ai", request: *older_cap}
+together: {base_url: "https://api.together.ai", request: *older_cap}
+fireworks: {base_url: "https://api.fireworks.ai/inference", request: *older_cap}
+cohere: {base_url: "https://api.cohere.ai/compatibility", request: *older_cap}
+groq: {base_url: "https://api.groq.com/openai", request: *newer_cap}
+openrouter: {base_url: "https://openrouter.ai/api"}
+mistral:
+  base_url: https://api.mistral.ai
+  # Its streams tell their usage unasked.
+  request: {cap_field: max_tokens, rename: {seed: random_seed}, remove: [stream_options]}
+ark:
+  base_url: https://ark.cn-beijing.volces.com/api/v3
+  request: &versioned_root
+    chat_path: /chat/completions
+    embeddings_path: /embeddings
+    cap_field: max_tokens
+zhipu: {base_url: "https://open.bigmodel.cn/api/paas/v4", request: *versioned_root}
+
+# Servers of one's own.
+vllm: {dialect: openai}
+sglang: {dialect: openai}
+llama.cpp: {request: *older_cap}
+ollama: {request: *older_cap}
+tgi: {request: *older_cap}
+
+# These take one prompt: give the model's own chat template in mapping.turn and mapping.call. They tell no usage, so that calls are
+# charged their bounds.
+huggingface-generate:
+  dialect: mapped
+  request: {chat_path: /generate, stream_path: /generate_stream}
+  mapping:
+    call:
+      inputs: "{{prompt}}assistant:"
+      parameters:
+        details: true
+        max_new_tokens: "{{max_tokens}}"
+        temperature: "{{temperature}}"
+        top_p: "{{top_p}}"
+        top_k: "{{top_k}}"
+        seed: "{{seed}}"
+        stop: "{{stop}}"
+        frequency_penalty: "{{frequency_penalty}}"
+        repetition_penalty: "{{repetition_penalty}}"
+    answer: {text: /generated_text, finish: /details/finish_reason}
+    stream: {framing: sse, text: /token/text, skip: /token/special, finish: /details/finish_reason}
+    finish: {eos_token: stop, stop_sequence: stop, length: length}
+    error: {message: /error, code: /error_type, status: {validation: 400, overloaded: 503}}
+# For models with the inputs of TensorRT-LLM's ensemble.
+triton-generate:
+  dialect: mapped
+  request: {chat_path: "/v2/models/{{model}}/generate", stream_path: "/v2/models/{{model}}/generate_stream"}
+  mapping:
+    call: {text_input: "{{prompt}}assistant:", max_tokens: "{{max_tokens}}", stream: "{{stream}}"}
+    answer: {text: /text_output}
+    stream: {framing: sse, text: /text_output, ends_with_body: true}

@@ -1,0 +1,60 @@
+//! Texts of operators with placeholders, written `{{name}}`. What is put in is never searched for placeholders again.
+
+/// The placeholders of `text`, in order.
+pub fn names(mut text: &str) -> impl Iterator<Item = &str> {
+    std::iter::from_fn(move || {
+        let (_before, name, rest) = split(text)?;
+        text = rest;
+        Some(name)
+    })
+}
+
+/// The placeholder that is all of `text`.
+#[must_use]
+pub fn sole(text: &str) -> Option<&str> {
+    split(text).and_then(|(before, name, rest)| (before.is_empty() && rest.is_empty()).then_some(name))
+}
+
+/// Checks that `text` has `known` placeholders only.
+///
+/// # Errors
+/// The first that is not, and the mend, in words.
+pub fn check(text: &str, known: &[&str]) -> Result<(), String> {
+    match names(text).find(|name| !known.contains(name)) {
+        Some(name) if known.is_empty() => Err(format!("names {name:?} where no placeholder is filled")),
+        Some(name) => Err(format!("{name:?} is no placeholder; known here are {}", known.join(", "))),
+        None if fill(text, |_name| " ").contains("{{") => {
+            Err("opens a placeholder and does not close it; write {{name}}".to_owned())
+        }
+        None => Ok(()),
+    }
+}
+
+/// `text` with the `value` of each placeholder in its place.
+pub fn fill<T: AsRef<str>>(mut text: &str, mut value: impl FnMut(&str) -> T) -> String {
+    let mut filled = String::with_capacity(text.len());
+    while let Some((before, name, rest)) = split(text) {
+        filled.push_str(before);
+        filled.push_str(value(name).as_ref());
+        text = rest;
+    }
+    filled + text
+}
+
+fn split(text: &str) -> Option<(&str, &str, &str)> {
+    let (before, rest) = text.split_once("{{")?;
+    let (name, rest) = rest.split_once("}}")?;
+    Some((before, name.trim(), rest))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn what_is_put_in_is_not_filled_again() {
+        let filled = fill("{a} {{a}}, {{ b }} {{", |name| if name == "a" { "{{b}}" } else { "é" });
+        assert_eq!(filled, "{a} {{b}}, é {{");
+        assert_eq!([sole("{{a}}"), sole("{{a}} "), sole("{{a}}{{b}}")], [Some("a"), None, None]);
+    }
+}

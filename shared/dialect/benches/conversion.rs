@@ -1,0 +1,90 @@
+//! What conversion adds: for each pair of APIs a call of 2 KB with its answer, and one event of a stream; and an event that is
+//! only followed, as where caller and target speak the same API.
+
+#![expect(clippy::unwrap_used, reason = "a benchmark that fails to set up shall stop")]
+
+use bytes::Bytes;
+use criterion::{BatchSize, Criterion, Throughput, criterion_group, criterion_main};
+use dialect::canon::{Answer, Call, Choice, Part, Role, Stop, Turn, Usage};
+use dialect::openai::responses::Echo;
+use dialect::sse::Splitter;
+use dialect::{Adapter, Api, Form, Meter, Place, Stamp, Target, Transcoder, Translator};
+
+const PAIRS: [(Api, Target); 3] =
+    [(Api::Openai, Target::Openai), (Api::Anthropic, Target::Anthropic), (Api::Gemini, Target::Gemini)];
+const EVENTS: u64 = 1_000;
+const LIMIT: usize = 1 << 20;
+const CHUNK: &str = concat!(
+    r#"data: {"id":"chatcmpl-0123456789","object":"chat.completion.chunk","created":1700000000,"model":"some-model","#,
+    r#""choices":[{"index":0,"delta":{"content":" harbour"},"finish_reason":null}]}"#,
+    "\n\n"
+);
+
+fn calls(criterion: &mut Criterion) {
+    let words = "The pilot walked down to the pier and counted the boats. ".repeat(6);
+    let turn = |role| Turn { role, name: None, parts: vec![Part::text(&words)] };
+    let turns = [Role::User, Role::Assistant].into_iter().cycle().take(5).map(turn).collect();
+    let call = Call { model: "m".into(), turns, max_tokens: Some(256), ..Call::default() };
+    let choices = vec![Choice { parts: vec![Part::text(&words)], stop: Some(Stop::End), logprobs: None }];
+    let (answer, stamp) = (Answer { choices, usage: Some(Usage::default()), ..Answer::default() }, stamp());
+    for (api, own) in PAIRS {
+        let asked = own.write_call(&call, None, &mut api.losses()).unwrap();
+        for (theirs, target) in PAIRS.into_iter().filter(|(theirs, _target)| *theirs != api) {
+            let answered = theirs.write_answer(&answer, &stamp);
+            criterion.bench_function(&format!("call/{api:?} at {target:?}"), |bencher| {
+                bencher.iter(|| {
+                    let mut losses = api.losses();
+                    let call =
+                        api.read_call(Place { model: "m", stream: false }, &asked, &mut losses).unwrap();
+                    let sent = target.write_call(&call, None, &mut losses).unwrap();
+                    (sent, api.write_answer(&target.read_answer(&answered).unwrap(), &stamp))
+                });
+            });
+        }
+    }
+}
+
+fn events(criterion: &mut Criterion) {
+    let mut group = criterion.benchmark_group("event");
+    group.throughput(Throughput::Elements(EVENTS));
+    for (theirs, target) in PAIRS {
+        let mut source = translator(Target::Openai, theirs);
+        let stream: Vec<_> = (0..EVENTS).map(|_nth| source.push(&CHUNK.into()).unwrap()).collect();
+        group.bench_function(format!("{target:?} followed"), |bencher| {
+            bencher.iter(|| {
+                let (mut splitter, mut meter) = (Splitter::new(LIMIT), Meter::new(target, false));
+                stream.iter().for_each(|read| splitter.push(read, |event| meter.judge(event), drop).unwrap());
+                assert!(meter.started() && meter.fault().is_none());
+            });
+        });
+        for api in Api::ALL.into_iter().filter(|api| (*api, target) != (Api::Openai, Target::Openai)) {
+            group.bench_function(format!("{target:?} to {api:?}"), |bencher| {
+                let told = |mut translator: Translator| {
+                    stream.iter().map(|read| translator.push(read).unwrap().len()).sum::<usize>()
+                };
+                bencher.iter_batched(|| translator(target, api), told, BatchSize::SmallInput);
+            });
+        }
+    }
+    let mut source = translator(Target::Openai, Api::Responses);
+    let stream: Vec<Bytes> = (0..EVENTS).map(|_nth| source.push(&CHUNK.into()).unwrap()).collect();
+    group.bench_function("Responses to Openai", |bencher| {
+        bencher.iter(|| {
+            let stamp = dialect::openai::chat::Stamp { id: "id", created: 0, model: "m" };
+            let mut transcoder = Transcoder::new(&Adapter::Responses, false, &stamp, LIMIT).unwrap();
+            stream.iter().for_each(|read| assert!(!transcoder.push(read).is_empty()));
+        });
+    });
+    group.finish();
+}
+
+fn translator(target: Target, api: Api) -> Translator {
+    Translator::new(target, Form { api, ..Form::default() }, &stamp(), LIMIT)
+}
+
+fn stamp() -> Stamp {
+    Stamp { id: "id".into(), created: 1_700_000_000, model: "m".into(), echo: Echo::default() }
+}
+
+criterion_group!(benches, calls, events);
+criterion_main!(benches);

@@ -1,0 +1,123 @@
+//! Every framing and reader of this package under damaged input. A case is edits to a well-formed sample: drawn bytes alone are
+//! never JSON. `cargo test` runs each harness for a second; `BOLERO_RANDOM_TEST_TIME_MS` says for how long else.
+
+use bolero::check;
+
+use super::*;
+use crate::{Api, Form, Meter, Place, Translator};
+
+/// Which sample, where it is split, and edits: what kind, where, and with what.
+type Case = (u8, u16, [(u8, u16, u16); 3]);
+
+const VALUES: [&str; 10] =
+    ["null", "-1", "1e308", "18446744073709551615", "4294967295", "\"\"", "[]", "{}", "[{}]", "true"];
+
+#[test]
+fn damaged_calls_are_refused_or_written_as_json() {
+    let (place, mut losses) = (Place { model: "m", stream: true }, Api::Anthropic.losses());
+    let call = Api::Anthropic.read_call(place, asking::agent().to_string().as_bytes(), &mut losses).unwrap();
+    let mut bodies = Target::ALL.map(|target| target.write_call(&call, None, &mut losses).unwrap()).to_vec();
+    bodies.push(Adapter::Responses.write_call(&call, &mut losses).unwrap());
+    let samples: Vec<_> = Api::ALL.into_iter().zip(bodies).collect();
+    let adapters = [Adapter::Responses, Adapter::Bedrock, mapped(|_stream| ())];
+    check!().with_type().for_each(|case: &Case| {
+        let (api, body) = damaged(&samples, case);
+        drop(openai::scan_chat(&body.clone().into()));
+        let Ok(call) = api.read_call(place, &body, &mut api.losses()) else { return };
+        let native = Target::ALL.map(|target| target.write_call(&call, Some(9), &mut api.losses()));
+        let adapted = adapters.iter().map(|adapter| adapter.write_call(&call, &mut api.losses()));
+        adapted.chain(native).flatten().for_each(|sent| assert!(json::parse(&sent).unwrap().is_object()));
+    });
+}
+
+#[test]
+fn damaged_answers_are_refused_or_told_as_json() {
+    let whole = answer(&Adapter::Bedrock, &converse());
+    let samples = Api::ALL.map(|api| (api, api.write_answer(&whole, &stamp())));
+    check!().with_type().for_each(|case: &Case| {
+        let (_api, body) = damaged(&samples, case);
+        drop(Adapter::Responses.completion(&body, &STAMP));
+        for target in Target::ALL {
+            drop((
+                target.upstream_error(&body),
+                target.check_answer(&body),
+                target.stream_of_whole(&body, true),
+            ));
+            let told =
+                target.read_answer(&body).map(|read| Api::ALL.map(|api| api.write_answer(&read, &stamp())));
+            told.iter().flatten().for_each(|told| assert!(json::parse(told).unwrap().is_object()));
+        }
+    });
+}
+
+#[test]
+fn damaged_streams_are_told_in_whole_events() {
+    let translator =
+        |target, api| Translator::new(target, Form { api, ..Form::default() }, &stamp(), 1 << 20);
+    let chunks = Bytes::from(transcoded(&Adapter::Bedrock, &[&converse()], true).0);
+    let sample = |(target, api)| (target, translator(Target::Openai, api).push(&chunks).unwrap().to_vec());
+    let samples: Vec<_> = Target::ALL.into_iter().zip(Api::ALL).map(sample).collect();
+    check!().with_type().for_each(|case: &Case| {
+        let (target, stream) = damaged(&samples, case);
+        let (stream, mut meter) = (Bytes::from(stream), Meter::new(*target, true));
+        crate::sse::Splitter::new(1 << 20).push(&stream, |event| meter.judge(event), drop).unwrap();
+        drop(target.whole_of_stream(&stream));
+        for api in Api::ALL {
+            let told = translator(*target, api).push(&stream).unwrap_or_else(|untold| untold.before);
+            assert!(str::from_utf8(&told).unwrap().trim().is_empty() || crate::sse::ends_event(&told));
+        }
+    });
+}
+
+#[test]
+fn damaged_adapted_streams_do_not_depend_on_their_reads_and_never_end_well_after_a_fault() {
+    let samples = streams();
+    check!().with_type().for_each(|case: &Case| {
+        let (adapter, stream) = damaged(&samples, case);
+        let (first, rest) = stream.split_at(usize::from(case.1) % (stream.len() + 1));
+        let whole = transcoded(adapter, &[&stream], true);
+        assert_eq!(transcoded(adapter, &[first, rest], true), whole);
+        assert!(whole.1.is_none() || !whole.0.ends_with("[DONE]\n\n"));
+    });
+}
+
+#[test]
+fn damage_under_good_checksums_is_no_answer() {
+    let headers =
+        [((), b"\x01a\x00\x01b\x09sixteen bytes...\x0b:event-type\x07\0\x11contentBlockDelta".to_vec())];
+    let payloads = [((), br#"{"contentBlockIndex":0,"delta":{"reasoningContent":{"text":"hm"}}}"#.to_vec())];
+    check!().with_type().for_each(|(one, other): &(Case, Case)| {
+        let message = aws_message(&damaged(&headers, one).1, &damaged(&payloads, other).1);
+        assert!(!transcoded(&Adapter::Bedrock, &[&message], true).0.contains("[DONE]"));
+    });
+}
+
+fn damaged<'a, T>(samples: &'a [(T, Vec<u8>)], (which, _split, edits): &Case) -> (&'a T, Vec<u8>) {
+    let (of, sample) = &samples[usize::from(*which) % samples.len()];
+    let mut bytes = sample.clone();
+    for (kind, at, with) in edits {
+        let [at, other] = [at, with].map(|place| usize::from(*place) % (bytes.len() + 1));
+        let after = |from: usize, mark: u8| {
+            memchr::memchr(mark, &bytes[from..]).map_or(bytes.len(), |found| from + found + 1)
+        };
+        let line = |from| after(from, b'\n')..after(after(from, b'\n'), b'\n');
+        let (range, new) = match kind % 8 {
+            0 => (at..(at + 1).min(bytes.len()), with.to_le_bytes()[..1].to_vec()),
+            1 => (at.min(other)..at.max(other), Vec::new()),
+            2 => (line(at), bytes[line(other)].to_vec()),
+            3..6 => {
+                let start = after(at, b':');
+                let mut values = serde_json::Deserializer::from_slice(&bytes[start..]).into_iter::<Value>();
+                drop(values.next());
+                (start..start + values.byte_offset(), VALUES[other % VALUES.len()].into())
+            }
+            _spared => continue,
+        };
+        bytes.splice(range, new);
+    }
+    (of, bytes)
+}
+
+fn stamp() -> crate::Stamp {
+    crate::Stamp { id: "c".into(), created: 1, model: "m".into(), echo: openai::responses::Echo::default() }
+}

@@ -1,0 +1,105 @@
+//! A canonical call as a request. The model, and whether it is streamed, stand in the path.
+
+use serde_json::{Value, json};
+
+use super::block::{Blocks, cache_point};
+use super::fidelity;
+use crate::adapter::json::{list, object};
+use crate::canon::{Call, Facet, Format, Losses, Part, Role, Thinking, Tool, ToolChoice, Unfit, of_thinking};
+
+/// The least tokens that Claude thinks with.
+const LEAST_BUDGET: u64 = 1_024;
+
+pub(crate) fn write_call(call: &Call, losses: &mut Losses) -> Result<Value, Unfit> {
+    call.meet(fidelity, losses)?;
+    let (system, messages) = conversation(call, &mut Blocks { losses, documents: 0 })?;
+    let inference = object([
+        ("maxTokens", json!(call.max_tokens)),
+        ("temperature", json!(call.sampling.temperature)),
+        ("topP", json!(call.sampling.top_p)),
+        ("stopSequences", list(call.stops.clone())),
+    ]);
+    Ok(object([
+        ("system", system),
+        ("messages", messages),
+        ("inferenceConfig", inference),
+        ("toolConfig", tools(call, losses)?),
+        ("outputConfig", format(&call.format)),
+        ("additionalModelRequestFields", object([("thinking", thinking(call, losses))])),
+    ]))
+}
+
+/// Instructions, and messages whose roles take turns.
+fn conversation(call: &Call, blocks: &mut Blocks<'_>) -> Result<(Value, Value), Unfit> {
+    let (mut system, mut turns) = (blocks.of(&call.system)?, Vec::<(Role, Vec<Value>)>::new());
+    for turn in &call.turns {
+        let content = blocks.of(&turn.parts)?;
+        match turns.last_mut() {
+            _any if turn.role == Role::System => system.extend(content),
+            _any if content.is_empty() => {}
+            Some((role, before)) if *role == turn.role => before.extend(content),
+            Some(_) | None => turns.push((turn.role, content)),
+        }
+    }
+    let message = |(role, content): (Role, Vec<Value>)| {
+        object([("role", role.as_str().into()), ("content", content.into())])
+    };
+    Ok((list(system), turns.into_iter().map(message).collect()))
+}
+
+fn tools(call: &Call, losses: &Losses) -> Result<Value, Unfit> {
+    if call.tools.is_empty() || call.tool_choice == Some(ToolChoice::None) {
+        let used =
+            call.turns.iter().flat_map(|turn| &turn.parts).any(|part| matches!(part, Part::ToolCall(_)));
+        let why =
+            "must be offered, and not forbidden, to this model's API once the conversation has used some";
+        return if used { Err(Unfit::new(losses.field(Facet::Tools), why)) } else { Ok(Value::Null) };
+    }
+    let choice = match &call.tool_choice {
+        None | Some(ToolChoice::Auto | ToolChoice::None) => Value::Null,
+        Some(ToolChoice::Named(names)) if names.len() == 1 => json!({"tool": {"name": names.first()}}),
+        Some(ToolChoice::Any | ToolChoice::Named(_)) => json!({"any": {}}),
+    };
+    let tools = call.offered().flat_map(|one| [Some(tool(one)), one.cache.then(cache_point)]).flatten();
+    Ok(object([("tools", tools.collect()), ("toolChoice", choice)]))
+}
+
+fn tool(tool: &Tool) -> Value {
+    let schema = tool.schema.clone().unwrap_or_else(|| json!({"type": "object", "properties": {}}));
+    let spec = object([
+        ("name", json!(tool.name)),
+        ("description", json!(tool.description.as_ref().filter(|text| !text.is_empty()))),
+        ("inputSchema", object([("json", schema)])),
+        ("strict", json!(tool.strict.filter(|strict| *strict))),
+    ]);
+    object([("toolSpec", spec)])
+}
+
+fn format(format: &Format) -> Value {
+    let Format::Schema(schema) = format else { return Value::Null };
+    let name = Some(&schema.name).filter(|name| !name.is_empty());
+    let schema = object([
+        ("schema", schema.schema.to_string().into()),
+        ("name", json!(name)),
+        ("description", json!(schema.description)),
+    ]);
+    json!({"textFormat": {"type": "json_schema", "structure": {"jsonSchema": schema}}})
+}
+
+/// The API has no word for thinking, and passes Claude its own.
+fn thinking(call: &Call, losses: &mut Losses) -> Value {
+    let Some(thinking) = call.thinking else { return Value::Null };
+    let room = call.max_tokens.unwrap_or(u64::MAX).saturating_sub(1);
+    match (thinking, call.model.contains("anthropic.")) {
+        (Thinking::Effort(_), _) => Value::Null,
+        (Thinking::Off, true) => json!({"type": "disabled"}),
+        (Thinking::Adaptive, true) => json!({"type": "adaptive"}),
+        (Thinking::Budget(tokens), true) if tokens.min(room) >= LEAST_BUDGET => {
+            json!({"type": "enabled", "budget_tokens": tokens.min(room)})
+        }
+        (Thinking::Off | Thinking::Adaptive | Thinking::Budget(_), _) => {
+            losses.drop(losses.field(of_thinking(thinking)), "the model thinks as it does by itself");
+            Value::Null
+        }
+    }
+}

@@ -1,0 +1,30 @@
+//! What a stream has used before its last report. Anthropic's first event reports one token of output, and no other does until
+//! the end: by that alone, a caller who leaves just before the end would have the answer for nothing.
+
+use super::{Delta, Event, Usage};
+
+/// Follows one stream.
+#[derive(Debug, Default)]
+pub(crate) struct Tally {
+    reported: Option<Usage>,
+    /// Bytes written since the reported output last rose.
+    unreported: u64,
+}
+
+impl Tally {
+    pub(crate) fn add(&mut self, event: &Event) {
+        if let Event::Piece { delta: Delta::Text(text) | Delta::Arguments(text), .. } = event {
+            self.unreported = self.unreported.saturating_add(text.len() as u64);
+        } else if let Event::Usage(usage) = event
+            && usage.output > self.reported.replace(*usage).map_or(0, |before| before.output)
+        {
+            self.unreported = 0;
+        }
+    }
+
+    /// The latest report; unless the answer is `whole`, with a token for each byte that it does not cover.
+    pub(crate) fn usage(&self, whole: bool) -> Option<base::Usage> {
+        let more = if whole { 0 } else { self.unreported };
+        self.reported.map(|usage| Usage { output: usage.output.saturating_add(more), ..usage }.as_billed())
+    }
+}

@@ -1,0 +1,105 @@
+//! `application/vnd.amazon.eventstream` (Smithy, "Amazon Event Stream Specification"): bytes in as the network cut them, whole
+//! messages out. A message is its length, its headers' length, a CRC-32 of these, headers, payload, and a CRC-32 of all that.
+
+use bytes::BytesMut;
+
+const PRELUDE: usize = 12;
+
+/// What is wrong with a message.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum Broken {
+    /// It exceeds the limit.
+    #[error("a message is too long")]
+    TooLong,
+    /// Its checksums or its lengths do not fit it.
+    #[error("a message is corrupt")]
+    Corrupt,
+}
+
+/// One message.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Message<'a> {
+    /// Its `:event-type`, `:exception-type` or `:error-code`.
+    pub kind: &'a [u8],
+    /// Whether its `:message-type` is another than `event`.
+    pub failed: bool,
+    /// What follows its headers.
+    pub payload: &'a [u8],
+}
+
+/// Cuts a stream into messages.
+#[derive(Debug)]
+pub struct Splitter {
+    carry: BytesMut,
+    limit: usize,
+}
+
+impl Splitter {
+    /// A splitter for one stream; `limit` bounds a message in bytes.
+    #[must_use]
+    pub fn new(limit: usize) -> Self {
+        Self { carry: BytesMut::new(), limit }
+    }
+
+    /// Hands each message that ends in `read` to `take`.
+    ///
+    /// # Errors
+    /// [`Broken`]; the messages before have been handed on.
+    pub fn push(&mut self, read: &[u8], mut take: impl FnMut(Message<'_>)) -> Result<(), Broken> {
+        self.carry.extend_from_slice(read);
+        while let Some(prelude) = self.carry.get(..PRELUDE) {
+            let (length, headers) = lengths(prelude).ok_or(Broken::Corrupt)?;
+            if length > self.limit {
+                return Err(Broken::TooLong);
+            }
+            if length > self.carry.len() {
+                break;
+            }
+            take(message(&self.carry.split_to(length), headers).ok_or(Broken::Corrupt)?);
+        }
+        Ok(())
+    }
+}
+
+/// What stands before a checksum that fits it.
+fn checked(bytes: &[u8]) -> Option<&[u8]> {
+    let (before, sum) = bytes.split_last_chunk()?;
+    (crc32fast::hash(before) == u32::from_be_bytes(*sum)).then_some(before)
+}
+
+fn lengths(prelude: &[u8]) -> Option<(usize, usize)> {
+    let both = checked(prelude)?;
+    Some((
+        u32::from_be_bytes(*both.first_chunk()?) as usize,
+        u32::from_be_bytes(*both.last_chunk()?) as usize,
+    ))
+}
+
+fn message(bytes: &[u8], headers: usize) -> Option<Message<'_>> {
+    let (mut headers, payload) = checked(bytes)?.get(PRELUDE..)?.split_at_checked(headers)?;
+    let mut message = Message { kind: b"", failed: false, payload };
+    while let Some(length) = headers.split_off_first() {
+        let name = headers.split_off(..usize::from(*length))?;
+        match (name, value(&mut headers)?) {
+            (b":event-type" | b":exception-type" | b":error-code", kind) => message.kind = kind,
+            (b":message-type", kind) => message.failed = kind != b"event",
+            _other => {}
+        }
+    }
+    Some(message)
+}
+
+/// Takes a header's value, whose first byte tells its type and so its length.
+fn value<'a>(headers: &mut &'a [u8]) -> Option<&'a [u8]> {
+    let length = match *headers.split_off_first()? {
+        0 | 1 => 0,
+        2 => 1,
+        3 => 2,
+        4 => 4,
+        5 | 8 => 8,
+        6 | 7 => u16::from_be_bytes(*headers.split_off(..2)?.first_chunk()?).into(),
+        9 => 16,
+        _unknown => return None,
+    };
+    headers.split_off(..length)
+}

@@ -1,0 +1,59 @@
+//! A body with its outermost members renamed, removed and set as an upstream wants them. Values pass byte for byte.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use serde_json::value::RawValue;
+use wire::catalog::Overrides;
+
+/// `body` under `overrides`. What is no object is left alone.
+#[must_use]
+pub fn overridden(body: &Bytes, overrides: &Overrides) -> Bytes {
+    let untouched = overrides.cap_field.is_none()
+        && overrides.rename.is_empty()
+        && overrides.remove.is_empty()
+        && overrides.set.is_empty();
+    if untouched {
+        body.clone()
+    } else {
+        rebuilt(body, overrides).map_or_else(|_no_object| body.clone(), Bytes::from)
+    }
+}
+
+fn rebuilt(body: &[u8], overrides: &Overrides) -> serde_json::Result<Vec<u8>> {
+    let mut members: BTreeMap<String, &RawValue> = serde_json::from_slice(body)?;
+    let renamed: Vec<_> =
+        overrides.rename.iter().filter_map(|(old, new)| Some((new, members.remove(old)?))).collect();
+    members.extend(renamed.into_iter().map(|(name, value)| (name.clone(), value)));
+    members.retain(|name, _value| !overrides.remove.contains(name));
+    for (name, value) in &overrides.set {
+        members.insert(name.clone(), serde_json::from_str(value)?);
+    }
+    // Last, so that nothing replaces it. Where a call has both caps, both are within what is held.
+    if let Some(field) = &overrides.cap_field {
+        let caps = ["max_completion_tokens", "max_tokens"].map(|name| members.remove(name));
+        let cap = caps.into_iter().flatten().find(|cap| cap.get() != "null");
+        members.extend(cap.map(|cap| (field.clone(), cap)));
+    }
+    serde_json::to_vec(&members)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_caller_cannot_lift_a_cap_by_the_name_that_the_upstream_has_for_it() {
+        let overrides = Overrides {
+            cap_field: Some("most".into()),
+            rename: [("w".into(), "x".into())].into(),
+            remove: ["model".into()].into(),
+            set: [("version".into(), "[1]".into())].into(),
+            ..Overrides::default()
+        };
+        for caps in [r#""max_tokens":5,"max_completion_tokens":null"#, r#""max_completion_tokens":5"#] {
+            let body = format!(r#"{{"model":"m",{caps},"m\u006fst":999,"w":{{"b": 1.50}}}}"#).into();
+            assert_eq!(overridden(&body, &overrides), r#"{"most":5,"version":[1],"x":{"b": 1.50}}"#);
+        }
+    }
+}

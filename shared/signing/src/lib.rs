@@ -1,0 +1,84 @@
+//! What a credential becomes on the wire: signatures of requests, signed tokens, and requests for access tokens.
+//!
+//! The time and a drawn number are handed in. Nothing here does I/O or keeps a token, and no error shows a credential.
+
+pub mod hmac;
+pub mod jwt;
+pub mod oauth2;
+pub mod sigv4;
+
+use base::WallMs;
+use data_encoding::HEXLOWER;
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
+use wire::catalog::{Auth, JwtAlgorithm};
+
+/// All but the unreserved characters of RFC 3986 §2.3.
+const RESERVED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
+
+/// A credential that its scheme cannot use.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("must be {0}")]
+pub struct BadCredential(&'static str);
+
+/// A request to be signed.
+#[derive(Clone, Copy, Debug)]
+pub struct Request<'a> {
+    /// In upper case.
+    pub method: &'a str,
+    /// As in the header `host`.
+    pub host: &'a str,
+    /// Path and query, as on the wire.
+    pub target: &'a str,
+    /// As on the wire.
+    pub body: &'a [u8],
+    /// When it is sent.
+    pub at: WallMs,
+}
+
+/// Checks that `auth` can use `credential`.
+///
+/// # Errors
+/// [`BadCredential`] says what it takes.
+pub fn check(auth: &Auth, credential: &str) -> Result<(), BadCredential> {
+    let visible = !credential.is_empty() && credential.bytes().all(|byte| byte.is_ascii_graphic());
+    match auth {
+        Auth::Jwt(jwt) if jwt.algorithm == JwtAlgorithm::Rs256 => jwt::rsa_key(credential).map(drop),
+        _any if !visible => {
+            Err(BadCredential("visible ASCII characters without spaces, as a header can carry"))
+        }
+        Auth::Oauth2(_) => oauth2::client(credential).map(drop),
+        Auth::Hmac(scheme) => hmac::key(scheme, credential).map(drop),
+        Auth::Sigv4(_) => sigv4::key(credential).map(drop),
+        Auth::Dialect | Auth::Bearer | Auth::Header { .. } | Auth::Query { .. } | Auth::Jwt(_) => Ok(()),
+    }
+}
+
+/// `text` as it may stand in a segment of a path, a query or a form.
+#[must_use]
+pub fn encoded(text: &str) -> String {
+    utf8_percent_encode(text, RESERVED).to_string()
+}
+
+fn pair<'a>(credential: &'a str, form: &'static str) -> Result<(&'a str, &'a str), BadCredential> {
+    credential
+        .split_once(':')
+        .filter(|(id, secret)| !id.is_empty() && !secret.is_empty())
+        .ok_or(BadCredential(form))
+}
+
+fn sha256_hex(bytes: &[u8]) -> String {
+    HEXLOWER.encode(ring::digest::digest(&ring::digest::SHA256, bytes).as_ref())
+}
+
+fn mac(key: &[u8], text: &str) -> Vec<u8> {
+    ring::hmac::sign(&ring::hmac::Key::new(ring::hmac::HMAC_SHA256, key), text.as_bytes()).as_ref().to_vec()
+}
+
+/// The calendar ends with the year 9999; a clock beyond it signs nothing that is accepted.
+fn calendar(at: WallMs) -> time::OffsetDateTime {
+    let seconds = i64::try_from(at.as_millis() / 1_000).unwrap_or_default();
+    time::OffsetDateTime::from_unix_timestamp(seconds).unwrap_or(time::OffsetDateTime::UNIX_EPOCH)
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,97 @@
+//! Requests to a token endpoint, and its answers (RFC 6749 §4.4 and §5, RFC 7523 §2.1).
+
+use std::time::Duration;
+
+use data_encoding::BASE64;
+use percent_encoding::percent_decode_str;
+use serde_json::Value;
+use wire::catalog::{ClientAuth, Oauth2};
+
+use crate::{BadCredential, encoded, pair};
+
+/// Seconds that a token is used for whose answer tells none, and that any is used for at most.
+const UNTOLD_S: u64 = 300;
+const LONGEST_S: u64 = 24 * 3_600;
+
+/// The codes of RFC 6749 §5.2.
+const ERRORS: [&str; 6] = [
+    "invalid_request",
+    "invalid_client",
+    "invalid_grant",
+    "unauthorized_client",
+    "unsupported_grant_type",
+    "invalid_scope",
+];
+
+/// A request for a token.
+#[expect(missing_debug_implementations, reason = "all of it is secret")]
+pub struct Grant {
+    /// Its body, as `application/x-www-form-urlencoded`.
+    pub form: String,
+    /// Its header `authorization`.
+    pub authorization: Option<String>,
+}
+
+impl Grant {
+    /// For client credentials. A colon within the client's id is written `%3A`.
+    ///
+    /// # Errors
+    /// [`BadCredential`] when it lacks the id or the secret.
+    pub fn of_client(scheme: &Oauth2, credential: &str) -> Result<Self, BadCredential> {
+        let (id, secret) = client(credential)?;
+        let id = percent_decode_str(id).decode_utf8_lossy();
+        let mut params = vec![("grant_type", "client_credentials")];
+        params.extend(scheme.params.iter().map(|(name, value)| (name.as_str(), value.as_str())));
+        let authorization = match scheme.client_auth {
+            ClientAuth::Basic => {
+                Some(format!("Basic {}", BASE64.encode([&id, secret].map(encoded).join(":").as_bytes())))
+            }
+            ClientAuth::Post => {
+                params.extend([("client_id", &*id), ("client_secret", secret)]);
+                None
+            }
+        };
+        Ok(Self { form: form(&params), authorization })
+    }
+
+    /// For a signed token.
+    #[must_use]
+    pub fn of_assertion(token: &str) -> Self {
+        let form =
+            form(&[("grant_type", "urn:ietf:params:oauth:grant-type:jwt-bearer"), ("assertion", token)]);
+        Self { form, authorization: None }
+    }
+}
+
+/// The bearer token of a successful answer, and for how long it holds; `None` when there is none.
+#[must_use]
+pub fn token(body: &[u8]) -> Option<(String, Duration)> {
+    let body: Value = serde_json::from_slice(body).ok()?;
+    let bearer =
+        body.get("token_type").and_then(Value::as_str).is_none_or(|kind| kind.eq_ignore_ascii_case("bearer"));
+    let token = body.get("access_token")?.as_str()?;
+    let visible = !token.is_empty() && token.bytes().all(|byte| byte.is_ascii_graphic());
+    // Microsoft's first endpoint writes the number as a string.
+    let seconds =
+        body.get("expires_in").and_then(|told| told.as_u64().or_else(|| told.as_str()?.parse().ok()));
+    (bearer && visible)
+        .then(|| (token.to_owned(), Duration::from_secs(seconds.unwrap_or(UNTOLD_S).clamp(1, LONGEST_S))))
+}
+
+/// The standard code of a refusal. Its other words are not read: they may repeat the credential.
+#[must_use]
+pub fn error(body: &[u8]) -> Option<&'static str> {
+    let body: Value = serde_json::from_slice(body).ok()?;
+    let code = body.get("error")?;
+    ERRORS.into_iter().find(|known| code == known)
+}
+
+pub(crate) fn client(credential: &str) -> Result<(&str, &str), BadCredential> {
+    pair(credential, "CLIENT_ID:CLIENT_SECRET")
+}
+
+fn form(params: &[(&str, &str)]) -> String {
+    let params: Vec<_> =
+        params.iter().map(|(name, value)| format!("{}={}", encoded(name), encoded(value))).collect();
+    params.join("&")
+}

@@ -1,0 +1,91 @@
+//! Expected signatures were made by others: botocore, Python's `hmac`, and `openssl dgst -sign`.
+
+use std::time::Duration;
+
+use wire::catalog::{ClientAuth, Encoding, Hmac, Jwt, Oauth2, Sigv4};
+
+use super::*;
+
+const REQUEST: Request<'_> = Request {
+    method: "POST",
+    host: "models.example:8443",
+    target: "/model/arn%3Aaws%2Fv1%3A0/converse?b=2&a=x%20y",
+    body: br#"{"a":1}"#,
+    at: WallMs::from_millis(1_700_000_000_123),
+};
+
+#[test]
+fn aws_signatures_are_those_of_its_sdk() {
+    let scheme = Sigv4 { region: "eu-west-1".into(), service: "bedrock".into() };
+    for (credential, more, signature) in [
+        ("AKID:se/cret+", "", "a43250294d34f5b90e13e709d02b3a0a45e76f98b96d277acd03a5c90afaa780"),
+        (
+            "AKID:se/cret+:to=ken",
+            ";x-amz-security-token",
+            "1956a02b490cc023023bd55d2eb5cce986d2e52d72cb5c910b420d97045e36de",
+        ),
+    ] {
+        let headers = sigv4::sign(&scheme, credential, &REQUEST).unwrap();
+        let scope = "AKID/20231114/eu-west-1/bedrock/aws4_request";
+        let expected = format!(
+            "AWS4-HMAC-SHA256 Credential={scope}, SignedHeaders=host;x-amz-date{more}, Signature={signature}"
+        );
+        assert_eq!(headers.last().unwrap(), &("authorization", expected));
+    }
+}
+
+#[test]
+fn a_described_text_is_signed() {
+    let sign = "{{method}} {{host}} {{path}} {{timestamp}} {{timestamp_ms}} {{body_sha256}} {{body}}";
+    for (encoding, signature) in [
+        (Encoding::Hex, "9f367283f23c29e57e5bbc9c13e29fb6f8a79362bfd2dcd1dde41a2a2c09b8b8"),
+        (Encoding::Base64, "nzZyg/I8KeV+W7ycE+Kftvink2K/0tzR3eQaKiwJuLg="),
+    ] {
+        let headers = [("x-sig".into(), "{{key_id}} {{date}} {{nonce}} {{signature}}".into())].into();
+        let scheme = Hmac { sign: sign.into(), headers, encoding };
+        let expected = format!("id Tue, 14 Nov 2023 22:13:20 GMT {:032} {signature}", 7);
+        assert_eq!(hmac::sign(&scheme, "id:secret", &REQUEST, 7).unwrap(), [("x-sig", expected)]);
+        assert_eq!(check(&Auth::Hmac(scheme), "secret").unwrap_err().to_string(), "must be KEY_ID:SECRET");
+    }
+}
+
+#[test]
+fn tokens_are_signed_by_a_secret_or_a_private_key() {
+    for (algorithm, credential, digest) in [
+        (JwtAlgorithm::Hs256, "secret", "f84bcff70c6536a581c222abfee87dffccaae6fc49e046f3f006b2d981ec44df"),
+        (
+            JwtAlgorithm::Rs256,
+            include_str!("tests/rsa.txt"),
+            "ee1fd4bb5cc4ed86ed27e33d83e023a6ea9ffb75dd43086a597223ba370092f3",
+        ),
+    ] {
+        let claims = [("iss".into(), "us".into())].into();
+        let scheme = Jwt { algorithm, key_id: Some("k1".into()), claims, lifetime_s: 60, token_url: None };
+        let token = jwt::sign(&scheme, credential, REQUEST.at, 7).unwrap();
+        assert_eq!(sha256_hex(token.as_bytes()), digest, "{token}");
+        assert!(check(&Auth::Jwt(scheme), "no key").is_err());
+    }
+}
+
+#[test]
+fn a_client_is_named_once_and_encoded() {
+    let grant = |client_auth| {
+        let scheme =
+            Oauth2 { token_url: String::new(), params: [("scope".into(), "a b".into())].into(), client_auth };
+        let grant = oauth2::Grant::of_client(&scheme, "urn%3Aid:s&:t").unwrap();
+        (grant.form, grant.authorization)
+    };
+    let form = "grant_type=client_credentials&scope=a%20b";
+    assert_eq!(grant(ClientAuth::Basic), (form.into(), Some("Basic dXJuJTNBaWQ6cyUyNiUzQXQ=".into())));
+    assert_eq!(grant(ClientAuth::Post), (format!("{form}&client_id=urn%3Aid&client_secret=s%26%3At"), None));
+}
+
+#[test]
+fn only_a_bearer_token_that_a_header_can_carry_is_taken() {
+    let lasts = |rest: &str| {
+        oauth2::token(format!(r#"{{"access_token":{rest}}}"#).as_bytes()).map(|(_token, lasts)| lasts)
+    };
+    assert_eq!(lasts(r#""t","expires_in":"60""#), Some(Duration::from_secs(60)));
+    assert_eq!(lasts(r#""t","expires_in":18446744073709551615"#), Some(Duration::from_secs(86_400)));
+    assert_eq!([r#""""#, r#""a\r\nb: c""#, r#""t","token_type":"mac""#].map(lasts), [None; 3]);
+}

@@ -1,0 +1,120 @@
+//! A private JSON API as its operator describes it: templates of what it is sent, and JSON Pointers (RFC 6901) into what it answers.
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+
+/// What [`Mapping::call`] may name.
+pub const CALL_PLACEHOLDERS: [&str; 16] = [
+    "model",
+    "messages",
+    "prompt",
+    "system",
+    "stream",
+    "max_tokens",
+    "stop",
+    "temperature",
+    "top_p",
+    "top_k",
+    "min_p",
+    "seed",
+    "frequency_penalty",
+    "presence_penalty",
+    "repetition_penalty",
+    "user",
+];
+
+/// What [`Mapping::message`] and [`Mapping::turn`] may name.
+pub const TURN_PLACEHOLDERS: [&str; 2] = ["role", "text"];
+
+/// An API that continues conversations of text.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Mapping {
+    /// The request's body: JSON whose strings are templates.
+    pub call: String,
+    /// One item of `{{messages}}`: JSON whose strings are templates.
+    pub message: String,
+    /// Template of one turn of `{{prompt}}`.
+    pub turn: String,
+    /// What it calls `system`, `user` and `assistant`, where not so.
+    pub roles: BTreeMap<String, String>,
+    /// Where a whole answer says what.
+    pub answer: Pointers,
+    /// `None`: it gives whole answers only.
+    pub stream: Option<Stream>,
+    /// What its finish reasons mean.
+    pub finish: BTreeMap<String, Finish>,
+    /// `None`: its errors look like OpenAI's.
+    pub error: Option<Errors>,
+}
+
+/// Where an answer, or an event of a stream, says what.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Pointers {
+    /// The text: a string, or a list of them.
+    pub text: String,
+    /// Thoughts, in the same form.
+    pub thought: Option<String>,
+    /// Why it ended.
+    pub finish: Option<String>,
+    /// Tokens of the whole prompt.
+    pub input_tokens: Option<String>,
+    /// Of these, those read from a cache.
+    pub cached_tokens: Option<String>,
+    /// Tokens of the whole answer so far.
+    pub output_tokens: Option<String>,
+}
+
+/// An API's streams.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Stream {
+    /// How events are strung together.
+    pub framing: Framing,
+    /// Where an event says what.
+    pub event: Pointers,
+    /// Where `true` says that an event's text is no part of the answer.
+    pub skip: Option<String>,
+    /// Whether each event repeats the text before it.
+    pub cumulative: bool,
+    /// The payload that says that the answer is whole.
+    pub end_mark: Option<String>,
+    /// Whether a body that ends in good order says so.
+    pub ends_with_body: bool,
+}
+
+/// How events are strung together.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Framing {
+    /// Server-sent events.
+    Sse,
+    /// One a line.
+    Ndjson,
+    /// Objects of one array.
+    JsonArray,
+}
+
+/// Why an answer ended.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Finish {
+    /// The model was done.
+    Stop,
+    /// It came to its cap.
+    Length,
+    /// It was held back.
+    ContentFilter,
+    /// It has not ended.
+    Unfinished,
+}
+
+/// An API's errors, whichever HTTP status they come with.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Errors {
+    /// Where their words are.
+    pub message: String,
+    /// Where their code is; `None`: words alone make an error.
+    pub code: Option<String>,
+    /// The HTTP status that each code stands for; 200 is no error.
+    pub status: BTreeMap<String, u16>,
+}

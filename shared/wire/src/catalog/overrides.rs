@@ -1,0 +1,45 @@
+//! Where an upstream's requests differ from those of its dialect.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde::{Deserialize, Serialize};
+
+/// Paths, headers, and members of the body's outermost object. Paths go behind the upstream's root, and may name `{{model}}`.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Overrides {
+    /// Of conversations.
+    pub chat_path: Option<String>,
+    /// Of conversations that are streamed; `None`: as `chat_path`.
+    pub stream_path: Option<String>,
+    /// Of embeddings.
+    pub embeddings_path: Option<String>,
+    /// Sent with each request, by their names in lower case.
+    pub headers: BTreeMap<String, String>,
+    /// The one member in which it takes the output cap, for which OpenAI's API has two.
+    pub cap_field: Option<String>,
+    /// Members of conversations that have another name there.
+    pub rename: BTreeMap<String, String>,
+    /// Members of conversations that are not sent.
+    pub remove: BTreeSet<String>,
+    /// Members that each conversation is sent with, as JSON.
+    pub set: BTreeMap<String, String>,
+}
+
+impl Overrides {
+    /// These, and those of `below` where these say nothing.
+    #[must_use]
+    pub fn over(&self, below: &Self) -> Self {
+        let (above, below) = (self.clone(), below.clone());
+        let streams_below = below.stream_path.filter(|_path| above.chat_path.is_none());
+        Self {
+            stream_path: above.stream_path.or(streams_below),
+            chat_path: above.chat_path.or(below.chat_path),
+            embeddings_path: above.embeddings_path.or(below.embeddings_path),
+            cap_field: above.cap_field.or(below.cap_field),
+            headers: below.headers.into_iter().chain(above.headers).collect(),
+            rename: below.rename.into_iter().chain(above.rename).collect(),
+            remove: below.remove.into_iter().chain(above.remove).collect(),
+            set: below.set.into_iter().chain(above.set).collect(),
+        }
+    }
+}
