@@ -33,9 +33,9 @@ pub async fn answer(
         Err(MeshError::Reset) => return close(&mut sender, &gone(false, Vec::new())).await,
         read => read?,
     };
-    let mut serving = Serving::begin(egress, &mut call);
+    let serving = Serving::begin(egress, &mut call);
     let tail = serve(egress, call, connection, (&mut sender, &mut receiver)).await?;
-    if let Some(serving) = &mut serving {
+    if let Some(mut serving) = serving {
         serving.ended(tail.code);
     }
     close(&mut sender, &tail).await
@@ -166,9 +166,12 @@ async fn note(sender: &mut Sender, notes: &[Note]) -> Result<(), MeshError> {
     if notes.is_empty() { Ok(()) } else { sender.send(Kind::NOTES, notes).await }
 }
 
+/// A call is over when its sender has all of it: a node that drains closes its connections then, with whatever they still hold.
 async fn close(sender: &mut Sender, tail: &Tail) -> Result<(), MeshError> {
     sender.send(Kind::TAIL, tail).await?;
-    sender.finish()
+    sender.finish()?;
+    sender.stopped().await;
+    Ok(())
 }
 
 /// A refusal before any upstream was asked.

@@ -83,6 +83,27 @@ async fn a_call_is_served_by_another_node() {
 }
 
 #[tokio::test]
+async fn a_node_that_closes_as_soon_as_it_has_answered_loses_nothing_of_the_answer() {
+    let host = Host::real();
+    let fake = Fake::start_on(&host, |_request| healthy_stream()).await;
+    let ([near, far], serving) = (pair(&host, &host), egress(&host, &[&fake]));
+    let at = far.local_addr().unwrap();
+    let draining = host.spawn("serving", async move {
+        let connection = far.accept().await.unwrap();
+        let (_call, sender, receiver) = connection.accept_stream().await.unwrap();
+        crate::answer(&serving, &connection, sender, receiver).await.unwrap();
+        far.close("drained").await;
+    });
+    let connection = near.connect(at, &Expect::role(base::Role::Edge), Purpose::Calls).await.unwrap();
+
+    let reply = forward(&host, &connection, true).await.unwrap();
+    draining.await.unwrap();
+
+    let (body, tail) = read(reply).await;
+    assert_eq!((body, tail.outcome), ([TEXT, FINISH, DONE].concat(), Outcome::Complete));
+}
+
+#[tokio::test]
 async fn what_was_asked_while_the_node_stood_still_is_not_served() {
     let host = Host::real();
     let fake = Fake::start_on(&host, |_request| vec![ok(ANSWER)]).await;
