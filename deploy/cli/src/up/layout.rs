@@ -3,10 +3,11 @@
 //! Ports count from a base; base 0 takes free ones. They are kept in the mesh's directory: a mesh stays where it was first
 //! started, as its log names its members by their addresses. Every port is tried before anything starts, so that a taken one is named.
 
-use std::any::Any;
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr};
+use std::ops::Range;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use seam::{Host, Listener};
 use serde::{Deserialize, Serialize};
@@ -20,6 +21,9 @@ pub(super) const REGIONS: [&str; 3] = ["eu", "us", "ap"];
 pub(super) const DEMOS: [&str; 3] = ["eu", "us", "provider"];
 /// Where ports are counted from when nobody says.
 const USUAL_BASE: u16 = 7_400;
+/// Where free ports are looked for: below those that Linux gives to connections and to port 0. So many are taken together.
+const BLOCKS: Range<u16> = 20_000..32_000;
+const BLOCK: usize = 20;
 /// Where the chosen ports are kept.
 const PORTS: &str = "ports.json";
 
@@ -55,6 +59,7 @@ pub(super) struct Demo {
 #[derive(Clone, Debug)]
 pub(super) struct Layout {
     home: PathBuf,
+    _claim: Option<Claim>,
     pub(super) centrals: Vec<Central>,
     pub(super) edges: Vec<Edge>,
     pub(super) demos: Vec<Demo>,
@@ -76,15 +81,15 @@ impl Layout {
     pub(super) async fn choose(host: &Host, home: &Path, base: Option<u16>) -> Result<Self, Failure> {
         let kept: Option<Ports> =
             files::read(&home.join(PORTS)).ok().and_then(|text| serde_json::from_str(&text).ok());
-        let ports = match (base, kept) {
-            (None | Some(0), Some(kept)) => kept,
+        let (ports, claim) = match (base, kept) {
+            (None | Some(0), Some(kept)) => (kept, None),
             (Some(base), Some(kept)) if Ports::from_base(base)? != kept => return Err(kept.stays(home, base)),
-            (Some(0), None) => Ports::free(host).await?,
-            (base, _same) => Ports::from_base(base.unwrap_or(USUAL_BASE))?,
+            (Some(0), None) => Ports::free(host).await.map(|(ports, claim)| (ports, Some(claim)))?,
+            (base, _same) => (Ports::from_base(base.unwrap_or(USUAL_BASE))?, None),
         };
         // Where else it may be told to go; a mesh that is kept does not move.
         let base = kept.is_none().then(|| base.unwrap_or(USUAL_BASE));
-        let layout = Self::new(home, &ports);
+        let layout = Self { _claim: claim, ..Self::new(home, &ports) };
         layout.check(host, base).await?;
         let text = serde_json::to_string(&ports).map_err(Failure::failed)?;
         files::write(&home.join(PORTS), &text, Readers::All)?;
@@ -116,6 +121,7 @@ impl Layout {
         });
         Self {
             home: home.to_owned(),
+            _claim: None,
             centrals: centrals.collect(),
             edges: edges.collect(),
             demos: demos.collect(),
@@ -196,34 +202,27 @@ impl Ports {
         Failure::failed(what).mend("leave --port out, or keep another mesh with another --data")
     }
 
-    /// Ports that are free now. All are held until the last is found, so that none is given twice.
-    async fn free(host: &Host) -> Result<Self, Failure> {
-        let mut held = Vec::new();
-        let mut ports = [[0; 3]; 6];
-        for port in ports.iter_mut().flatten() {
-            *port = free_port(host, &mut held).await?;
+    /// A block of ports that are free now. They lie unbound until their nodes start, and again while one restarts: so they are
+    /// none that the system hands out, and the block's first port is held, which keeps other meshes out of it.
+    async fn free(host: &Host) -> Result<(Self, Claim), Failure> {
+        let firsts = BLOCKS.step_by(BLOCK);
+        let drawn = usize::try_from(host.random_u64() % firsts.len() as u64).unwrap_or_default();
+        for first in firsts.clone().cycle().skip(drawn).take(firsts.len()) {
+            let Ok(claim) = host.listen(local(first)).await else { continue };
+            let [central, admin, edge, secure, plain, demo] =
+                [1, 4, 7, 10, 13, 16].map(|at| [0, 1, 2].map(|nth| first + at + nth));
+            let ports = Self { central, admin, edge, secure, plain, demo };
+            if Layout::new(Path::new(""), &ports).check(host, None).await.is_ok() {
+                return Ok((ports, claim.into()));
+            }
         }
-        let [central, admin, edge, secure, plain, demo] = ports;
-        Ok(Self { central, admin, edge, secure, plain, demo })
+        Err(Failure::failed(format!("cannot find {BLOCK} free ports in {BLOCKS:?}"))
+            .mend("choose others with --port"))
     }
 }
 
-/// A port that is free for streams and for datagrams.
-async fn free_port(host: &Host, held: &mut Vec<Held>) -> Result<u16, Failure> {
-    let failed = |error: io::Error| Failure::failed(format!("cannot find a free port: {error}"));
-    for _try in 0..100 {
-        let stream = host.listen(local(0)).await.map_err(failed)?;
-        let at = stream.local_addr().map_err(failed)?;
-        if let Ok(datagram) = host.datagram(at) {
-            held.push((stream, Box::new(datagram)));
-            return Ok(at.port());
-        }
-    }
-    Err(Failure::failed("cannot find a port that is free for TCP and UDP"))
-}
-
-/// Both sockets of a port; nothing is done with them but holding them.
-type Held = (Box<dyn Listener>, Box<dyn Any + Send>);
+/// The first port of a block; nothing is done with it but holding it.
+type Claim = Arc<dyn Listener>;
 
 const fn local(port: u16) -> SocketAddr {
     SocketAddr::new(std::net::IpAddr::V4(Ipv4Addr::LOCALHOST), port)
@@ -258,10 +257,22 @@ mod tests {
     use super::*;
 
     #[tokio::test]
+    async fn meshes_that_have_not_started_yet_share_no_port() {
+        let (host, mut layouts) = (Host::real(), Vec::new());
+        for _mesh in 0..100 {
+            layouts.push(Layout::choose(&host, tempfile::tempdir().unwrap().path(), Some(0)).await.unwrap());
+        }
+        let edges = layouts.iter().flat_map(|layout| &layout.edges);
+        let ports: std::collections::BTreeSet<_> =
+            edges.flat_map(|edge| [edge.mesh, edge.secure, edge.plain]).collect();
+        assert_eq!(ports.len(), 900);
+    }
+
+    #[tokio::test]
     async fn a_taken_port_is_named_with_whose_it_was_to_be() {
         let host = Host::real();
         let home = tempfile::tempdir().unwrap();
-        let free = Ports::free(&host).await.unwrap();
+        let (free, _claim) = Ports::free(&host).await.unwrap();
         let text = serde_json::to_string(&free).unwrap();
         files::write(&home.path().join(PORTS), &text, Readers::All).unwrap();
         let squatter = host.listen(local(free.secure[1])).await.unwrap();
