@@ -81,8 +81,9 @@ across() { # region, model, checks that its API cannot serve
         SKIP="models embeddings audio audio_stream bad_key ${3:-}"
 }
 across eu smollm2-135m
-across ap by-messages
-across us by-responses
+# At these two doors llama.cpp passes over a schema, also when it is asked directly.
+across ap by-messages json_schema
+across us by-responses json_schema
 across ap by-mapping "tools tools_stream tools_json_schema json_schema"
 
 # A proxy must pass a stream on as it comes: several reads, the first well before the last.

@@ -305,6 +305,12 @@ pub fn text(path: &Path) -> String {
     String::from_utf8_lossy(&read(path)).into_owned()
 }
 
+/// A file that a node begins when it has something to write, such as its records.
+#[must_use]
+pub fn text_so_far(path: &Path) -> String {
+    if path.exists() { text(path) } else { String::new() }
+}
+
 /// Writes a file of the mesh anew.
 pub fn rewrite(path: &Path, text: &str) {
     std::fs::write(path, text).unwrap();

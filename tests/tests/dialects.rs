@@ -294,7 +294,7 @@ async fn recorded(mesh: &Mesh, answer: &Answer) -> Value {
 
 /// All that it wrote.
 fn records(mesh: &Mesh) -> Vec<Value> {
-    let text = tests::mesh::text(&mesh.dir().join("mesh/records/edge-eu/calls-0.jsonl"));
+    let text = tests::mesh::text_so_far(&mesh.dir().join("mesh/records/edge-eu/calls-0.jsonl"));
     text.lines().filter_map(|line| serde_json::from_str(line).ok()).collect()
 }
 

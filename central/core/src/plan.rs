@@ -9,10 +9,10 @@ use base::{Epoch, RegionName};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use settings::Fault;
-use wire::catalog::{Catalog, Change, Object, ObjectId, Scope};
+use wire::catalog::{Auth, Catalog, Change, DEFAULT_KEY, Object, ObjectId, Provider, Scope};
 
 use crate::KeyOf;
-use crate::catalog::{changes, check, unsealed};
+use crate::catalog::{Problem, changes, check, unsealed};
 use crate::files::{Credential, Parsed, accounts, export_object};
 
 /// What files would change.
@@ -100,9 +100,13 @@ pub fn resolve(current: &Catalog, parsed: Parsed, prune: bool, known: &Known) ->
     }
     keep_budget_numbers(current, &mut next);
     let sealed = |of: &KeyOf| {
-        known.sealed.contains(of) || parsed.credentials.iter().any(|credential| credential.of == *of)
+        // What is sealed cannot be checked against another scheme, and was not meant for another token endpoint.
+        let [before, after] =
+            [current, &next].map(|catalog| catalog.providers.get(&of.provider).map(|of| &of.auth));
+        let stays = known.sealed.contains(of) && (before.is_none() || before == after);
+        stays || parsed.credentials.iter().any(|credential| credential.of == *of)
     };
-    let problems = check(&next).into_iter().chain(unsealed(&next, sealed));
+    let problems = check(&next).into_iter().chain(unsealed(&next, sealed)).chain(unproven(&next, sealed));
     let faults: Vec<Fault> = problems.map(|problem| parsed.place(&problem)).collect();
     let changes = changes(current, &next);
     let before: BTreeMap<ObjectId, Object> = current.objects().map(|object| (object.id(), object)).collect();
@@ -119,6 +123,22 @@ pub fn resolve(current: &Catalog, parsed: Parsed, prune: bool, known: &Known) ->
         credentials: parsed.credentials.iter().map(|credential| credential.of.clone()).collect(),
     };
     Resolved { plan, changes, credentials: parsed.credentials, faults }
+}
+
+/// Providers with a scheme of authentication, and no credential for it.
+fn unproven(catalog: &Catalog, sealed: impl Fn(&KeyOf) -> bool) -> impl Iterator<Item = Problem> {
+    let has_one = move |provider: &Provider| {
+        DEFAULT_KEY.parse().is_ok_and(|key| sealed(&KeyOf { provider: provider.name.clone(), key }))
+    };
+    let lacking = catalog
+        .providers
+        .values()
+        .filter(move |of| of.auth != Auth::Dialect && of.keys.is_empty() && !has_one(of));
+    lacking.map(|provider| Problem {
+        object: ObjectId::Provider(provider.name.clone()),
+        field: "credential".to_owned(),
+        what: "is required where `auth` is new or changes; give it, or `keys`".to_owned(),
+    })
 }
 
 /// Files do not know budgets' numbers; without this, every budget would seem changed.

@@ -76,7 +76,9 @@ fn a_key_keeps_the_credential_that_is_sealed_and_a_new_one_needs_its_own() {
         "providers: [{name: vendor, base_url: 'https://v.example', keys: [{name: team-a}, {name: team-c}]}]";
     assert_eq!(
         faults(&Catalog::default(), text),
-        ["mesh.yaml:1:82: providers[0].keys[1].credential: key team-c has no credential yet; give it one"]
+        [
+            "mesh.yaml:1:82: providers[0].keys[1].credential: key team-c has no credential yet; give it one (again, where `auth` changes)"
+        ]
     );
     let kept = resolved(&Catalog::default(), &text.replace("team-c", "team-b"), false);
     assert!(kept.faults.is_empty() && kept.credentials.is_empty());
@@ -383,15 +385,15 @@ fn every_preset_and_scheme_reads_and_is_shown_as_it_can_be_applied_again() {
         let auth =
             own_auth.iter().find(|(of, _auth)| of == name).map(|(_of, auth)| format!(", auth: {auth}"));
         format!(
-            "providers: [{{name: p, preset: {name}, base_url: 'https://p.example'{}}}]\n\
-             models: [{{name: m, preset: {name}, provider: p, output_cap: 9}}]",
+            "providers: [{{name: vendor, keys: [{{name: team-a}}], preset: {name}, base_url: 'https://p.example'{}}}]\n\
+             models: [{{name: m, preset: {name}, provider: vendor, output_cap: 9}}]",
             auth.unwrap_or_default()
         )
     };
     for text in presets.as_object().unwrap().keys().map(of_preset).chain([PRIVATE.to_owned()]) {
         let catalog = applied(&Catalog::default(), &text);
         let shown = files::export(&catalog).to_string();
-        assert_eq!(applied(&Catalog::default(), &shown), catalog, "{shown}");
+        assert_eq!(resolved(&catalog, &shown, true).changes, [], "{shown}");
         assert!(!shown.contains("example-secret"));
     }
 }
@@ -416,6 +418,8 @@ fn an_api_that_cannot_be_called_bounded_or_trusted_is_refused_at_its_place() {
         ("finish: /why, ", "", "mapping.stream.finish: nothing tells a whole stream"),
         ("/result/utterance", "result.utterance", "mapping.answer.text: must be a JSON Pointer"),
         ("LIMIT: length", "LIMIT: long", "mapping.finish.LIMIT: unknown value `long`"),
+        ("credential:", "#", "providers[0].credential: is required"),
+        ("request: {", "request: {set: {knobs: 1}, ", "could undo the cap"),
         ("chat_path", "stream_path", "request.chat_path: is required"),
         (
             "request: {",
@@ -430,4 +434,13 @@ fn an_api_that_cannot_be_called_bounded_or_trusted_is_refused_at_its_place() {
             "{bad}: {faults:?}"
         );
     }
+}
+
+#[test]
+fn a_sealed_credential_is_not_taken_into_another_scheme() {
+    let text = "providers: [{name: vendor, preset: groq, keys: [{name: team-a}]}]";
+    let current = applied(&Catalog::default(), text);
+    assert!(faults(&current, text).is_empty());
+    let other = text.replace("groq", "groq, auth: {scheme: oauth2, token_url: 'https://other.example'}");
+    assert!(faults(&current, &other)[0].contains("credential"));
 }

@@ -301,7 +301,12 @@ fn a_key_that_goes_takes_its_credential_along_and_none_comes_without() {
         log.apply(Command::ChangeCatalog(change)).reply
     };
     let Reply::Refused(Refusal::Invalid(why)) = put(&mut log, &["a", "b"], &["a"]) else { panic!() };
-    assert_eq!(why, ["provider p: keys[1].credential: key b has no credential yet; give it one"]);
+    assert_eq!(
+        why,
+        [
+            "provider p: keys[1].credential: key b has no credential yet; give it one (again, where `auth` changes)"
+        ]
+    );
     assert!(matches!(put(&mut log, &["a"], &["a", "b"]), Reply::Refused(Refusal::Invalid(_))));
     assert!(matches!(put(&mut log, &["a", "b"], &["a", "b"]), Reply::Changed(_)));
     assert!(matches!(put(&mut log, &["a"], &[]), Reply::Changed(_)));

@@ -42,7 +42,10 @@ pub(crate) const fn fidelity(facet: Facet) -> Fidelity {
         }
         Facet::ThoughtText => Dropped("this API takes only thoughts that it signed"),
         Facet::ImageUrl | Facet::FileUrl | Facet::StoredMedia => Refused(block::SEND_BYTES),
-        Facet::JsonObject | Facet::Answers | Facet::Logprobs => {
+        Facet::JsonObject => {
+            Refused("asks for any JSON, which this model's API cannot promise; give a schema")
+        }
+        Facet::Answers | Facet::Logprobs => {
             Refused("is not taken by this model's API; leave it out or ask a model that takes it")
         }
         Facet::SpeakerName

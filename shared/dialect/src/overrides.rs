@@ -9,11 +9,7 @@ use wire::catalog::Overrides;
 /// `body` under `overrides`. What is no object is left alone.
 #[must_use]
 pub fn overridden(body: &Bytes, overrides: &Overrides) -> Bytes {
-    let untouched = overrides.cap_field.is_none()
-        && overrides.rename.is_empty()
-        && overrides.remove.is_empty()
-        && overrides.set.is_empty();
-    if untouched {
+    if !overrides.changes_body() {
         body.clone()
     } else {
         rebuilt(body, overrides).map_or_else(|_no_object| body.clone(), Bytes::from)

@@ -165,9 +165,13 @@ impl Miss {
         Self { verdict, message, status: None, said: why.to_string().into(), body: None, wait_ms: None }
     }
 
-    /// Without the secrets that the upstream repeated.
-    fn scrubbed(self, proof: Option<&Proof>) -> Self {
+    /// Of a request with `proof`: without the secrets that the upstream repeated. A token that it refused in other words than a 401
+    /// is not sent again either.
+    fn after(self, proof: Option<&Proof>) -> Self {
         let Some(proof) = proof else { return self };
+        if self.verdict.code == Code::UpstreamAuth {
+            proof.refused();
+        }
         let text = |text: &str| String::from_utf8_lossy(&proof.scrubbed(text.as_bytes())).into_owned();
         let body = self.body.as_ref().map(|body| proof.scrubbed(body));
         Self { message: text(&self.message).into(), said: text(&self.said).into(), body, ..self }
@@ -220,11 +224,11 @@ impl Attempt<'_> {
         let source = Source::new(Opened { connection, incoming, lease, timer, limits, keeping, sent });
         let status = parts.status.as_u16();
         if !parts.status.is_success() {
-            return Err(self.refusal(source, status, &parts.headers).await.scrubbed(proof.as_ref()));
+            return Err(self.refusal(source, status, &parts.headers).await.after(proof.as_ref()));
         }
         let mut headers = parts.headers;
         let content =
-            self.content(source, &headers, trial).await.map_err(|miss| miss.scrubbed(proof.as_ref()))?;
+            self.content(source, &headers, trial).await.map_err(|miss| miss.after(proof.as_ref()))?;
         headers::for_caller(&mut headers);
         if let Some(proof) = &proof {
             proof.scrub(&mut headers);
@@ -268,7 +272,11 @@ impl Attempt<'_> {
             )
             .await;
         let proof = proof.unwrap_or_else(|_late| Err(NoToken::unavailable("the call's time ran out")));
-        proof.map(Some).map_err(|why| Miss::no_token(&why))
+        proof.map(Some).map_err(|why| {
+            let (provider, key) = (&lease.instance().spec.name, lease.key().map(Name::as_str));
+            tracing::warn!(%provider, key, %why, "a call cannot be authenticated");
+            Miss::no_token(&why)
+        })
     }
 
     /// Sends the request and waits for the answer's head. A kept connection that turns out to be closed within

@@ -5,8 +5,8 @@ use std::fmt;
 
 use base::{ModelName, Name};
 use wire::catalog::{
-    Budget, Catalog, Dialect, Group, Key, Limits, Mode, Model, ObjectId, Operation, Provider, Replica, Route,
-    Scope, Strategy, Tenant, Timeouts,
+    Budget, Catalog, Dialect, Group, Key, Limits, Mode, Model, ObjectId, Operation, Overrides, Provider,
+    Replica, Route, Scope, Strategy, Tenant, Timeouts,
 };
 
 use super::url;
@@ -69,7 +69,7 @@ pub fn unsealed(catalog: &Catalog, sealed: impl Fn(&KeyOf) -> bool) -> Vec<Probl
         (!sealed(&of)).then(|| Problem {
             object: ObjectId::Provider(provider.clone()),
             field: format!("keys[{at}].credential"),
-            what: format!("key {key} has no credential yet; give it one"),
+            what: format!("key {key} has no credential yet; give it one (again, where `auth` changes)"),
         })
     };
     keys.filter_map(lacks).collect()
@@ -276,6 +276,11 @@ impl Report<'_> {
         let provider = model.provider.as_ref().and_then(|name| self.catalog.providers.get(name));
         let providers_path =
             model.replicas.is_empty() && provider.is_some_and(|of| of.request.chat_path.is_some());
+        let mut requests = provider.map(|of| &of.request).into_iter().chain([&*model.request]);
+        if model.mapping.is_some() && requests.any(Overrides::changes_body) {
+            let what = "or its provider's changes the body, which could undo the cap; write the body in `mapping.call` alone";
+            self.add(id, "request", what);
+        }
         match (model.dialect == Dialect::Mapped, model.mapping.is_some()) {
             (true, false) => self.add(id, "mapping", "is required with `dialect: mapped`; describe the API"),
             (false, true) => self.add(id, "mapping", "is read with `dialect: mapped` only; add that"),

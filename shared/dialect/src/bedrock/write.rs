@@ -17,7 +17,7 @@ pub(crate) fn write_call(call: &Call, losses: &mut Losses) -> Result<Value, Unfi
         ("maxTokens", json!(call.max_tokens)),
         ("temperature", json!(call.sampling.temperature)),
         ("topP", json!(call.sampling.top_p)),
-        ("stopSequences", list(call.stops.clone())),
+        ("stopSequences", list(call.stops.iter().filter(|stop| !stop.is_empty()).cloned().collect())),
     ]);
     Ok(object([
         ("system", system),

@@ -102,6 +102,16 @@ async fn a_client_that_is_refused_costs_nothing_and_is_told_to_operators() {
     assert!(world.egress.keys()[0].suspended.is_some());
 }
 
+#[tokio::test(start_paused = true)]
+async fn a_token_that_is_refused_within_a_success_is_not_probed_with() {
+    let model = |nth| ok(if nth == 0 { r#"{"error":{"code":401}}"# } else { ANSWER });
+    let world = World::start(|nth| vec![token(nth)], model).await;
+    assert!(ask(&world.egress, false).await.is_err());
+    world.host.sleep(secs(21)).await;
+    assert!(ask(&world.egress, false).await.is_ok());
+    assert_eq!(tokens(&world.model), "01");
+}
+
 struct World {
     host: Host,
     issuer: Fake,

@@ -26,6 +26,12 @@ pub struct Overrides {
 }
 
 impl Overrides {
+    /// Whether they say anything of the body.
+    #[must_use]
+    pub fn changes_body(&self) -> bool {
+        self.cap_field.is_some() || !self.rename.is_empty() || !self.remove.is_empty() || !self.set.is_empty()
+    }
+
     /// These, and those of `below` where these say nothing.
     #[must_use]
     pub fn over(&self, below: &Self) -> Self {
