@@ -371,7 +371,7 @@ fn explained(mesh: &Mesh, refused: &Answer) -> Value {
 async fn recorded(mesh: &Mesh, answer: &Answer) -> Value {
     let records = mesh.dir().join("mesh/records/edge-eu/calls-0.jsonl");
     until("the record is written", async || {
-        let text = tests::mesh::text(&records);
+        let text = tests::mesh::text_so_far(&records);
         let mut records = text.lines().filter_map(|line| serde_json::from_str::<Value>(line).ok());
         records.find(|record| record["request"] == request(answer))
     })
