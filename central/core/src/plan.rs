@@ -106,7 +106,8 @@ pub fn resolve(current: &Catalog, parsed: Parsed, prune: bool, known: &Known) ->
         let stays = known.sealed.contains(of) && (before.is_none() || before == after);
         stays || parsed.credentials.iter().any(|credential| credential.of == *of)
     };
-    let problems = check(&next).into_iter().chain(unsealed(&next, sealed)).chain(unproven(&next, sealed));
+    let problems =
+        check(&next).into_iter().chain(unsealed(&next, sealed)).chain(unproven(current, &next, sealed));
     let faults: Vec<Fault> = problems.map(|problem| parsed.place(&problem)).collect();
     let changes = changes(current, &next);
     let before: BTreeMap<ObjectId, Object> = current.objects().map(|object| (object.id(), object)).collect();
@@ -125,15 +126,21 @@ pub fn resolve(current: &Catalog, parsed: Parsed, prune: bool, known: &Known) ->
     Resolved { plan, changes, credentials: parsed.credentials, faults }
 }
 
-/// Providers with a scheme of authentication, and no credential for it.
-fn unproven(catalog: &Catalog, sealed: impl Fn(&KeyOf) -> bool) -> impl Iterator<Item = Problem> {
+/// Providers that have a scheme of authentication, or lose theirs, and no credential for that: a secret that signed requests
+/// would else be sent as it is.
+fn unproven(
+    current: &Catalog,
+    catalog: &Catalog,
+    sealed: impl Fn(&KeyOf) -> bool,
+) -> impl Iterator<Item = Problem> {
     let has_one = move |provider: &Provider| {
         DEFAULT_KEY.parse().is_ok_and(|key| sealed(&KeyOf { provider: provider.name.clone(), key }))
     };
-    let lacking = catalog
-        .providers
-        .values()
-        .filter(move |of| of.auth != Auth::Dialect && of.keys.is_empty() && !has_one(of));
+    let needs_one = |of: &Provider| {
+        current.providers.get(&of.name).into_iter().chain([of]).any(|of| of.auth != Auth::Dialect)
+    };
+    let lacking =
+        catalog.providers.values().filter(move |of| needs_one(of) && of.keys.is_empty() && !has_one(of));
     lacking.map(|provider| Problem {
         object: ObjectId::Provider(provider.name.clone()),
         field: "credential".to_owned(),

@@ -444,3 +444,12 @@ fn a_sealed_credential_is_not_taken_into_another_scheme() {
     let other = text.replace("groq", "groq, auth: {scheme: oauth2, token_url: 'https://other.example'}");
     assert!(faults(&current, &other)[0].contains("credential"));
 }
+
+#[test]
+fn a_secret_that_signed_requests_is_not_sent_as_a_key_when_its_scheme_goes() {
+    let file = |more: &str| format!("providers: [{{name: p, base_url: 'https://p.example'{more}}}]");
+    let current =
+        applied(&Catalog::default(), &file(", preset: bedrock, auth: {region: r}, credential: 'id:secret'"));
+    assert!(faults(&current, &file(""))[0].contains("providers[0].credential: is required"));
+    assert!(faults(&current, &file(", credential: key")).is_empty());
+}
