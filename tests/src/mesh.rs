@@ -263,6 +263,16 @@ impl Drop for Mesh {
         if std::thread::panicking() {
             // What `up` saw may tell why the test failed.
             drop(std::io::stderr().write_all(&read(&self.dir.path().join(REMARKS))));
+            for node in self.facts.nodes.clone() {
+                if let Some((code, log)) = self.ended(&node.name) {
+                    let last = log.lines().next_back().unwrap_or_default();
+                    drop(writeln!(
+                        std::io::stderr(),
+                        "{}, started again, ended with {code}: {last}",
+                        node.name
+                    ));
+                }
+            }
         }
         for child in &mut self.restarted {
             // It may be gone already.
@@ -290,9 +300,23 @@ impl Drop for Twin {
     }
 }
 
-/// Kills one of a mesh's processes with SIGKILL.
+/// Kills one of a mesh's processes with SIGKILL, and returns when it is gone. A thread that waits for the disk dies only when
+/// the disk is done, and until then the process keeps its ports and locks from a successor.
 pub fn kill(pid: u32) {
     signal(pid, "KILL");
+    let host = seam::Host::real();
+    let begun = host.now();
+    while lives(pid) {
+        assert!(host.now().since(begun).as_secs() < 60, "process {pid} does not die");
+        std::thread::yield_now();
+    }
+}
+
+/// Whether any thread of a process is more than a zombie (`proc_pid_stat(5)`).
+fn lives(pid: u32) -> bool {
+    let threads = std::fs::read_dir(format!("/proc/{pid}/task")).into_iter().flatten().flatten();
+    let mut states = threads.filter_map(|thread| std::fs::read_to_string(thread.path().join("stat")).ok());
+    states.any(|stat| stat.rsplit_once(") ").is_some_and(|(_name, state)| !state.starts_with(['Z', 'X'])))
 }
 
 fn signal(pid: u32, name: &str) {
