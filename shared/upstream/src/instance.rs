@@ -97,7 +97,7 @@ pub struct Instance {
 enum State {
     In { failures: u32, from: Mono },
     Out { until: Mono, round: u32 },
-    Probing { serial: u64, stale: Mono, round: u32 },
+    Probing { first: u64, serial: u64, stale: Mono, round: u32 },
 }
 
 impl Instance {
@@ -158,7 +158,8 @@ impl Instance {
         let serial = self.serial;
         if let State::Out { round, .. } | State::Probing { round, .. } = self.state {
             let stale = if base::mutant!(BreakerStuck) { Mono::FAR } else { now + OUT.wait(round, draw) };
-            self.state = State::Probing { serial, stale, round };
+            let first = if let State::Probing { first, .. } = self.state { first } else { serial };
+            self.state = State::Probing { first, serial, stale, round };
         }
         Some(Ticket { serial, tokens, free })
     }
@@ -186,7 +187,10 @@ impl Instance {
             stuck @ State::Probing { .. } if health == Health::Unknown && base::mutant!(BreakerStuck) => {
                 stuck
             }
-            State::Probing { serial, round, .. } if serial == ticket.serial => {
+            // A model that takes longer than the wait is overtaken by the next probe each time, and is healthy all the same.
+            State::Probing { first, serial, round, .. }
+                if serial == ticket.serial || (health == Health::Good && ticket.serial >= first) =>
+            {
                 after_probe(round, health, now, draw)
             }
             elsewhere @ (State::Out { .. } | State::Probing { .. }) => elsewhere,
@@ -285,7 +289,7 @@ mod tests {
 
     /// Case B099: a probe that was cancelled, got a 400, or hangs holds nothing up.
     #[test]
-    fn a_probe_without_a_verdict_frees_its_slot() {
+    fn b099_a_probe_without_a_verdict_frees_its_slot() {
         let mut instance = out();
         call(&mut instance, at(500), Health::Unknown);
         let hung = instance.take(0, at(501), 0).unwrap();
@@ -295,6 +299,15 @@ mod tests {
         instance.end(&next, Health::Good, at(1003), 0);
         assert!(instance.is_in());
         assert_eq!(instance.outstanding(), 0);
+    }
+
+    #[test]
+    fn b099_a_probe_that_answers_after_the_next_began_brings_the_instance_back() {
+        let mut instance = out();
+        let slow = instance.take(0, at(500), 0).unwrap();
+        let _next = instance.take(0, at(1000), 0).unwrap();
+        instance.end(&slow, Health::Good, at(2500), 0);
+        assert!(instance.is_in());
     }
 
     #[test]
