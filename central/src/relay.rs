@@ -80,6 +80,8 @@ fn upstreams(catalog: &Catalog, open: impl Fn(&KeyOf) -> Option<Credential>) -> 
             dialect: model.dialect,
             adapter: Adapter::of(model.dialect, model.mapping.as_ref()),
             request: model.request.over(&provider.request),
+            schema: Arc::clone(&model.schema),
+            tokens_per_s: model.audio.and_then(|audio| audio.tokens_per_s),
             upstream_model: model.upstream_name().to_owned(),
             origin: origin.clone(),
             keys: keys.clone(),

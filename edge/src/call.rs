@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
 use base::{Code, KeyHash, Mono, Name, RegionName, RequestId};
+use bytes::Bytes;
 use dialect::Api;
 use edge_core::limits::Ask;
 use egress::Room;
@@ -15,6 +16,7 @@ use http::{HeaderMap, HeaderName, Request, Response};
 use seam::{Host, Late, Stop};
 use telemetry::record::{Recorder, Sampling};
 use telemetry::trace::{Context, Tracer};
+use wire::catalog::Operation;
 use wire::idempotency::{Claim, Key};
 
 use crate::admission::{self, Denied, Level, Permit};
@@ -25,11 +27,14 @@ use crate::counting::Counting;
 use crate::debug;
 use crate::dice::Dice;
 use crate::dispatch::{Begun, Dispatcher};
+use crate::doors::{self, Door};
 use crate::hall::Hall;
 use crate::idempotency::{self, Entry, Idempotency, Replayed};
 use crate::identity;
 use crate::ingress::{self, Allowed, Answer, Arrival, Asks, Flows, Upload, Verb, Via, Wanted};
+use crate::kept::{self, Kept};
 use crate::metrics::Counters;
+use crate::multipart::Multipart;
 use crate::pages;
 use crate::passes::{Passes, Wish};
 use crate::peers::Calls;
@@ -72,6 +77,7 @@ pub(crate) struct Edge {
     pub(crate) recorder: Recorder,
     pub(crate) refusals: Refusals,
     pub(crate) idempotency: Arc<Idempotency>,
+    pub(crate) kept: Kept,
     /// The scenarios that receipts tell.
     pub(crate) scenarios: Scenarios,
     pub(crate) sampling: Sampling,
@@ -94,19 +100,32 @@ pub(crate) async fn handle(edge: Arc<Edge>, request: Request<Upload>, via: Arc<V
     let id = RequestId::new(edge.host.wall(), edge.dice.draw_wide());
     let (head, body) = request.into_parts();
     let form = ingress::form(&head.uri, &head.headers);
-    let wanted = ingress::bounded(&head, edge.guard.header_bytes)
-        .and_then(|()| ingress::wanted(&head.method, &head.uri, form, &via));
+    let wanted =
+        ingress::bounded(&head, edge.guard.header_bytes).and_then(|()| match ingress::entrance(&head) {
+            Some(entrance) => Ok(Wanted::Door(entrance)),
+            None => ingress::wanted(&head.method, &head.uri, form, &via),
+        });
     // Only Gemini's API has keys in its URLs.
     let query = ingress::query(&head.uri).filter(|_pair| form.api == Api::Gemini);
     let key = identity::sent(&head.headers, query);
     let handled = match wanted {
         Ok(Wanted::Call(asks)) => {
             let (debug, verb) = (ingress::asks_debug(&head.headers, &head.uri), asks.verb);
+            let resumable = key.ok().filter(|_key| kept::is_resumable(&head.headers));
             match arrive(&edge, (id, key), asks, &via, head.headers) {
                 Ok(arrival) if verb == Verb::Count => count::answer(&edge, arrival, body).await,
-                Ok(arrival) => call(&edge, Arrival { debug, ..arrival }, body).await,
+                Ok(arrival) => {
+                    call(&edge, Arrival { debug, ..arrival }, body).await.map(|response| match resumable {
+                        Some(key) => kept::resumable(&edge, id, key, response),
+                        None => response,
+                    })
+                }
                 Err(rejection) => Err(rejection),
             }
+        }
+        Ok(Wanted::Door(entrance)) => {
+            let door = Door { edge: Arc::clone(&edge), request: id, key, via: Arc::clone(&via), head };
+            Box::pin(door.enter(entrance, body)).await
         }
         Ok(Wanted::Models) => pages::models(&edge, key, form.api),
         Ok(Wanted::Model(name)) => pages::model(&edge, key, form.api, &name),
@@ -133,7 +152,7 @@ pub(crate) async fn handle(edge: Arc<Edge>, request: Request<Upload>, via: Arc<V
 }
 
 /// The request is a call: it takes one of the node's places before a byte of its body is read.
-fn arrive(
+pub(crate) fn arrive(
     edge: &Edge,
     (request, key): (RequestId, Result<KeyHash, identity::Unknown>),
     asks: Asks,
@@ -188,7 +207,11 @@ fn trace(edge: &Edge, headers: &HeaderMap) -> (Context, Option<u64>) {
 }
 
 /// The stages of a call, in order.
-async fn call(edge: &Arc<Edge>, mut arrival: Arrival, body: Upload) -> Result<Response<Answer>, Rejection> {
+pub(crate) async fn call(
+    edge: &Arc<Edge>,
+    mut arrival: Arrival,
+    body: Upload,
+) -> Result<Response<Answer>, Rejection> {
     let host = &edge.host;
     // Who calls: before anything of the body is read, so that nobody unknown sends much.
     let caller = match identity::identify(arrival.key, &edge.snapshots, host.now()) {
@@ -257,7 +280,10 @@ async fn answered(
     route: Route,
     account: Account,
 ) -> Result<Response<Answer>, Rejection> {
-    let (host, stream, form) = (&edge.host, call.stream(), call.form());
+    if call.operation() == Operation::Realtime {
+        return Box::pin(doors::realtime(edge, call, route, account)).await;
+    }
+    let (host, stream, form) = (&edge.host, call.stream() && call.operation().has_events(), call.form());
     let mut dispatching: Dispatching = Box::pin(dispatch(Arc::clone(edge), call, route, account));
     if !stream {
         let (dispatched, account) = dispatching.await;
@@ -283,7 +309,7 @@ impl Entering<'_> {
     async fn admitted(&mut self, body: Upload) -> Result<ControlFlow<Replayed, Admitted>, Rejection> {
         let Self { edge, arrival, caller, known, .. } = self;
         let host = &edge.host;
-        let mut call = read(edge, arrival, body, known).await?;
+        let mut call = read(edge, (arrival, caller), body, known).await?;
         // Whether it was made before: ahead of limits and budgets, which the first call may have used up.
         if let Some((hash, fingerprint)) = arrival.idempotency_key.zip(known.fingerprint) {
             let principal = caller.principal();
@@ -318,20 +344,32 @@ impl Entering<'_> {
 /// What is asked: the body, whole and within bounds.
 pub(crate) async fn read(
     edge: &Edge,
-    arrival: &Arrival,
+    (arrival, caller): (&Arrival, &identity::Caller),
     body: Upload,
     known: &mut Known,
 ) -> Result<Call, Rejection> {
-    let guard = &edge.guard;
-    convert::readable(&arrival.headers)?;
-    let announced = arrival.headers.get(CONTENT_LENGTH).and_then(|value| value.to_str().ok()?.parse().ok());
-    let allowed = Allowed { limit: guard.body_bytes, within: guard.body_time, room: &edge.bodies };
-    let body = body.read(&edge.host, announced, allowed).await?;
-    known.bytes_in = body.len() as u64;
-    known.fingerprint = arrival.idempotency_key.map(|_key| idempotency::fingerprint(&arrival.asks, &body));
-    let call = convert::read(&arrival.asks, body)?;
+    let (asks, headers) = (&arrival.asks, &arrival.headers);
+    let fingerprint = |body: &[u8]| arrival.idempotency_key.map(|_key| idempotency::fingerprint(asks, body));
+    let mut call = if convert::is_multipart(arrival.operation, headers) {
+        let form = Box::pin(Multipart::read(edge, headers, body)).await?;
+        (known.bytes_in, known.fingerprint) = (form.size(), fingerprint(form.digest()));
+        Box::pin(convert::read_multipart(asks, form)).await?
+    } else {
+        convert::readable(headers)?;
+        let body = whole(edge, headers, body).await?;
+        (known.bytes_in, known.fingerprint) = (body.len() as u64, fingerprint(&body));
+        convert::read_whole(asks, headers, body)?
+    };
+    call.resolve(caller.snapshot().offers())?;
     (known.asked, known.stream) = (call.model().parse().ok(), call.stream());
     Ok(call)
+}
+
+/// A body that is held in memory.
+pub(crate) async fn whole(edge: &Edge, headers: &HeaderMap, body: Upload) -> Result<Bytes, Rejection> {
+    let announced = headers.get(CONTENT_LENGTH).and_then(|value| value.to_str().ok()?.parse().ok());
+    let allowed = Allowed { limit: edge.guard.body_bytes, within: edge.guard.body_time, room: &edge.bodies };
+    Ok(body.read(&edge.host, announced, allowed).await?)
 }
 
 impl Drop for Entering<'_> {

@@ -35,6 +35,8 @@ pub struct Config {
     pub ingress: Vec<Ingress>,
     /// What protects this node from its callers.
     pub guard: Guard,
+    /// Uploads, stored files and batches.
+    pub files: Files,
     /// Call records.
     pub record: Record,
     /// Traces; `None`: not sent.
@@ -109,6 +111,8 @@ pub struct Guard {
     pub stall_time: Duration,
     /// Silence on an event stream after which a comment keeps it alive.
     pub keep_alive: Duration,
+    /// How long a resumable stream is kept without a reader.
+    pub resume_time: Duration,
 }
 
 impl Default for Guard {
@@ -125,6 +129,40 @@ impl Default for Guard {
             stall_time: Duration::from_secs(60),
             // Proxies and balancers commonly cut what is silent for 30 or 60 seconds.
             keep_alive: Duration::from_secs(10),
+            resume_time: Duration::from_secs(30),
+        }
+    }
+}
+
+/// What callers may put on the node's disk.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Files {
+    /// Where; `None`: `files` in the data directory.
+    pub directory: Option<PathBuf>,
+    /// Bytes of one multipart body.
+    pub upload_bytes: usize,
+    /// Until such a body is here.
+    pub upload_time: Duration,
+    /// Bytes of all those whose calls are in progress.
+    pub uploading_bytes: usize,
+    /// Bytes of all stored files, results of batches included.
+    pub stored_bytes: usize,
+    /// The same, of one tenant.
+    pub tenant_bytes: usize,
+    /// The hours of the day, in UTC, in which batches begin calls; `None`: all.
+    pub batch_hours: Option<Vec<u8>>,
+}
+
+impl Default for Files {
+    fn default() -> Self {
+        Self {
+            directory: None,
+            upload_bytes: 256 << 20,
+            upload_time: Duration::from_secs(600),
+            uploading_bytes: 4 << 30,
+            stored_bytes: 8 << 30,
+            tenant_bytes: 2 << 30,
+            batch_hours: None,
         }
     }
 }

@@ -6,19 +6,25 @@
 //! it cannot express is refused by the field's name, or dropped and told.
 
 mod foreign;
+mod media;
+mod tensors;
+mod write;
 
 use std::collections::BTreeSet;
 use std::time::Duration;
 
 use base::Tokens;
 use bytes::Bytes;
-use dialect::canon::{self, Losses, Unfit};
+use dialect::canon::{Losses, Unfit};
 use dialect::gemini::Batch;
+use dialect::gemini::Framing;
 use dialect::openai::responses::Echo;
-use dialect::openai::{self, Ask, BadRequest, Encoding, Facts, Media, Off, Patch};
-use dialect::{Adapter, Api, Form, Place, Target};
+use dialect::openai::{self, Ask, BadRequest, Facts, Media};
+use dialect::wav::BadAudio;
+use dialect::{Api, Form};
 use edge_core::bound::{Bound, Size};
-use edge_core::plan::{Attempt, Offer, Path};
+use edge_core::plan::{Attempt, Offer, Offers, Path};
+use egress::Payload;
 use http::HeaderMap;
 use http::header::{CONTENT_ENCODING, CONTENT_TYPE, HeaderValue, TRANSFER_ENCODING};
 use seam::Host;
@@ -29,15 +35,20 @@ use wire::catalog::{Dialect, Feature, Model, Operation, Timeouts};
 use crate::counting::{Counting, Said};
 use crate::identity::Caller;
 use crate::ingress::{Arrival, Asks, Verb};
+use crate::multipart::Multipart;
+use crate::rejection::Rejection;
 use crate::translate::Telling;
 use foreign::Foreign;
+use media::Files;
+use tensors::Tensors;
+use write::Written;
 
 /// Tokens that OpenAI's template puts around a message, its role included, and before the answer (OpenAI cookbook, "How to
 /// count tokens with tiktoken").
 const MESSAGE: u64 = 4;
 const REPLY: u64 = 3;
 
-/// A body that is no call.
+/// A body that is no call, or none for some model.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum Unreadable {
     /// It is not JSON by its header.
@@ -51,7 +62,10 @@ pub(crate) enum Unreadable {
     Body(#[source] BadRequest),
     /// It is no call of its API, or none that another could carry.
     #[error("the body is no call")]
-    Unfit(#[source] Unfit),
+    Unfit(#[from] Unfit),
+    /// It has a recording that cannot be used.
+    #[error("the recording cannot be used")]
+    Audio(#[from] BadAudio),
 }
 
 /// A call whose body was read.
@@ -63,11 +77,21 @@ pub(crate) struct Call {
     batch: Batch,
     /// What its caller said, where that was in another API than OpenAI's; `body` is its form in that one.
     foreign: Option<Foreign>,
+    /// What it has that is no JSON; `body` has its other fields.
+    attached: Option<Box<Attached>>,
+    /// The name that is offered, where it asks for a dated one that is not.
+    undated: Option<String>,
     body: Bytes,
     ask: Ask,
     said: Said,
     /// Features it uses that are off.
     off: BTreeSet<Feature>,
+}
+
+#[derive(Debug)]
+enum Attached {
+    Files(Files),
+    Tensors(Tensors),
 }
 
 /// How a call uses a feature.
@@ -84,6 +108,21 @@ pub(crate) enum Use {
 /// # Errors
 /// [`Unreadable`] says why not.
 pub(crate) fn readable(headers: &HeaderMap) -> Result<(), Unreadable> {
+    uncoded(headers)?;
+    if headers.get(CONTENT_TYPE).is_none_or(|value| is_json(value.as_bytes())) {
+        Ok(())
+    } else {
+        Err(Unreadable::MediaType)
+    }
+}
+
+/// Whether a call is to be read as a form. Edits of images may be JSON too.
+pub(crate) fn is_multipart(operation: Operation, headers: &HeaderMap) -> bool {
+    operation.hears() || (operation.takes_files() && readable(headers).is_err())
+}
+
+/// Whether the body comes as it is.
+pub(crate) fn uncoded(headers: &HeaderMap) -> Result<(), Unreadable> {
     let plain = |value: &HeaderValue| value.as_bytes().eq_ignore_ascii_case(b"identity");
     if headers.get(CONTENT_ENCODING).is_some_and(|value| !plain(value)) {
         return Err(Unreadable::Encoded);
@@ -92,10 +131,7 @@ pub(crate) fn readable(headers: &HeaderMap) -> Result<(), Unreadable> {
     if headers.get_all(TRANSFER_ENCODING).iter().any(|value| !is_chunked(value.as_bytes())) {
         return Err(Unreadable::Encoded);
     }
-    match headers.get(CONTENT_TYPE) {
-        Some(value) if !is_json(value.as_bytes()) => Err(Unreadable::MediaType),
-        Some(_) | None => Ok(()),
-    }
+    Ok(())
 }
 
 fn is_chunked(value: &[u8]) -> bool {
@@ -111,6 +147,23 @@ fn is_json(value: &[u8]) -> bool {
 ///
 /// # Errors
 /// [`Unreadable`] says what is wrong and how to mend it.
+pub(crate) fn read_whole(asks: &Asks, headers: &HeaderMap, body: Bytes) -> Result<Call, Unreadable> {
+    if asks.verb.operation() != Operation::Infer {
+        return read(asks, body);
+    }
+    let (tensors, fields) = Tensors::read(asks, headers, body)?;
+    Ok(Call { attached: Some(Box::new(Attached::Tensors(tensors))), ..read(asks, fields)? })
+}
+
+/// Reads a call from its form.
+pub(crate) async fn read_multipart(asks: &Asks, form: Multipart) -> Result<Call, Rejection> {
+    let files = Files::read(asks.verb.operation(), form).await?;
+    let mut call = read(asks, files.fields().to_string().into())?;
+    files.bound(&mut call.ask.facts);
+    Ok(Call { attached: Some(Box::new(Attached::Files(files))), ..call })
+}
+
+/// Reads a call that is JSON.
 pub(crate) fn read(asks: &Asks, body: Bytes) -> Result<Call, Unreadable> {
     let operation = asks.verb.operation();
     let (foreign, body) = match asks.form.api {
@@ -120,15 +173,13 @@ pub(crate) fn read(asks: &Asks, body: Bytes) -> Result<Call, Unreadable> {
             (Some(foreign), form)
         }
     };
-    let ask = match operation {
-        Operation::Chat => openai::scan_chat(&body),
-        Operation::Embeddings => openai::scan_embeddings(&body),
-    };
-    let ask = ask.map_err(Unreadable::Body)?;
+    let ask = openai::scan_call(operation, &body).map_err(Unreadable::Body)?;
     Ok(Call {
         operation,
         form: Form { include_usage: ask.include_usage, ..asks.form },
         batch: if asks.verb == Verb::EmbedBatch { Batch::Many } else { Batch::One },
+        attached: None,
+        undated: None,
         foreign,
         ask,
         body,
@@ -140,7 +191,35 @@ pub(crate) fn read(asks: &Asks, body: Bytes) -> Result<Call, Unreadable> {
 impl Call {
     /// The name asked for.
     pub(crate) fn model(&self) -> &str {
-        &self.ask.model
+        self.undated.as_ref().unwrap_or(&self.ask.model)
+    }
+
+    /// Finds its name among `offers`. A call that only its own API can carry is refused unless a model there speaks that.
+    pub(crate) fn resolve(&mut self, offers: &Offers) -> Result<(), Unfit> {
+        self.undated =
+            Some(offers.resolve(&self.ask.model)).filter(|name| *name != self.ask.model).map(str::to_owned);
+        let Some(unfit) = self.foreign.as_ref().and_then(Foreign::unfit) else { return Ok(()) };
+        let mut models = offers.find(self.model()).into_iter().flat_map(|offer| offer.candidates());
+        if models.any(|candidate| self.is_native(&candidate.model)) { Ok(()) } else { Err(unfit.clone()) }
+    }
+
+    /// Whether a model's answers are handed on in the caller's own API.
+    fn is_native(&self, model: &Model) -> bool {
+        match (self.form.api, model.dialect) {
+            (Api::Anthropic, Dialect::Anthropic) | (Api::Gemini, Dialect::Gemini) => {
+                self.operation == Operation::Chat
+            }
+            (_, Dialect::Anthropic | Dialect::Gemini) => false,
+            // An adapter's vectors are numbers, whatever was asked for.
+            (api, dialect) => {
+                api == Api::Openai && (dialect == Dialect::Openai || self.operation != Operation::Embeddings)
+            }
+        }
+    }
+
+    /// Whether its answer goes to the caller as it comes.
+    pub(crate) fn flows(&self) -> bool {
+        self.stream() || self.operation == Operation::Speech
     }
 
     /// What to do.
@@ -171,7 +250,11 @@ impl Call {
 
     /// Length of the body in bytes, as it came.
     pub(crate) fn len(&self) -> usize {
-        self.foreign.as_ref().map_or(self.body.len(), Foreign::len)
+        match self.attached.as_deref() {
+            Some(Attached::Files(files)) => files.len(),
+            Some(Attached::Tensors(tensors)) => tensors.len(),
+            None => self.foreign.as_ref().map_or(self.body.len(), Foreign::len),
+        }
     }
 
     /// Counts how much it says to the models that `offer` may come to.
@@ -180,7 +263,11 @@ impl Call {
     }
 
     /// How it uses a feature; `None`: not at all.
-    pub(crate) const fn uses(&self, feature: Feature) -> Option<Use> {
+    pub(crate) fn uses(&self, feature: Feature) -> Option<Use> {
+        // Of a call that could not be read, nothing can be ruled out.
+        if self.foreign.as_ref().is_some_and(|foreign| foreign.unfit().is_some()) {
+            return Some(Use::Needed);
+        }
         let uses = &self.ask.uses;
         match feature {
             Feature::Tools if uses.needs_tool => Some(Use::Needed),
@@ -206,33 +293,49 @@ impl Call {
     /// How large it is for a model.
     pub(crate) fn size(&self, model: &Model) -> Size {
         let facts = &self.ask.facts;
-        let images = u32::try_from(facts.images).unwrap_or(u32::MAX);
+        if self.operation == Operation::Infer {
+            return Size { input: Some(Tokens(0)), ..Size::default() };
+        }
+        let images = if self.operation.draws() {
+            self.ask.choices
+        } else {
+            u32::try_from(facts.images).unwrap_or(u32::MAX)
+        };
         let framing = match self.operation {
             Operation::Chat => MESSAGE.saturating_mul(facts.messages as u64).saturating_add(REPLY),
-            Operation::Embeddings => 0,
+            _no_messages => 0,
         };
         let media = media(facts, model);
         let likely_media = facts.media(media).unwrap_or_default();
         let likely = self.said.likely(model).saturating_add(Tokens(framing)).saturating_add(likely_media);
+        let likely = facts.characters.map_or(likely, |spoken| Tokens(spoken as u64));
         // What the model is sent beyond the call's form in OpenAI's API.
         let added = match model.dialect {
-            Dialect::Openai | Dialect::Responses => None,
-            Dialect::Anthropic | Dialect::Gemini | Dialect::Bedrock => {
-                self.foreign.as_ref().map(Foreign::thought_bytes)
-            }
+            Dialect::Anthropic | Dialect::Gemini | Dialect::Bedrock => self
+                .foreign
+                .as_ref()
+                .map(|foreign| foreign.unformed_bytes(self.is_native(model), facts.media_bytes)),
             Dialect::Mapped => {
                 model.mapping.as_ref().map(|mapping| dialect::added_bytes(mapping, facts.messages))
             }
+            _as_in_the_form => None,
         };
-        let input = facts
-            .token_bound(self.said.counted(model), media)
-            .map(|most| most.saturating_add(Tokens(added.unwrap_or_default())));
+        let input = facts.token_bound(self.said.counted(model), media).map(|most| {
+            most.saturating_add(Tokens(
+                added
+                    .or_else(|| facts.characters.map(|_spoken| self.said.counted(model).bytes as u64))
+                    .unwrap_or_default(),
+            ))
+        });
         Size {
             input: input.ok(),
             unbounded: input.err(),
             likely,
             // What a model says of sound and files is the most that they come to.
-            likely_is_whole: input.is_ok() && facts.sounds.parts == 0 && facts.files == 0,
+            likely_is_whole: matches!(self.operation, Operation::Chat | Operation::Embeddings)
+                && input.is_ok()
+                && facts.sounds.parts == 0
+                && facts.files == 0,
             cap: self.ask.cap,
             answers: if self.off.contains(&Feature::Choices) { 1 } else { self.ask.choices },
             images,
@@ -255,7 +358,7 @@ fn media(facts: &Facts, model: &Model) -> Media {
 #[derive(Debug)]
 pub(crate) struct Outbound {
     pub(crate) head: CallHead,
-    pub(crate) body: Bytes,
+    pub(crate) body: Payload,
     /// What the target's API cannot carry of it.
     pub(crate) losses: Losses,
     /// How the answer is told, where the target speaks another API than the caller.
@@ -270,7 +373,7 @@ pub(crate) enum Unsent {
     TooLate,
     /// The target's API cannot express the call.
     #[error("the call cannot be said in the target's API")]
-    Unfit(#[source] Unfit),
+    Unfit(#[source] Unreadable),
 }
 
 /// What an attempt is told beside the call.
@@ -300,10 +403,19 @@ pub(crate) fn outbound(
     let (attempt, bound) = target;
     let Trying { number, trace, elapsed, place } = trying;
     let model = &attempt.candidate.model;
-    let timeouts = left(model.timeouts, elapsed).ok_or(Unsent::TooLate)?;
+    let mut timeouts = left(model.timeouts, elapsed).ok_or(Unsent::TooLate)?;
+    if call.operation == Operation::Realtime {
+        // A session is silent for as long as its caller is.
+        timeouts.idle_ms = timeouts.total_ms;
+    }
     let target = egress::target_of(model.dialect);
-    let Written { body, losses, encoding } = call.written(target, (model, bound)).map_err(Unsent::Unfit)?;
-    let is_own = call.form.api == Api::Openai && target == Target::Openai;
+    let Written { body, losses, encoding, labels } = call.written((model, bound)).map_err(Unsent::Unfit)?;
+    let mut headers = egress::headers::for_upstream(&arrival.headers);
+    headers.retain(|(name, _value)| {
+        name != dialect::kserve::rest::JSON_LENGTH && (name != "content-type" || call.attached.is_none())
+    });
+    headers.extend(labels.into_iter().map(|(name, value)| (name.to_owned(), value.into_bytes())));
+    let is_own = call.is_native(model) && call.form.framing == Framing::Sse;
     let telling = (!is_own).then(|| Telling::of(target, arrival, call, encoding));
     let principal = caller.principal();
     let head = CallHead {
@@ -321,7 +433,7 @@ pub(crate) fn outbound(
         hide_usage: call.ask.stream && !call.ask.include_usage,
         timeouts,
         place_ms: u32::try_from(place.as_millis()).unwrap_or(u32::MAX),
-        headers: egress::headers::for_upstream(&arrival.headers),
+        headers,
         traceparent: Some(trace.to_string()),
         tokens: bound.likely_tokens(),
         priority: principal.priority.max(arrival.behalf.priority),
@@ -329,72 +441,6 @@ pub(crate) fn outbound(
         dialect: model.dialect,
     };
     Ok(Outbound { head, body, losses, telling })
-}
-
-impl Call {
-    /// The caller's bytes with what differs at `model`.
-    fn patched(&self, model: &Model, bound: &Bound) -> Bytes {
-        let is_off = |feature| self.off.contains(&feature);
-        let off = Off {
-            tools: is_off(Feature::Tools),
-            choices: is_off(Feature::Choices),
-            reasoning: is_off(Feature::Reasoning),
-        };
-        let name = Some(model.upstream_name());
-        let include_usage = model.dialect == Dialect::Openai;
-        self.ask.patch(&self.body, &Patch { model: name, include_usage, cap: bound.wire_cap, off })
-    }
-
-    /// The call in the API of its target.
-    fn written(&self, target: Target, (model, bound): (&Model, &Bound)) -> Result<Written, Unfit> {
-        let encoding = Encoding::default();
-        match (&self.foreign, model.dialect) {
-            (foreign, Dialect::Openai) => {
-                let losses = foreign.as_ref().map_or_else(|| Api::Openai.losses(), |of| of.lost().clone());
-                Ok(Written { body: self.patched(model, bound), losses, encoding })
-            }
-            (Some(foreign), _other) => {
-                let (body, losses) = foreign.written(target, (model, bound), &self.off)?;
-                Ok(Written { body, losses, encoding })
-            }
-            (None, _other) => self.converted(target, (model, bound)),
-        }
-    }
-
-    /// A call of OpenAI's API in another.
-    fn converted(&self, target: Target, (model, bound): (&Model, &Bound)) -> Result<Written, Unfit> {
-        let (form, mut losses) = (self.patched(model, bound), Api::Openai.losses());
-        let (body, encoding) = match self.operation {
-            Operation::Chat => {
-                let call = Api::Openai.read_call(Place::default(), &form, &mut losses)?;
-                (write_call(model, &call, &mut losses)?, Encoding::default())
-            }
-            Operation::Embeddings => {
-                let (embed, encoding) = openai::read_embeddings_call(&form, &mut losses)?;
-                (target.write_embeddings_call(&embed, &mut losses)?, encoding)
-            }
-        };
-        Ok(Written { body: body.into(), losses, encoding })
-    }
-}
-
-/// A conversation in the API of `model`.
-fn write_call(model: &Model, call: &canon::Call, losses: &mut Losses) -> Result<Vec<u8>, Unfit> {
-    match Adapter::of(model.dialect, model.mapping.as_ref()) {
-        Some(adapter) => adapter.write_call(call, losses),
-        None => {
-            egress::target_of(model.dialect).write_call(call, model.output_cap.map(|most| most.0), losses)
-        }
-    }
-}
-
-/// A call in the API of its target.
-struct Written {
-    body: Bytes,
-    /// What its caller said and the target does not get.
-    losses: Losses,
-    /// How its caller wants vectors.
-    encoding: Encoding,
 }
 
 fn left(timeouts: Timeouts, elapsed: Duration) -> Option<Timeouts> {

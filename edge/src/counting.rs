@@ -174,7 +174,7 @@ impl Shared {
     fn said(&self, operation: Operation, body: &[u8], tokenizers: Vec<(String, Tokenizer)>) -> Said {
         let texts = match operation {
             Operation::Chat => openai::chat_texts(body),
-            Operation::Embeddings => openai::embedding_texts(body),
+            _other => openai::input_texts(body),
         };
         let estimates = Estimates::of(&texts);
         let exact = tokenizers.into_iter().map(|(named, tokenizer)| {
@@ -195,7 +195,7 @@ impl Shared {
         // Texts of a chat become one; each that is embedded is wrapped.
         let around = match operation {
             Operation::Chat => Tokens(0),
-            Operation::Embeddings => tokenizer.around(),
+            _other => tokenizer.around(),
         };
         let growth = tokenizer.per_byte().saturating_sub(1);
         let grown = |json: &[u8]| if growth == 0 { 0 } else { growth.saturating_mul(growing(json)) };

@@ -11,11 +11,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use base::{Code, Name};
-use bytes::Bytes;
 use edge_core::bound::Bound;
 use edge_core::plan::{Attempt, Culprit, Link, Links, Path};
 use edge_core::retry::{Again, Budget, Failed as Tried, IN_LINE, Next, Tries};
-use egress::{Egress, Exchange, Failed};
+use egress::{Egress, Exchange, Failed, Payload};
 use seam::{Host, Lock};
 use wire::call::{CallHead, Failure, Tail};
 use wire::ledger::Outcome;
@@ -46,6 +45,16 @@ impl Dispatcher {
     /// The links as last seen.
     pub(crate) fn links(&self) -> Arc<Links> {
         self.view.load()
+    }
+
+    /// The way to other nodes.
+    pub(crate) const fn mesh(&self) -> &mesh::Links {
+        &self.links
+    }
+
+    /// Room for whole answers.
+    pub(crate) fn answers(&self) -> &egress::Room {
+        self.egress.answers()
     }
 
     /// Round trips of the links that stand.
@@ -100,9 +109,9 @@ impl Dispatcher {
                 match self.outbound(account, call, (&attempt, &bound), place) {
                     Ok(outbound) => outbound,
                     Err(Unsent::TooLate) => return Err(too_late()),
-                    Err(Unsent::Unfit(field)) => {
-                        unfit.get_or_insert(field);
-                        route.leave_out_speakers(attempt.candidate.model.dialect);
+                    Err(Unsent::Unfit(why)) => {
+                        unfit.get_or_insert(why);
+                        route.leave_out_models(&[attempt.candidate.index]);
                         next = route.next(&self.view.load()).map(|attempt| (attempt, Duration::ZERO));
                         continue;
                     }
@@ -112,7 +121,7 @@ impl Dispatcher {
                 Ok(mut reply) => {
                     account.note(std::mem::take(&mut reply.notes));
                     account.keyed(reply.provider_key.take());
-                    begin::begin(reply, call.stream(), telling.as_ref(), self.egress.answers()).await
+                    begin::begin(reply, call.flows(), telling.as_ref(), self.egress.answers()).await
                 }
                 Err(failed) => Err(failed),
             };
@@ -189,14 +198,19 @@ impl Dispatcher {
     }
 
     /// One attempt.
-    async fn send(&self, path: &Path, (head, body): (CallHead, Bytes), account: &mut Account) -> Exchange {
+    async fn send(&self, path: &Path, (head, body): (CallHead, Payload), account: &mut Account) -> Exchange {
         match path {
             Path::Local => self.egress.serve(head, body, account.left()).await,
             Path::Peer(link) | Path::Central(link) => self.forward(link, (head, body), account).await,
         }
     }
 
-    async fn forward(&self, link: &Link, (head, body): (CallHead, Bytes), account: &mut Account) -> Exchange {
+    async fn forward(
+        &self,
+        link: &Link,
+        (head, body): (CallHead, Payload),
+        account: &mut Account,
+    ) -> Exchange {
         let connection = match self.links.live(&link.node) {
             Some(connection) => connection,
             None => {

@@ -61,6 +61,7 @@ pub(crate) fn model(name: &str, url: &str) -> Model {
         dialect: Dialect::Openai,
         request: Box::default(),
         mapping: None,
+        schema: std::sync::Arc::default(),
         operations: vec![Operation::Chat, Operation::Embeddings],
         price: None,
         context: None,

@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use base::{KeyHash, Mono};
 use http::HeaderMap;
-use http::header::AUTHORIZATION;
+use http::header::{AUTHORIZATION, SEC_WEBSOCKET_PROTOCOL};
 use percent_encoding::percent_decode_str;
 use ring::digest;
 
@@ -19,6 +19,9 @@ const SCHEME: &str = "bearer ";
 
 /// Headers that hold nothing but a key, as clients of Anthropic's and of Gemini's API send them.
 const PLAIN: [&str; 2] = ["x-api-key", "x-goog-api-key"];
+
+/// Browsers cannot give a WebSocket headers; OpenAI has them offer the key as a subprotocol that begins so.
+pub(crate) const KEY_PROTOCOL: &str = "openai-insecure-api-key.";
 
 /// The longest text that can be a key; a longer one is not hashed.
 const LONGEST: usize = 512;
@@ -100,7 +103,10 @@ pub(crate) fn sent<'a>(
     let in_query = query.filter_map(|pair| pair.strip_prefix("key="));
     let in_query = in_query.map(|key| Cow::from(percent_decode_str(key)));
     let mut known = bearer(headers)?.map(hash);
-    for key in plain.chain(in_query) {
+    let in_protocol = protocols(headers)
+        .filter_map(|protocol| protocol.strip_prefix(KEY_PROTOCOL))
+        .map(|key| Cow::from(key.as_bytes()));
+    for key in plain.chain(in_query).chain(in_protocol) {
         let key = key.trim_ascii();
         if key.len() > LONGEST {
             return Err(Unknown::Malformed);
@@ -111,6 +117,16 @@ pub(crate) fn sent<'a>(
         }
     }
     known.ok_or(Unknown::Missing)
+}
+
+/// The subprotocols that a WebSocket's handshake offers.
+pub(crate) fn protocols(headers: &HeaderMap) -> impl Iterator<Item = &str> {
+    headers
+        .get_all(SEC_WEBSOCKET_PROTOCOL)
+        .iter()
+        .filter_map(|value| value.to_str().ok())
+        .flat_map(|list| list.split(','))
+        .map(str::trim)
 }
 
 /// The key in the `Authorization` header.

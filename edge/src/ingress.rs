@@ -23,14 +23,16 @@ use std::sync::Arc;
 use ::http::{HeaderValue, Request, Response};
 use prometheus_client::metrics::gauge::Gauge;
 
-pub(crate) use answer::{Answer, End, Outlet};
+pub(crate) use answer::{Answer, Broken, End, Outlet};
 pub(crate) use arrival::{Arrival, BadHeader, Behalf, PRIORITY, USER, asks_debug, behalf};
 pub(crate) use body::{Allowed, BodyError, Upload};
 pub use certificate::TlsError;
 pub(crate) use flows::Flows;
 pub use listener::BindError;
 pub(crate) use listener::Listeners;
-pub(crate) use paths::{Asks, NoCall, Verb, Wanted, bounded, form, query, wanted};
+pub(crate) use paths::{
+    Asks, Entrance, NoCall, Verb, Wanted, bounded, entrance, form, parameter, query, wanted,
+};
 
 /// What becomes of a request. One boxed future a request: its memory is given back when the head is there, not when
 /// the connection ends.

@@ -6,7 +6,8 @@
 //! answers), `relay` (the answer on its way), `settle` (exactly one receipt); [`call`] walks them in one function. Around
 //! them: [`config`] and [`snapshot`] (what the operator said), `rejection` (what callers are told), `record`, `debug`
 //! and `metrics` (what is seen of a call), `pages` (what is no call), `peers` (calls of other nodes), [`node`] (all of it,
-//! started and stopped).
+//! started and stopped). Protocols other than one request and its answer come in by `doors`, which make calls of them; `multipart`
+//! and `scratch` take uploads, and `kept` has what outlives a request.
 
 mod admission;
 mod call;
@@ -17,14 +18,17 @@ mod counting;
 mod debug;
 mod dice;
 mod dispatch;
+mod doors;
 mod hall;
 mod idempotency;
 mod identity;
 mod ingress;
 mod journal;
+mod kept;
 pub mod link;
 mod losses;
 mod metrics;
+mod multipart;
 pub mod node;
 mod pages;
 mod passes;
@@ -37,6 +41,7 @@ mod rejection;
 mod relay;
 mod routing;
 mod scenarios;
+mod scratch;
 mod settle;
 pub mod snapshot;
 mod spans;

@@ -11,7 +11,7 @@ use edge_core::plan::Path;
 use egress::Failed;
 use seam::Lock;
 use telemetry::metrics::{EdgeMetrics, ModelMetrics, Path as Route, TenantMetrics};
-use wire::catalog::{Catalog, Operation};
+use wire::catalog::{Catalog, Model, Operation};
 use wire::ledger::{Outcome, Receipt};
 
 use crate::admission::{Denied, Permit};
@@ -32,9 +32,9 @@ pub(crate) struct Counters {
 
 #[derive(Debug, Default)]
 struct Handles {
-    models: BTreeMap<ModelName, [ModelMetrics; 2]>,
+    models: BTreeMap<ModelName, BTreeMap<Operation, ModelMetrics>>,
     /// Of calls that came to no model.
-    nowhere: Option<[ModelMetrics; 2]>,
+    nowhere: BTreeMap<Operation, ModelMetrics>,
     tenants: BTreeMap<TenantName, TenantMetrics>,
 }
 
@@ -50,15 +50,14 @@ impl Counters {
 
     /// Resolves handles for what a configuration names.
     pub(crate) fn resolve(&self, catalog: &Catalog) {
-        let both = [Operation::Chat, Operation::Embeddings];
-        let models = catalog.models.keys();
+        let offered = |model: &Model| {
+            model.operations.iter().map(|one| (*one, self.edge.model(&model.name, *one))).collect()
+        };
         let tenants = catalog.tenants.keys();
         self.deviations.lock().retain(|name, _| catalog.models.contains_key(name));
         self.handles.store(Arc::new(Handles {
-            models: models
-                .map(|name| (name.clone(), both.map(|operation| self.edge.model(name, operation))))
-                .collect(),
-            nowhere: Some(both.map(|operation| self.edge.no_model(operation))),
+            models: catalog.models.values().map(|model| (model.name.clone(), offered(model))).collect(),
+            nowhere: Operation::ALL.map(|operation| (operation, self.edge.no_model(operation))).into(),
             tenants: tenants.map(|name| (name.clone(), self.edge.tenant(name))).collect(),
         }));
     }
@@ -181,23 +180,16 @@ impl Counters {
 
 impl Handles {
     fn model(&self, model: &ModelName, operation: Operation) -> Option<&ModelMetrics> {
-        self.models.get(model).map(|both| of(both, operation))
+        self.models.get(model)?.get(&operation)
     }
 
     /// A call came to no attempt. Names that callers make up become no labels.
     fn refused(&self, asked: Option<&ModelName>, operation: Operation, outcome: Outcome) {
         let model = asked.and_then(|model| self.model(model, operation));
-        let nowhere = self.nowhere.as_ref().map(|both| of(both, operation));
+        let nowhere = self.nowhere.get(&operation);
         if let Some(model) = model.or(nowhere) {
             model.refused(outcome);
         }
-    }
-}
-
-const fn of([chat, embeddings]: &[ModelMetrics; 2], operation: Operation) -> &ModelMetrics {
-    match operation {
-        Operation::Chat => chat,
-        Operation::Embeddings => embeddings,
     }
 }
 

@@ -28,6 +28,7 @@ use crate::hall::Hall;
 use crate::idempotency::{Idempotency, Remote};
 pub use crate::ingress::{BindError, TlsError};
 use crate::ingress::{Flows, Handler, Listeners};
+use crate::kept::{self, Kept};
 use crate::link::{self, Link, LinkError};
 use crate::metrics::Counters;
 use crate::peers::{self, Calls, Serving};
@@ -173,6 +174,7 @@ impl Node {
 
     /// Starts every part, in the order they need one another.
     pub(crate) async fn start(self, drain: &Stop, rest: &Stop) -> Result<Running, NodeError> {
+        let advertise = self.mesh_address()?;
         let Self { host, config, credentials, identity, listeners, endpoint } = self;
         let metrics = EdgeMetrics::new();
         let tracer = tracer(&host, &config, &identity, &metrics, rest)?;
@@ -180,10 +182,7 @@ impl Node {
         let recorder = Recorder::start(&host, sink, metrics.records_dropped.clone(), rest.clone());
         let snapshots = Snapshots::new(identity.region.clone());
         let (purse, keeper) = Purse::open(&host, &config.data).await?;
-        let advertise = match config.mesh.advertise {
-            Some(address) => address,
-            None => endpoint.local_addr()?,
-        };
+
         let options = link::Options {
             seeds: config.central.clone(),
             advertise,
@@ -214,6 +213,7 @@ impl Node {
             recorder,
             refusals: Refusals::default(),
             idempotency: Idempotency::start(&host, remote, rest.clone()),
+            kept: Kept::new(&host, &config),
             scenarios: Scenarios::default(),
             sampling: config.record.sampling,
             tracer,
@@ -225,10 +225,11 @@ impl Node {
             leaving: AtomicBool::new(false),
             draining: drain.clone(),
         });
+        drop(host.spawn("kept", kept::keep(Arc::clone(&edge))));
         keep_tokenizers(&edge, config.tokenizers.clone(), rest.clone());
         drop(host.spawn("flows", flows.watch(host.clone(), config.guard.stall_time, rest.clone())));
         let follow = view.clone().follow(host.clone(), identity.node, snapshots, links, rest.clone());
-        let serving = Serving::of(&edge, egress.clone(), calls.clone());
+        let serving = Serving { edge: Arc::clone(&edge), egress: egress.clone(), calls: calls.clone() };
         watch(&host, credentials, rest.clone());
         drop(host.spawn("links", follow));
         drop(host.spawn("peers", peers::serve(host.clone(), endpoint.clone(), serving)));

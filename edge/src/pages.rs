@@ -51,6 +51,7 @@ pub(crate) fn models(edge: &Edge, key: Key, api: Api) -> Result<Response<Answer>
 /// One of those names.
 pub(crate) fn model(edge: &Edge, key: Key, api: Api, name: &str) -> Result<Response<Answer>, Rejection> {
     let caller = identity::identify(key, &edge.snapshots, edge.host.now())?;
+    let name = caller.snapshot().offers().resolve(name);
     if caller.snapshot().offer(name).is_none() || !caller.principal().may_ask(name) {
         return Err(crate::routing::NoRoute::Unknown.into());
     }
@@ -122,7 +123,7 @@ fn broken() -> Rejection {
     Rejection::new(Code::Internal, "This node could not write its answer.")
 }
 
-fn json(body: Bytes) -> Response<Answer> {
+pub(crate) fn json(body: Bytes) -> Response<Answer> {
     let mut response = Response::new(Answer::whole(body));
     response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static("application/json"));
     response

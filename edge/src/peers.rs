@@ -13,8 +13,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use wire::control::Opening;
 
 use crate::call::Edge;
-use crate::idempotency::Idempotency;
-use crate::refusals::Refusals;
+use crate::kept;
 
 /// Calls of other nodes at once; more wait at their senders, which the mesh bounds too. And calls that were left.
 const CALLS: usize = 8_192;
@@ -23,17 +22,8 @@ const CALLS: usize = 8_192;
 #[derive(Clone, Debug)]
 pub(crate) struct Serving {
     pub(crate) egress: Egress,
-    pub(crate) draining: Stop,
+    pub(crate) edge: Arc<Edge>,
     pub(crate) calls: Calls,
-    pub(crate) refusals: Refusals,
-    pub(crate) idempotency: Arc<Idempotency>,
-}
-
-impl Serving {
-    pub(crate) fn of(edge: &Edge, egress: Egress, calls: Calls) -> Self {
-        let (draining, refusals) = (edge.draining.clone(), edge.refusals.clone());
-        Self { egress, draining, calls, refusals, idempotency: Arc::clone(&edge.idempotency) }
-    }
 }
 
 /// Serves other nodes until the endpoint is closed.
@@ -81,7 +71,7 @@ async fn connected(host: Host, connection: Connection, serving: Serving) {
     while let Ok((opening, sender, receiver)) = connection.accept_stream().await {
         match opening {
             Opening::Call => {
-                let place = serving.calls.begin(&serving.draining).await;
+                let place = serving.calls.begin(&serving.edge.draining).await;
                 let (egress, connection) = (serving.egress.clone(), connection.clone());
                 drop(host.spawn("peer-call", async move {
                     let ended = match &place {
@@ -94,7 +84,7 @@ async fn connected(host: Host, connection: Connection, serving: Serving) {
                 }));
             }
             Opening::Refusal => {
-                let (refusals, connection) = (serving.refusals.clone(), connection.clone());
+                let (refusals, connection) = (serving.edge.refusals.clone(), connection.clone());
                 drop(host.spawn("refusal", async move {
                     if let Err(error) = refusals.answer(&connection, sender, receiver).await {
                         tracing::debug!(%error, "an answer about a refusal was not wanted any more");
@@ -102,11 +92,21 @@ async fn connected(host: Host, connection: Connection, serving: Serving) {
                 }));
             }
             Opening::Replay => {
-                let (idempotency, connection) = (Arc::clone(&serving.idempotency), connection.clone());
+                let (idempotency, connection) = (Arc::clone(&serving.edge.idempotency), connection.clone());
                 drop(host.spawn("replay", async move {
                     if let Err(error) = idempotency.answer(&connection, sender, receiver).await {
                         tracing::debug!(%error, "a stored answer was not wanted any more");
                     }
+                }));
+            }
+            Opening::Kept => {
+                let (edge, role, place) =
+                    (Arc::clone(&serving.edge), connection.peer().role, serving.calls.enter());
+                drop(host.spawn("kept", async move {
+                    if let Err(error) = kept::serve(&edge, role, sender, receiver).await {
+                        tracing::debug!(%error, "what is kept here was not wanted any more");
+                    }
+                    drop(place);
                 }));
             }
             // Dropping both directions resets the stream.

@@ -4,6 +4,7 @@
 //! when to come back, in the error shape of the caller's API. Nothing internal is told: no addresses, no upstream's words unless the
 //! fault is the caller's.
 
+mod protocols;
 mod repeats;
 mod texts;
 

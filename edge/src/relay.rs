@@ -44,9 +44,7 @@ pub(crate) fn respond(
     let Begun { status, mut headers, start, rest, translator } = match dispatched {
         Ok(begun) => begun,
         Err(rejection) => {
-            let told = debug::header(edge, &account, None);
-            account.fail(rejection.code(), rejection.status());
-            return Err(rejection.debugged(told));
+            return Err(failed(edge, account, rejection));
         }
     };
     let now = edge.host.now();
@@ -79,6 +77,13 @@ pub(crate) fn respond(
         keep_flowing(response.headers_mut());
     }
     Ok(response)
+}
+
+/// Closes the account of a call that came to no answer.
+pub(crate) fn failed(edge: &Edge, mut account: Account, rejection: Rejection) -> Rejection {
+    let told = debug::header(edge, &account, None);
+    account.fail(rejection.code(), rejection.status());
+    rejection.debugged(told)
 }
 
 /// A stream's head before its call is answered: comments until then, and a failure is told as an event.
@@ -138,14 +143,14 @@ fn form(account: &Account) -> Form {
     account.view().map(|open| open.arrival.asks.form).unwrap_or_default()
 }
 
-fn is_event_stream(headers: &HeaderMap) -> bool {
+pub(crate) fn is_event_stream(headers: &HeaderMap) -> bool {
     const TYPE: &[u8] = b"text/event-stream";
     let value = headers.get(CONTENT_TYPE).map(HeaderValue::as_bytes).unwrap_or_default();
     value.get(..TYPE.len()).is_some_and(|start| start.eq_ignore_ascii_case(TYPE))
 }
 
 /// Nothing on the way may hold a stream back.
-fn keep_flowing(headers: &mut HeaderMap) {
+pub(crate) fn keep_flowing(headers: &mut HeaderMap) {
     headers.insert(CACHE_CONTROL, HeaderValue::from_static("no-cache"));
     headers.insert(X_ACCEL_BUFFERING, HeaderValue::from_static("no"));
 }

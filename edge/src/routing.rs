@@ -11,7 +11,7 @@ use base::{Amount, BudgetId, ModelName, Name, RegionName, Tokens, WallMs};
 use edge_core::bound::{Bound, Lacks, Size};
 use edge_core::plan::{Attempt, Candidate, Culprit, Links, Offer, Plan};
 use seam::{Host, Stop};
-use wire::catalog::{Budget, Dialect, Operation};
+use wire::catalog::{Budget, Operation};
 
 use crate::convert::Call;
 use crate::identity::Caller;
@@ -155,14 +155,6 @@ impl Route {
         self.bounds.retain(|(model, _bound)| !models.contains(model));
     }
 
-    /// Leaves out the models that speak an API.
-    pub(crate) fn leave_out_speakers(&mut self, dialect: Dialect) {
-        let Self { offer, bounds, .. } = self;
-        let speaks =
-            |model: &usize| offer.candidates().any(|one| one.index == *model && one.model.dialect == dialect);
-        bounds.retain(|(model, _bound)| !speaks(model));
-    }
-
     /// What pays for it.
     pub(crate) fn payers(&self) -> &[Payer] {
         &self.payers
@@ -184,7 +176,7 @@ impl Route {
 
     /// Makes the call cheaper: a smaller cap goes on the wire, and only the cheapest models are left.
     pub(crate) fn economize(&mut self, call: &Call, economy: &Economy) {
-        let cap = economy.output_cap.filter(|_| call.operation() == Operation::Chat);
+        let cap = economy.output_cap.filter(|_| call.operation().is_capped());
         if cap.is_some() || !economy.off.is_empty() {
             self.shrink(call, cap);
         }

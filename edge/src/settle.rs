@@ -7,6 +7,7 @@
 //! seen it.
 
 mod bill;
+mod instalments;
 mod leaving;
 mod metered;
 mod overhead;
@@ -78,6 +79,8 @@ pub(crate) struct Open {
     notes: Vec<(usize, Note)>,
     pub(crate) status: u16,
     pub(crate) sent: Sent,
+    /// What of a session has receipts of its own.
+    paid: instalments::Paid,
     /// What its answer has cost so far, where that is watched.
     metered: Option<Metered>,
     /// Its answer was ended because a budget holds no more.
@@ -142,6 +145,7 @@ impl Account {
             notes: Vec::new(),
             status: 0,
             sent: Sent::default(),
+            paid: instalments::Paid::default(),
             metered: None,
             stopped: None,
         })))
@@ -298,9 +302,9 @@ impl Open {
         let bill = Bill::of(&self, &tail, ended);
         self.tried(&tail, ended);
         let receipt = self.receipt(&bill, tail.outcome, tail.code);
-        let Self { permit, overhead, .. } = &mut *self;
+        let Self { permit, overhead, paid, .. } = &mut *self;
         // Limits count overhead, too: they bound what one tenant's failing calls take from a provider's budgets.
-        let answered = bill.usage.input.saturating_add(bill.usage.output);
+        let answered = bill.usage.input.saturating_add(bill.usage.output).saturating_add(paid.tokens);
         permit.settle(overhead.iter().fold(answered, |sum, attempt| sum.saturating_add(attempt.tokens)));
         let Some(hold) = permit.hold.take() else { return };
         let receipt = hold.settle(receipt, &bill.actual);

@@ -4,14 +4,11 @@
 use bytes::Bytes;
 use dialect::gemini::{self, Batch};
 use dialect::openai::{BadReply, Encoding, write_embeddings};
-use dialect::{Api, Form, Stamp, Target, Translator, Untold};
+use dialect::{Api, Form, MAX_EVENT, Stamp, Target, Translator, Untold};
 use wire::catalog::Operation;
 
 use crate::convert::Call;
 use crate::ingress::Arrival;
-
-/// Longest event of a target, in bytes; egress lets none pass that is longer.
-const MAX_EVENT: usize = 1 << 20;
 
 /// Longest whole answer that is translated, in bytes; egress lets none pass that is longer.
 pub(crate) const MAX_WHOLE: usize = 32 << 20;
@@ -53,7 +50,7 @@ impl Telling {
     pub(crate) fn whole(&self, body: &[u8]) -> Result<Bytes, BadReply> {
         let told = match self.operation {
             Operation::Chat => self.form.api.write_answer(&self.target.read_answer(body)?, &self.stamp),
-            Operation::Embeddings => {
+            _embeddings => {
                 let vectors = self.target.read_embeddings(body)?;
                 match self.form.api {
                     Api::Gemini => gemini::write_embeddings(&vectors, self.batch),

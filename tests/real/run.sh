@@ -74,18 +74,6 @@ route "local" eu smollm2-135m all-minilm-l6-v2
 route "peer region" ap smollm2-135m all-minilm-l6-v2
 route "relayed by central" us smollm2-relayed minilm-relayed
 
-# Each family's SDK at a server of each API; the paths take turns.
-operate apply -f tests/real/dialects.yaml
-across() { # region, model, checks that its API cannot serve
-    run "three SDKs, $2 from $1" "openai anthropic gemini" BASE_URL="$(edge "$1" url)" MODEL="$2" GEMINI_MODEL="$2" \
-        SKIP="models embeddings audio audio_stream bad_key ${3:-}"
-}
-across eu smollm2-135m
-# At these two doors llama.cpp passes over a schema, also when it is asked directly.
-across ap by-messages json_schema
-across us by-responses json_schema
-across ap by-mapping "tools tools_stream tools_json_schema json_schema"
-
 # A proxy must pass a stream on as it comes: several reads, the first well before the last.
 unbuffered() { # label, url, more arguments of curl
     local label=$1 url=$2 spread
@@ -175,4 +163,8 @@ for region in eu us ap; do
     fi
 done
 PORTOLAN=$portolan bash tests/real/clickhouse.sh || failed=1
+# The matrix starts its own servers, on the same ports.
+stop
+trap - EXIT
+PORTOLAN=$portolan bash tests/real/matrix.sh || failed=1
 exit "$failed"

@@ -145,6 +145,25 @@ fn fixtures_pass_with_their_mapping_and_fail_with_another() {
     }
 }
 
+#[test]
+fn fixtures_hold_mappings_of_vectors_and_sound() {
+    let dir = tempfile::tempdir().unwrap();
+    let models = "models:
+      - {name: e, dialect: mapped, operations: [embeddings], mapping: {call: {t: '{{input}}'}, answer: {text: /v}}}
+      - {name: s, dialect: mapped, operations: [speech], mapping: {call: {t: '{{input}}'}, answer: {text: /v}}}";
+    let fixtures = "fixtures:
+      - {name: a, model: e, call: {input: hi}, expect: {sent: {t: [hi]}}}
+      - {name: b, model: e, answer: {v: [[0.5]]}, expect: {vectors: [[0.5]]}}
+      - {name: c, model: s, call: {input: hi}, expect: {sent: {t: hi}}}
+      - {name: d, model: s, answer: {v: AAAA}, expect: {audio_bytes: 4}}";
+    tests::mesh::rewrite(&dir.path().join("m.yaml"), models);
+    tests::mesh::rewrite(&dir.path().join("f.yaml"), fixtures);
+    let mut command = std::process::Command::new(env!("CARGO_BIN_EXE_node"));
+    let ran = command.args(["models", "test", "f.yaml", "-f", "m.yaml"]).current_dir(&dir).output().unwrap();
+    let told = "PASS a\nPASS b\nPASS c\nFAIL d\n  audio_bytes: expected 4, got 3\n";
+    assert_eq!(String::from_utf8_lossy(&ran.stdout), told, "{ran:?}");
+}
+
 /// Whole answers, and what the server was asked.
 async fn answers(mesh: &Mesh, server: &Foreign, asking: &Asking, (model, cost, path): (&str, u64, &str)) {
     let answer = asking.chat(model, json!({"seed": 7})).await;

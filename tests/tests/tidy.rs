@@ -10,7 +10,8 @@ use std::path::{Path, PathBuf};
 use base::Code;
 
 /// Packages that decide and never act (their manifests name no I/O, clock or randomness).
-const PURE: [&str; 8] = [
+const PURE: [&str; 9] = [
+    "shared/schema",
     "shared/base",
     "shared/wire",
     "shared/dialect",

@@ -2,6 +2,7 @@
 
 mod check;
 mod diff;
+mod speaks;
 pub(crate) mod url;
 
 pub use check::{Problem, check, unsealed};

@@ -14,6 +14,7 @@ mod overrides;
 mod presets;
 mod prices;
 mod principals;
+mod schemas;
 mod values;
 mod zones;
 

@@ -371,6 +371,57 @@ proptest! {
 
 const PRIVATE: &str = include_str!("../../../deploy/examples/private-api.yaml");
 
+const MAPPING: &str =
+    "mapping: {call: {params: '{{messages}}', n: '{{max_tokens}}'}, answer: {text: /result}}";
+
+const SCHEMAS: &str = "models:
+  - name: tensors
+    dialect: kserve-grpc
+    replicas: [{name: a, region: eu, url: 'grpc://a:1'}]
+    schema: {inputs: [{name: A, datatype: FP32, shape: [-1, 4]}, {name: B, datatype: BYTES, shape: [], optional: true}]}
+  - name: ears
+    operations: [transcriptions]
+    replicas: [{name: a, region: eu, url: 'http://a:1'}]
+    request: {paths: {transcriptions: /hear}}
+    schema: {wav: {sample: s16, rate: 16000}, response: {properties: {x: {const: null}}}}";
+
+#[test]
+fn what_does_not_fit_a_models_api_is_refused_at_its_place() {
+    let over_http = format!("dialect: mapped, {MAPPING}");
+    for (scheme, fields, told) in [
+        (
+            "http",
+            "dialect: kserve-grpc",
+            "replicas[0].url: `dialect: kserve-grpc` needs a URL that begins with grpc://",
+        ),
+        ("zmq", "dialect: openai", "needs a URL that begins with http://"),
+        ("http", "dialect: gemini, operations: [speech]", "operations: `dialect: gemini` has no speech"),
+        ("http", "dialect: kserve, price: {input: 1}", "price: counts tokens"),
+        ("http", "operations: [transcriptions], price: {input: 1}", "audio: needs `tokens_per_s`"),
+        ("http", "schema: {request: {type: 5}}", "schema.request: "),
+        ("http", "schema: {request: {$ref: 'file:///etc/passwd'}}", "schema.request: "),
+        ("http", "schema: {wav: {sample: s16, channels: 0}}", "channels: must be from 1 to 8"),
+        ("http", &over_http, "request.chat_path: is required"),
+    ] {
+        let text = format!(
+            "models: [{{name: m, replicas: [{{name: a, region: eu, url: '{scheme}://a:1'}}], {fields}}}]"
+        );
+        let faults = faults(&Catalog::default(), &text);
+        assert!(matches!(&faults[..], [one] if one.contains(told)), "{fields}: {faults:?}");
+    }
+}
+
+#[test]
+fn b096_no_route_leads_to_a_route() {
+    let text = "routes: [{name: a, targets: [b]}, {name: b, targets: [a]}, {name: c, targets: [c]}]";
+    let faults = faults(&Catalog::default(), text);
+    assert_eq!(
+        faults.iter().filter(|one| one.contains("leads to models and groups only")).count(),
+        3,
+        "{faults:?}"
+    );
+}
+
 #[test]
 fn every_preset_and_scheme_reads_and_is_shown_as_it_can_be_applied_again() {
     let presets = files::json(&settings::yaml(files::PRESETS).unwrap()).unwrap();
@@ -384,13 +435,21 @@ fn every_preset_and_scheme_reads_and_is_shown_as_it_can_be_applied_again() {
     let of_preset = |name: &String| {
         let auth =
             own_auth.iter().find(|(of, _auth)| of == name).map(|(_of, auth)| format!(", auth: {auth}"));
+        let scheme = if name == "triton-decoupled" { "grpcs" } else { "https" };
+        let own = if name == "json-rpc" {
+            format!(", request: {{chat_path: /rpc}}, {MAPPING}")
+        } else {
+            String::new()
+        };
         format!(
-            "providers: [{{name: vendor, keys: [{{name: team-a}}], preset: {name}, base_url: 'https://p.example'{}}}]\n\
-             models: [{{name: m, preset: {name}, provider: vendor, output_cap: 9}}]",
+            "providers: [{{name: vendor, keys: [{{name: team-a}}], preset: {name}, base_url: '{scheme}://p.example:443'{}}}]\n\
+             models: [{{name: m, preset: {name}, provider: vendor, output_cap: 9{own}}}]",
             auth.unwrap_or_default()
         )
     };
-    for text in presets.as_object().unwrap().keys().map(of_preset).chain([PRIVATE.to_owned()]) {
+    for text in
+        presets.as_object().unwrap().keys().map(of_preset).chain([PRIVATE, SCHEMAS].map(str::to_owned))
+    {
         let catalog = applied(&Catalog::default(), &text);
         let shown = files::export(&catalog).to_string();
         assert_eq!(resolved(&catalog, &shown, true).changes, [], "{shown}");

@@ -106,7 +106,12 @@ impl Acceptor {
             Opening::Rpc => self.consensus.answer(connection, sender, receiver).await,
             Opening::Status => self.overview.answer(connection, sender).await,
             Opening::Usage => self.usage.answer(&self.consensus, connection, sender, receiver).await,
-            Opening::Control | Opening::Call | Opening::Refusal | Opening::Claims | Opening::Replay => {
+            Opening::Control
+            | Opening::Call
+            | Opening::Refusal
+            | Opening::Claims
+            | Opening::Replay
+            | Opening::Kept => {
                 tracing::warn!(%peer, ?opening, "a node opened a stream that it may not open here");
                 Ok(())
             }

@@ -186,7 +186,7 @@ impl Dimensions {
             provider_key: optional(&text(11)?, parsed)?,
             region: parsed(&text(6)?)?,
             served_by: optional(&text(7)?, |text| Ok(text.to_owned()))?,
-            operation: optional(&text(8)?, |text| word(text, &OPERATIONS, Operation::as_str))?,
+            operation: optional(&text(8)?, |text| word(text, &Operation::ALL, Operation::as_str))?,
             outcome: word(&text(9)?, &OUTCOMES, outcome)?,
             code: optional(&text(10)?, |text| word(text, Code::ALL, Code::as_str))?,
         })
@@ -236,8 +236,6 @@ const fn outcome(outcome: Outcome) -> &'static str {
         Outcome::Lost => "lost",
     }
 }
-
-const OPERATIONS: [Operation; 2] = [Operation::Chat, Operation::Embeddings];
 
 fn parsed<T: FromStr>(text: &str) -> Result<T, StoreError> {
     text.parse().map_err(|_unreadable| unknown(text))

@@ -71,13 +71,25 @@ impl Bound {
     /// then is a cap derived from the context put on the wire.
     #[must_use]
     pub fn of(size: &Size, operation: Operation, model: &Model, strict: bool, at: WallMs) -> Self {
-        let input = input(size, model);
+        let input = input(size, operation, model);
+        let price = model.price.as_ref().and_then(|price| price.at(at));
         let (each, wire_cap) = match operation {
-            Operation::Embeddings => (Some(Tokens(0)), None),
-            Operation::Chat => answer(size, model, input, strict),
+            Operation::Embeddings | Operation::Moderations | Operation::Rerank | Operation::Infer => {
+                (Some(Tokens(0)), None)
+            }
+            Operation::Chat | Operation::Completions => answer(size, model, input, strict),
+            // These APIs take no cap: the model's own limit is the bound.
+            Operation::Realtime => (model.output_cap, None),
+            Operation::Images
+            | Operation::ImageEdits
+            | Operation::Transcriptions
+            | Operation::Translations
+            | Operation::Speech => {
+                let untolled = price.is_none_or(PriceVersion::is_free_by_output).then_some(Tokens(0));
+                (model.output_cap.or(untolled), None)
+            }
         };
         let output = each.map(|each| Tokens(each.0.saturating_mul(u64::from(size.answers.max(1)))));
-        let price = model.price.as_ref().and_then(|price| price.at(at));
         let pieces = Usage { images: size.images, busy_ms: model.timeouts.total_ms, ..Usage::default() };
         let likely = input.map_or(size.likely, |most| size.likely.min(most));
         let cost = price.and_then(|price| most(price, input, output, pieces));
@@ -150,8 +162,10 @@ fn most(
     Some(price.upper_bound(&Usage { input: input.or(free)?, output: output.or(free)?, ..pieces }))
 }
 
-fn input(size: &Size, model: &Model) -> Option<Tokens> {
+fn input(size: &Size, operation: Operation, model: &Model) -> Option<Tokens> {
     match (size.input, model.context) {
+        // Other calls may have many inputs, each as long as the context.
+        (Some(counted), Some(_)) if operation != Operation::Chat => Some(counted),
         (Some(counted), Some(context)) => Some(counted.min(context)),
         (Some(bound), None) | (None, Some(bound)) => Some(bound),
         (None, None) => None,
@@ -355,6 +369,7 @@ mod tests {
             dialect: Dialect::Openai,
             request: Box::default(),
             mapping: None,
+            schema: std::sync::Arc::default(),
             operations: vec![Operation::Chat, Operation::Embeddings],
             price: Some(Price::flat(rates())),
             context: None,

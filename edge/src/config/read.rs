@@ -6,7 +6,7 @@ use settings::{Fields, Node, Value, address, collector, flag, host_port, path, w
 use telemetry::record::{Sampling, Sink};
 use wire::catalog::Limits;
 
-use super::{Config, ConfigError, Guard, Ingress, Mesh, Record, Tls, Traces};
+use super::{Config, ConfigError, Files, Guard, Ingress, Mesh, Record, Tls, Traces};
 
 /// Long enough for most answers, and less than orchestrators wait before they kill (Kubernetes: 30 s by default).
 const DRAIN: Duration = Duration::from_secs(25);
@@ -60,6 +60,7 @@ fn root(fields: &mut Fields<'_, '_>) -> Option<Config> {
         fields.missing("ingress", "is required; add a table [[ingress]] with `listen = \"0.0.0.0:8443\"`");
     }
     let guard = fields.mapping("guard", guard);
+    let files = fields.mapping("files", files);
     let record = fields.mapping("record", record);
     let traces = fields.mapping("traces", traces);
     let authorities = fields.optional("upstream_authorities", path);
@@ -75,6 +76,7 @@ fn root(fields: &mut Fields<'_, '_>) -> Option<Config> {
         mesh: mesh?,
         ingress: ingress?,
         guard: guard?.unwrap_or_default(),
+        files: files?.unwrap_or_default(),
         record: record?.unwrap_or_default(),
         traces: traces?,
         upstream_authorities: authorities?,
@@ -149,6 +151,7 @@ fn guard(fields: &mut Fields<'_, '_>) -> Option<Guard> {
     let body_time = fields.or("body_ms", millis, usual.body_time);
     let stall_time = fields.or("stall_ms", millis, usual.stall_time);
     let keep_alive = fields.or("keep_alive_ms", millis, usual.keep_alive);
+    let resume_time = fields.or("resume_ms", millis, usual.resume_time);
     Some(Guard {
         limits: Limits {
             requests_per_s: requests_per_s?,
@@ -167,6 +170,7 @@ fn guard(fields: &mut Fields<'_, '_>) -> Option<Guard> {
         body_time: body_time?,
         stall_time: stall_time?,
         keep_alive: keep_alive?,
+        resume_time: resume_time?,
     })
 }
 
@@ -179,6 +183,33 @@ fn held_bytes(fields: &mut Fields<'_, '_>, body_bytes: Option<usize>, usual: usi
         return None;
     }
     Some(held)
+}
+
+fn files(fields: &mut Fields<'_, '_>) -> Option<Files> {
+    let usual = Files::default();
+    let directory = fields.optional("directory", path);
+    let upload_bytes = fields.or("upload_bytes", room, usual.upload_bytes);
+    let upload_time = fields.or("upload_ms", millis, usual.upload_time);
+    let least = upload_bytes.unwrap_or_default().saturating_mul(2);
+    let uploading_bytes = fields.or("uploading_bytes", room, usual.uploading_bytes.max(least));
+    if uploading_bytes.is_some_and(|given| given < least) {
+        fields.at_fault("uploading_bytes", format!("must be at least twice `upload_bytes`, that is {least}"));
+    }
+    let stored_bytes = fields.or("stored_bytes", room, usual.stored_bytes);
+    let tenant_bytes = fields.or("tenant_bytes", room, usual.tenant_bytes);
+    let batch_hours = fields.list("batch_hours", |hour| ranged(hour, 0, 23).and_then(fitting))?;
+    if batch_hours.as_ref().is_some_and(Vec::is_empty) {
+        fields.at_fault("batch_hours", "would never let a batch run; leave it out for all hours");
+    }
+    Some(Files {
+        directory: directory?,
+        upload_bytes: upload_bytes?,
+        upload_time: upload_time?,
+        uploading_bytes: uploading_bytes?,
+        stored_bytes: stored_bytes?,
+        tenant_bytes: tenant_bytes?,
+        batch_hours,
+    })
 }
 
 fn record(fields: &mut Fields<'_, '_>) -> Option<Record> {

@@ -1,25 +1,28 @@
 //! A call of another API than OpenAI's: read once into the canonical call, of which its form as an OpenAI call is made once.
-//! What counts, bounds and routes calls looks at that form; a target of OpenAI's API is sent it, patched.
+//! What counts, bounds and routes calls looks at that form; a target of OpenAI's API is sent it, patched. A target of the caller's
+//! own API is sent the caller's bytes, patched, also where they say what no other API can.
 
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
-use dialect::canon::{self, Embed, Losses, Part, Unfit};
+use dialect::canon::{self, Embed, Losses, Part, Thinking, Unfit};
 use dialect::gemini::{self, Batch};
-use dialect::{Place, Target};
+use dialect::{Native, Place, Target};
 use edge_core::bound::Bound;
-use wire::catalog::{Feature, Model};
+use wire::catalog::{Dialect, Feature, Model};
 
+use super::write::{Written, write_call, write_embed};
 use crate::ingress::{Asks, Verb};
 
 /// What its caller said.
 #[derive(Debug)]
 pub(super) struct Foreign {
-    said: Said,
+    said: Result<Said, Unfit>,
+    native: Option<Box<Native>>,
     /// What was lost when it was read.
     read: Losses,
     /// The same, and what its form as an OpenAI call lacks.
-    formed: Losses,
+    formed: Result<Losses, Unfit>,
     /// Its body, which keeps the room that its form takes as much of.
     body: Bytes,
 }
@@ -39,34 +42,44 @@ impl Foreign {
         let api = asks.form.api;
         let mut read = api.losses();
         let place = Place { model: &asks.model, stream: asks.verb == Verb::Stream };
-        let said = match asks.verb {
-            Verb::Answer | Verb::Stream => Said::Chat(Box::new(api.read_call(place, &body, &mut read)?)),
-            Verb::Count => Said::Chat(Box::new(api.read_count(&asks.model, &body, &mut read)?)),
-            Verb::Embed => {
-                Said::Embed(gemini::read_embeddings_call(&asks.model, Batch::One, &body, &mut read)?)
-            }
-            Verb::EmbedBatch => {
-                Said::Embed(gemini::read_embeddings_call(&asks.model, Batch::Many, &body, &mut read)?)
-            }
-        };
+        let said = Said::read(asks, place, &body, &mut read);
         let mut formed = read.clone();
         let form = match &said {
-            Said::Chat(call) => Target::Openai.write_call(call, None, &mut formed)?,
-            Said::Embed(embed) => Target::Openai.write_embeddings_call(embed, &mut formed)?,
+            Ok(Said::Chat(call)) => Target::Openai.write_call(call, None, &mut formed),
+            Ok(Said::Embed(embed)) => Target::Openai.write_embeddings_call(embed, &mut formed),
+            Err(unfit) => Err(unfit.clone()),
         };
-        Ok((Self { said, read, formed, body }, form.into()))
+        let native = matches!(asks.verb, Verb::Answer | Verb::Stream)
+            .then(|| Native::scan(api, place, &body))
+            .flatten()
+            .map(Box::new);
+        let (form, formed) = match (form, &native) {
+            (Ok(form), _) => (form.into(), Ok(formed)),
+            (Err(unfit), Some(native)) => (native.stand_in(), Err(unfit)),
+            (Err(unfit), None) => return Err(unfit),
+        };
+        Ok((Self { said, native, read, formed, body }, form))
+    }
+
+    /// Why it has no form as an OpenAI call, if it has none.
+    pub(super) fn unfit(&self) -> Option<&Unfit> {
+        self.formed.as_ref().err()
     }
 
     /// The conversation, if it is one.
     pub(super) fn chat(&self) -> Option<&canon::Call> {
-        match &self.said {
+        match self.said.as_ref().ok()? {
             Said::Chat(call) => Some(call),
             Said::Embed(_) => None,
         }
     }
 
-    /// Bytes of earlier thoughts, which its form as an OpenAI call lacks. Signatures count: they hold thoughts, encrypted.
-    pub(super) fn thought_bytes(&self) -> u64 {
+    /// The most bytes that a model gets beyond its form as an OpenAI call. One that speaks its API `natively` gets fields that
+    /// were not read, of any length; others get earlier thoughts. Signatures count: they hold thoughts, encrypted.
+    pub(super) fn unformed_bytes(&self, natively: bool, media_bytes: usize) -> u64 {
+        if natively && !self.read.is_empty() {
+            return self.body.len().saturating_sub(media_bytes) as u64;
+        }
         let signed = |signature: &Option<String>| signature.as_ref().map_or(0, String::len);
         let bytes = |part: &Part| match part {
             Part::Thought { text, signature } => text.len() + signed(signature),
@@ -84,8 +97,8 @@ impl Foreign {
     }
 
     /// What a target of OpenAI's API does not get of it.
-    pub(super) const fn lost(&self) -> &Losses {
-        &self.formed
+    pub(super) fn lost(&self) -> Result<Losses, Unfit> {
+        self.formed.clone()
     }
 
     /// The call as a target of another API than OpenAI's is sent it, and what that does not get of it.
@@ -94,28 +107,66 @@ impl Foreign {
     /// [`Unfit`] names what the target's API cannot express, as the caller does.
     pub(super) fn written(
         &self,
-        target: Target,
         (model, bound): (&Model, &Bound),
+        natively: bool,
         off: &BTreeSet<Feature>,
-    ) -> Result<(Bytes, Losses), Unfit> {
+    ) -> Result<Written, Unfit> {
+        let cap = bound.wire_cap.map(|cap| cap.0);
+        let is_mended = !off.is_empty()
+            || (model.dialect == Dialect::Anthropic
+                && self.chat().is_some_and(|call| needs_mending(call, cap)));
+        if let Some(native) = self.native.as_ref().filter(|_native| natively && !is_mended) {
+            return Ok(Written::of(
+                native.patch(&self.body, model.upstream_name(), cap),
+                dialect::Api::Openai.losses(),
+            ));
+        }
         let mut losses = self.read.clone();
         let name = model.upstream_name().to_owned();
-        let body = match &self.said {
+        let body = match self.said.as_ref().map_err(Unfit::clone)? {
             Said::Chat(call) => {
                 let mut call = canon::Call { model: name, ..(**call).clone() };
                 leave_out(&mut call, off);
                 if let Some(cap) = bound.wire_cap {
                     call.max_tokens = Some(call.max_tokens.map_or(cap.0, |most| most.min(cap.0)));
                 }
-                super::write_call(model, &call, &mut losses)?
+                write_call(model, &call, &mut losses)?
             }
             Said::Embed(embed) => {
                 let embed = Embed { model: name, ..embed.clone() };
-                target.write_embeddings_call(&embed, &mut losses)?
+                write_embed(model, &embed, &mut losses)?
             }
         };
-        Ok((body.into(), losses))
+        Ok(Written::of(Bytes::from(body), losses))
     }
+}
+
+impl Said {
+    fn read(asks: &Asks, place: Place<'_>, body: &[u8], losses: &mut Losses) -> Result<Self, Unfit> {
+        let api = asks.form.api;
+        Ok(match asks.verb {
+            Verb::Count => Self::Chat(Box::new(api.read_count(&asks.model, body, losses)?)),
+            Verb::Embed => Self::Embed(gemini::read_embeddings_call(&asks.model, Batch::One, body, losses)?),
+            Verb::EmbedBatch => {
+                Self::Embed(gemini::read_embeddings_call(&asks.model, Batch::Many, body, losses)?)
+            }
+            _conversation => Self::Chat(Box::new(api.read_call(place, body, losses)?)),
+        })
+    }
+}
+
+/// Whether Anthropic's API would refuse the call as it stands, for what the mesh did: earlier turns are another family's, or the
+/// `cap` is within its budget of thoughts.
+fn needs_mending(call: &canon::Call, cap: Option<u64>) -> bool {
+    let is_foreign = |part: &Part| match part {
+        Part::Thought { signature, .. } => signature.is_none(),
+        Part::ToolCall(call) => {
+            !call.id.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"_-".contains(&byte))
+        }
+        _any_family => false,
+    };
+    matches!((call.thinking, cap), (Some(Thinking::Budget(budget)), Some(cap)) if budget >= cap)
+        || call.turns.iter().flat_map(|turn| &turn.parts).any(is_foreign)
 }
 
 /// Leaves out the features that are off.

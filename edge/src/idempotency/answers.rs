@@ -66,7 +66,15 @@ impl Answers {
 /// What is kept of an answer's head: what describes the body, and nothing of limits or timings, which were of that moment.
 pub(super) fn head(response: &Response<Answer>) -> StoredAnswer {
     let kept = |name: HeaderName| Some((name.to_string(), response.headers().get(name)?.as_bytes().to_vec()));
-    let headers = [CONTENT_TYPE, CACHE_CONTROL, losses::HEADER].into_iter().filter_map(kept).collect();
+    let headers = [
+        CONTENT_TYPE,
+        CACHE_CONTROL,
+        losses::HEADER,
+        HeaderName::from_static(dialect::kserve::rest::JSON_LENGTH),
+    ]
+    .into_iter()
+    .filter_map(kept)
+    .collect();
     StoredAnswer { status: response.status().as_u16(), headers, body: Bytes::new() }
 }
 

@@ -32,7 +32,7 @@ pub(crate) fn key(headers: &HeaderMap) -> Result<Option<Digest>, BadHeader> {
 
 /// The hash of what a request's path says and of its body, byte for byte. Edges of different builds must agree on it.
 pub(crate) fn fingerprint(asks: &Asks, body: &[u8]) -> Digest {
-    let path = [asks.form.api as u8, asks.form.framing as u8, asks.verb as u8];
+    let path = [asks.form.api as u8, asks.form.framing as u8, asks.verb.number()];
     digest(&[&path, &(asks.model.len() as u64).to_be_bytes(), asks.model.as_bytes(), body])
 }
 

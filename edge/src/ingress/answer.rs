@@ -10,7 +10,9 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 
 use bytes::Bytes;
+use futures_util::future::BoxFuture;
 use http_body::{Body, Frame, SizeHint};
+use hyper::upgrade::Upgraded;
 use seam::Lock;
 
 use super::flows::{Flows, Worker};
@@ -37,6 +39,19 @@ pub(crate) struct Answer(Inner);
 enum Inner {
     Whole(Option<Bytes>),
     Flow(Flow),
+    /// Messages and trailers; over HTTP/2 only.
+    Grpc(Lock<tonic::body::Body>),
+    /// None: another protocol follows; over HTTP/1.1 only.
+    Upgrade(Lock<Option<Session>>),
+}
+
+/// What a connection goes on with after `101 Switching Protocols`.
+pub(super) struct Session(pub(super) Box<dyn FnOnce(Upgraded) -> BoxFuture<'static, ()> + Send>);
+
+impl std::fmt::Debug for Session {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("Session")
+    }
 }
 
 #[derive(Debug)]
@@ -91,11 +106,44 @@ impl Answer {
         Self(Inner::Flow(Flow { worker: flows.begin(Box::pin(work)), slot, ended: false }))
     }
 
+    /// The body of a gRPC call.
+    pub(crate) const fn grpc(body: tonic::body::Body) -> Self {
+        Self(Inner::Grpc(Lock::new(body)))
+    }
+
+    /// No body: `session` gets the connection, and runs in its task, so that it is counted and drained as that.
+    pub(crate) fn upgrade<F: Future<Output = ()> + Send + 'static>(
+        session: impl FnOnce(Upgraded) -> F + Send + 'static,
+    ) -> Self {
+        Self(Inner::Upgrade(Lock::new(Some(Session(Box::new(|upgraded| Box::pin(session(upgraded))))))))
+    }
+
+    pub(super) fn take_session(&self) -> Option<Session> {
+        if let Inner::Upgrade(session) = &self.0 { session.lock().take() } else { None }
+    }
+
+    /// The next piece; `None` at the end.
+    pub(crate) async fn piece(&mut self) -> Result<Option<Bytes>, Broken> {
+        std::future::poll_fn(|cx| self.poll_piece(cx)).await.transpose()
+    }
+
+    /// All of it, held in `room`.
+    pub(crate) async fn gathered(mut self, room: &egress::Room) -> Result<Bytes, Broken> {
+        if let Some(whole) = self.at_hand() {
+            return Ok(whole.clone());
+        }
+        let mut all = room.gather();
+        while let Some(piece) = self.piece().await? {
+            all.push(piece).map_err(|_full| Broken)?;
+        }
+        Ok(all.finish())
+    }
+
     /// The whole body, when it is here already.
     pub(crate) const fn at_hand(&self) -> Option<&Bytes> {
         match &self.0 {
             Inner::Whole(bytes) => bytes.as_ref(),
-            Inner::Flow(_) => None,
+            Inner::Flow(_) | Inner::Grpc(_) | Inner::Upgrade(_) => None,
         }
     }
 
@@ -103,7 +151,7 @@ impl Answer {
     pub(crate) fn len(&self) -> Option<usize> {
         match &self.0 {
             Inner::Whole(bytes) => Some(bytes.as_ref().map_or(0, Bytes::len)),
-            Inner::Flow(_) => None,
+            Inner::Flow(_) | Inner::Grpc(_) | Inner::Upgrade(_) => None,
         }
     }
 
@@ -112,6 +160,7 @@ impl Answer {
         match &mut self.0 {
             Inner::Whole(bytes) => Poll::Ready(bytes.take().filter(|bytes| !bytes.is_empty()).map(Ok)),
             Inner::Flow(flow) => flow.poll_piece(cx),
+            Inner::Grpc(_) | Inner::Upgrade(_) => Poll::Ready(None),
         }
     }
 }
@@ -145,6 +194,9 @@ impl Body for Answer {
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, Broken>>> {
+        if let Inner::Grpc(body) = &self.0 {
+            return Pin::new(&mut *body.lock()).poll_frame(cx).map_err(|_status| Broken);
+        }
         self.poll_piece(cx).map(|piece| piece.map(|result| result.map(Frame::data)))
     }
 
@@ -152,6 +204,8 @@ impl Body for Answer {
         match &self.0 {
             Inner::Whole(bytes) => bytes.as_ref().is_none_or(Bytes::is_empty),
             Inner::Flow(flow) => flow.ended,
+            Inner::Grpc(body) => body.lock().is_end_stream(),
+            Inner::Upgrade(_) => true,
         }
     }
 

@@ -48,6 +48,8 @@ pub(crate) enum Upload {
     Hyper(Incoming),
     /// Over HTTP/3.
     Quic(Box<h3::server::RequestStream<Reader, Bytes>>),
+    /// At hand: a door made the call.
+    Whole(Option<Bytes>),
 }
 
 impl std::fmt::Debug for Upload {
@@ -55,6 +57,7 @@ impl std::fmt::Debug for Upload {
         match self {
             Self::Hyper(_) => f.write_str("Hyper"),
             Self::Quic(_) => f.write_str("Quic"),
+            Self::Whole(_) => f.write_str("Whole"),
         }
     }
 }
@@ -106,13 +109,14 @@ impl Upload {
     fn ended(&self) -> bool {
         match self {
             Self::Hyper(body) => body.is_end_stream(),
-            Self::Quic(_) => false,
+            Self::Quic(_) | Self::Whole(_) => false,
         }
     }
 
     /// The next piece of data; trailers are dropped.
-    async fn next(&mut self) -> Result<Option<Bytes>, BodyError> {
+    pub(crate) async fn next(&mut self) -> Result<Option<Bytes>, BodyError> {
         match self {
+            Self::Whole(body) => Ok(body.take()),
             Self::Hyper(body) => loop {
                 match body.frame().await {
                     Some(Ok(frame)) => {

@@ -11,13 +11,15 @@ use ::http::Request;
 use hyper::body::Incoming;
 use hyper::server::conn::{http1, http2};
 use hyper::service::service_fn;
+use hyper::upgrade::OnUpgrade;
 use hyper_util::rt::{TokioIo, TokioTimer};
 use prometheus_client::metrics::gauge::Gauge;
-use seam::{ByteStream, Host, Late, Stop};
+use seam::{ByteStream, Host, Late, Lock, Stop};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::OwnedSemaphorePermit;
 use tokio_rustls::TlsAcceptor;
 
+use super::answer::Session;
 use super::listener::Door;
 use super::paths::HEADROOM;
 use super::wire::{Spoken, Wire};
@@ -147,9 +149,19 @@ where
 {
     let guard = &door.guard;
     let (handler, via) = (Arc::clone(&door.handler), Arc::clone(via));
-    let service = service_fn(move |request: Request<Incoming>| {
+    let upgrading = Arc::new(Lock::new(None));
+    let slot = Arc::clone(&upgrading);
+    let service = service_fn(move |mut request: Request<Incoming>| {
+        let upgrade =
+            request.extensions_mut().remove::<OnUpgrade>().map(|upgrade| (upgrade, Arc::clone(&slot)));
         let handling = handler(request.map(Upload::Hyper), &via);
-        async move { Ok::<_, Infallible>(handling.await) }
+        async move {
+            let response = handling.await;
+            if let Some((upgrade, slot)) = upgrade {
+                *slot.lock() = response.body().take_session().map(|session| (upgrade, session));
+            }
+            Ok::<_, Infallible>(response)
+        }
     });
     let headers = guard.header_bytes.saturating_mul(HEADROOM) as usize;
     let mut builder = http1::Builder::new();
@@ -158,13 +170,21 @@ where
         .header_read_timeout(guard.header_time)
         .max_buf_size(BUFFER.max(headers))
         .max_header_size(headers);
-    let mut connection = Box::pin(builder.serve_connection(TokioIo::new(stream), service));
+    let mut connection = Box::pin(builder.serve_connection(TokioIo::new(stream), service).with_upgrades());
     tokio::select! {
         biased;
-        ended = connection.as_mut() => return ended,
-        () = stop.wanted() => connection.as_mut().graceful_shutdown(),
+        ended = connection.as_mut() => ended?,
+        () = stop.wanted() => {
+            connection.as_mut().graceful_shutdown();
+            connection.as_mut().await?;
+        }
     }
-    connection.await
+    drop(connection);
+    let upgraded = upgrading.lock().take();
+    if let Some((upgrade, Session(session))) = upgraded {
+        session(upgrade.await?).await;
+    }
+    Ok(())
 }
 
 async fn http2<S>(stream: Box<S>, door: &Arc<Door>, via: &Arc<Via>, stop: &Stop) -> Result<(), hyper::Error>

@@ -15,6 +15,9 @@ pub(crate) enum NoCall {
     /// There is no such path.
     #[error("no such path")]
     Path,
+    /// It asks for a response that would have been stored.
+    #[error("no response is stored")]
+    Stored,
     /// The path takes other methods.
     #[error("the path takes {0} only")]
     Method(&'static str),
@@ -31,6 +34,8 @@ pub(crate) enum NoCall {
 pub(crate) enum Wanted {
     /// A model's work.
     Call(Asks),
+    /// What is more than one call and its answer.
+    Door(Entrance),
     /// The list of what can be asked for.
     Models,
     /// One entry of that list.
@@ -41,6 +46,18 @@ pub(crate) enum Wanted {
     Ready,
     /// Metrics.
     Metrics,
+}
+
+/// A protocol with rules of its own.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Entrance {
+    ChatSocket,
+    Realtime,
+    Kserve,
+    Grpc,
+    Files,
+    Batches,
+    Resume,
 }
 
 /// A call, as its path says it.
@@ -54,7 +71,7 @@ pub(crate) struct Asks {
     pub(crate) model: String,
 }
 
-/// What a call wants of its model. It grows at its end: fingerprints of requests hold its number.
+/// What a call wants of its model.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum Verb {
     /// An answer; the body may ask for a stream.
@@ -68,6 +85,12 @@ pub(crate) enum Verb {
     Embed,
     /// Vectors of several contents of Gemini's.
     EmbedBatch,
+    /// Tensors, as a message of gRPC.
+    Grpc,
+    /// The same, within a stream.
+    GrpcStream,
+    /// An operation that only one API has.
+    Other(Operation),
 }
 
 impl Verb {
@@ -76,6 +99,22 @@ impl Verb {
         match self {
             Self::Answer | Self::Stream | Self::Count => Operation::Chat,
             Self::Embed | Self::EmbedBatch => Operation::Embeddings,
+            Self::Grpc | Self::GrpcStream => Operation::Infer,
+            Self::Other(operation) => operation,
+        }
+    }
+
+    /// What fingerprints of requests hold of it; the same in every release.
+    pub(crate) const fn number(self) -> u8 {
+        match self {
+            Self::Answer => 0,
+            Self::Stream => 1,
+            Self::Count => 2,
+            Self::Embed => 3,
+            Self::EmbedBatch => 4,
+            Self::Grpc => 5,
+            Self::GrpcStream => 6,
+            Self::Other(operation) => 64 + operation as u8,
         }
     }
 }
@@ -109,7 +148,7 @@ pub(crate) fn form(uri: &Uri, headers: &HeaderMap) -> Form {
         Api::Gemini
     } else if path == RESPONSES {
         Api::Responses
-    } else if path == CHAT || path == EMBEDDINGS {
+    } else if operation(path).is_some() {
         Api::Openai
     } else if headers.contains_key("anthropic-version") {
         Api::Anthropic
@@ -138,6 +177,8 @@ pub(crate) fn wanted(method: &Method, uri: &Uri, form: Form, via: &Via) -> Resul
         "/healthz" => Wanted::Health,
         "/readyz" => Wanted::Ready,
         "/metrics" if via.metrics => Wanted::Metrics,
+        other if other.starts_with("/v1/responses/") => return Err(NoCall::Stored),
+        other if operation(other).is_some() => call(operation(other).map(Verb::Other).unwrap_or_default()),
         other => {
             let name = of_model(other).ok_or(NoCall::Path)?;
             match gemini_verb(&name) {
@@ -150,13 +191,52 @@ pub(crate) fn wanted(method: &Method, uri: &Uri, form: Form, via: &Via) -> Resul
     };
     match wanted {
         Wanted::Call(_) if method != Method::POST => Err(NoCall::Method("POST")),
-        Wanted::Call(_) => Ok(wanted),
+        Wanted::Call(_) | Wanted::Door(_) => Ok(wanted),
         Wanted::Models | Wanted::Model(_) | Wanted::Health | Wanted::Ready | Wanted::Metrics => {
             if method == Method::GET { Ok(wanted) } else { Err(NoCall::Method("GET")) }
         }
     }
 }
 
+/// The door that a request comes by, if by any. Each knows its own methods and paths.
+pub(crate) fn entrance(head: &Parts) -> Option<Entrance> {
+    let path = head.uri.path();
+    let below = |root| path.strip_prefix(root).is_some_and(|rest| rest.is_empty() || rest.starts_with('/'));
+    Some(match path {
+        _any if path == "/v1/streams"
+            || head.headers.get("last-event-id").is_some_and(|id| !id.is_empty()) =>
+        {
+            Entrance::Resume
+        }
+        CHAT if head.method == Method::GET && head.headers.contains_key(http::header::UPGRADE) => {
+            Entrance::ChatSocket
+        }
+        "/v1/realtime" => Entrance::Realtime,
+        _any if below("/v1/files") => Entrance::Files,
+        _any if below("/v1/batches") => Entrance::Batches,
+        _any if below("/v2") && path != RERANK_V2 => Entrance::Kserve,
+        _any if path.starts_with(dialect::kserve::grpc::SERVICE) => Entrance::Grpc,
+        _any => return None,
+    })
+}
+
+/// The operation that has this path in OpenAI's API.
+fn operation(path: &str) -> Option<Operation> {
+    if path == RERANK_V2 {
+        Some(Operation::Rerank)
+    } else {
+        Operation::ALL.into_iter().find(|one| one.openai_path() == Some(path))
+    }
+}
+
+/// The value of a member of a request's query.
+pub(crate) fn parameter(uri: &Uri, name: &str) -> Option<String> {
+    let value = query(uri).find_map(|pair| pair.strip_prefix(name)?.strip_prefix('='))?;
+    Some(percent_decode_str(value).decode_utf8_lossy().into_owned())
+}
+
+/// Where Cohere's newer clients ask.
+const RERANK_V2: &str = "/v2/rerank";
 const CHAT: &str = "/v1/chat/completions";
 const RESPONSES: &str = "/v1/responses";
 const EMBEDDINGS: &str = "/v1/embeddings";

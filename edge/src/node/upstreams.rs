@@ -1,5 +1,7 @@
 //! The replicas of this region, as the configuration in force names them, for whatever talks to them.
 
+use std::sync::Arc;
+
 use base::RegionName;
 use egress::{Adapter, Origin, Terms, Upstream};
 use wire::call::ServeAt;
@@ -26,7 +28,7 @@ pub(super) fn of(catalog: &Catalog, home: &RegionName) -> Vec<Upstream> {
                 dialect: model.dialect,
 adapter: Adapter::of(model.dialect, model.mapping.as_ref()),
 request: (*model.request).clone(),
-                upstream_model: model.upstream_name().to_owned(),
+                schema: Arc::clone(&model.schema), tokens_per_s: model.audio.and_then(|audio| audio.tokens_per_s), upstream_model: model.upstream_name().to_owned(),
                 origin,
                 keys: Vec::new(),
                 terms: Terms {

@@ -6,6 +6,7 @@ use std::time::Duration;
 use base::{Amount, Code, ModelName, Mono, Unit, WallMs};
 use dialect::Api;
 use dialect::canon::Unfit;
+use dialect::multipart::BadForm;
 use edge_core::bound::Lacks;
 use edge_core::limits::{Per, Refused};
 use wire::catalog::{Budget, Feature, Scope, Window};
@@ -15,7 +16,7 @@ use crate::admission::{Denied, Level};
 use crate::convert::Unreadable;
 use crate::idempotency;
 use crate::identity::Unknown;
-use crate::ingress::{BadHeader, BodyError, NoCall, PRIORITY, USER};
+use crate::ingress::{BadHeader, BodyError, Broken, NoCall, PRIORITY, USER};
 use crate::passes::Limited;
 use crate::purse::Refusal;
 use crate::routing::NoRoute;
@@ -47,7 +48,11 @@ impl From<NoCall> for Rejection {
         match error {
             NoCall::Path => Self::new(
                 Code::NotFound,
-                "There is no such path. Calls go to /v1/chat/completions, /v1/responses, /v1/embeddings, /v1/messages or /v1beta/models/MODEL:generateContent; GET /v1/models lists what can be asked for.",
+                "There is no such path. Conversations go to /v1/chat/completions, /v1/responses, /v1/messages or /v1beta/models/MODEL:generateContent; GET /v1/models lists what can be asked for.",
+            ),
+            NoCall::Stored => Self::new(
+                Code::NotFound,
+                "No response is stored here. Keep its `output`, and send that in the `input` of the next call.",
             ),
             NoCall::Headers { limit } => {
                 Self::new(Code::HeadersTooLarge, format!("The headers exceed the limit of {limit} bytes."))
@@ -141,6 +146,7 @@ impl From<Unreadable> for Rejection {
                 Code::UnsupportedMediaType,
                 "The body is compressed. Send it without Content-Encoding, and with no Transfer-Encoding but chunked.",
             ),
+            Unreadable::Audio(bad) => Self::new(Code::InvalidAudio, bad.to_string()),
             Unreadable::Unfit(unfit) => unfit.into(),
             Unreadable::Body(bad) => {
                 let rejection = Self::new(Code::InvalidRequest, bad.message);
@@ -150,6 +156,26 @@ impl From<Unreadable> for Rejection {
                 }
             }
         }
+    }
+}
+
+impl From<BadForm> for Rejection {
+    fn from(error: BadForm) -> Self {
+        Self::new(Code::InvalidRequest, format!("The form cannot be read: {error}."))
+    }
+}
+
+impl From<Broken> for Rejection {
+    fn from(Broken: Broken) -> Self {
+        super::cut(Code::UpstreamCut)
+    }
+}
+
+impl From<std::io::Error> for Rejection {
+    fn from(error: std::io::Error) -> Self {
+        tracing::warn!(%error, "the directory of callers' files cannot be used");
+        Self::new(Code::StorageFull, "This node cannot use its disk at the moment. Send the request again.")
+            .retry_after(SOON)
     }
 }
 

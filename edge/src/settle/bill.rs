@@ -2,7 +2,7 @@
 
 use base::{Amount, BudgetId, Mono, NanoUsd, PriceVersion, Tokens, Unit, Usage, WallMs};
 use wire::call::Tail;
-use wire::catalog::Dialect;
+use wire::catalog::{Dialect, Operation};
 use wire::ledger::Outcome;
 
 use super::Open;
@@ -27,11 +27,20 @@ impl Bill {
     /// The bill of a call that ended at `ended` as `tail` says.
     pub(super) fn of(open: &Open, tail: &Tail, ended: Mono) -> Self {
         let bound = open.attempt.as_ref().map(|(_, bound)| bound);
-        let input = bound.and_then(|bound| bound.input).unwrap_or_default();
+        let operation = open.arrival.operation;
+        // Sound is priced by its characters or its seconds, which are counted here and which few servers report.
+        let is_measured = operation == Operation::Speech || operation.hears();
+        let input =
+            bound
+                .and_then(|bound| {
+                    if is_measured && bound.likely > Tokens(0) { Some(bound.likely) } else { bound.input }
+                })
+                .unwrap_or_default();
         let output = bound.and_then(|bound| bound.output);
         let worked = match tail.outcome {
             Outcome::Complete | Outcome::Cut => true,
             Outcome::CallerGone if base::mutant!(ChargeDropped) => false,
+            Outcome::CallerGone if operation == Operation::Realtime && open.times.head.is_none() => false,
             Outcome::CallerGone | Outcome::Lost => tail.reached_upstream,
             Outcome::Failed => false,
         };
@@ -119,7 +128,8 @@ impl Open {
         let Some((attempt, bound)) = &self.attempt else { return usage };
         let timed = self.trying.filter(|_| self.price().is_some_and(PriceVersion::counts_seconds));
         let most = attempt.candidate.model.timeouts.total_ms;
-        let busy_ms = timed.map_or(0, |trying| trying.busy_ms(ended).min(most));
+        let busy_ms =
+            timed.map_or(0, |trying| trying.busy_ms(ended).min(most).saturating_sub(self.paid.busy_ms));
         Usage { images: bound.images, busy_ms, ..usage }
     }
 }

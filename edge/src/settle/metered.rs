@@ -57,7 +57,8 @@ pub(crate) struct Stopped {
 impl Metered {
     /// Of a call whose answer begins; `None` when it does not stream, or no strict budget pays for it.
     pub(super) fn of(open: &Open) -> Option<Self> {
-        let (attempt, _bound) = open.attempt.as_ref().filter(|_| open.stream)?;
+        let (attempt, _bound) =
+            open.attempt.as_ref().filter(|_| open.stream && open.arrival.operation.is_capped())?;
         let held = |payer: &Payer| {
             let strict = matches!(payer.budget.mode, Mode::Strict);
             let (_id, held) = open.asks().iter().find(|(id, _held)| strict && *id == payer.id())?;

@@ -156,7 +156,7 @@ impl Caller {
                 let io = TokioIo::new(self.stream(over).await);
                 request.headers_mut().insert("host", "localhost".parse().unwrap());
                 let (mut sender, connection) = hyper::client::conn::http1::handshake(io).await.unwrap();
-                drop(self.host.spawn("caller", async move { drop(connection.await) }));
+                drop(self.host.spawn("caller", async move { drop(connection.with_upgrades().await) }));
                 sender.send_request(request).await.unwrap()
             }
             Over::Plain2 | Over::Secure2 | Over::Secure3 => {

@@ -20,7 +20,7 @@ use wire::ledger::Receipt;
 
 use super::caller::Caller;
 use crate::call::Edge;
-use crate::config::{Config, Guard, Ingress, Mesh, Record, Tls};
+use crate::config::{Config, Files, Guard, Ingress, Mesh, Record, Tls};
 use crate::fixtures;
 use crate::node::{Node, Running};
 
@@ -213,6 +213,7 @@ fn config(dir: &Path) -> Config {
             sink: Sink::Directory { path: dir.join("calls"), keep: 1 },
             sampling: Sampling { success_per_mille: 1_000, slow: HOUR },
         },
+        files: Files::default(),
         traces: None,
         upstream_authorities: None,
         drain: Duration::from_secs(5),

@@ -156,6 +156,8 @@ codes! {
     IdempotencyKeysFull = "idempotency_keys_full", 429, Caller, No;
     /// Central could not be asked about the idempotency key; the call was not made.
     IdempotencyUnavailable = "idempotency_unavailable", 503, Mesh, No;
+    /// A recording is damaged, or in a format that the model does not take; the message has the command that mends it.
+    InvalidAudio = "invalid_audio_format", 400, Caller, No;
 }
 
 #[cfg(test)]

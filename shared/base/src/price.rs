@@ -136,6 +136,16 @@ impl PriceVersion {
         free(&self.rates) && self.tiers.iter().all(|tier| free(&tier.rates))
     }
 
+    /// Whether no output token costs anything, in any tier.
+    #[must_use]
+    pub fn is_free_by_output(&self) -> bool {
+        self.tiers
+            .iter()
+            .map(|tier| &tier.rates)
+            .chain([&self.rates])
+            .all(|rates| rates.dearest().output == NanoUsd(0))
+    }
+
     /// Whether calls are charged by how long they take.
     #[must_use]
     pub fn counts_seconds(&self) -> bool {

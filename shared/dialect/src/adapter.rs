@@ -1,21 +1,27 @@
 //! APIs that only targets speak. A call is written in them from the canonical call; what they answer is made a chat completion
 //! by the node that receives it, so that nothing else in the mesh needs to know them (decision 0017).
 
+mod embeddings;
 pub(crate) mod json;
+mod sound;
 mod transcoder;
 
 use std::sync::Arc;
 
 use bytes::Bytes;
-use serde_json::Value;
-use wire::catalog::{Dialect, Mapping};
+use serde_json::{Value, json};
+use wire::catalog::{Dialect, Mapping, Operation};
 
-use crate::canon::{Call, Gather, Losses, Sequence, Unfit};
+use crate::canon::{Answer, Call, Fidelity, Gather, Losses, Part, Sequence, Tool, ToolChoice, Unfit};
 use crate::openai::chat::{Stamp, write_answer};
 use crate::openai::responses::target as responses;
 use crate::openai::{BadReply, StreamFault, UpstreamError};
-use crate::{bedrock, mapped, openai};
+use crate::{Target, bedrock, cohere, mapped, ollama, openai};
 pub use transcoder::Transcoder;
+
+pub(crate) const NOT_TAKEN: Fidelity =
+    Fidelity::Refused("is not taken by this model's API; leave it out or ask a model that takes it");
+pub(crate) const NO_PARAMETER: Fidelity = Fidelity::Dropped("this API has no such parameter");
 
 /// Such an API.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -24,16 +30,28 @@ pub enum Adapter {
     Responses,
     /// Amazon Bedrock's Converse API.
     Bedrock,
+    /// Cohere's.
+    Cohere,
+    /// Ollama's own.
+    Ollama,
     /// One that an operator described.
     Mapped(Arc<Mapping>),
 }
 
 impl Adapter {
-    /// Of a model's dialect and mapping; `None` where the dialect is a [`Target`](crate::Target).
+    /// Of a model's dialect and mapping; `None` where the dialect is a [`Target`], or has tensors.
     #[must_use]
     pub fn of(dialect: Dialect, mapping: Option<&Arc<Mapping>>) -> Option<Self> {
         match dialect {
-            Dialect::Openai | Dialect::Anthropic | Dialect::Gemini => None,
+            Dialect::Openai
+            | Dialect::Anthropic
+            | Dialect::Gemini
+            | Dialect::Kserve
+            | Dialect::KserveGrpc
+            | Dialect::Triton
+            | Dialect::TritonGrpc => None,
+            Dialect::Cohere => Some(Self::Cohere),
+            Dialect::Ollama => Some(Self::Ollama),
             Dialect::Responses => Some(Self::Responses),
             Dialect::Bedrock => Some(Self::Bedrock),
             Dialect::Mapped => mapping.cloned().map(Self::Mapped),
@@ -48,6 +66,8 @@ impl Adapter {
         let body = match self {
             Self::Responses => responses::write_call(call, losses)?,
             Self::Bedrock => bedrock::write_call(call, losses)?,
+            Self::Cohere => cohere::write_call(call, losses)?,
+            Self::Ollama => ollama::write_call(call, losses)?,
             Self::Mapped(mapping) => mapped::write_call(mapping, call, losses)?,
         };
         Ok(body.to_string().into_bytes())
@@ -58,10 +78,36 @@ impl Adapter {
     /// # Errors
     /// [`BadReply`] when it is no answer, or does not say that it is whole.
     pub fn completion(&self, body: &[u8], stamp: &Stamp<'_>) -> Result<Bytes, BadReply> {
+        Ok(write_answer(&self.read_answer(body, stamp)?, stamp).into())
+    }
+
+    /// A whole answer of any operation as OpenAI's API gives it.
+    ///
+    /// # Errors
+    /// [`BadReply`] when it is no answer.
+    pub fn answer(&self, operation: Operation, body: &Bytes, stamp: &Stamp<'_>) -> Result<Bytes, BadReply> {
+        match operation {
+            Operation::Chat => self.completion(body, stamp),
+            Operation::Embeddings => self.vectors(body, stamp),
+            Operation::Transcriptions => Ok(sound::transcript(&self.read_answer(body, stamp)?)),
+            Operation::Speech => sound::recording(&self.read_answer(body, stamp)?),
+            _alike => Ok(body.clone()),
+        }
+    }
+
+    /// What its operator described, if it is such an API.
+    #[must_use]
+    pub fn mapping(&self) -> Option<&Mapping> {
+        if let Self::Mapped(mapping) = self { Some(mapping) } else { None }
+    }
+
+    fn read_answer(&self, body: &[u8], stamp: &Stamp<'_>) -> Result<Answer, BadReply> {
         let (body, mut said) = (json::parse(body)?, Sequence::default());
         match self {
             Self::Responses => responses::read_answer(&body, &mut said)?,
             Self::Bedrock => bedrock::read_answer(&body, &mut said)?,
+            Self::Cohere => cohere::read_answer(&body, &mut said)?,
+            Self::Ollama => ollama::Reader::new(stamp.id).read(&body, &mut said)?,
             Self::Mapped(mapping) => mapped::read_answer(mapping, &body, &mut said)?,
         }
         said.end();
@@ -73,14 +119,14 @@ impl Adapter {
             .into_iter()
             .try_for_each(|event| gather.add(event))
             .map_err(|_out_of_order| BadReply::Malformed)?;
-        Ok(write_answer(&gather.answer(), stamp).into())
+        Ok(gather.answer())
     }
 
     /// Reads the body of a failure; `None` when it tells of none. Its `status`, if it has one, counts before HTTP's.
     #[must_use]
     pub fn upstream_error(&self, body: &[u8]) -> Option<UpstreamError> {
         let described = match self {
-            Self::Responses | Self::Bedrock => None,
+            Self::Responses | Self::Bedrock | Self::Cohere | Self::Ollama => None,
             Self::Mapped(mapping) => json::parse(body).ok().and_then(|body| mapped::error(mapping, &body)),
         };
         described.or_else(|| Some(UpstreamError { status: None, ..openai::upstream_error(body)? }))
@@ -104,6 +150,34 @@ pub(crate) fn error_member(body: &Value) -> Option<UpstreamError> {
         };
         UpstreamError { status: error.status.or(meant), ..error }
     })
+}
+
+/// A conversation as OpenAI's messages, refusals as text, for APIs whose own are much alike.
+pub(crate) fn openai_messages(call: &Call, losses: &Losses) -> Result<Vec<Value>, Unfit> {
+    let mut said = Call { system: call.system.clone(), turns: call.turns.clone(), ..Call::default() };
+    for part in said.turns.iter_mut().flat_map(|turn| &mut turn.parts) {
+        if let Part::Refusal { text } = part {
+            *part = Part::text(std::mem::take(text));
+        }
+    }
+    let mut body =
+        json::parse(&Target::Openai.write_call(&said, None, &mut losses.clone())?).unwrap_or_default();
+    Ok(body.get_mut("messages").and_then(Value::as_array_mut).map(std::mem::take).unwrap_or_default())
+}
+
+/// The tools that may be called, as OpenAI's functions.
+pub(crate) fn functions(call: &Call) -> Value {
+    let may = |tool: &&Tool| !matches!(&call.tool_choice, Some(ToolChoice::Named(names)) if names.len() == 1 && !names.contains(&tool.name));
+    let function = |tool: &Tool| {
+        let schema = tool.schema.clone().unwrap_or_else(|| json!({"type": "object", "properties": {}}));
+        let function = json::object([
+            ("name", json!(tool.name)),
+            ("description", json!(tool.description)),
+            ("parameters", schema),
+        ]);
+        json!({"type": "function", "function": function})
+    };
+    json::list(call.offered().filter(may).map(function).collect())
 }
 
 #[cfg(test)]

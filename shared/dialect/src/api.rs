@@ -235,6 +235,9 @@ impl Translator {
     /// # Errors
     /// [`Untold`] when they are no stream of this kind, or more than the caller's API can repeat at its end. Nothing more is to be read then.
     pub fn push(&mut self, bytes: &Bytes) -> Result<Bytes, Untold> {
+        if let (Reader::Gemini(_), Writer::Gemini(writer)) = (&self.reader, &mut self.writer) {
+            return reframed(&mut self.splitter, writer, bytes);
+        }
         let Self { splitter, reader, events, broken, .. } = self;
         let read = |event: &[u8]| {
             let event = read_event(event);
@@ -256,6 +259,11 @@ impl Translator {
     /// # Errors
     /// [`Untold`] when it is not.
     pub fn finish(&mut self) -> Result<Bytes, Untold> {
+        if let (Reader::Gemini(_), Writer::Gemini(writer)) = (&self.reader, &mut self.writer) {
+            let mut out = Vec::new();
+            writer.finish(&mut out);
+            return Ok(out.into());
+        }
         self.broken |= self.reader.close(&mut self.events).is_err();
         self.told()
     }
@@ -287,6 +295,24 @@ impl Translator {
             }
         }
         if self.broken { Err(Untold { before: out.into() }) } else { Ok(out.into()) }
+    }
+}
+
+/// Gemini's responses as they came, in their caller's framing. Whoever metered the stream knows whether it is whole.
+fn reframed(splitter: &mut Splitter, writer: &mut gemini::Writer, bytes: &Bytes) -> Result<Bytes, Untold> {
+    let (mut out, mut whole) = (Vec::new(), true);
+    let frame = |event: &[u8]| {
+        let payload = read_event(event).data.lines().join(&b' ');
+        whole &= str::from_utf8(&payload).is_ok();
+        if whole && !payload.is_empty() {
+            writer.frame(&payload, &mut out);
+        }
+        Judged::Drop
+    };
+    if splitter.push(bytes, frame, drop).is_ok() && whole {
+        Ok(out.into())
+    } else {
+        Err(Untold { before: out.into() })
     }
 }
 

@@ -21,7 +21,7 @@ mod read;
 mod reader;
 mod schema;
 mod target;
-mod usage;
+pub(crate) mod usage;
 mod write;
 mod writer;
 mod written;

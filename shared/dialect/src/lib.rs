@@ -10,19 +10,32 @@ mod api;
 pub mod array;
 mod bedrock;
 pub mod canon;
+mod cohere;
 pub mod eventstream;
 pub mod gemini;
+pub mod kserve;
 pub mod lines;
 mod mapped;
+pub mod msgpack;
+pub mod multipart;
+mod native;
+mod ollama;
 pub mod openai;
 mod overrides;
+pub mod prefixed;
 pub mod sse;
 mod table;
 mod target;
+pub mod wav;
 
 pub use adapter::{Adapter, Transcoder};
 pub use api::{Api, Form, Place, Stamp, Translator, Untold};
-pub use mapped::added_bytes;
+pub use mapped::{added_bytes, write_fields};
+pub use native::Native;
+
 pub use overrides::overridden;
 pub use table::fidelity_table;
 pub use target::{Meter, Reader, Target};
+
+/// Longest event or message of a stream, in bytes. Whole images travel in one.
+pub const MAX_EVENT: usize = 8 << 20;

@@ -35,3 +35,9 @@ impl Splitter {
         Ok(())
     }
 }
+
+/// JSON as one line with its end: a line break within JSON is never more than white space.
+#[must_use]
+pub fn line(json: &[u8]) -> bytes::Bytes {
+    json.iter().map(|byte| if *byte == b'\n' { b' ' } else { *byte }).chain([b'\n']).collect()
+}

@@ -4,5 +4,5 @@ mod read;
 mod write;
 
 pub(crate) use read::{Reader, error, read_answer};
-pub use write::added_bytes;
+pub use write::{added_bytes, write_fields};
 pub(crate) use write::{fidelity, write_call};

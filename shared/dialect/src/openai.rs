@@ -1,6 +1,6 @@
-//! OpenAI's HTTP API, as it and its many compatible servers speak it: chat completions, responses, embeddings, models.
+//! OpenAI's HTTP API, as it and its many compatible servers speak it: text, embeddings, images, sound, models.
 
-mod ask;
+pub(crate) mod ask;
 pub mod chat;
 mod embeddings;
 mod error;
@@ -8,16 +8,19 @@ mod facts;
 mod features;
 mod limits;
 mod models;
-mod reply;
+pub mod realtime;
+pub(crate) mod reply;
 mod reshape;
 pub mod responses;
+pub mod results;
 pub(crate) mod scan;
 mod sound;
 mod stream;
 mod texts;
+pub(crate) mod typed;
 mod written;
 
-pub use ask::{Ask, BadRequest, Patch, scan_chat, scan_embeddings};
+pub use ask::{Ask, BadRequest, Patch, scan_call, scan_chat, scan_embeddings};
 pub use embeddings::{
     Encoding, read_embeddings, read_embeddings_call, write_embeddings, write_embeddings_call,
 };
@@ -31,5 +34,5 @@ pub use reshape::{is_stream, stream_of_whole, whole_of_stream};
 pub use scan::MAX_DEPTH;
 pub use sound::Sounds;
 pub use stream::{Meter, StreamFault, is_last};
-pub use texts::{Content, Texts, chat_texts, embedding_texts};
+pub use texts::{Content, Texts, chat_texts, input_texts};
 pub use written::written;

@@ -211,5 +211,25 @@ pub fn ends_event(bytes: &[u8]) -> bool {
     [&b"\n\n"[..], b"\r\n\r\n", b"\r\r", b"\n\r\n"].iter().any(|end| bytes.ends_with(end))
 }
 
+/// The payloads of whole events.
+#[must_use]
+pub fn payloads(events: &Bytes) -> Vec<Vec<u8>> {
+    each(events)
+        .iter()
+        .map(|event| read_event(event).data.lines().join(&b'\n'))
+        .filter(|payload| !payload.is_empty())
+        .collect()
+}
+
+/// Whole events, one by one.
+#[must_use]
+pub fn each(events: &Bytes) -> Vec<Bytes> {
+    let (mut splitter, mut start, mut all) = (Splitter::new(0), 0, Vec::new());
+    while let Some(end) = splitter.event_end(events, start) {
+        all.push(events.slice(mem::replace(&mut start, end)..end));
+    }
+    all
+}
+
 #[cfg(test)]
 mod tests;

@@ -1,14 +1,14 @@
 //! What of a call reaches which target, as a table in Markdown: from the same functions that conversions ask.
 
 use crate::canon::{Facet, Fidelity};
-use crate::{Api, anthropic, bedrock, gemini, mapped, openai};
+use crate::{Api, anthropic, bedrock, cohere, gemini, mapped, ollama, openai};
 
 /// What a caller of each API calls a facet, and what becomes of it at targets of each.
 #[must_use]
 pub fn fidelity_table() -> String {
     let mut table = String::from(
-        "| what | OpenAI's callers | Anthropic's callers | Gemini's callers | Responses callers | OpenAI's targets | Anthropic's targets | Gemini's targets | Responses targets | Bedrock's targets | mapped targets |\n\
-         |---|---|---|---|---|---|---|---|---|---|---|\n",
+        "| what | OpenAI's callers | Anthropic's callers | Gemini's callers | Responses callers | OpenAI's targets | Anthropic's targets | Gemini's targets | Responses targets | Bedrock's targets | Cohere's targets | Ollama's targets | mapped targets |\n\
+         |---|---|---|---|---|---|---|---|---|---|---|---|---|\n",
     );
     for facet in Facet::ALL {
         let names = Api::ALL.map(|api| called(api.losses().field(facet)));
@@ -18,6 +18,8 @@ pub fn fidelity_table() -> String {
             gemini::fidelity(facet),
             openai::responses::target::fidelity(facet),
             bedrock::fidelity(facet),
+            cohere::fidelity(facet),
+            ollama::fidelity(facet),
             mapped::fidelity(facet),
         ]
         .map(becomes);

@@ -7,6 +7,7 @@ mod ending;
 mod meter;
 mod reader;
 mod reshape;
+mod skim;
 mod write;
 
 use std::time::Duration;

@@ -6,16 +6,20 @@ use std::task::Poll;
 use base::Code;
 use bytes::Bytes;
 use mesh::{Connection, MeshError, Receiver, Sender};
+use tokio::sync::mpsc;
 use wire::call::{CallHead, Failure, Note, ReplyHead, Tail};
 use wire::frame::Kind;
 use wire::ledger::Outcome;
 
 use crate::left::{Left, gone};
 use crate::spans::Serving;
-use crate::{Egress, Failed, Options, Reply};
+use crate::{Egress, Failed, Options, Payload, Reply};
 
 /// When a node that leaves is replaced, nobody here knows; its neighbours take calls at once.
 const SOON_MS: u32 = 1_000;
+
+/// Takes data that arrives while its call is served: a large body, or what is said in a session.
+type Inlet = mpsc::Sender<Bytes>;
 
 /// Serves one call, forwarded over `connection`, from this node's upstreams. The caller's reset, at any moment, cancels
 /// the upstream's work; no upstream is asked for a caller who has given this node up.
@@ -47,7 +51,7 @@ async fn serve(
     connection: &Connection,
     (sender, receiver): (&mut Sender, &mut Receiver),
 ) -> Result<Tail, MeshError> {
-    let body = match body(receiver, &egress.shared.options).await {
+    let (body, inlet) = match body(receiver, &egress.shared.options).await {
         Ok(Ok(body)) => body,
         Ok(Err(refused)) => return refuse(sender, refused).await,
         Err(error) => return far(error, Left::untouched()),
@@ -60,11 +64,14 @@ async fn serve(
         biased;
         error = given_up => return Err(error),
         () = stopped => return Err(MeshError::Stopped),
-        error = reset(receiver) => return far(error, left),
+        error = reset(receiver, inlet.as_ref()) => return far(error, left),
         exchange = egress.serve(call, body, Some(&mut left)) => exchange,
     };
     match exchange {
-        Ok(reply) => pass_on(sender, receiver, reply).await,
+        Ok(reply) => {
+            let inlet = inlet.or_else(|| reply.body.uplink());
+            pass_on(sender, receiver, reply, inlet).await
+        }
         Err(failed) => refuse(sender, *failed).await,
     }
 }
@@ -80,7 +87,10 @@ pub async fn decline(mut sender: Sender) -> Result<(), MeshError> {
 }
 
 /// The call's body, or why it is not taken.
-async fn body(receiver: &mut Receiver, options: &Options) -> Result<Result<Bytes, Failed>, MeshError> {
+async fn body(
+    receiver: &mut Receiver,
+    options: &Options,
+) -> Result<Result<(Payload, Option<Inlet>), Failed>, MeshError> {
     let mut body = options.bodies.gather();
     loop {
         let frame = receiver.recv().await?.ok_or(MeshError::Reset)?;
@@ -96,16 +106,30 @@ async fn body(receiver: &mut Receiver, options: &Options) -> Result<Result<Bytes
                     return Ok(Err(untouched(Code::ModelOverloaded, message, Some(SOON_MS))));
                 }
             }
-            Kind::MESSAGE_END => return Ok(Ok(body.finish())),
+            Kind::LENGTH if body.is_empty() => {
+                let (inlet, pieces) = mpsc::channel(1);
+                return Ok(Ok((Payload::arriving(frame.decode()?, pieces), Some(inlet))));
+            }
+            Kind::MESSAGE_END => return Ok(Ok((body.finish().into(), None))),
             other => return Err(MeshError::Unexpected { expected: Kind::DATA, found: Some(other) }),
         }
     }
 }
 
-/// Waits until the caller gives the call up. An end in good order is none.
-async fn reset(receiver: &mut Receiver) -> MeshError {
+/// Waits until the caller gives the call up, and hands its data to `inlet` as that takes it. An end in good order is none. Cancel
+/// safe.
+async fn reset(receiver: &mut Receiver, inlet: Option<&Inlet>) -> MeshError {
     loop {
+        let place = match inlet {
+            Some(inlet) => inlet.reserve().await.ok(),
+            None => None,
+        };
         match receiver.recv().await {
+            Ok(Some(frame)) if frame.kind == Kind::DATA => {
+                if let Some(place) = place {
+                    place.send(frame.payload);
+                }
+            }
             // A newer caller may say more; nothing of it cancels.
             Ok(Some(_frame)) => {}
             Ok(None) => std::future::pending().await,
@@ -122,7 +146,12 @@ fn far(error: MeshError, left: Left) -> Result<Tail, MeshError> {
     }
 }
 
-async fn pass_on(sender: &mut Sender, receiver: &mut Receiver, reply: Reply) -> Result<Tail, MeshError> {
+async fn pass_on(
+    sender: &mut Sender,
+    receiver: &mut Receiver,
+    reply: Reply,
+    inlet: Option<Inlet>,
+) -> Result<Tail, MeshError> {
     let Reply { status, headers, mut body, provider_key, notes } = reply;
     note(sender, &notes).await?;
     let headers = headers.iter().map(|(name, value)| (name.as_str().to_owned(), value.as_bytes().to_vec()));
@@ -133,7 +162,7 @@ async fn pass_on(sender: &mut Sender, receiver: &mut Receiver, reply: Reply) -> 
         tokio::select! {
             biased;
             () = stopped => MeshError::Stopped,
-            error = reset(receiver) => error,
+            error = reset(receiver, inlet.as_ref()) => error,
         }
     };
     let mut gone = std::pin::pin!(gone);

@@ -4,10 +4,10 @@
 use std::borrow::Cow;
 
 use base::template;
-use dialect::{Adapter, Target};
+use dialect::{Target, kserve};
 use http::{HeaderMap, HeaderName, HeaderValue};
 use wire::call::CallHead;
-use wire::catalog::{Dialect, Operation};
+use wire::catalog::{Dialect, Operation, Transport};
 
 use crate::Upstream;
 
@@ -22,11 +22,20 @@ const VERSION: HeaderValue = HeaderValue::from_static("2023-06-01");
 /// Whose headers begin so.
 const OWN: [(&str, Dialect); 2] = [("openai-", Dialect::Openai), ("anthropic-", Dialect::Anthropic)];
 
-/// In which API the answers of a dialect are handed on.
+/// In which API the conversations, embeddings and errors of a dialect are handed on.
 #[must_use]
 pub const fn target_of(dialect: Dialect) -> Target {
     match dialect {
-        Dialect::Openai | Dialect::Responses | Dialect::Bedrock | Dialect::Mapped => Target::Openai,
+        Dialect::Openai
+        | Dialect::Responses
+        | Dialect::Bedrock
+        | Dialect::Mapped
+        | Dialect::Cohere
+        | Dialect::Ollama
+        | Dialect::Kserve
+        | Dialect::KserveGrpc
+        | Dialect::Triton
+        | Dialect::TritonGrpc => Target::Openai,
         Dialect::Anthropic => Target::Anthropic,
         Dialect::Gemini => Target::Gemini,
     }
@@ -35,13 +44,13 @@ pub const fn target_of(dialect: Dialect) -> Target {
 /// Where a call goes, behind the root of the upstream's API; `None` where the API has no such operation.
 pub(crate) fn path(call: &CallHead, upstream: &Upstream) -> Option<Cow<'static, str>> {
     let (own, model) = (&upstream.request, &upstream.upstream_model);
-    let whole_only = matches!(&upstream.adapter, Some(Adapter::Mapped(mapping)) if mapping.stream.is_none());
-    let given = match call.operation {
-        Operation::Chat if call.stream && !whole_only => own.stream_path.as_ref().or(own.chat_path.as_ref()),
-        Operation::Chat => own.chat_path.as_ref(),
-        Operation::Embeddings => own.embeddings_path.as_ref(),
-    };
-    given
+    let streams = upstream.streams(call);
+    if upstream.origin.transport() == Transport::Grpc {
+        return Some(
+            [kserve::grpc::SERVICE, if streams { "ModelStreamInfer" } else { "ModelInfer" }].concat().into(),
+        );
+    }
+    own.path(call.operation, streams)
         .map(|path| template::fill(path, |_model| signing::encoded(model)).into())
         .or_else(|| usual_path(call, model))
 }
@@ -53,18 +62,32 @@ fn usual_path(call: &CallHead, model: &str) -> Option<Cow<'static, str>> {
         format!("/v1beta/{collection}{}:{method}", encoded(model)).into()
     };
     Some(match (call.dialect, call.operation) {
-        (Dialect::Openai, operation) => operation.openai_path().into(),
+        (Dialect::Openai, Operation::Realtime) => {
+            format!("/v1/realtime?model={}", signing::encoded(model)).into()
+        }
+        (Dialect::Openai, operation) => operation.openai_path()?.into(),
         (Dialect::Anthropic, Operation::Chat) => "/v1/messages".into(),
         (Dialect::Responses, Operation::Chat) => "/v1/responses".into(),
         (Dialect::Bedrock, Operation::Chat) => {
             let method = if call.stream { "converse-stream" } else { "converse" };
             format!("/model/{}/{method}", signing::encoded(model)).into()
         }
-        (Dialect::Anthropic | Dialect::Responses | Dialect::Bedrock, Operation::Embeddings)
-        | (Dialect::Mapped, _) => return None,
+
         (Dialect::Gemini, Operation::Chat) if call.stream => of_model("streamGenerateContent?alt=sse"),
         (Dialect::Gemini, Operation::Chat) => of_model("generateContent"),
         (Dialect::Gemini, Operation::Embeddings) => of_model("batchEmbedContents"),
+        (Dialect::Cohere, Operation::Chat) => "/v2/chat".into(),
+        (Dialect::Cohere, Operation::Embeddings) => "/v2/embed".into(),
+        (Dialect::Cohere, Operation::Rerank) => "/v2/rerank".into(),
+        (Dialect::Ollama, Operation::Chat) => "/api/chat".into(),
+        (Dialect::Ollama, Operation::Embeddings) => "/api/embed".into(),
+        (Dialect::Kserve | Dialect::Triton, Operation::Infer) => match kserve::split_name(model) {
+            (name, "") => format!("/v2/models/{}/infer", encoded(name)).into(),
+            (name, version) => {
+                format!("/v2/models/{}/versions/{}/infer", encoded(name), encoded(version)).into()
+            }
+        },
+        _not_offered => return None,
     })
 }
 
@@ -85,9 +108,9 @@ fn encoded(name: &str) -> String {
 /// The header in which an API takes its key, and what stands before the key.
 pub(crate) const fn key_header(dialect: Dialect) -> (&'static str, &'static str) {
     match dialect {
-        Dialect::Openai | Dialect::Responses | Dialect::Bedrock | Dialect::Mapped => BEARER,
         Dialect::Anthropic => ("x-api-key", ""),
         Dialect::Gemini => ("x-goog-api-key", ""),
+        _others => BEARER,
     }
 }
 

@@ -14,7 +14,9 @@ use wire::ledger::{Outcome, Usage};
 use crate::call::{Content, Trial};
 use crate::events::Events;
 use crate::forward::Forwarded;
+use crate::opaque::Opaque;
 use crate::pool::Shared;
+use crate::websocket::Uplink;
 
 /// An answer's body. Of an event stream each item is one or more whole events. Dropping it before its end cancels the
 /// upstream's work.
@@ -45,6 +47,7 @@ struct Local {
 #[derive(Debug)]
 enum Flow {
     Events(Box<Events>),
+    Opaque(Box<Opaque>),
     Whole(Option<Bytes>, Option<Usage>),
 }
 
@@ -58,6 +61,7 @@ impl ReplyBody {
     ) -> Self {
         let (content, ended) = match content {
             Content::Events(events) => (Flow::Events(events), None),
+            Content::Opaque(opaque) => (Flow::Opaque(opaque), None),
             Content::Whole(body, usage) => (Flow::Whole(Some(body), usage), Some(shared.host.now())),
         };
         let local = Local { shared: Arc::clone(shared), status, trial, hops, ended, content };
@@ -90,9 +94,24 @@ impl ReplyBody {
         match &mut self.kind {
             Kind::Local(local) => match &mut local.content {
                 Flow::Whole(body, _usage) => body.take(),
-                Flow::Events(_) => None,
+                Flow::Events(_) | Flow::Opaque(_) => None,
             },
             Kind::Forwarded(_) => None,
+        }
+    }
+
+    /// The way to the upstream, where the answer is a session.
+    #[must_use]
+    pub fn uplink(&self) -> Option<Uplink> {
+        match &self.kind {
+            Kind::Local(local) => {
+                if let Flow::Opaque(opaque) = &local.content {
+                    opaque.uplink.clone()
+                } else {
+                    None
+                }
+            }
+            Kind::Forwarded(forwarded) => forwarded.uplink(),
         }
     }
 
@@ -132,6 +151,7 @@ impl Local {
         let next = match &mut self.content {
             Flow::Whole(body, _usage) => return Poll::Ready(body.take()),
             Flow::Events(events) => events.poll_next(cx),
+            Flow::Opaque(opaque) => opaque.poll_next(cx),
         };
         if matches!(next, Poll::Ready(None)) && self.ended.is_none() {
             self.ended = Some(self.shared.host.now());
@@ -142,24 +162,24 @@ impl Local {
     /// Whether the answer is whole but for what it used.
     fn awaits_usage(&self) -> bool {
         match &self.content {
-            Flow::Whole(..) => false,
+            Flow::Whole(..) | Flow::Opaque(_) => false,
             Flow::Events(events) => events.complete() && events.ended().is_none() && events.usage().is_none(),
         }
     }
 
     fn came_to(&self) -> (Outcome, Option<Code>, Option<Usage>) {
-        match &self.content {
-            Flow::Whole(_body, usage) => (Outcome::Complete, None, *usage),
+        let (ended, usage) = match &self.content {
+            Flow::Whole(_body, usage) => (Some(Ok(())), *usage),
+            // Many callers leave as soon as they saw the finish.
             Flow::Events(events) => {
-                let (outcome, code) = match events.ended() {
-                    Some(Ok(())) => (Outcome::Complete, None),
-                    Some(Err(code)) => (Outcome::Cut, Some(code)),
-                    // Many callers leave as soon as they saw the finish.
-                    None if events.complete() => (Outcome::Complete, None),
-                    None => (Outcome::CallerGone, Some(Code::CallerGone)),
-                };
-                (outcome, code, events.usage())
+                (events.ended().or_else(|| events.complete().then_some(Ok(()))), events.usage())
             }
+            Flow::Opaque(opaque) => (opaque.ended, opaque.usage),
+        };
+        match ended {
+            Some(Ok(())) => (Outcome::Complete, None, usage),
+            Some(Err(code)) => (Outcome::Cut, Some(code), usage),
+            None => (Outcome::CallerGone, Some(Code::CallerGone), usage),
         }
     }
 

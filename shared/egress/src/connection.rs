@@ -10,12 +10,13 @@ use base::Mono;
 use bytes::Bytes;
 use http::{HeaderMap, Request, Response};
 use http_body::{Body as _, Frame};
-use http_body_util::Full;
 use hyper::body::Incoming;
 use hyper::client::conn::{http1, http2};
 use hyper_util::rt::TokioIo;
 use seam::{ByteStream, Host};
 use upstream::Fault;
+
+use crate::payload::Sending;
 
 /// Bound of an answer's headers, and of what is read ahead, in bytes. Real providers send 2 to 4 KiB.
 const MAX_BUFFER: usize = 64 * 1024;
@@ -26,7 +27,6 @@ const WINDOW: u32 = 256 * 1024;
 /// Kept back from a peer's idle timeout, for the way there and its clock.
 const MARGIN: Duration = Duration::from_secs(1);
 
-type Sending = Full<Bytes>;
 type Driver = http1::Connection<TokioIo<ByteStream>, Sending>;
 
 /// A connection.

@@ -42,6 +42,11 @@ impl Credential {
         Self(Arc::new(Inner { auth, secret: secret.to_owned(), token: token::Cache::default() }))
     }
 
+    /// Whether all of a body must be at hand before its request is sent.
+    pub(crate) fn signs_body(&self) -> bool {
+        matches!(self.0.auth, Auth::Hmac(_) | Auth::Sigv4(_))
+    }
+
     /// Waits only where the scheme has tokens and none holds.
     pub(crate) async fn proof(&self, host: &Host, tls: Option<&Tls>) -> Result<Proof, NoToken> {
         let token = match &self.0.auth {

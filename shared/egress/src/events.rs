@@ -140,7 +140,7 @@ impl Events {
             Ok(None) => self.close(true),
             // What breaks after the answer is whole breaks nothing.
             Err(_late) if self.meter.complete() => self.close(false),
-            Err(Fault::Cut) if !self.meter.started() => self.fail(of_fault(Fault::Closed)),
+            Err(Fault::Cut | Fault::Aborted) if !self.meter.started() => self.fail(of_fault(Fault::Closed)),
             Err(fault) => self.fail(of_fault(fault)),
         }
         Poll::Ready(())
@@ -159,6 +159,10 @@ impl Events {
             && let Some(source) = &mut self.source
         {
             source.hurry(END_WITHIN);
+        } else if self.meter.complete()
+            && let Some(source) = &mut self.source
+        {
+            source.stopped();
         }
     }
 
@@ -202,7 +206,7 @@ fn has_chunk(events: &[u8]) -> bool {
 }
 
 /// What an error sent as an event means: as if it had come as a status, 500 when it names none.
-fn judge(fault: &StreamFault) -> Verdict {
+pub(crate) fn judge(fault: &StreamFault) -> Verdict {
     match fault {
         StreamFault::Malformed => of_fault(Fault::Malformed),
         StreamFault::Cut => of_fault(Fault::Cut),

@@ -6,7 +6,6 @@ use std::io;
 use bytes::{Bytes, BytesMut};
 use http::header::HOST;
 use http::{Request, Response};
-use http_body_util::Full;
 use seam::Host;
 
 use crate::connection::Connection;
@@ -58,7 +57,7 @@ pub async fn fetch(
     if !h2 {
         head.headers.insert(HOST, origin.host_header().clone());
     }
-    let sent = connection.send(Request::from_parts(head, Full::new(body))).await;
+    let sent = connection.send(Request::from_parts(head, body.into())).await;
     let (head, mut body) = sent.map_err(|_unanswered| Unfetched::Broken)?.into_parts();
     let mut whole = BytesMut::new();
     while let Some(frame) = poll_fn(|cx| connection.poll_frame(&mut body, cx)).await {

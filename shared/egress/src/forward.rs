@@ -6,17 +6,24 @@ use std::task::{Context, Poll, ready};
 use base::Code;
 use bytes::{Bytes, BytesMut};
 use dialect::{Target, sse};
+use futures_util::TryStreamExt as _;
 use http::{HeaderMap, HeaderName, HeaderValue};
 use mesh::{Connection, Frame, MeshError, Receiver, Sender};
-use seam::Host;
+use seam::{Bound, Host};
+use tokio::sync::mpsc;
 use wire::call::{CallHead, Failure, Note, ReplyHead, Tail};
+use wire::catalog::Operation;
 use wire::control::Opening;
 use wire::frame::{Kind, MAX_DATA};
 use wire::ledger::Outcome;
 
 use crate::left::{Asked, Left};
 use crate::source::{Limits, Timer};
-use crate::{Egress, Exchange, Failed, Reply, ReplyBody, target_of};
+use crate::websocket::Uplink;
+use crate::{Egress, Exchange, Failed, Payload, Reply, ReplyBody, target_of};
+
+/// Up to this many bytes the serving node keeps a body, and can try several instances with it.
+const REPLAYED: u64 = 1 << 20;
 
 /// The answer of a forwarded call. The serving end keeps the limits of time between its pieces; here counts the whole
 /// call's, and the connection's own liveness.
@@ -24,6 +31,8 @@ use crate::{Egress, Exchange, Failed, Reply, ReplyBody, target_of};
 pub(crate) struct Forwarded {
     /// Kept open until the end: dropping it resets the stream, which cancels the call.
     sender: Option<Sender>,
+    /// In a session, a task has the sender.
+    uplink: Option<(Uplink, Bound<Sender>)>,
     receiver: Receiver,
     limit: Limit,
     /// An item that may go on in the next frame.
@@ -57,13 +66,13 @@ impl Egress {
         &self,
         connection: &Connection,
         call: CallHead,
-        body: Bytes,
+        body: Payload,
         left: Option<&mut Left>,
     ) -> Exchange {
         let host = &self.shared.host;
         let mut ongoing = Ongoing { host, waits: call.place_ms > 0, sent: false, streams: None, left };
         let limits = Limits::new(&call.timeouts, host.now());
-        let (stream, target) = (call.stream, target_of(call.dialect));
+        let (stream, target) = (call.stream && call.operation.has_events(), target_of(call.dialect));
         let opened = host.timeout(limits.connect, connection.open(Opening::Call)).await;
         let Ok(Ok(streams)) = opened else {
             ongoing.decided();
@@ -87,8 +96,13 @@ impl Egress {
             Ok(Ok(Begun::Reply(head, notes))) => {
                 let limit = Limit { timer: Timer::new(host.clone()), limits };
                 let (part, last) = (BytesMut::new(), Bytes::new());
-                let sender = Some(sender);
-                let body = Forwarded { sender, receiver, limit, part, last, stream, target, end: None };
+                let (sender, uplink) = if call.operation == Operation::Realtime {
+                    (None, Some(uplink(host, sender)))
+                } else {
+                    (Some(sender), None)
+                };
+                let body =
+                    Forwarded { sender, uplink, receiver, limit, part, last, stream, target, end: None };
                 let headers = headers(&head);
                 let (status, provider_key) = (head.status, head.provider_key);
                 Ok(Reply { status, headers, body: ReplyBody::forwarded(body), provider_key, notes })
@@ -141,7 +155,7 @@ impl Drop for Ongoing<'_> {
 async fn begin(
     (sender, receiver): &mut (Sender, Receiver),
     call: &CallHead,
-    body: Bytes,
+    body: Payload,
     sent: &mut bool,
 ) -> Result<Begun, MeshError> {
     // A node that refuses may stop reading before all is sent; its answer says why.
@@ -170,13 +184,41 @@ async fn begin(
     }
 }
 
-async fn send(sender: &mut Sender, call: &CallHead, body: Bytes) -> Result<(), MeshError> {
+async fn send(sender: &mut Sender, call: &CallHead, body: Payload) -> Result<(), MeshError> {
     sender.send(Kind::CALL_HEAD, call).await?;
-    sender.send_data(body).await?;
+    if let Some(whole) = body.at_hand() {
+        sender.send_data(whole.clone()).await?;
+    } else {
+        if body.size() > REPLAYED {
+            sender.send(Kind::LENGTH, &body.size()).await?;
+        }
+        let mut pieces = body.pieces();
+        while let Some(piece) =
+            pieces.try_next().await.map_err(|error| MeshError::Closed(error.to_string()))?
+        {
+            sender.send_data(piece).await?;
+        }
+    }
     sender.end(Kind::MESSAGE_END).await
 }
 
+/// What a caller says in a session follows the call's end as data.
+fn uplink(host: &Host, mut sender: Sender) -> (Uplink, Bound<Sender>) {
+    let (uplink, mut said) = mpsc::channel(1);
+    let sending = host.spawn("uplink", async move {
+        while let Some(piece) = said.recv().await
+            && sender.send_data(piece).await.is_ok()
+        {}
+        sender
+    });
+    (uplink, sending.bound())
+}
+
 impl Forwarded {
+    pub(crate) fn uplink(&self) -> Option<Uplink> {
+        self.uplink.as_ref().map(|(uplink, _sending)| uplink.clone())
+    }
+
     pub(crate) fn poll_next(&mut self, cx: &mut Context<'_>) -> Poll<Option<Bytes>> {
         while self.end.is_none() {
             let frame = {

@@ -5,13 +5,14 @@ use http::HeaderName;
 use http::header::{CONNECTION, HeaderMap};
 
 /// Headers of a caller that an upstream may see. None of them carries a credential.
-const TO_UPSTREAM: [&str; 10] = [
+const TO_UPSTREAM: [&str; 11] = [
     "accept",
     "accept-language",
     "anthropic-beta",
     "anthropic-version",
     "baggage",
     "content-type",
+    dialect::kserve::rest::JSON_LENGTH,
     "openai-beta",
     "tracestate",
     "user-agent",
@@ -22,13 +23,14 @@ const TO_UPSTREAM: [&str; 10] = [
 const CLIENT_FACTS: &str = "x-stainless-";
 
 /// Headers of an upstream that no caller sees: they describe its connection, its origin or its body before our reading.
-const NOT_TO_CALLER: [&str; 21] = [
+const NOT_TO_CALLER: [&str; 22] = [
     "alt-svc",
     "clear-site-data",
     "connection",
     "content-encoding",
     "content-length",
     "date",
+    "etag",
     "keep-alive",
     "location",
     "nel",
@@ -47,7 +49,8 @@ const NOT_TO_CALLER: [&str; 21] = [
 ];
 
 /// Prefixes of an origin's rules for other origins, and of what is left of the limits of its key; ours are our own.
-const OF_ORIGIN: [&str; 3] = ["access-control-", "x-ratelimit-", "anthropic-ratelimit-"];
+const OF_ORIGIN: [&str; 6] =
+    ["access-control-", "grpc-", "sec-websocket-", "x-portolan-", "x-ratelimit-", "anthropic-ratelimit-"];
 
 /// Whether an upstream may see the caller's header `name` (in lower case).
 #[must_use]
@@ -94,7 +97,7 @@ mod tests {
 
     /// Case B112.
     #[test]
-    fn no_credential_of_the_caller_passes() {
+    fn b112_no_credential_of_the_caller_passes() {
         let sent = map(&[
             ("authorization", "Bearer vk-1"),
             ("x-api-key", "vk-2"),

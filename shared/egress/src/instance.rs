@@ -6,8 +6,10 @@ use std::time::Duration;
 
 use base::{Mono, Name, Usage};
 use http::HeaderMap;
-use seam::{Host, Lock};
+use schema::Validator;
+use seam::{ByteStream, Host, Lock};
 use upstream::{Barred, Fault, Health, KeysOffer, Offer, Quota, Ticket};
+use wire::catalog::Transport;
 
 use crate::account::{Account, KeyLease};
 use crate::connection::Connection;
@@ -25,10 +27,26 @@ const DIAL_WITHIN: Duration = Duration::from_secs(2);
 #[derive(Debug)]
 pub(crate) struct Instance {
     pub(crate) spec: Upstream,
+    pub(crate) validators: Validators,
     /// Whose keys its calls are made with, if it has any.
     account: Option<Arc<Account>>,
     /// Shared with the instance as it was before a change of its configuration: calls begun then still count.
     run: Arc<Run>,
+}
+
+/// Of the JSON Schemas that its model declares; central takes none that does not compile.
+#[derive(Debug)]
+pub(crate) struct Validators {
+    pub(crate) request: Option<Validator>,
+    pub(crate) response: Option<Validator>,
+}
+
+impl Validators {
+    fn of(spec: &Upstream) -> Self {
+        let [request, response] =
+            [&spec.schema.request, &spec.schema.response].map(|text| Validator::new(text.as_ref()?).ok());
+        Self { request, response }
+    }
 }
 
 #[derive(Debug)]
@@ -65,7 +83,12 @@ pub(crate) struct Keeping {
 impl Instance {
     pub(crate) fn new(spec: Upstream, account: Option<Arc<Account>>) -> Self {
         let state = Lock::new(upstream::Instance::new(&spec.terms));
-        Self { spec, account, run: Arc::new(Run { state, kept: Lock::default() }) }
+        Self {
+            validators: Validators::of(&spec),
+            spec,
+            account,
+            run: Arc::new(Run { state, kept: Lock::default() }),
+        }
     }
 
     /// Whether calls under `spec` may go on over this instance's connections and state.
@@ -76,7 +99,7 @@ impl Instance {
     /// The instance under a new `spec` for the same server: its state goes on, its connections too.
     pub(crate) fn renewed(&self, spec: Upstream, account: Option<Arc<Account>>, now: Mono) -> Self {
         self.run.state.lock().limit(&spec.terms, now);
-        Self { spec, account, run: Arc::clone(&self.run) }
+        Self { validators: Validators::of(&spec), spec, account, run: Arc::clone(&self.run) }
     }
 
     /// Whether `spec` is for the same server.
@@ -151,7 +174,10 @@ impl Instance {
         let healthy = self.is_in();
         let mut kept = self.run.kept.lock();
         kept.idle.retain_mut(|connection| connection.is_usable(now, keeping.idle));
-        let wanted = healthy && kept.idle.len() < keeping.warm && now >= kept.not_before;
+        let wanted = healthy
+            && self.spec.origin.transport().is_pooled()
+            && kept.idle.len() < keeping.warm
+            && now >= kept.not_before;
         if wanted {
             kept.not_before = now + DIAL_WITHIN + DIAL_AGAIN;
         }
@@ -182,23 +208,27 @@ impl Instance {
         tls: Option<&Tls>,
         limit: Duration,
     ) -> Result<Connection, Fault> {
-        let origin = &self.spec.origin;
         let dial = async {
-            let stream = host.connect(origin.host(), origin.port()).await.map_err(|error| {
-                tracing::debug!(upstream = %self.spec.name, %error, "cannot connect");
-                Fault::Connect
-            })?;
-            let (stream, h2) = match (origin.is_tls(), tls) {
-                (false, _) => (stream, false),
-                (true, Some(tls)) => tls.secure(stream, origin.host()).await.map_err(|error| {
-                    tracing::debug!(upstream = %self.spec.name, %error, "cannot secure the connection");
-                    Fault::Connect
-                })?,
-                (true, None) => return Err(Fault::Connect),
-            };
-            Connection::open(host, stream, h2).await
+            let (stream, h2) = self.connect(host, tls).await?;
+            Connection::open(host, stream, h2 || self.spec.origin.transport() == Transport::Grpc).await
         };
         host.timeout(limit, dial).await.unwrap_or(Err(Fault::Connect))
+    }
+
+    /// A new byte stream, and whether TLS agreed on HTTP/2.
+    pub(crate) async fn connect(&self, host: &Host, tls: Option<&Tls>) -> Result<(ByteStream, bool), Fault> {
+        let origin = &self.spec.origin;
+        let stream = host.connect(origin.host(), origin.port()).await.map_err(|error| {
+            tracing::debug!(upstream = %self.spec.name, %error, "cannot connect");
+            Fault::Connect
+        })?;
+        if !origin.is_tls() {
+            return Ok((stream, false));
+        }
+        tls.ok_or(Fault::Connect)?.secure(stream, origin.host()).await.map_err(|error| {
+            tracing::debug!(upstream = %self.spec.name, %error, "cannot secure the connection");
+            Fault::Connect
+        })
     }
 }
 

@@ -4,10 +4,12 @@ use std::str::FromStr;
 
 use http::HeaderValue;
 use http::uri::{Authority, Scheme, Uri};
+use wire::catalog::Transport;
 
 /// Root of an upstream's API: scheme, host, port, and a path prefix that may be empty.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Origin {
+    transport: Transport,
     tls: bool,
     host: String,
     port: u16,
@@ -29,11 +31,8 @@ impl FromStr for Origin {
     fn from_str(text: &str) -> Result<Self, BadOrigin> {
         let uri: Uri = text.parse().map_err(|_bad| BadOrigin { why: "it does not parse" })?;
         let parts = uri.into_parts();
-        let tls = match parts.scheme {
-            Some(scheme) if scheme == Scheme::HTTP => false,
-            Some(scheme) if scheme == Scheme::HTTPS => true,
-            Some(_) | None => return Err(BadOrigin { why: "it must begin with http:// or https://" }),
-        };
+        let (transport, tls) =
+            Transport::of(text).ok_or(BadOrigin { why: "it must begin with http:// or https://" })?;
         let authority = parts.authority.ok_or(BadOrigin { why: "it names no host" })?;
         if authority.as_str().contains('@') {
             return Err(BadOrigin { why: "it may not hold a user name or password" });
@@ -47,11 +46,17 @@ impl FromStr for Origin {
         let host_header = HeaderValue::from_str(authority.as_str())
             .map_err(|_bad| BadOrigin { why: "its host is no header value" })?;
         let prefix = path.map_or("", |path| path.path()).trim_end_matches('/').to_owned();
-        Ok(Self { tls, host, port, authority, host_header, prefix })
+        Ok(Self { transport, tls, host, port, authority, host_header, prefix })
     }
 }
 
 impl Origin {
+    /// What carries its calls.
+    #[must_use]
+    pub const fn transport(&self) -> Transport {
+        self.transport
+    }
+
     /// Whether it speaks TLS.
     #[must_use]
     pub const fn is_tls(&self) -> bool {

@@ -13,7 +13,8 @@ use telemetry::metrics::{KeyMetrics, QueueMetrics};
 use telemetry::trace::Tracer;
 use upstream::{Barred, Bounds, Choice, Terms, choose};
 use wire::call::{CallHead, ServeAt};
-use wire::catalog::{Dialect, Overrides};
+use wire::catalog::mapping::Encoding;
+use wire::catalog::{Dialect, Mapping, Operation, Overrides, Schema};
 
 use crate::account::{Account, Key, KeyState};
 use crate::instance::{Instance, Keeping, Lease};
@@ -59,7 +60,7 @@ pub struct Options {
 }
 
 impl Options {
-    /// The defaults of a node: 3 attempts, answers of 32 MiB, events of 1 MiB, forwarded bodies of 64 MiB,
+    /// The defaults of a node: 3 attempts, answers of 32 MiB, events of 8 MiB, forwarded bodies of 64 MiB,
     /// 1 GiB of bodies and 1 GiB of answers at once, connections
     /// that rest at most 50 s (common servers close after 60 s or more, or announce less), 256 of them, 1 ready, 256
     /// calls that wait for a place, half of them of one tenant at most, batch work yielding for 10 s, no traces.
@@ -70,7 +71,7 @@ impl Options {
             tls: None,
             attempts: 3,
             max_reply: 32 << 20,
-            max_event: 1 << 20,
+            max_event: dialect::MAX_EVENT,
             max_request: 64 << 20,
             bodies: Room::new(1 << 30),
             answers: Room::new(1 << 30),
@@ -100,6 +101,10 @@ pub struct Upstream {
     pub adapter: Option<Adapter>,
     /// Where its requests differ from its dialect's.
     pub request: Overrides,
+    /// What its model takes and gives.
+    pub schema: Arc<Schema>,
+    /// Input tokens of a second of sound, where it reports seconds.
+    pub tokens_per_s: Option<u32>,
     /// What it calls the model.
     pub upstream_model: String,
     /// Root of its API.
@@ -108,6 +113,26 @@ pub struct Upstream {
     pub keys: Vec<Key>,
     /// What it takes, whichever key a call is made with.
     pub terms: Terms,
+}
+
+impl Upstream {
+    pub(crate) fn mapping(&self) -> Option<&Mapping> {
+        self.adapter.as_ref()?.mapping()
+    }
+
+    /// Whether it is asked for a stream.
+    pub(crate) fn streams(&self, call: &CallHead) -> bool {
+        match (self.mapping(), call.operation) {
+            (Some(mapping), operation) => mapping.streams(call.stream || operation == Operation::Speech),
+            (None, Operation::Infer) => call.stream && self.dialect == Dialect::TritonGrpc,
+            (None, _other) => call.stream,
+        }
+    }
+
+    /// Whether it speaks MessagePack.
+    pub(crate) fn packs(&self) -> bool {
+        self.mapping().is_some_and(|mapping| mapping.encoding == Encoding::Msgpack)
+    }
 }
 
 /// Talks to models. Cheap to clone.

@@ -1,33 +1,28 @@
 //! A call as an upstream sees it: the caller's body, those of its headers that may pass, and the credential of one of our keys.
 
-use bytes::Bytes;
-use http::header::{ACCEPT_ENCODING, CONTENT_TYPE, HOST};
+use http::header::{ACCEPT, ACCEPT_ENCODING, CONTENT_TYPE, HOST};
 use http::{HeaderMap, HeaderName, HeaderValue, Method, Request};
-use http_body_util::Full;
 use seam::Host;
 use telemetry::trace::Context;
 use wire::call::CallHead;
-use wire::catalog::Operation;
+use wire::catalog::{Operation, Transport};
 
 use crate::credential::Proof;
 use crate::{Upstream, api, headers};
 
-/// The request, made within `span` if this node traces it; `absolute` where the target carries scheme and host. `None`
+/// The head of the request, made within `span` if this node traces it; `absolute` where the target carries scheme and host. `None`
 /// when the origin cannot stand in one, or the upstream's API has no such operation.
 pub(crate) fn build(
     host: &Host,
     (upstream, proof): (&Upstream, Option<&Proof>),
     call: &CallHead,
-    body: &Bytes,
+    body: &[u8],
     absolute: bool,
     span: Option<Context>,
-) -> Option<Request<Full<Bytes>>> {
-    let body = match call.operation {
-        Operation::Chat => dialect::overridden(body, &upstream.request),
-        Operation::Embeddings => body.clone(),
-    };
-    let mut request = Request::new(Full::new(body.clone()));
-    *request.method_mut() = Method::POST;
+) -> Option<Request<()>> {
+    let upgrades =
+        upstream.origin.transport() == Transport::WebSocket || call.operation == Operation::Realtime;
+    let (mut request, method) = (Request::new(()), if upgrades { Method::GET } else { Method::POST });
     let mut path = api::path(call, upstream)?;
     if let Some(query) = proof.and_then(Proof::query) {
         path = format!("{path}{}{query}", if path.contains('?') { '&' } else { '?' }).into();
@@ -41,13 +36,19 @@ pub(crate) fn build(
     headers.entry(CONTENT_TYPE).or_insert(HeaderValue::from_static("application/json"));
     // We read what passes; an upstream that compresses all the same is refused.
     headers.insert(ACCEPT_ENCODING, HeaderValue::from_static("identity"));
+    if upstream.packs() {
+        headers.extend(
+            [CONTENT_TYPE, ACCEPT]
+                .map(|name| (Some(name), HeaderValue::from_static(dialect::msgpack::MEDIA_TYPE))),
+        );
+    }
     api::demand(call.dialect, headers);
     for (name, value) in &upstream.request.headers {
         headers.insert(name.parse::<HeaderName>().ok()?, value.parse().ok()?);
     }
     if let Some(proof) = proof {
         let (name, target) = (upstream.origin.host_header().to_str().ok()?, uri.path_and_query()?.as_str());
-        let signed = signing::Request { method: "POST", host: name, target, body: &body, at: host.wall() };
+        let signed = signing::Request { method: method.as_str(), host: name, target, body, at: host.wall() };
         proof.sign(host, call.dialect, &signed, headers)?;
     }
     let trace = match span {
@@ -58,6 +59,7 @@ pub(crate) fn build(
         headers.insert("traceparent", value);
     }
     *request.uri_mut() = uri;
+    *request.method_mut() = method;
     Some(request)
 }
 

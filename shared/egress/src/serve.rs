@@ -5,7 +5,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use base::{Blame, Code, Elsewhere, Mono};
-use bytes::Bytes;
 use upstream::{Barred, Barrier};
 use wire::call::{CallHead, Failure, Hop, Note, Tail};
 use wire::ledger::Outcome;
@@ -17,7 +16,7 @@ use crate::places::Tried;
 use crate::pool::{Place, Shared};
 use crate::source::Limits;
 use crate::spans::Trace;
-use crate::{Egress, Exchange, Failed, Reply, ReplyBody};
+use crate::{Egress, Exchange, Failed, Payload, Reply, ReplyBody};
 
 /// What a call went through so far.
 struct Tale<'a> {
@@ -45,7 +44,7 @@ impl Egress {
     ///
     /// # Errors
     /// [`Failed`] when no answer began.
-    pub async fn serve(&self, call: CallHead, body: Bytes, left: Option<&mut Left>) -> Exchange {
+    pub async fn serve(&self, call: CallHead, body: Payload, left: Option<&mut Left>) -> Exchange {
         let shared = &self.shared;
         let limits = Limits::new(&call.timeouts, shared.host.now());
         let attempt = Attempt { shared, call: &call, body: &body, limits };
@@ -72,7 +71,7 @@ impl Egress {
                 Ok(answer) => return Ok(self.reply(answer, tale.answered())),
                 Err(ended) => ended,
             };
-            let again = ended.verdict.elsewhere == Elsewhere::Yes;
+            let again = ended.verdict.elsewhere == Elsewhere::Yes && !body.is_spent();
             tale.failed_at(instance, &ended);
             tale.note(ended);
             if !again {

@@ -7,14 +7,19 @@ use std::time::Duration;
 
 use base::Mono;
 use bytes::Bytes;
+use futures_util::StreamExt as _;
+use futures_util::stream::{self, BoxStream};
 use hyper::body::Incoming;
-use seam::Host;
+use seam::{Host, Lock};
 use tokio::time::Sleep;
 use upstream::Fault;
-use wire::catalog::Timeouts;
+use wire::catalog::{Timeouts, Transport};
 
 use crate::connection::Connection;
 use crate::instance::{Keeping, Lease};
+
+/// How long after its finish reason a stream of messages may report its usage.
+const LAST_REPORT: Duration = Duration::from_millis(250);
 
 /// The limits of an attempt, as instants where they are known.
 #[derive(Clone, Copy, Debug)]
@@ -78,10 +83,36 @@ impl Timer {
     }
 }
 
+/// Where an answer's bytes come from.
+pub(crate) enum Feed {
+    Http(Connection, Incoming),
+    /// Another transport's messages, made into the body that HTTP would have.
+    Other(Lock<BoxStream<'static, Result<Bytes, Fault>>>),
+}
+
+impl Feed {
+    pub(crate) fn of(pieces: impl stream::Stream<Item = Result<Bytes, Fault>> + Send + 'static) -> Self {
+        Self::Other(Lock::new(pieces.boxed()))
+    }
+
+    pub(crate) fn whole(body: Bytes) -> Self {
+        Self::of(stream::iter([Ok(body)]))
+    }
+
+    fn poll(&mut self, cx: &mut Context<'_>) -> Poll<Option<Result<Bytes, Fault>>> {
+        match self {
+            Self::Http(connection, incoming) => connection
+                .poll_frame(incoming, cx)
+                .map_ok(|frame| frame.into_data().unwrap_or_default())
+                .map_err(|_broken| Fault::Cut),
+            Self::Other(pieces) => pieces.lock().poll_next_unpin(cx),
+        }
+    }
+}
+
 /// An answer's body on its connection.
 pub(crate) struct Source {
-    connection: Connection,
-    incoming: Incoming,
+    feed: Feed,
     pub(crate) lease: Lease,
     timer: Timer,
     limits: Limits,
@@ -101,8 +132,7 @@ impl fmt::Debug for Source {
 
 /// What a source is made of.
 pub(crate) struct Opened {
-    pub(crate) connection: Connection,
-    pub(crate) incoming: Incoming,
+    pub(crate) feed: Feed,
     pub(crate) lease: Lease,
     pub(crate) timer: Timer,
     pub(crate) limits: Limits,
@@ -112,8 +142,8 @@ pub(crate) struct Opened {
 
 impl Source {
     pub(crate) fn new(opened: Opened) -> Self {
-        let Opened { connection, incoming, lease, timer, limits, keeping, sent } = opened;
-        Self { connection, incoming, lease, timer, limits, keeping, sent, first: None, last: None }
+        let Opened { feed, lease, timer, limits, keeping, sent } = opened;
+        Self { feed, lease, timer, limits, keeping, sent, first: None, last: None }
     }
 
     /// The host's time.
@@ -129,18 +159,16 @@ impl Source {
     /// More bytes; `None` at the end in good order.
     pub(crate) fn poll(&mut self, cx: &mut Context<'_>) -> Poll<Result<Option<Bytes>, Fault>> {
         loop {
-            match self.connection.poll_frame(&mut self.incoming, cx) {
-                Poll::Ready(Some(Ok(frame))) => {
-                    if let Ok(data) = frame.into_data()
-                        && !data.is_empty()
-                    {
+            match self.feed.poll(cx) {
+                Poll::Ready(Some(Ok(data))) => {
+                    if !data.is_empty() {
                         let now = self.now();
                         self.first = self.first.or(Some(now));
                         self.last = Some(now);
                         return Poll::Ready(Ok(Some(data)));
                     }
                 }
-                Poll::Ready(Some(Err(_broken))) => return Poll::Ready(Err(Fault::Cut)),
+                Poll::Ready(Some(Err(fault))) => return Poll::Ready(Err(fault)),
                 Poll::Ready(None) => return Poll::Ready(Ok(None)),
                 Poll::Pending => break,
             }
@@ -158,8 +186,17 @@ impl Source {
         self.limits.idle = within;
     }
 
+    /// The answer said why it ended. A socket may stay open for ever after that: only a last report of usage is awaited.
+    pub(crate) fn stopped(&mut self) {
+        if self.lease.instance().spec.origin.transport() != Transport::Http {
+            self.limits.idle = self.limits.idle.min(LAST_REPORT);
+        }
+    }
+
     /// Keeps the connection of an answer that was read to its end, and gives the place back.
     pub(crate) fn finish(self) {
-        self.lease.instance().keep(self.connection, self.timer.host.now(), self.keeping);
+        if let Feed::Http(connection, _read) = self.feed {
+            self.lease.instance().keep(connection, self.timer.host.now(), self.keeping);
+        }
     }
 }

@@ -112,6 +112,8 @@ fn upstream(name: &str, fake: &Fake) -> Upstream {
         name: node(name),
         dialect: Dialect::Openai,
         adapter: None,
+        schema: Arc::default(),
+        tokens_per_s: None,
         request: Overrides::default(),
         upstream_model: "m".to_owned(),
         origin: fake.url().parse().unwrap(),
@@ -135,7 +137,7 @@ fn egress(host: &Host, fakes: &[&Fake]) -> Egress {
 }
 
 async fn ask(egress: &Egress, stream: bool) -> Exchange {
-    egress.serve(call(stream), Bytes::from_static(BODY.as_bytes()), None).await
+    egress.serve(call(stream), Bytes::from_static(BODY.as_bytes()).into(), None).await
 }
 
 /// The rest of an answer and its tail.

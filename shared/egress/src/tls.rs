@@ -49,6 +49,13 @@ impl Tls {
         Ok(Self { config: Arc::new(config) })
     }
 
+    /// The same, offering no HTTP/2.
+    pub(crate) fn http1(&self) -> Self {
+        let mut config = (*self.config).clone();
+        config.alpn_protocols.retain(|protocol| protocol != b"h2");
+        Self { config: Arc::new(config) }
+    }
+
     /// Secures `stream` with the server `host`; also tells whether HTTP/2 was agreed.
     pub(crate) async fn secure(&self, stream: ByteStream, host: &str) -> std::io::Result<(ByteStream, bool)> {
         let name = ServerName::try_from(host.to_owned()).map_err(std::io::Error::other)?;

@@ -12,7 +12,7 @@ pub(crate) const fn words(fault: Fault) -> &'static str {
         Fault::Closed => "the model's server closed the connection before it answered",
         Fault::FirstByte => "the model's server did not begin to answer in time",
         Fault::Idle => "the model's server fell silent in the middle of its answer",
-        Fault::Cut => "the model's server broke its answer off",
+        Fault::Cut | Fault::Aborted => "the model's server broke its answer off",
         Fault::Malformed => "the model's server answered something that is not its protocol",
         Fault::Empty => "the model's server answered with nothing",
         Fault::Deadline => "the call's time limit passed",

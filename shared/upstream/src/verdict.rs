@@ -37,6 +37,8 @@ pub enum Fault {
     Empty,
     /// The call's own deadline passed.
     Deadline,
+    /// The server gave this call up after its first byte, and said so: its input may be the cause.
+    Aborted,
 }
 
 /// The meaning of an HTTP status, and of what the error body says beyond it. `None`: a success. A success whose body
@@ -84,6 +86,7 @@ pub const fn of_fault(fault: Fault) -> Verdict {
         Fault::FirstByte | Fault::Idle => (Code::UpstreamTimeout, Health::Failed),
         Fault::Cut => (Code::UpstreamCut, Health::Failed),
         Fault::Malformed | Fault::Empty => (Code::UpstreamInvalid, Health::Failed),
+        Fault::Aborted => (Code::UpstreamCut, Health::Unknown),
         Fault::Deadline => (Code::DeadlineExceeded, Health::Unknown),
     };
     Verdict { code, health, elsewhere: code.elsewhere() }
@@ -100,7 +103,7 @@ mod tests {
 
     /// Case B098: a caller's mistake says nothing about the instance, an account's failure does.
     #[test]
-    fn blame_falls_on_the_party_at_fault() {
+    fn b098_blame_falls_on_the_party_at_fault() {
         for (status, code) in
             [(400, Code::InvalidRequest), (413, Code::BodyTooLarge), (422, Code::InvalidRequest)]
         {
@@ -126,7 +129,7 @@ mod tests {
 
     /// Cases B088 and B089.
     #[test]
-    fn overload_moves_on_and_a_full_context_does_not() {
+    fn b088_b089_overload_moves_on_and_a_full_context_does_not() {
         for status in [503, 529] {
             assert_eq!(judged(status, None), (Code::ModelOverloaded, Health::Failed, Elsewhere::Yes));
         }

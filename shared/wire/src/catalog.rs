@@ -19,14 +19,20 @@ use crate::idempotency::Fallback;
 mod auth;
 mod dialect;
 pub mod mapping;
+mod operation;
 mod overrides;
+pub mod schema;
 mod thresholds;
+mod transport;
 
 pub use auth::{Auth, ClientAuth, Encoding, Hmac, Jwt, JwtAlgorithm, Oauth2, Sigv4};
 pub use dialect::Dialect;
 pub use mapping::Mapping;
+pub use operation::Operation;
 pub use overrides::Overrides;
+pub use schema::Schema;
 pub use thresholds::{Action, Feature, Threshold};
+pub use transport::Transport;
 
 /// Limits at one level; `None` is unlimited.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -140,36 +146,6 @@ pub struct ProviderKey {
     pub tokens_per_min: Option<u64>,
 }
 
-/// What a model can be asked to do.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
-pub enum Operation {
-    /// `/v1/chat/completions`.
-    Chat,
-    /// `/v1/embeddings`.
-    Embeddings,
-}
-
-impl Operation {
-    /// The path at an OpenAI-compatible upstream.
-    #[must_use]
-    pub const fn openai_path(self) -> &'static str {
-        match self {
-            Self::Chat => "/v1/chat/completions",
-            Self::Embeddings => "/v1/embeddings",
-        }
-    }
-
-    /// The operation's name in metrics and records.
-    #[must_use]
-    pub const fn as_str(self) -> &'static str {
-        match self {
-            Self::Chat => "chat",
-            Self::Embeddings => "embeddings",
-        }
-    }
-}
-
 /// A model server in a region.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Replica {
@@ -246,6 +222,8 @@ pub struct Model {
     pub request: Box<Overrides>,
     /// Its API, where its dialect is [`Dialect::Mapped`].
     pub mapping: Option<Arc<Mapping>>,
+    /// What it takes and gives.
+    pub schema: Arc<Schema>,
 }
 
 impl Model {

@@ -27,6 +27,8 @@ pub enum Opening {
     Claims,
     /// An edge asks another for a stored answer.
     Replay,
+    /// An edge asks another for a stream, a file or a batch that it keeps.
+    Kept,
 }
 
 /// What an edge sends.

@@ -42,6 +42,8 @@ impl Kind {
     pub const TAIL: Self = Self(0x8025);
     /// A list of [`crate::call::Note`], before a reply or a failure; nodes that do not know it skip it.
     pub const NOTES: Self = Self(0x0026);
+    /// The length in bytes of a large body, as a `u64` before its data: the receiver may pass it on as it comes.
+    pub const LENGTH: Self = Self(0x0027);
     /// A request between central nodes; its payload is central's own.
     pub const RPC_REQUEST: Self = Self(0x8030);
     /// The answer to [`Kind::RPC_REQUEST`].
@@ -63,6 +65,7 @@ impl Kind {
                 | Self::FAILURE
                 | Self::TAIL
                 | Self::NOTES
+                | Self::LENGTH
                 | Self::RPC_REQUEST
                 | Self::RPC_REPLY
         )

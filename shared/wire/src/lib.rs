@@ -11,6 +11,7 @@ pub mod codec;
 pub mod control;
 pub mod frame;
 pub mod idempotency;
+pub mod kept;
 pub mod ledger;
 pub mod refusal;
 

@@ -57,6 +57,25 @@ fn idempotency() {
 }
 
 #[test]
+fn kept() {
+    use wire::kept::{Ask, Question};
+    let id = || "x".to_owned();
+    let asks = [
+        Ask::Files,
+        Ask::File(id()),
+        Ask::Content(id()),
+        Ask::Delete(id()),
+        Ask::Batches,
+        Ask::Batch(id()),
+        Ask::Cancel(id()),
+    ];
+    golden(
+        "kept",
+        &(Opening::Kept, asks, Question { api_key: KeyHash([3; 32]), ask: Ask::Submit("{}".into()) }),
+    );
+}
+
+#[test]
 fn openings() {
     golden("openings", &[Opening::Control, Opening::Call, Opening::Rpc]);
     golden("opening-status", &Opening::Status);
@@ -362,6 +381,7 @@ fn model() -> Model {
         dialect: Dialect::Openai,
         request: Box::default(),
         mapping: None,
+        schema: std::sync::Arc::default(),
         operations: vec![Operation::Chat, Operation::Embeddings],
         price: Some(price()),
         context: Some(Tokens(8_192)),

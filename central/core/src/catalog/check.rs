@@ -5,11 +5,11 @@ use std::fmt;
 
 use base::{ModelName, Name};
 use wire::catalog::{
-    Budget, Catalog, Dialect, Group, Key, Limits, Mode, Model, ObjectId, Operation, Overrides, Provider,
-    Replica, Route, Scope, Strategy, Tenant, Timeouts,
+    Budget, Catalog, Group, Key, Limits, Mode, Model, ObjectId, Provider, Replica, Route, Scope, Strategy,
+    Tenant, Timeouts,
 };
 
-use super::url;
+use super::{speaks, url};
 use crate::KeyOf;
 
 /// Largest weight of a tenant: shares finer than a thousandth make no difference in lines of some hundreds.
@@ -232,7 +232,11 @@ impl Report<'_> {
             }
         }
         if model.operations.is_empty() {
-            self.add(&id, "operations", "an empty list serves nothing; name `chat`, `embeddings` or both");
+            self.add(
+                &id,
+                "operations",
+                "an empty list serves nothing; name `chat`, `embeddings` or another operation",
+            );
         }
         let zero = [("context", model.context), ("output_cap", model.output_cap)];
         for (field, _zero) in zero.into_iter().filter(|(_field, value)| value.is_some_and(|v| v.0 == 0)) {
@@ -243,56 +247,13 @@ impl Report<'_> {
         {
             self.add(&id, "output_cap", format!("exceeds the context of {} tokens", context.0));
         }
-        self.speaks(&id, model);
+        let provider = model.provider.as_ref().and_then(|name| self.catalog.providers.get(name));
+        for (field, what) in speaks::faults(model, provider) {
+            self.add(&id, field, what);
+        }
         self.limits(&id, &model.limits);
         self.replicas(&id, &model.replicas);
         self.timeouts(&id, &model.timeouts);
-    }
-
-    /// What its API has no word for, and what it demands.
-    fn speaks(&mut self, id: &ObjectId, model: &Model) {
-        let has = |operation| model.operations.contains(&operation);
-        self.mapped(id, model);
-        if matches!(model.dialect, Dialect::Responses | Dialect::Bedrock | Dialect::Mapped)
-            && has(Operation::Embeddings)
-        {
-            self.add(id, "operations", "this dialect serves conversations only; leave `embeddings` out");
-        }
-        if model.dialect != Dialect::Anthropic {
-            return;
-        }
-        if has(Operation::Embeddings) {
-            self.add(id, "operations", "Anthropic's API has no embeddings; leave `embeddings` out");
-        }
-        if has(Operation::Chat) && model.output_cap.is_none() {
-            let what = "is required with `dialect: anthropic`, whose API demands a cap of each call; give the most \
-                        tokens that the model answers with";
-            self.add(id, "output_cap", what);
-        }
-    }
-
-    /// A mapping and its dialect come together, and every upstream needs a path.
-    fn mapped(&mut self, id: &ObjectId, model: &Model) {
-        let provider = model.provider.as_ref().and_then(|name| self.catalog.providers.get(name));
-        let providers_path =
-            model.replicas.is_empty() && provider.is_some_and(|of| of.request.chat_path.is_some());
-        let mut requests = provider.map(|of| &of.request).into_iter().chain([&*model.request]);
-        if model.mapping.is_some() && requests.any(Overrides::changes_body) {
-            let what = "or its provider's changes the body, which could undo the cap; write the body in `mapping.call` alone";
-            self.add(id, "request", what);
-        }
-        match (model.dialect == Dialect::Mapped, model.mapping.is_some()) {
-            (true, false) => self.add(id, "mapping", "is required with `dialect: mapped`; describe the API"),
-            (false, true) => self.add(id, "mapping", "is read with `dialect: mapped` only; add that"),
-            (true, true) if model.request.chat_path.is_none() && !providers_path => {
-                self.add(
-                    id,
-                    "request.chat_path",
-                    "is required with `dialect: mapped`; say where calls go, such as /generate",
-                );
-            }
-            (true, true) | (false, false) => {}
-        }
     }
 
     fn replicas(&mut self, id: &ObjectId, replicas: &[Replica]) {

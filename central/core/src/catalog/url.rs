@@ -1,4 +1,6 @@
-//! Roots of upstreams' APIs: `http://` or `https://`, a host, perhaps a port and a path; nothing secret in them.
+//! Roots of upstreams' APIs: a scheme, a host, perhaps a port and a path; nothing secret in them.
+
+use wire::catalog::Transport;
 
 /// Why a text is not the root of an upstream's API.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -6,6 +8,14 @@ pub(crate) enum UrlError {
     /// Neither http nor https.
     #[error("must begin with http:// or https://")]
     Scheme,
+    /// None of a transport.
+    #[error(
+        "must begin with http:// or https://, or for other transports with grpc, grpcs, ws, wss, tcp or zmq"
+    )]
+    Transport,
+    /// A transport without paths and usual ports.
+    #[error("must have a port and no path with this scheme, as in tcp://host:9000")]
+    Bare,
     /// No host, or one that no name or address can have.
     #[error("has no well-formed host; write http://host:port or https://host/path")]
     Host,
@@ -37,8 +47,8 @@ pub(super) fn check(text: &str) -> Result<(), UrlError> {
     {
         return Err(UrlError::Character);
     }
-    let rest =
-        text.strip_prefix("http://").or_else(|| text.strip_prefix("https://")).ok_or(UrlError::Scheme)?;
+    let ((transport, _tls), (_scheme, rest)) =
+        Transport::of(text).zip(text.split_once("://")).ok_or(UrlError::Transport)?;
     if rest.contains(['?', '#']) {
         return Err(UrlError::Query);
     }
@@ -49,6 +59,9 @@ pub(super) fn check(text: &str) -> Result<(), UrlError> {
     if path.trim_end_matches('/') == "v1" || path.trim_end_matches('/').ends_with("/v1") {
         return Err(UrlError::Version);
     }
+    if !transport.has_paths() && (!path.is_empty() || !authority.contains(':') || authority.ends_with(']')) {
+        return Err(UrlError::Bare);
+    }
     check_authority(authority)
 }
 
@@ -57,6 +70,7 @@ pub(super) fn check(text: &str) -> Result<(), UrlError> {
 /// # Errors
 /// The first [`UrlError`] found.
 pub(crate) fn check_endpoint(text: &str) -> Result<(), UrlError> {
+    Transport::of(text).filter(|(transport, _tls)| *transport == Transport::Http).ok_or(UrlError::Scheme)?;
     // It may have a query and end in a version, which only a root may not.
     check(&format!("{}/-", text.replace('?', "/")))
 }
@@ -104,8 +118,8 @@ mod tests {
             assert_eq!(check(good), Ok(()), "{good}");
         }
         for (bad, why) in [
-            ("ftp://x", UrlError::Scheme),
-            ("example.com", UrlError::Scheme),
+            ("ftp://x", UrlError::Transport),
+            ("example.com", UrlError::Transport),
             ("http://", UrlError::Host),
             ("http://a..b", UrlError::Host),
             ("http://[::g]", UrlError::Host),

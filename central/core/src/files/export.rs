@@ -142,6 +142,7 @@ fn model_form(model: &Model) -> Value {
         "upstream_model": model.upstream_model,
         "dialect": model.dialect.as_str(),
         "request": overrides::form(&model.request),
+        "schema": super::schemas::form(&model.schema),
         "mapping": model.mapping.as_deref().map(mapping::form),
         "operations": model.operations.iter().copied().map(Operation::as_str).collect::<Vec<_>>(),
         "price": model.price.as_ref().map(prices::form),

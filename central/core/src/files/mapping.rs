@@ -3,15 +3,19 @@
 use base::template;
 use serde_json::{Value as Json, json};
 use settings::{Fields, Value, flag, text, whole};
-use wire::catalog::mapping::{CALL_PLACEHOLDERS, Errors, Mapping, Pointers, Stream, TURN_PLACEHOLDERS};
+use wire::catalog::Operation;
+use wire::catalog::mapping::{Encoding, Errors, Mapping, Pointers, Stream, TURN_PLACEHOLDERS, placeholders};
 
 use super::values::{json_form, json_template, text_template, variant};
 
 const MESSAGE: &str = r#"{"content":"{{text}}","role":"{{role}}"}"#;
 const TURN: &str = "{{role}}: {{text}}\n";
 
-pub(super) fn read(fields: &mut Fields<'_, '_>) -> Option<Mapping> {
-    let call = fields.required("call", call);
+pub(super) fn read(fields: &mut Fields<'_, '_>, operation: Operation) -> Option<Mapping> {
+    let call = fields
+        .required("call", |value| Ok(value.clone()))
+        .and_then(|value| call(&value, operation).map_err(|what| fields.at_fault("call", what)).ok());
+    let encoding = fields.or("encoding", variant, Encoding::Json);
     let message = fields.or(
         "message",
         |value| with_text(json_template(value, &TURN_PLACEHOLDERS)?),
@@ -20,11 +24,12 @@ pub(super) fn read(fields: &mut Fields<'_, '_>) -> Option<Mapping> {
     let turn =
         fields.or("turn", |value| with_text(text_template(value, &TURN_PLACEHOLDERS)?), TURN.to_owned());
     let roles = fields.entries("roles", role, text);
-    let answer = fields.mapping("answer", pointers);
+    let answer = fields.mapping("answer", |answer| pointers(answer, operation));
     let stream = fields.mapping("stream", stream);
     let finish = fields.entries("finish", text, variant);
     let error = fields.mapping("error", errors);
-    let Some(answer) = answer? else {
+    let only_streams = stream.iter().flatten().find(|stream| stream.always);
+    let Some(answer) = answer?.or_else(|| only_streams.map(|stream| stream.event.clone())) else {
         fields.missing("answer", "is required; say where an answer has its text, as {text: /result/text}");
         return None;
     };
@@ -44,6 +49,7 @@ pub(super) fn read(fields: &mut Fields<'_, '_>) -> Option<Mapping> {
         stream,
         finish,
         error: error?,
+        encoding: encoding?,
     })
 }
 
@@ -63,13 +69,22 @@ pub(super) fn form(of: &Mapping) -> Json {
         "stream": stream,
         "finish": of.finish,
         "error": of.error,
+        "encoding": of.encoding,
     })
 }
 
-fn call(value: &Value) -> Result<String, String> {
-    let call = json_template(value, &CALL_PLACEHOLDERS)?;
+fn call(value: &Value, operation: Operation) -> Result<String, String> {
+    let known = placeholders(operation);
+    let call = json_template(value, known)?;
     // The names that are looked for when a call is written are those of the whole text.
-    template::check(&call, &CALL_PLACEHOLDERS)?;
+    template::check(&call, known)?;
+    if let Some(first) = known.first().filter(|_first| operation != Operation::Chat) {
+        return if times(&call, first) == 1 {
+            Ok(call)
+        } else {
+            Err(format!("must hold \"{{{{{first}}}}}\" once"))
+        };
+    }
     if times(&call, "messages") + times(&call, "prompt") != 1 || times(&call, "system") > 1 {
         return Err("must hold the conversation once, as \"{{messages}}\" or \"{{prompt}}\"".to_owned());
     }
@@ -94,7 +109,7 @@ fn role(value: &Value) -> Result<String, String> {
         .ok_or_else(|| "is not a role; known are system, user and assistant".to_owned())
 }
 
-fn pointers(fields: &mut Fields<'_, '_>) -> Option<Pointers> {
+fn pointers(fields: &mut Fields<'_, '_>, operation: Operation) -> Option<Pointers> {
     let text = fields.required("text", pointer);
     let [thought, finish, input, cached, output] =
         ["thought", "finish", "input_tokens", "cached_tokens", "output_tokens"]
@@ -102,7 +117,7 @@ fn pointers(fields: &mut Fields<'_, '_>) -> Option<Pointers> {
     let (input_tokens, cached_tokens, output_tokens) = (input?, cached?, output?);
     let counts = input_tokens.is_some() || cached_tokens.is_some() || output_tokens.is_some();
     for (name, given) in [("input_tokens", &input_tokens), ("output_tokens", &output_tokens)] {
-        if counts && given.is_none() {
+        if counts && operation != Operation::Embeddings && given.is_none() {
             fields.missing(
                 name,
                 "is required with the other counts; without any, calls are charged their bounds",
@@ -121,11 +136,11 @@ fn pointers(fields: &mut Fields<'_, '_>) -> Option<Pointers> {
 
 fn stream(fields: &mut Fields<'_, '_>) -> Option<Stream> {
     let framing = fields.required("framing", variant);
-    let event = pointers(fields);
+    let event = pointers(fields, Operation::Chat);
     let skip = fields.optional("skip", pointer);
     let end_mark = fields.optional("end_mark", text);
-    let [cumulative, ends_with_body] =
-        ["cumulative", "ends_with_body"].map(|name| fields.or(name, flag, false));
+    let [cumulative, ends_with_body, always] =
+        ["cumulative", "ends_with_body", "always"].map(|name| fields.or(name, flag, false));
     let (event, end_mark, ends_with_body) = (event?, end_mark?, ends_with_body?);
     if event.finish.is_none() && end_mark.is_none() && !ends_with_body {
         fields.missing(
@@ -133,7 +148,15 @@ fn stream(fields: &mut Fields<'_, '_>) -> Option<Stream> {
             "nothing tells a whole stream from a cut one; give `finish`, `end_mark` or `ends_with_body`",
         );
     }
-    Some(Stream { framing: framing?, event, skip: skip?, cumulative: cumulative?, end_mark, ends_with_body })
+    Some(Stream {
+        framing: framing?,
+        event,
+        skip: skip?,
+        cumulative: cumulative?,
+        end_mark,
+        ends_with_body,
+        always: always?,
+    })
 }
 
 fn errors(fields: &mut Fields<'_, '_>) -> Option<Errors> {

@@ -11,7 +11,7 @@ use wire::catalog::{
 };
 
 use super::principals::limits;
-use super::{Credential, Extra, accounts, auth, mapping, overrides, prices};
+use super::{Credential, Extra, accounts, auth, mapping, overrides, prices, schemas};
 use crate::KeyOf;
 
 pub(super) fn provider(fields: &mut Fields<'_, '_>, extra: &mut Extra<'_>) -> Option<Object> {
@@ -71,10 +71,14 @@ pub(super) fn model(fields: &mut Fields<'_, '_>, _extra: &mut Extra<'_>) -> Opti
     let upstream_model = fields.optional("upstream_model", non_empty);
     let dialect = fields.or("dialect", dialect, Dialect::Openai);
     let operations = fields.list("operations", operation);
-    let chats = operations
-        .as_ref()
-        .is_none_or(|given| given.as_ref().is_none_or(|operations| operations.contains(&Operation::Chat)));
-    let price = prices::read(fields, chats);
+    let usual = if dialect.is_some_and(|dialect| dialect.offers(Operation::Infer)) {
+        Operation::Infer
+    } else {
+        Operation::Chat
+    };
+    let operations = operations.map(|given| given.unwrap_or_else(|| vec![usual]));
+    let writes = |one: &Operation| one.is_capped() || *one == Operation::Realtime;
+    let price = prices::read(fields, operations.as_ref().is_none_or(|all| all.iter().any(writes)));
     let context = fields.optional("context", whole);
     let output_cap = fields.optional("output_cap", whole);
     let tokenizer = fields.optional("tokenizer", tokenizer);
@@ -85,12 +89,15 @@ pub(super) fn model(fields: &mut Fields<'_, '_>, _extra: &mut Extra<'_>) -> Opti
     let provider = fields.optional("provider", word);
     let timeouts = fields.mapping("timeouts", timeouts);
     let limits = limits(fields);
-    let (request, mapping) = (overrides::read(fields), fields.mapping("mapping", mapping::read));
+    let mapped = operations.iter().flatten().next().copied().unwrap_or(usual);
+    let (request, mapping) =
+        (overrides::read(fields), fields.mapping("mapping", |of| mapping::read(of, mapped)));
+    let schema = fields.mapping("schema", schemas::read);
     Some(Object::Model(Model {
         name: name?,
         upstream_model: upstream_model?,
         dialect: dialect?,
-        operations: operations?.unwrap_or_else(|| vec![Operation::Chat]),
+        operations: operations?,
         price: price?,
         context: context?.map(Tokens),
         output_cap: output_cap?.map(Tokens),
@@ -104,6 +111,7 @@ pub(super) fn model(fields: &mut Fields<'_, '_>, _extra: &mut Extra<'_>) -> Opti
         limits: limits?,
         request: Box::new(request?),
         mapping: mapping?.map(Arc::new),
+        schema: Arc::new(schema?.unwrap_or_default()),
     }))
 }
 
@@ -241,12 +249,15 @@ fn dialect(value: &Value) -> Result<Dialect, String> {
     })
 }
 
-fn operation(value: &Value) -> Result<Operation, String> {
-    match text(value)?.as_str() {
-        "chat" => Ok(Operation::Chat),
-        "embeddings" => Ok(Operation::Embeddings),
-        other => Err(format!("{other:?} is not an operation; known are chat and embeddings")),
-    }
+pub(super) fn operation(value: &Value) -> Result<Operation, String> {
+    let given = text(value)?;
+    let known = Operation::ALL.into_iter().find(|operation| operation.as_str() == given);
+    known.ok_or_else(|| {
+        format!(
+            "{given:?} is not an operation; known are {}",
+            Operation::ALL.map(Operation::as_str).join(", ")
+        )
+    })
 }
 
 fn strategy(value: &Value) -> Result<Strategy, String> {

@@ -3,7 +3,7 @@
 use base::template;
 use serde_json::{Value as Json, json};
 use settings::{Fields, Value, text};
-use wire::catalog::Overrides;
+use wire::catalog::{Operation, Overrides};
 
 use super::values::{header_name, header_value, json_form, json_template, text_template, token};
 
@@ -28,6 +28,7 @@ pub(super) fn read(fields: &mut Fields<'_, '_>) -> Option<Overrides> {
 fn overrides(fields: &mut Fields<'_, '_>) -> Option<Overrides> {
     let [chat, stream, embeddings] =
         ["chat_path", "stream_path", "embeddings_path"].map(|name| fields.optional(name, path));
+    let paths = fields.entries("paths", other_operation, path);
     let headers = fields.entries("headers", public_header, header_value);
     let rename = fields.entries("rename", free_member, free_member);
     let remove = fields.list("remove", free_member);
@@ -37,6 +38,7 @@ fn overrides(fields: &mut Fields<'_, '_>) -> Option<Overrides> {
         chat_path: chat?,
         stream_path: stream?,
         embeddings_path: embeddings?,
+        paths: paths?,
         headers: headers?,
         cap_field: cap_field?,
         rename: rename?,
@@ -52,6 +54,7 @@ pub(super) fn form(of: &Overrides) -> Option<Json> {
             "chat_path": of.chat_path,
             "stream_path": of.stream_path,
             "embeddings_path": of.embeddings_path,
+            "paths": (!of.paths.is_empty()).then_some(&of.paths),
             "headers": (!of.headers.is_empty()).then_some(&of.headers),
             "cap_field": of.cap_field,
             "rename": (!of.rename.is_empty()).then_some(&of.rename),
@@ -59,6 +62,15 @@ pub(super) fn form(of: &Overrides) -> Option<Json> {
             "set": (!of.set.is_empty()).then_some(set),
         })
     })
+}
+
+fn other_operation(value: &Value) -> Result<String, String> {
+    match super::models::operation(value)? {
+        own @ (Operation::Chat | Operation::Embeddings) => {
+            Err(format!("has a field of its own; give `{}_path`", own.as_str()))
+        }
+        other => Ok(other.as_str().to_owned()),
+    }
 }
 
 fn path(value: &Value) -> Result<String, String> {

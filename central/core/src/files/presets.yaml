@@ -14,12 +14,27 @@ azure:
   request:
     chat_path: /openai/v1/chat/completions
     embeddings_path: /openai/v1/embeddings
+    paths:
+      completions: /openai/v1/completions
+      images: /openai/v1/images/generations
+      image_edits: /openai/v1/images/edits
+      transcriptions: /openai/v1/audio/transcriptions
+      translations: /openai/v1/audio/translations
+      speech: /openai/v1/audio/speech
+      realtime: "/openai/v1/realtime?model={{model}}"
     cap_field: max_completion_tokens
 azure-deployments:
   auth: {scheme: header, name: api-key}
   request:
     chat_path: "/openai/deployments/{{model}}/chat/completions?api-version=2024-10-21"
     embeddings_path: "/openai/deployments/{{model}}/embeddings?api-version=2024-10-21"
+    paths:
+      completions: "/openai/deployments/{{model}}/completions?api-version=2025-04-01-preview"
+      images: "/openai/deployments/{{model}}/images/generations?api-version=2025-04-01-preview"
+      image_edits: "/openai/deployments/{{model}}/images/edits?api-version=2025-04-01-preview"
+      transcriptions: "/openai/deployments/{{model}}/audio/transcriptions?api-version=2025-04-01-preview"
+      translations: "/openai/deployments/{{model}}/audio/translations?api-version=2025-04-01-preview"
+      speech: "/openai/deployments/{{model}}/audio/speech?api-version=2025-04-01-preview"
     cap_field: max_completion_tokens
 
 # Give base_url: https://bedrock-runtime.REGION.amazonaws.com, and auth: {region: REGION}.
@@ -57,7 +72,8 @@ dashscope-intl: {base_url: "https://dashscope-intl.aliyuncs.com/compatible-mode"
 moonshot: {base_url: "https://api.moonshot.ai", request: *older_cap}
 together: {base_url: "https://api.together.ai", request: *older_cap}
 fireworks: {base_url: "https://api.fireworks.ai/inference", request: *older_cap}
-cohere: {base_url: "https://api.cohere.ai/compatibility", request: *older_cap}
+cohere: {dialect: cohere, base_url: "https://api.cohere.com"}
+jina: {base_url: "https://api.jina.ai"}
 groq: {base_url: "https://api.groq.com/openai", request: *newer_cap}
 openrouter: {base_url: "https://openrouter.ai/api"}
 mistral:
@@ -109,3 +125,18 @@ triton-generate:
     call: {text_input: "{{prompt}}assistant:", max_tokens: "{{max_tokens}}", stream: "{{stream}}"}
     answer: {text: /text_output}
     stream: {framing: sse, text: /text_output, ends_with_body: true}
+# For decoupled models behind grpc://. One that batches takes the shape [1, 1].
+triton-decoupled:
+  dialect: mapped
+  mapping:
+    call:
+      inputs:
+        - {name: text_input, datatype: BYTES, shape: [1], data: ["{{prompt}}assistant:"]}
+        - {name: max_tokens, datatype: INT32, shape: [1], data: ["{{max_tokens}}"]}
+    stream: {framing: messages, always: true, text: /text_output, ends_with_body: true}
+# JSON-RPC 2.0 over any transport. Give mapping.call its method and params, and mapping.answer its pointers below /result.
+json-rpc:
+  dialect: mapped
+  mapping:
+    call: {jsonrpc: "2.0", id: 1}
+    error: {message: /error/message, code: /error/code, status: {"-32602": 400}}

@@ -54,7 +54,7 @@ providers:
       - {name: a, secret: sk-two} #! no such field
 models:
   - name: m
-    operations: [chat, dance] #! known are chat and embeddings
+    operations: [chat, dance] #! known are chat, embeddings
     price: {input: 1e3, output: 1} #! not an amount of dollars
     context: lots #! must be a whole number
     upstream_model: "" #! must not be empty

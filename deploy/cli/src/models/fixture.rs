@@ -5,16 +5,17 @@ use std::collections::BTreeMap;
 use base::ModelName;
 use bytes::Bytes;
 use central_core::files::json;
+use dialect::canon::{Losses, Unfit};
 use dialect::openai::chat::Stamp;
-use dialect::openai::{BadReply, UpstreamError};
+use dialect::openai::{self, BadReply, UpstreamError};
 use dialect::{Adapter, Api, Place, Target, Transcoder};
 use serde_json::{Value, json};
 use settings::{Fields, text, whole, word};
 use upstream::{Fault, of_fault, of_status};
-use wire::catalog::{Catalog, Overrides};
+use wire::catalog::{Catalog, Operation, Overrides};
 
 /// What may be expected, and where it stands in what came of a fixture.
-const RESULTS: [(&str, &str); 10] = [
+const RESULTS: [(&str, &str); 12] = [
     ("sent", "/sent"),
     ("lost", "/lost"),
     ("text", "/choices/0/message/content"),
@@ -23,6 +24,8 @@ const RESULTS: [(&str, &str); 10] = [
     ("input_tokens", "/usage/prompt_tokens"),
     ("cached_tokens", "/usage/prompt_tokens_details/cached_tokens"),
     ("output_tokens", "/usage/completion_tokens"),
+    ("vectors", "/vectors"),
+    ("audio_bytes", "/audio_bytes"),
     ("error", "/error"),
     ("message", "/message"),
 ];
@@ -32,6 +35,7 @@ const STAMP: Stamp<'_> = Stamp { id: "fixture", created: 0, model: "fixture" };
 pub(super) struct Fixture {
     pub(super) name: String,
     adapter: Adapter,
+    operation: Operation,
     upstream_model: String,
     request: Overrides,
     given: Given,
@@ -39,7 +43,7 @@ pub(super) struct Fixture {
 }
 
 enum Given {
-    /// A request for a chat completion.
+    /// A request in OpenAI's API; of a form, its fields.
     Call(Value),
     /// A status and a body.
     Answer(u16, Value),
@@ -66,6 +70,7 @@ impl Fixture {
         Some(Self {
             name: name?,
             adapter,
+            operation: model.operations.first().copied().unwrap_or(Operation::Chat),
             upstream_model: model.upstream_name().to_owned(),
             request,
             given: given?,
@@ -95,8 +100,7 @@ impl Fixture {
             members.insert("model".to_owned(), json!(self.upstream_model));
         }
         let mut losses = Api::Openai.losses();
-        let call = Api::Openai.read_call(Place::default(), call.to_string().as_bytes(), &mut losses);
-        match call.and_then(|call| self.adapter.write_call(&call, &mut losses)) {
+        match self.written(&call, &mut losses) {
             Ok(body) => {
                 let lost: Vec<_> = losses.told().iter().map(|loss| &loss.path).collect();
                 json!({"sent": parsed(&dialect::overridden(&body.into(), &self.request)), "lost": lost})
@@ -107,24 +111,53 @@ impl Fixture {
         }
     }
 
+    fn written(&self, call: &Value, losses: &mut Losses) -> Result<Vec<u8>, Unfit> {
+        let body = call.to_string().into_bytes();
+        match (self.operation, self.adapter.mapping()) {
+            (Operation::Embeddings, _) => {
+                self.adapter.write_embeddings_call(&openai::read_embeddings_call(&body, losses)?.0, losses)
+            }
+            (Operation::Chat, _) | (_, None) => {
+                self.adapter.write_call(&Api::Openai.read_call(Place::default(), &body, losses)?, losses)
+            }
+            (_sound, Some(mapping)) => {
+                Ok(dialect::write_fields(mapping, call, losses)?.to_string().into_bytes())
+            }
+        }
+    }
+
     fn answer(&self, status: u16, body: &Value) -> Value {
         let body = body.as_str().map_or_else(|| body.to_string(), str::to_owned).into_bytes();
         if (200..300).contains(&status) {
-            judged(self.adapter.completion(&body, &STAMP))
+            let sound = |sound: Bytes| json!({"audio_bytes": sound.len()});
+            match self.operation {
+                Operation::Embeddings => self.converted(body, |answer| vectors(&parsed(&answer))),
+                Operation::Speech => self.converted(body, sound),
+                _text => judged(self.adapter.completion(&body, &STAMP)),
+            }
         } else {
             failed(status, &self.adapter.upstream_error(&body).unwrap_or_default())
         }
+    }
+
+    fn converted(&self, body: Vec<u8>, results: impl FnOnce(Bytes) -> Value) -> Value {
+        self.adapter.answer(self.operation, &body.into(), &STAMP).map_or_else(|bad| judged(Err(bad)), results)
     }
 
     fn stream(&self, stream: &str) -> Value {
         let Some(mut transcoder) = Transcoder::new(&self.adapter, false, &STAMP, usize::MAX) else {
             return broken(Fault::Malformed, "the mapping has no `stream`");
         };
+        let speaks = self.operation == Operation::Speech;
+        if speaks {
+            transcoder = transcoder.of_sound();
+        }
         let chunks =
             Bytes::from([transcoder.push(&stream.to_owned().into()), transcoder.close(true)].concat());
         match transcoder.fault() {
             Some(fault) => judged(Err(fault.clone().into())),
             None if chunks.is_empty() => judged(Err(BadReply::Empty)),
+            None if speaks && transcoder.is_whole() => json!({"audio_bytes": chunks.len()}),
             None if Target::Openai.ends(&chunks) => judged(Target::Openai.whole_of_stream(&chunks)),
             None => broken(Fault::Cut, "nothing says that the stream is whole"),
         }
@@ -150,6 +183,11 @@ fn result(name: &settings::Value) -> Result<String, String> {
     Some(text(name)?)
         .filter(|name| known.contains(&name.as_str()))
         .ok_or_else(|| format!("no such field; known here are {}", known.join(", ")))
+}
+
+fn vectors(answer: &Value) -> Value {
+    let all = answer.get("data").and_then(Value::as_array).into_iter().flatten();
+    json!({"vectors": all.map(|one| one.get("embedding")).collect::<Vec<_>>(), "usage": answer.get("usage")})
 }
 
 fn judged(completion: Result<Bytes, BadReply>) -> Value {

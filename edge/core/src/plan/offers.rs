@@ -154,6 +154,21 @@ impl Offers {
         self.by_name.get(name)
     }
 
+    /// The name under which `asked` is offered: itself, or, where it is not and ends in a date (`-20250101`, `-2025-01-01`), what
+    /// stands before that.
+    #[must_use]
+    pub fn resolve<'a>(&self, asked: &'a str) -> &'a str {
+        let undated = |pattern: &str| {
+            let (base, date) = asked.split_at_checked(asked.len().checked_sub(pattern.len())?)?;
+            let fits = |(byte, wanted): (u8, u8)| {
+                if wanted == b'#' { byte.is_ascii_digit() } else { byte == wanted }
+            };
+            date.bytes().zip(pattern.bytes()).all(fits).then_some(base)
+        };
+        let base = ["-20######", "-20##-##-##"].into_iter().find_map(undated);
+        base.filter(|base| self.find(asked).is_none() && self.find(base).is_some()).unwrap_or(asked)
+    }
+
     /// Every name, in order.
     pub fn names(&self) -> impl Iterator<Item = &ModelName> {
         self.by_name.keys()

@@ -175,6 +175,7 @@ fn model(title: &str, regions: &[&str], provider: bool) -> Model {
         dialect: Dialect::Openai,
         request: Box::default(),
         mapping: None,
+        schema: Arc::default(),
         operations: vec![Operation::Chat],
         price: None,
         context: None,

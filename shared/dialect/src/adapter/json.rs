@@ -21,7 +21,13 @@ pub(crate) fn items<'a>(value: &'a Value, pointer: &str) -> &'a [Value] {
 /// A whole number, also in a string, as protobuf's JSON has those of 64 bits.
 pub(crate) fn count(value: &Value, pointer: &str) -> Option<u64> {
     let found = value.pointer(pointer)?;
-    found.as_u64().or_else(|| found.as_str()?.parse().ok())
+    // Some APIs count in floating point.
+    let written = || {
+        found
+            .as_str()
+            .map_or_else(|| found.to_string().strip_suffix(".0")?.parse().ok(), |text| text.parse().ok())
+    };
+    found.as_u64().or_else(written)
 }
 
 /// An object of the members that are not null; null when none is left.

@@ -1,10 +1,11 @@
 //! Adapted APIs: what they are sent, and what comes of their streams however the network cuts them.
 
+mod alikes;
 mod asking;
 mod fuzz;
 
 use serde_json::json;
-use wire::catalog::mapping::{Errors, Finish, Framing, Pointers, Stream};
+use wire::catalog::mapping::{Encoding, Errors, Finish, Framing, Pointers, Stream};
 
 use super::*;
 use crate::Target;
@@ -178,6 +179,8 @@ fn streams() -> Vec<(Adapter, Vec<u8>)> {
         (array, r#"[{"t":"Kö"}, {"t":"l]n"}]"#.into()),
         (Adapter::Bedrock, converse()),
         (Adapter::Responses, sse(&response())),
+        (Adapter::Ollama, alikes::OLLAMA.into()),
+        (Adapter::Cohere, alikes::cohere("TOOL_CALL")),
     ]
 }
 
@@ -196,9 +199,9 @@ fn mapping() -> Mapping {
         turn: "<{{role}}>{{text}}".into(),
         roles: [("system".into(), "instruction".into())].into(),
         answer: event.clone(),
-        stream: Some(Stream { framing: Framing::Ndjson, event, skip: at("/special"), cumulative: false, end_mark: None, ends_with_body: false }),
+        stream: Some(Stream { always: false, framing: Framing::Ndjson, event, skip: at("/special"), cumulative: false, end_mark: None, ends_with_body: false }),
         finish: [("1".into(), Finish::Stop), ("2".into(), Finish::Length)].into(),
-        error: Some(Errors { message: "/msg".into(), code: at("/no"), status: [("0".into(), 200), ("17".into(), 503)].into() }),
+        encoding: Encoding::Json, error: Some(Errors { message: "/msg".into(), code: at("/no"), status: [("0".into(), 200), ("17".into(), 503)].into() }),
     }
 }
 

@@ -4,13 +4,14 @@
 use bytes::Bytes;
 use wire::catalog::mapping::Framing;
 
+use super::sound::Decoder;
 use super::{Adapter, json, responses};
-use crate::canon::{Sequence, Tally};
+use crate::canon::{Delta, Event, Sequence, Tally};
 use crate::eventstream::Message;
 use crate::openai::StreamFault;
 use crate::openai::chat::{Stamp, Writer};
 use crate::sse::{Judged, read_event};
-use crate::{array, bedrock, eventstream, lines, mapped, sse};
+use crate::{array, bedrock, cohere, eventstream, lines, mapped, ollama, sse};
 
 /// Transcodes one stream.
 #[derive(Debug)]
@@ -20,6 +21,8 @@ pub struct Transcoder {
     said: Sequence,
     tally: Tally,
     writer: Writer,
+    /// Where the text is a recording, and no chunks are written.
+    sound: Option<Decoder>,
     fault: Option<StreamFault>,
 }
 
@@ -36,6 +39,8 @@ enum Reader {
     Responses(responses::Reader),
     Bedrock,
     Mapped(mapped::Reader),
+    Cohere,
+    Ollama(ollama::Reader),
 }
 
 impl Transcoder {
@@ -48,6 +53,10 @@ impl Transcoder {
                 (Frames::of(Framing::Sse, limit), Reader::Responses(responses::Reader::default()))
             }
             Adapter::Bedrock => (Frames::Aws(eventstream::Splitter::new(limit)), Reader::Bedrock),
+            Adapter::Cohere => (Frames::of(Framing::Sse, limit), Reader::Cohere),
+            Adapter::Ollama => {
+                (Frames::of(Framing::Ndjson, limit), Reader::Ollama(ollama::Reader::new(stamp.id)))
+            }
             Adapter::Mapped(mapping) => (
                 Frames::of(mapping.stream.as_ref()?.framing, limit),
                 Reader::Mapped(mapped::Reader::new(mapping)),
@@ -60,8 +69,21 @@ impl Transcoder {
             said: Sequence::default(),
             tally: Tally::default(),
             writer: Writer::new(stamp, true),
+            sound: None,
             fault: None,
         })
+    }
+
+    /// The same for speech: it gives the recording's bytes, not chunks.
+    #[must_use]
+    pub fn of_sound(self) -> Self {
+        Self { sound: Some(Decoder::default()), ..self }
+    }
+
+    /// Whether the API said why the answer ended.
+    #[must_use]
+    pub const fn is_whole(&self) -> bool {
+        self.said.is_stopped() && self.fault.is_none()
     }
 
     /// The whole chunks that the next bytes come to, up to a [fault](Self::fault).
@@ -119,7 +141,19 @@ impl Transcoder {
         let mut out = Vec::new();
         for event in self.said.events.drain(..) {
             self.tally.add(&event);
-            self.writer.write(&event, &mut out);
+            let decoded = match (&mut self.sound, &event) {
+                (Some(sound), Event::Piece { delta: Delta::Text(text), .. }) => sound.push(text, &mut out),
+                (Some(sound), Event::Stop { .. }) => sound.finish(&mut out),
+                (Some(_sound), _silent) => continue,
+                (None, _any) => {
+                    self.writer.write(&event, &mut out);
+                    continue;
+                }
+            };
+            if let Err(fault) = decoded {
+                self.fault = Some(fault);
+                break;
+            }
         }
         out.into()
     }
@@ -129,7 +163,7 @@ impl Frames {
     fn of(framing: Framing, limit: usize) -> Self {
         match framing {
             Framing::Sse => Self::Sse(sse::Splitter::new(limit)),
-            Framing::Ndjson => Self::Lines(lines::Splitter::new(limit)),
+            Framing::Ndjson | Framing::Messages => Self::Lines(lines::Splitter::new(limit)),
             Framing::JsonArray => Self::Array(array::Splitter::new(limit)),
         }
     }
@@ -159,6 +193,8 @@ impl Reader {
             _any if message.payload.is_empty() && !message.failed => Ok(()),
             Self::Responses(reader) => reader.read(&json::parse(message.payload)?, said),
             Self::Bedrock => bedrock::read_event(message, said),
+            Self::Cohere => cohere::read_event(&json::parse(message.payload)?, said),
+            Self::Ollama(reader) => reader.read(&json::parse(message.payload)?, said),
             Self::Mapped(reader) => reader.read(message, said),
         }
     }

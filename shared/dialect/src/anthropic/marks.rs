@@ -44,7 +44,7 @@ mod tests {
 
     /// Case B041.
     #[test]
-    fn ids_are_spelt_with_what_the_api_takes_and_stay_different() {
+    fn b041_ids_are_spelt_with_what_the_api_takes_and_stay_different() {
         let ids = ["fs.read:0", "a.b", "a:b", "a-b", "", "esc-", "esc-a-2eb", "toolu_01-x", "é"];
         let spelt: Vec<_> = ids.iter().map(|one| id(one)).collect();
         for one in &spelt {

@@ -83,6 +83,11 @@ impl Reader {
         self.stopped
     }
 
+    /// Whether a block of this index is open.
+    pub(crate) fn is_open(&self, index: u64) -> bool {
+        self.open.contains_key(&index)
+    }
+
     fn event(&mut self, named: &str, payload: &mut Members, events: &mut Vec<Event>) -> Result<(), Unfit> {
         match named {
             "message_start" => self.start(payload, events),

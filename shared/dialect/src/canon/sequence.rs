@@ -116,6 +116,10 @@ impl Sequence {
         }
     }
 
+    pub(crate) const fn is_stopped(&self) -> bool {
+        self.stopped
+    }
+
     pub(crate) const fn is_ended(&self) -> bool {
         self.ended
     }

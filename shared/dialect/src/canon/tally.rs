@@ -4,7 +4,7 @@
 use super::{Delta, Event, Usage};
 
 /// Follows one stream.
-#[derive(Debug, Default)]
+#[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Tally {
     reported: Option<Usage>,
     /// Bytes written since the reported output last rose.
@@ -14,12 +14,17 @@ pub(crate) struct Tally {
 impl Tally {
     pub(crate) fn add(&mut self, event: &Event) {
         if let Event::Piece { delta: Delta::Text(text) | Delta::Arguments(text), .. } = event {
-            self.unreported = self.unreported.saturating_add(text.len() as u64);
+            self.wrote(text.len() as u64);
         } else if let Event::Usage(usage) = event
             && usage.output > self.reported.replace(*usage).map_or(0, |before| before.output)
         {
             self.unreported = 0;
         }
+    }
+
+    /// So many more bytes were written.
+    pub(crate) const fn wrote(&mut self, bytes: u64) {
+        self.unreported = self.unreported.saturating_add(bytes);
     }
 
     /// The latest report; unless the answer is `whole`, with a token for each byte that it does not cover.

@@ -134,7 +134,7 @@ mod tests {
 
     /// Case B058: the type is the one that was said, and the data are bare.
     #[test]
-    fn media_keep_their_type() {
+    fn b058_media_keep_their_type() {
         let bytes = Source::Bytes(b"RIFF"[..].into());
         let part = written(&media(MediaKind::Image, bytes, Some("image/webp"))).unwrap();
         assert_eq!(part, json!({"inlineData": {"mimeType": "image/webp", "data": "UklGRg=="}}));

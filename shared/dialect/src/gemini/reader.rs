@@ -96,6 +96,11 @@ impl Reader {
         Ok(())
     }
 
+    /// Whether a choice of this index has begun.
+    pub(crate) fn is_open(&self, index: u32) -> bool {
+        self.choices.contains_key(&index)
+    }
+
     /// Whether the answer is whole so far: every choice said why it ended.
     #[must_use]
     pub fn is_whole(&self) -> bool {

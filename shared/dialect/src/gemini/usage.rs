@@ -12,7 +12,7 @@ const SENSELESS: u64 = 1_000_000_000;
 struct Senseless;
 
 /// Reads a `usageMetadata`; `None` when it counts nothing, or something senselessly: a guess would be billed.
-pub(super) fn read(value: &Value) -> Option<Usage> {
+pub(crate) fn read(value: &Value) -> Option<Usage> {
     let fields = value.as_object()?;
     let counted = |name| count(fields, name).ok();
     let (prompt, total) = (counted("promptTokenCount")?, counted("totalTokenCount")?);
@@ -79,7 +79,7 @@ mod tests {
 
     /// Case B077 and its twin.
     #[test]
-    fn thoughts_are_a_part_of_what_was_made() {
+    fn b077_thoughts_are_a_part_of_what_was_made() {
         let plain = json!({"promptTokenCount": 20, "candidatesTokenCount": 30, "thoughtsTokenCount": 70,
             "totalTokenCount": 120});
         let expected = Usage { input: 20, output: 100, thinking: Some(70), ..Usage::default() };

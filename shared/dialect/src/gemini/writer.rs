@@ -198,7 +198,7 @@ impl Writer {
         self.frame(chunk.to_string().as_bytes(), out);
     }
 
-    fn frame(&mut self, payload: &[u8], out: &mut Vec<u8>) {
+    pub(crate) fn frame(&mut self, payload: &[u8], out: &mut Vec<u8>) {
         let (before, after): (&[u8], &[u8]) = match (self.framing, self.begun) {
             (Framing::Sse, _) => (b"data: ", b"\n\n"),
             (Framing::Array, false) => (b"[", b""),
@@ -210,7 +210,7 @@ impl Writer {
         out.extend_from_slice(after);
     }
 
-    fn finish(&self, out: &mut Vec<u8>) {
+    pub(crate) fn finish(&self, out: &mut Vec<u8>) {
         match self.framing {
             Framing::Sse => {}
             Framing::Array => out.extend_from_slice(b"]"),

@@ -86,7 +86,7 @@ pub(crate) fn write_call(mapping: &Mapping, call: &Call, losses: &mut Losses) ->
     let value = |name: &str| match name {
         "model" => json!(call.model),
         "system" => json!(system),
-        "stream" => json!(call.stream && mapping.stream.is_some()),
+        "stream" => json!(mapping.streams(call.stream)),
         "max_tokens" => json!(call.max_tokens),
         "messages" => {
             turns.iter().map(|turn| filled(&message, &|name| json!(of_turn(mapping, turn, name)))).collect()
@@ -102,6 +102,30 @@ pub(crate) fn write_call(mapping: &Mapping, call: &Call, losses: &mut Losses) ->
             .map_or(Value::Null, |(.., value)| value.clone()),
     };
     Ok(filled(&parsed(&mapping.call)?, &value))
+}
+
+/// Writes a call that is no conversation from its `fields`, an object under OpenAI's names. Those that the mapping does not name
+/// are lost.
+///
+/// # Errors
+/// [`Unfit`] where the answer would have another shape without one.
+pub fn write_fields(mapping: &Mapping, fields: &Value, losses: &mut Losses) -> Result<Value, Unfit> {
+    let named: BTreeSet<_> = template::names(&mapping.call).collect();
+    for (name, value) in fields
+        .as_object()
+        .into_iter()
+        .flatten()
+        .filter(|(name, value)| !value.is_null() && !named.contains(name.as_str()))
+    {
+        match (name.as_str(), value.as_str()) {
+            ("model" | "stream" | "stream_format", _) | ("response_format", Some("json")) => {}
+            ("response_format" | "dimensions", _) => {
+                return Err(Unfit::new(name, "cannot be chosen in this model's API; leave it out"));
+            }
+            _spare => losses.drop(name, "this API has no such parameter"),
+        }
+    }
+    Ok(filled(&parsed(&mapping.call)?, &|name| fields.get(name).cloned().unwrap_or_default()))
 }
 
 /// The most bytes, and so tokens, that a mapping's own words add to a call of so many `messages`.

@@ -1,5 +1,7 @@
 //! What a call asks, read from its body; and the body with a few values replaced, every other byte as it came.
 
+mod operations;
+
 use std::borrow::Cow;
 use std::ops::Range;
 
@@ -10,6 +12,7 @@ use serde_json::value::RawValue;
 use super::facts::{self, Facts};
 use super::features::{self, Off, Uses};
 use super::scan::{self, given, span};
+pub use operations::scan_call;
 
 const CHAT: &[&str; 19] = &[
     "model",
@@ -210,7 +213,7 @@ impl Ask {
     }
 }
 
-fn apply(body: &Bytes, edits: &[(Range<usize>, Cow<'static, str>)]) -> Bytes {
+pub(crate) fn apply(body: &Bytes, edits: &[(Range<usize>, Cow<'static, str>)]) -> Bytes {
     if edits.is_empty() {
         return body.clone();
     }

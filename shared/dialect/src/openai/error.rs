@@ -40,7 +40,10 @@ fn named(name: &str) -> Option<Code> {
         "DEADLINE_EXCEEDED" => Code::UpstreamTimeout,
         // What the account may not do: no region, no billing.
         "FAILED_PRECONDITION" => Code::UpstreamError,
-        "content_filter" | "content_policy_violation" => Code::ContentFiltered,
+        "content_filter"
+        | "content_policy_violation"
+        | "ContentFiltered"
+        | "ResponsibleAIPolicyViolation" => Code::ContentFiltered,
         "insufficient_quota" | "billing_hard_limit_reached" | "billing_error" => Code::UpstreamRateLimited,
         "rate_limit_exceeded" | "rate_limit_error" => Code::UpstreamRateLimited,
         "invalid_api_key" | "authentication_error" => Code::UpstreamAuth,
@@ -67,6 +70,8 @@ fn worded(message: &str) -> Option<Code> {
         Some(Code::ModelGpuOom)
     } else if context {
         Some(Code::ContextTooLong)
+    } else if says(&["content management policy"]) {
+        Some(Code::ContentFiltered)
     } else if says(&["credit balance", "too low"]) {
         Some(Code::UpstreamRateLimited)
     } else {
@@ -92,7 +97,10 @@ pub fn upstream_error(body: &[u8]) -> Option<UpstreamError> {
         Some(Value::Number(number)) => number.to_string(),
         Some(_) | None => String::new(),
     };
-    let (message, code) = (text("message"), text("code"));
+    // Azure says it one level further down.
+    let deeper =
+        inner.pointer("/innererror/code").and_then(Value::as_str).filter(|code| named(code).is_some());
+    let (message, code) = (text("message"), deeper.map_or_else(|| text("code"), str::to_owned));
     let status = code.parse().ok().filter(|status| (400..600).contains(status));
     let message = if message.is_empty() { text("detail") } else { message };
     Some(UpstreamError { message, kind: text("type"), code, status })
@@ -155,7 +163,7 @@ mod tests {
 
     /// Case B089.
     #[test]
-    fn a_context_overflow_is_recognised_and_a_mention_is_not() {
+    fn b089_a_context_overflow_is_recognised_and_a_mention_is_not() {
         for body in [
             r#"{"error":{"code":400,"message":"maximum context length is 1000 tokens, you asked for 1500"}}"#,
             r#"{"error":{"type":"context_window_exceeded","message":"x"}}"#,

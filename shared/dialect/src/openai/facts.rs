@@ -25,6 +25,8 @@ const TOOL_TEMPLATE: u64 = 1024;
 pub struct Facts {
     /// Length of the body in bytes.
     pub bytes: usize,
+    /// Characters to be spoken, by which speech is priced.
+    pub characters: Option<usize>,
     /// Messages.
     pub messages: usize,
     /// Image parts.

@@ -107,7 +107,7 @@ pub(super) fn is_empty_list(raw: &RawValue) -> bool {
 }
 
 /// No call uses so many tokens. Servers that lost count report -1 as an unsigned number, which would empty any budget.
-const SENSELESS: u64 = 1_000_000_000;
+pub(crate) const SENSELESS: u64 = 1_000_000_000;
 
 #[derive(Deserialize)]
 struct RawUsage<'a> {
@@ -194,7 +194,7 @@ mod tests {
 
     /// Case B090 and its legal twin.
     #[test]
-    fn a_success_without_an_answer_is_none() {
+    fn b090_a_success_without_an_answer_is_none() {
         let bad = |body: &str| check_chat(body.as_bytes()).unwrap_err();
         assert_eq!(bad("<html>busy</html>"), BadReply::Malformed);
         assert_eq!(bad(r#"{"choices":[{"message":{"content":"h"#), BadReply::Malformed);

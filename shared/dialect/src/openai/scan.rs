@@ -56,12 +56,12 @@ pub(super) fn fields<'a, const N: usize>(
 }
 
 /// The value, unless it is absent or null.
-pub(super) fn given(value: Option<&RawValue>) -> Option<&RawValue> {
+pub(crate) fn given(value: Option<&RawValue>) -> Option<&RawValue> {
     value.filter(|raw| raw.get() != "null")
 }
 
 /// Where `part`, a piece of `whole`, stands in it.
-pub(super) fn span(whole: &[u8], part: &RawValue) -> Range<usize> {
+pub(crate) fn span(whole: &[u8], part: &RawValue) -> Range<usize> {
     let start = part.get().as_ptr().addr().saturating_sub(whole.as_ptr().addr());
     start..start.saturating_add(part.get().len())
 }

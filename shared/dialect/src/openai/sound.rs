@@ -35,6 +35,16 @@ pub struct Sounds {
 }
 
 impl Sounds {
+    /// One recording of so many `bytes`, by the first of them.
+    #[must_use]
+    pub fn of_file(head: &[u8], bytes: u64) -> Self {
+        let one = Self { parts: 1, ..Self::default() };
+        match bytes_per_s(head) {
+            Some(rate) => Self { known_ms: bytes.div_ceil(rate).saturating_mul(ROUNDED_MS), ..one },
+            None => Self { coded: (1, bytes), ..one },
+        }
+    }
+
     /// The most milliseconds of all of it, if none that does not tell its rate has fewer than 1000 times `least_kbps` bits a
     /// second; `None`: its length is not known.
     #[must_use]
@@ -84,10 +94,8 @@ pub(super) fn of_part(json: &str) -> Sounds {
         return Sounds { elsewhere: true, ..one };
     };
     let bytes = u64::try_from(data.len()).unwrap_or(u64::MAX).saturating_mul(3).div_ceil(4);
-    match bytes_per_s(&data) {
-        Some(rate) => Sounds { known_ms: bytes.div_ceil(rate).saturating_mul(ROUNDED_MS), ..one },
-        None => Sounds { coded: (1, bytes), ..one },
-    }
+    let head = data.get(..data.len().min(HEADER) / 4 * 4).unwrap_or_default();
+    Sounds::of_file(&STANDARD.decode(head).unwrap_or_default(), bytes)
 }
 
 fn is_base64(text: &str) -> bool {
@@ -96,9 +104,7 @@ fn is_base64(text: &str) -> bool {
 }
 
 /// Bytes a second of uncompressed WAV; `None`: it is something else.
-fn bytes_per_s(base64: &str) -> Option<u64> {
-    let head = base64.get(..base64.len().min(HEADER) / 4 * 4)?;
-    let bytes = STANDARD.decode(head).ok()?;
+fn bytes_per_s(bytes: &[u8]) -> Option<u64> {
     let mut rest = bytes.strip_prefix(b"RIFF")?.get(4..)?.strip_prefix(b"WAVE")?;
     loop {
         let (name, after) = rest.split_first_chunk::<4>()?;
@@ -116,7 +122,9 @@ fn bytes_per_s(base64: &str) -> Option<u64> {
 fn rate(format: &[u8]) -> Option<u64> {
     let short = |at: usize| Some(u16::from_le_bytes(*format.get(at..)?.first_chunk()?));
     let long = |at: usize| Some(u64::from(u32::from_le_bytes(*format.get(at..)?.first_chunk()?)));
-    if !UNCOMPRESSED.contains(&short(0)?) {
+    // The extensible format has its tag further on.
+    let tag = short(0).filter(|tag| *tag != 0xfffe).or_else(|| short(24))?;
+    if !UNCOMPRESSED.contains(&tag) {
         return None;
     }
     let (channels, per_s, told, block, bits) = (short(2)?, long(4)?, long(8)?, short(12)?, short(14)?);

@@ -54,9 +54,15 @@ struct Part<'a> {
 }
 
 #[derive(Deserialize)]
-struct Embeddings<'a> {
-    #[serde(borrow)]
-    input: &'a RawValue,
+struct Inputs<'a> {
+    #[serde(borrow, default)]
+    input: Option<&'a RawValue>,
+    #[serde(borrow, default)]
+    prompt: Option<&'a RawValue>,
+    #[serde(borrow, default)]
+    query: Option<&'a RawValue>,
+    #[serde(borrow, default)]
+    documents: Option<&'a RawValue>,
 }
 
 /// Texts of a body of `POST /v1/chat/completions`. What cannot be read is left out.
@@ -80,14 +86,16 @@ pub fn chat_texts(body: &[u8]) -> Texts<'_> {
     texts
 }
 
-/// Texts of a body of `POST /v1/embeddings`. What cannot be read is left out.
+/// Texts of a call of any other operation. What cannot be read is left out.
 #[must_use]
-pub fn embedding_texts(body: &[u8]) -> Texts<'_> {
+pub fn input_texts(body: &[u8]) -> Texts<'_> {
     let mut texts = Texts::default();
-    let Ok(Embeddings { input }) = serde_json::from_slice(body) else { return texts };
-    match serde_json::from_str::<Vec<&RawValue>>(input.get()) {
-        Ok(inputs) => inputs.into_iter().for_each(|input| texts.input(input)),
-        Err(_one) => texts.contents.extend(said(input)),
+    let Ok(Inputs { input, prompt, query, documents }) = serde_json::from_slice(body) else { return texts };
+    for given in [input, prompt, query, documents].into_iter().flatten() {
+        match serde_json::from_str::<Vec<&RawValue>>(given.get()) {
+            Ok(inputs) => inputs.into_iter().for_each(|input| texts.input(input)),
+            Err(_one) => texts.contents.extend(said(given)),
+        }
     }
     texts
 }
@@ -101,6 +109,7 @@ impl<'a> Texts<'a> {
                 let commas = memchr::memchr_iter(b',', input.get().as_bytes()).count();
                 self.numbers = self.numbers.saturating_add(commas + 1);
             }
+            Some(b'{') => self.beside.push(input.get()),
             _number => self.numbers = self.numbers.saturating_add(1),
         }
     }
@@ -139,7 +148,7 @@ mod tests {
     #[test]
     fn inputs_are_texts_or_numbers() {
         let count = |body: &str| {
-            let texts = embedding_texts(body.as_bytes());
+            let texts = input_texts(body.as_bytes());
             (texts.contents.iter().map(|said| said.text.to_string()).collect::<Vec<_>>(), texts.numbers)
         };
         assert_eq!(count(r#"{"input":"one"}"#), (vec!["one".to_owned()], 0));

@@ -16,6 +16,9 @@ struct Chunk<'a> {
 struct Choice<'a> {
     #[serde(borrow, default)]
     delta: Option<Delta<'a>>,
+    /// Of a completion.
+    #[serde(borrow, default)]
+    text: Option<Cow<'a, str>>,
 }
 
 /// Reasoning has one of two names among compatible servers.
@@ -52,6 +55,11 @@ struct Function<'a> {
 pub fn written(events: &[u8], mut take: impl FnMut(&str)) {
     for line in read_event(events).data.lines() {
         let Ok(Chunk { choices }) = serde_json::from_slice(line) else { continue };
+        choices
+            .iter()
+            .filter(|choice| choice.delta.is_none())
+            .filter_map(|choice| choice.text.as_deref())
+            .for_each(&mut take);
         choices.into_iter().filter_map(|choice| choice.delta).for_each(|delta| delta.told(&mut take));
     }
 }

@@ -33,7 +33,7 @@ impl Target {
                 Judged::Drop
             }
             // The node that followed the whole stream lets the end mark pass only after a choice.
-            Self::Openai if is_end_mark(event) => {
+            Self::Openai if is_end_mark(event) || crate::openai::typed::is_last(event) => {
                 ended = true;
                 Judged::Drop
             }

@@ -3,9 +3,10 @@
 use base::Usage;
 use bytes::Bytes;
 
+use super::skim::Skim;
 use super::{Reader, Target};
 use crate::canon::{Event, Tally};
-use crate::openai::{self, StreamFault};
+use crate::openai::{self, StreamFault, typed};
 use crate::sse::{Data, Judged, read_event};
 
 /// The event that ends Anthropic's streams, where a server left it out.
@@ -24,6 +25,8 @@ enum Kind {
     Openai(openai::Meter),
     /// Others are read.
     Other(Box<Read>),
+    /// Of operations that write no choices.
+    Typed(typed::Meter),
 }
 
 #[derive(Debug)]
@@ -32,6 +35,7 @@ struct Read {
     /// Of the event that is read; kept for its room.
     events: Vec<Event>,
     tally: Tally,
+    skim: Skim,
     started: bool,
     done: bool,
     fault: Option<StreamFault>,
@@ -47,13 +51,20 @@ impl Meter {
         })
     }
 
+    /// A meter for a stream of a transcript, speech or images; a second of sound that it reports is `tokens_per_s` of input.
+    #[must_use]
+    pub fn typed(tokens_per_s: Option<u32>) -> Self {
+        Self(Kind::Typed(typed::Meter { tokens_per_s, ..typed::Meter::default() }))
+    }
+
     /// What the upstream reported so far; the latest report counts. In APIs that report before the end, an answer that
     /// is not whole has a token more for each byte written since.
     #[must_use]
     pub fn usage(&self) -> Option<Usage> {
         match &self.0 {
             Kind::Openai(meter) => meter.usage(),
-            Kind::Other(read) => read.tally.usage(read.reader.is_whole()),
+            Kind::Typed(meter) => meter.usage,
+            Kind::Other(read) => read.skim.tallied(read.tally).usage(read.reader.is_whole()),
         }
     }
 
@@ -62,6 +73,7 @@ impl Meter {
     pub fn started(&self) -> bool {
         match &self.0 {
             Kind::Openai(meter) => meter.started(),
+            Kind::Typed(meter) => meter.started,
             Kind::Other(read) => read.started,
         }
     }
@@ -71,6 +83,7 @@ impl Meter {
     pub fn complete(&self) -> bool {
         match &self.0 {
             Kind::Openai(meter) => meter.complete(),
+            Kind::Typed(meter) => meter.done,
             Kind::Other(read) => read.reader.is_whole(),
         }
     }
@@ -80,6 +93,7 @@ impl Meter {
     pub fn done(&self) -> bool {
         match &self.0 {
             Kind::Openai(meter) => meter.done(),
+            Kind::Typed(meter) => meter.done,
             Kind::Other(read) => read.done,
         }
     }
@@ -89,6 +103,7 @@ impl Meter {
     pub fn fault(&self) -> Option<&StreamFault> {
         match &self.0 {
             Kind::Openai(meter) => meter.fault(),
+            Kind::Typed(meter) => meter.fault.as_ref(),
             Kind::Other(read) => read.fault.as_ref(),
         }
     }
@@ -97,6 +112,7 @@ impl Meter {
     pub fn judge(&mut self, event: &[u8]) -> Judged {
         match &mut self.0 {
             Kind::Openai(meter) => meter.judge(event),
+            Kind::Typed(meter) => meter.judge(event),
             Kind::Other(read) => read.judge(event),
         }
     }
@@ -106,6 +122,7 @@ impl Meter {
     pub fn close(&mut self, rest: &[u8]) -> Option<Bytes> {
         match &mut self.0 {
             Kind::Openai(meter) => meter.close(rest),
+            Kind::Typed(meter) => meter.close(rest),
             Kind::Other(read) => read.close(rest),
         }
     }
@@ -114,7 +131,15 @@ impl Meter {
 impl Read {
     fn of(target: Target) -> Self {
         let (reader, events) = (Reader::of(target), Vec::new());
-        Self { reader, events, tally: Tally::default(), started: false, done: false, fault: None }
+        Self {
+            reader,
+            events,
+            tally: Tally::default(),
+            skim: Skim::default(),
+            started: false,
+            done: false,
+            fault: None,
+        }
     }
 
     fn judge(&mut self, event: &[u8]) -> Judged {
@@ -123,6 +148,8 @@ impl Read {
         }
         let event = read_event(event);
         match event.data {
+            // Google's own clients take a comment for a response.
+            Data::Absent if matches!(self.reader, Reader::Gemini(_)) => Judged::Drop,
             Data::Absent => Judged::Keep,
             Data::One(payload) => self.take(event.kind, payload),
             Data::Many(lines) => self.take(event.kind, &lines.join(&b'\n')),
@@ -134,6 +161,10 @@ impl Read {
         if payload.is_empty() || payload == DONE {
             return Judged::Drop;
         }
+        if kind != Some(b"error") && self.skim.takes(&self.reader, payload) {
+            return Judged::Keep;
+        }
+        self.tally = std::mem::take(&mut self.skim).tallied(self.tally);
         if let Err(fault) = self.reader.read(kind, payload, &mut self.events) {
             self.fault = Some(fault);
             return Judged::Stop;

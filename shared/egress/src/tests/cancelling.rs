@@ -8,7 +8,7 @@ use super::*;
 
 /// Case B106, before the answer's head.
 #[tokio::test(start_paused = true)]
-async fn leaving_before_the_answer_closes_the_connection() {
+async fn b106_leaving_before_the_answer_closes_the_connection() {
     let net = network::Memory::new();
     let fake = Fake::start(&net, |_request| vec![Step::Hang]).await;
     let egress = egress(&net.host(), &[&fake]);
@@ -29,7 +29,7 @@ async fn leaving_puts_what_was_tried_into_the_callers_hands() {
     let slow = Fake::start(&net, |_request| vec![Step::Hang]).await;
     let egress = egress(&net.host(), &[&bad, &slow]);
     let mut left = Left::untouched();
-    let serving = egress.serve(call(false), Bytes::from_static(BODY.as_bytes()), Some(&mut left));
+    let serving = egress.serve(call(false), Bytes::from_static(BODY.as_bytes()).into(), Some(&mut left));
     net.host().timeout(Duration::from_millis(50), serving).await.unwrap_err();
     let tail = told(left);
     assert_eq!(hops(&tail), [("a", Err(Code::UpstreamError)), ("b", Err(Code::CallerGone))]);
@@ -43,7 +43,8 @@ async fn an_answer_leaves_no_word_of_how_far_its_call_came() {
     let egress = egress(&net.host(), &[&fake]);
     for answered in [true, false] {
         let mut left = Left::untouched();
-        let served = egress.serve(call(false), Bytes::from_static(BODY.as_bytes()), Some(&mut left)).await;
+        let served =
+            egress.serve(call(false), Bytes::from_static(BODY.as_bytes()).into(), Some(&mut left)).await;
         assert_eq!((served.is_ok(), matches!(left, Left::Untold)), (answered, true));
     }
 }
@@ -57,7 +58,7 @@ async fn leaving_while_connecting_leaves_nothing_behind() {
     egress.install(vec![Upstream { origin, ..upstream("a", &fake) }]);
     let mut left = Left::untouched();
     {
-        let asking = egress.serve(call(false), Bytes::from_static(BODY.as_bytes()), Some(&mut left));
+        let asking = egress.serve(call(false), Bytes::from_static(BODY.as_bytes()).into(), Some(&mut left));
         let mut asking = pin!(asking);
         let polled = poll_fn(|cx| Poll::Ready(asking.as_mut().poll(cx).is_ready())).await;
         assert!(!polled);
@@ -84,7 +85,7 @@ async fn leaving_mid_stream_closes_the_connection() {
 
 /// Case B109: the usage that follows the finish is awaited for a moment.
 #[tokio::test(start_paused = true)]
-async fn leaving_after_the_finish_is_no_failure() {
+async fn b109_leaving_after_the_finish_is_no_failure() {
     let late = Step::Wait(Duration::from_millis(200));
     for (last, known) in [(chunk(USAGE), true), (Step::Hang, false)] {
         let net = network::Memory::new();

@@ -71,7 +71,7 @@ fn head(dialect: Dialect, stream: bool) -> CallHead {
 }
 
 async fn ask_in(egress: &Egress, head: CallHead) -> Exchange {
-    egress.serve(head, Bytes::from_static(ASKED.as_bytes()), None).await
+    egress.serve(head, Bytes::from_static(ASKED.as_bytes()).into(), None).await
 }
 
 /// What a call comes to whose first instance does `steps` and whose second is healthy.
@@ -185,7 +185,7 @@ async fn a_stream_that_begins_with_an_error_moves_the_call_on() {
 
 /// Cases B016 and B093 in these APIs.
 #[tokio::test(start_paused = true)]
-async fn a_broken_stream_ends_cut_with_what_it_used_by_then() {
+async fn b016_b093_a_broken_stream_ends_cut_with_what_it_used_by_then() {
     let claude = format!("event: error\ndata: {OVERLOADED}\n\n");
     let google = "data: {\"error\":{\"code\":500,\"message\":\"m\",\"status\":\"INTERNAL\"}}\n\n";
     for dialect in BOTH {
@@ -285,7 +285,7 @@ async fn a_caller_who_leaves_a_forwarded_stream_after_its_end_has_all_of_it() {
             let connection = mesh::reached(&host, &serving).await;
             let near = Egress::new(&host, options());
             let body = Bytes::from_static(ASKED.as_bytes());
-            let mut reply = near.forward(&connection, head(dialect, true), body, None).await.unwrap();
+            let mut reply = near.forward(&connection, head(dialect, true), body.into(), None).await.unwrap();
             let mut came = String::new();
             while came.len() < all[..sends].concat().len() {
                 came.push_str(std::str::from_utf8(&reply.body.next().await.unwrap()).unwrap());

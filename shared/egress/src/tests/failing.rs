@@ -14,7 +14,7 @@ async fn first_does(steps: Vec<Step>, stream: bool) -> (Exchange, Egress) {
 
 /// Cases B090 and B014, and every other way to answer without an answer.
 #[tokio::test(start_paused = true)]
-async fn an_answer_that_is_none_moves_the_call_on() {
+async fn b014_b090_an_answer_that_is_none_moves_the_call_on() {
     let gzip = "content-encoding: gzip\r\n";
     let whole = [
         (with_status("500 Oops", "", "{}"), Code::UpstreamError),
@@ -79,7 +79,7 @@ async fn a_chunk_before_the_first_choice_waits_for_it() {
 
 /// Cases B098 and B091: the caller's mistake is the caller's to see, and no other instance is asked.
 #[tokio::test(start_paused = true)]
-async fn a_mistake_of_the_caller_is_told_and_not_tried_again() {
+async fn b091_b098_a_mistake_of_the_caller_is_told_and_not_tried_again() {
     let said = r#"{"error":{"message":"tool `f` has no schema","type":"invalid_request_error"}}"#;
     for stream in [false, true] {
         let (exchange, egress) = first_does(vec![with_status("400 Bad", "", said)], stream).await;
@@ -93,7 +93,7 @@ async fn a_mistake_of_the_caller_is_told_and_not_tried_again() {
 
 /// Case B089.
 #[tokio::test(start_paused = true)]
-async fn a_full_context_keeps_the_upstreams_words() {
+async fn b089_a_full_context_keeps_the_upstreams_words() {
     let said = r#"{"error":{"code":400,"type":"exceed_context_size_error","message":"request (1500 tokens) exceeds the available context size (1000 tokens)"}}"#;
     let (exchange, _egress) = first_does(vec![with_status("400 Bad", "", said)], false).await;
     let failure = exchange.unwrap_err().failure;
@@ -103,7 +103,7 @@ async fn a_full_context_keeps_the_upstreams_words() {
 
 /// Case B086: the shortest wait that any of them asked for.
 #[tokio::test(start_paused = true)]
-async fn a_wait_that_upstreams_ask_for_is_told() {
+async fn b086_a_wait_that_upstreams_ask_for_is_told() {
     let net = network::Memory::new();
     let slow = |wait: &'static str| move |_request| vec![with_status("429 Slow", wait, "{}")];
     let (first, second) = (
@@ -120,7 +120,7 @@ async fn a_wait_that_upstreams_ask_for_is_told() {
 
 /// Case B101: refused and unanswered connections cool an instance too.
 #[tokio::test(start_paused = true)]
-async fn an_instance_that_takes_no_connection_goes_out() {
+async fn b101_an_instance_that_takes_no_connection_goes_out() {
     let net = network::Memory::new();
     let good = Fake::start(&net, |_request| vec![ok(ANSWER)]).await;
     for port in [network::BLACK_HOLE, 2] {
@@ -147,7 +147,7 @@ async fn a_silent_upstream_is_left_at_the_limit_and_the_deadline_ends_all() {
         let begun = net.host().now();
         let mut head = call(false);
         head.timeouts = Timeouts { first_byte_ms, total_ms, ..head.timeouts };
-        let failed = egress.serve(head, Bytes::from_static(b"{}"), None).await.unwrap_err();
+        let failed = egress.serve(head, Bytes::from_static(b"{}").into(), None).await.unwrap_err();
         assert!(failed.tail.reached_upstream);
         (failed.failure.code, net.host().now().since(begun).as_millis())
     };
@@ -170,14 +170,14 @@ async fn a_head_alone_gives_an_upstream_no_more_time() {
     let begun = net.host().now();
     let mut head = call(true);
     head.timeouts = Timeouts { first_byte_ms: 700, total_ms: 9000, ..head.timeouts };
-    let failed = egress.serve(head, Bytes::from_static(b"{}"), None).await.unwrap_err();
+    let failed = egress.serve(head, Bytes::from_static(b"{}").into(), None).await.unwrap_err();
     assert_eq!(failed.failure.code, Code::UpstreamTimeout);
     assert_eq!(net.host().now().since(begun).as_millis() / 10, 70);
 }
 
 /// Case B095: the attempts of one call have one bound.
 #[tokio::test(start_paused = true)]
-async fn each_instance_is_tried_once_within_the_bound() {
+async fn b095_each_instance_is_tried_once_within_the_bound() {
     let net = network::Memory::new();
     let mut fakes = Vec::new();
     for _instance in 0..5 {

@@ -40,7 +40,7 @@ fn state<'a>(states: &'a [KeyState], key: &str) -> &'a KeyState {
 
 /// Case B126: another key is no retry of the same one.
 #[tokio::test(start_paused = true)]
-async fn a_call_goes_on_with_another_key_and_later_ones_leave_the_refused_alone() {
+async fn b126_a_call_goes_on_with_another_key_and_later_ones_leave_the_refused_alone() {
     let net = network::Memory::new();
     let fake = provider(&net).await;
     let keys = [key("sk-revoked", 5), key("sk-limited", 4), key("sk-good", 3), key("sk-better", 1)];
@@ -105,7 +105,7 @@ async fn a_model_that_fails_says_nothing_about_the_keys() {
     for _call in 0..3 {
         let head = CallHead { model: "broken".parse().unwrap(), ..call(false) };
         let body = Bytes::from_static(br#"{"model":"broken"}"#);
-        let failed = egress.serve(head, body, None).await.unwrap_err();
+        let failed = egress.serve(head, body.into(), None).await.unwrap_err();
         assert_eq!((failed.failure.code, failed.tail.hops.len()), (Code::UpstreamError, 1));
     }
     let out: Vec<_> = egress.instances().iter().map(|one| (one.model.to_string(), one.serving)).collect();
@@ -126,12 +126,12 @@ async fn a_keys_limits_are_of_all_models_and_whoever_waits_for_another_model_is_
     narrow.terms.terms = at_once(Some(1));
     let egress = keyed(&net, &fake, &[narrow]);
     let head = CallHead { model: "broken".parse().unwrap(), ..call(true) };
-    let held = egress.serve(head, Bytes::from_static(b"held"), None).await.unwrap();
+    let held = egress.serve(head, Bytes::from_static(b"held").into(), None).await.unwrap();
     assert_eq!(ask(&egress, false).await.unwrap_err().failure.code, Code::ModelOverloaded);
     let waits = egress.clone();
     let head = CallHead { place_ms: 60_000, ..call(false) };
     let waiting = net.host().spawn("waits", async move {
-        waits.serve(head, Bytes::from_static(BODY.as_bytes()), None).await.is_ok()
+        waits.serve(head, Bytes::from_static(BODY.as_bytes()).into(), None).await.is_ok()
     });
     net.host().sleep(Duration::from_millis(1)).await;
     let begun = net.host().now();
@@ -168,7 +168,7 @@ async fn limiting(net: &network::Memory) -> Fake {
 
 async fn ask_broken(egress: &Egress) -> Exchange {
     let head = CallHead { model: "broken".parse().unwrap(), ..call(false) };
-    egress.serve(head, Bytes::from_static(br#"{"model":"broken"}"#), None).await
+    egress.serve(head, Bytes::from_static(br#"{"model":"broken"}"#).into(), None).await
 }
 
 #[tokio::test(start_paused = true)]
@@ -261,7 +261,7 @@ async fn a_limit_that_is_whole_again_soon_is_waited_for() {
     let begun = net.host().now();
     for _call in 0..3 {
         let head = CallHead { place_ms: 20_000, ..call(false) };
-        egress.serve(head, Bytes::from_static(BODY.as_bytes()), None).await.unwrap();
+        egress.serve(head, Bytes::from_static(BODY.as_bytes()).into(), None).await.unwrap();
     }
     let took = net.host().now().since(begun);
     assert!((Duration::from_millis(600)..Duration::from_millis(700)).contains(&took), "{took:?}");

@@ -63,7 +63,7 @@ fn pair(near: &Host, far: &Host) -> [Endpoint; 2] {
 
 async fn forward(host: &Host, connection: &Connection, stream: bool) -> Exchange {
     let egress = Egress::new(host, options());
-    egress.forward(connection, call(stream), Bytes::from_static(BODY.as_bytes()), None).await
+    egress.forward(connection, call(stream), Bytes::from_static(BODY.as_bytes()).into(), None).await
 }
 
 #[tokio::test]
@@ -278,7 +278,8 @@ async fn a_node_that_says_nothing_leaves_it_open_how_far_a_call_came() {
 async fn leave(host: &Host, connection: &Connection, place_ms: u32, then: impl Fn() -> bool) -> Left {
     let (egress, mut left) = (Egress::new(host, options()), Left::untouched());
     let head = CallHead { place_ms, ..call(true) };
-    let forwarded = egress.forward(connection, head, Bytes::from_static(BODY.as_bytes()), Some(&mut left));
+    let forwarded =
+        egress.forward(connection, head, Bytes::from_static(BODY.as_bytes()).into(), Some(&mut left));
     tokio::select! {
         biased;
         _ = forwarded => panic!("answered"),

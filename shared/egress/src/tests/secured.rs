@@ -84,6 +84,8 @@ async fn ask_twice(server: &Secured, host: &Host, trusted: &str) -> Result<usize
         name,
         dialect: Dialect::Openai,
         adapter: None,
+        schema: Arc::default(),
+        tokens_per_s: None,
         request: Overrides::default(),
         upstream_model: "m".to_owned(),
         origin,

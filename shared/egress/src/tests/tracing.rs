@@ -60,7 +60,7 @@ async fn a_node_that_does_not_trace_a_call_passes_on_what_it_got() {
     let (egress, mut spans) = traced(&net.host(), &[&fake]);
     let unsampled = asked.replace("-01", "-00");
     let head = CallHead { traceparent: Some(unsampled.clone()), ..call(false) };
-    let reply = egress.serve(head, Bytes::from_static(BODY.as_bytes()), None).await.unwrap();
+    let reply = egress.serve(head, Bytes::from_static(BODY.as_bytes()).into(), None).await.unwrap();
     read(reply).await;
     assert_eq!(told(&fake.requests().remove(1)), unsampled);
     assert!(spans.try_recv().is_err());

@@ -22,8 +22,9 @@ async fn held(net: &network::Memory, most_waiting: usize) -> (Fake, Egress, Repl
 /// A call that may wait; it is in line once this returns.
 async fn waits(net: &network::Memory, egress: &Egress, place_ms: u32) -> seam::Task<Exchange> {
     let (egress, head) = (egress.clone(), CallHead { place_ms, ..call(true) });
-    let task =
-        net.host().spawn("waits", async move { egress.serve(head, Bytes::from_static(b"{}"), None).await });
+    let task = net
+        .host()
+        .spawn("waits", async move { egress.serve(head, Bytes::from_static(b"{}").into(), None).await });
     net.host().sleep(Duration::from_millis(1)).await;
     task
 }
@@ -92,7 +93,7 @@ async fn who_leaves_the_line_has_reached_what_was_tried_before_it_and_no_more() 
         let full = Upstream { terms: at_once(Some(1)), ..upstream("a", &full) };
         egress.install([full].into_iter().chain(tried.then(|| upstream("b", &bad))).collect());
         let (head, mut left) = (CallHead { place_ms: 60_000, ..call(true) }, Left::untouched());
-        let waiting = egress.serve(head, Bytes::from_static(b"{}"), Some(&mut left));
+        let waiting = egress.serve(head, Bytes::from_static(b"{}").into(), Some(&mut left));
         net.host().timeout(Duration::from_millis(50), waiting).await.unwrap_err();
         let tail = told(left);
         let before = if tried { vec![("b", Err(Code::UpstreamError))] } else { Vec::new() };
@@ -151,7 +152,7 @@ async fn passes_by(
 ) -> seam::Bound<()> {
     let (egress, served, who) = (egress.clone(), Arc::clone(served), head.key.to_string());
     let task = net.host().spawn("passes by", async move {
-        let answered = egress.serve(head, Bytes::from_static(b"{}"), None).await;
+        let answered = egress.serve(head, Bytes::from_static(b"{}").into(), None).await;
         if answered.is_ok() {
             served.lock().push(who);
         }

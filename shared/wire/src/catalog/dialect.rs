@@ -2,6 +2,8 @@
 
 use serde::{Deserialize, Serialize};
 
+use super::{Operation, Transport};
+
 /// The API an upstream speaks.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
@@ -19,12 +21,62 @@ pub enum Dialect {
     Bedrock,
     /// A JSON API that the model's [`Mapping`](super::Mapping) describes.
     Mapped,
+    /// Version 2 of Cohere's API.
+    Cohere,
+    /// Ollama's own API.
+    Ollama,
+    /// KServe V2 over REST, with tensors in JSON.
+    Kserve,
+    /// KServe V2 over gRPC.
+    KserveGrpc,
+    /// KServe V2 over REST, with the binary tensor extension.
+    Triton,
+    /// KServe V2 over gRPC, with Triton's streams.
+    TritonGrpc,
 }
 
 impl Dialect {
     /// All of them.
-    pub const ALL: [Self; 6] =
-        [Self::Openai, Self::Anthropic, Self::Gemini, Self::Responses, Self::Bedrock, Self::Mapped];
+    pub const ALL: [Self; 12] = [
+        Self::Openai,
+        Self::Anthropic,
+        Self::Gemini,
+        Self::Responses,
+        Self::Bedrock,
+        Self::Mapped,
+        Self::Cohere,
+        Self::Ollama,
+        Self::Kserve,
+        Self::KserveGrpc,
+        Self::Triton,
+        Self::TritonGrpc,
+    ];
+
+    /// Whether it has words for an operation.
+    #[must_use]
+    pub const fn offers(self, operation: Operation) -> bool {
+        use Operation::{Chat, Embeddings, Infer, Rerank, Speech, Transcriptions};
+        match self {
+            Self::Openai => operation.openai_path().is_some(),
+            Self::Anthropic | Self::Responses | Self::Bedrock => matches!(operation, Chat),
+            Self::Gemini | Self::Ollama => matches!(operation, Chat | Embeddings),
+            Self::Cohere => matches!(operation, Chat | Embeddings | Rerank),
+            Self::Mapped => matches!(operation, Chat | Embeddings | Transcriptions | Speech),
+            Self::Kserve | Self::KserveGrpc | Self::Triton | Self::TritonGrpc => matches!(operation, Infer),
+        }
+    }
+
+    /// Whether it is spoken over a transport.
+    #[must_use]
+    pub fn goes_over(self, transport: Transport) -> bool {
+        self == Self::Mapped || transport == if self.is_grpc() { Transport::Grpc } else { Transport::Http }
+    }
+
+    /// Whether its bodies are protocol buffers.
+    #[must_use]
+    pub const fn is_grpc(self) -> bool {
+        matches!(self, Self::KserveGrpc | Self::TritonGrpc)
+    }
 
     /// Its name in files and records.
     #[must_use]
@@ -36,6 +88,12 @@ impl Dialect {
             Self::Responses => "responses",
             Self::Bedrock => "bedrock",
             Self::Mapped => "mapped",
+            Self::Cohere => "cohere",
+            Self::Ollama => "ollama",
+            Self::Kserve => "kserve",
+            Self::KserveGrpc => "kserve-grpc",
+            Self::Triton => "triton",
+            Self::TritonGrpc => "triton-grpc",
         }
     }
 }

@@ -4,8 +4,20 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-/// What [`Mapping::call`] may name.
-pub const CALL_PLACEHOLDERS: [&str; 16] = [
+use super::Operation;
+
+/// What [`Mapping::call`] may name for an operation. But for conversations, it must name the first.
+#[must_use]
+pub const fn placeholders(operation: Operation) -> &'static [&'static str] {
+    match operation {
+        Operation::Embeddings => &["input", "model", "dimensions"],
+        Operation::Transcriptions => &["audio", "model", "language", "prompt", "temperature"],
+        Operation::Speech => &["input", "model", "voice", "speed", "response_format", "instructions"],
+        _chat => &CALL_PLACEHOLDERS,
+    }
+}
+
+const CALL_PLACEHOLDERS: [&str; 16] = [
     "model",
     "messages",
     "prompt",
@@ -27,7 +39,7 @@ pub const CALL_PLACEHOLDERS: [&str; 16] = [
 /// What [`Mapping::message`] and [`Mapping::turn`] may name.
 pub const TURN_PLACEHOLDERS: [&str; 2] = ["role", "text"];
 
-/// An API that continues conversations of text.
+/// An API of one operation.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Mapping {
     /// The request's body: JSON whose strings are templates.
@@ -46,6 +58,27 @@ pub struct Mapping {
     pub finish: BTreeMap<String, Finish>,
     /// `None`: its errors look like OpenAI's.
     pub error: Option<Errors>,
+    /// How its values are written.
+    pub encoding: Encoding,
+}
+
+impl Mapping {
+    /// Whether it answers a call with a stream, which was or was not `wanted`.
+    #[must_use]
+    pub fn streams(&self, wanted: bool) -> bool {
+        self.stream.as_ref().is_some_and(|stream| wanted || stream.always)
+    }
+}
+
+/// How values are written.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Encoding {
+    /// As JSON.
+    #[default]
+    Json,
+    /// As MessagePack.
+    Msgpack,
 }
 
 /// Where an answer, or an event of a stream, says what.
@@ -80,6 +113,8 @@ pub struct Stream {
     pub end_mark: Option<String>,
     /// Whether a body that ends in good order says so.
     pub ends_with_body: bool,
+    /// Whether the API gives no whole answers.
+    pub always: bool,
 }
 
 /// How events are strung together.
@@ -92,6 +127,8 @@ pub enum Framing {
     Ndjson,
     /// Objects of one array.
     JsonArray,
+    /// One in each message of a transport that has messages.
+    Messages,
 }
 
 /// Why an answer ended.

@@ -4,6 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
+use super::Operation;
+
 /// Paths, headers, and members of the body's outermost object. Paths go behind the upstream's root, and may name `{{model}}`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Overrides {
@@ -13,6 +15,8 @@ pub struct Overrides {
     pub stream_path: Option<String>,
     /// Of embeddings.
     pub embeddings_path: Option<String>,
+    /// Of other operations, by their names.
+    pub paths: BTreeMap<String, String>,
     /// Sent with each request, by their names in lower case.
     pub headers: BTreeMap<String, String>,
     /// The one member in which it takes the output cap, for which OpenAI's API has two.
@@ -26,6 +30,16 @@ pub struct Overrides {
 }
 
 impl Overrides {
+    /// The path that they give an operation.
+    #[must_use]
+    pub fn path(&self, operation: Operation, stream: bool) -> Option<&String> {
+        match operation {
+            Operation::Chat => self.stream_path.as_ref().filter(|_path| stream).or(self.chat_path.as_ref()),
+            Operation::Embeddings => self.embeddings_path.as_ref(),
+            other => self.paths.get(other.as_str()),
+        }
+    }
+
     /// Whether they say anything of the body.
     #[must_use]
     pub fn changes_body(&self) -> bool {
@@ -41,6 +55,7 @@ impl Overrides {
             stream_path: above.stream_path.or(streams_below),
             chat_path: above.chat_path.or(below.chat_path),
             embeddings_path: above.embeddings_path.or(below.embeddings_path),
+            paths: below.paths.into_iter().chain(above.paths).collect(),
             cap_field: above.cap_field.or(below.cap_field),
             headers: below.headers.into_iter().chain(above.headers).collect(),
             rename: below.rename.into_iter().chain(above.rename).collect(),

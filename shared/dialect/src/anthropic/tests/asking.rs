@@ -32,7 +32,7 @@ fn media(kind: MediaKind, source: Source, media_type: Option<&str>) -> Part {
 
 /// Case B036.
 #[test]
-fn no_arguments_are_an_empty_object_and_wrong_ones_are_refused() {
+fn b036_no_arguments_are_an_empty_object_and_wrong_ones_are_refused() {
     let with = |arguments: &str| {
         call_of(vec![
             turn(Role::User, vec![Part::text("go")]),
@@ -51,7 +51,7 @@ fn no_arguments_are_an_empty_object_and_wrong_ones_are_refused() {
 
 /// Case B037.
 #[test]
-fn results_of_parallel_calls_are_one_message_before_what_the_user_says() {
+fn b037_results_of_parallel_calls_are_one_message_before_what_the_user_says() {
     let call = call_of(vec![
         turn(Role::User, vec![Part::text("go")]),
         turn(Role::Assistant, vec![called("c1", "f", "{}"), called("c2", "f", "{}")]),
@@ -73,7 +73,7 @@ fn results_of_parallel_calls_are_one_message_before_what_the_user_says() {
 
 /// Cases B038 and B040.
 #[test]
-fn the_choice_of_a_tool_keeps_its_meaning() {
+fn b038_b040_the_choice_of_a_tool_keeps_its_meaning() {
     let with = |choice, parallel| Call {
         tools: vec![tool("sum"), tool("mul"), tool("div")],
         tool_choice: choice,
@@ -102,7 +102,7 @@ fn the_choice_of_a_tool_keeps_its_meaning() {
 
 /// Case B041.
 #[test]
-fn a_call_and_its_result_are_respelt_alike() {
+fn b041_a_call_and_its_result_are_respelt_alike() {
     let call = call_of(vec![
         turn(Role::User, vec![Part::text("go")]),
         turn(Role::Assistant, vec![called("fs.read:0", "f", "{}")]),
@@ -116,7 +116,7 @@ fn a_call_and_its_result_are_respelt_alike() {
 
 /// Case B046.
 #[test]
-fn media_of_results_and_their_failure_arrive() {
+fn b046_media_of_results_and_their_failure_arrive() {
     let image = media(MediaKind::Image, Source::Bytes(vec![1, 2].into()), Some("image/png"));
     let url = media(MediaKind::Image, Source::Url("https://i.test/a.png".to_owned()), None);
     let call = call_of(vec![
@@ -142,7 +142,7 @@ fn media_of_results_and_their_failure_arrive() {
 
 /// Case B052.
 #[test]
-fn instructions_within_the_conversation_join_those_before_it_and_are_told() {
+fn b052_instructions_within_the_conversation_join_those_before_it_and_are_told() {
     let call = Call {
         system: vec![Part::text("Be brief")],
         ..call_of(vec![
@@ -164,7 +164,7 @@ fn instructions_within_the_conversation_join_those_before_it_and_are_told() {
 
 /// Case B054.
 #[test]
-fn adjacent_turns_of_one_speaker_are_one_message_with_all_parts() {
+fn b054_adjacent_turns_of_one_speaker_are_one_message_with_all_parts() {
     let image = media(MediaKind::Image, Source::Bytes(vec![1].into()), Some("image/png"));
     let marked = Part::Text { text: "a".to_owned(), cache: true };
     let call = call_of(vec![
@@ -189,7 +189,7 @@ fn adjacent_turns_of_one_speaker_are_one_message_with_all_parts() {
 
 /// Case B055.
 #[test]
-fn empty_texts_make_no_block() {
+fn b055_empty_texts_make_no_block() {
     for empty in ["", "  \n"] {
         let call = call_of(vec![
             turn(Role::User, vec![Part::text("go")]),
@@ -208,7 +208,7 @@ fn empty_texts_make_no_block() {
 
 /// Case B057.
 #[test]
-fn every_block_arrives_or_is_refused_by_its_place() {
+fn b057_every_block_arrives_or_is_refused_by_its_place() {
     let body = json!({"model": "m", "max_tokens": 5, "messages": [
         {"role": "user", "content": [{"type": "text", "text": "look"}, {"type": "web_search_tool_result"}]},
     ]});
@@ -220,7 +220,7 @@ fn every_block_arrives_or_is_refused_by_its_place() {
 
 /// Case B058.
 #[test]
-fn media_keep_their_own_type() {
+fn b058_media_keep_their_own_type() {
     let sent_as = |part: Part| sent(&call_of(vec![turn(Role::User, vec![part])]));
     let source = |part| sent_as(part).unwrap().0["messages"][0]["content"][0]["source"].clone();
     let webp = STANDARD.decode("UklGRgAAAABXRUJQ").unwrap();
@@ -243,7 +243,7 @@ fn media_keep_their_own_type() {
 
 /// Case B064.
 #[test]
-fn blank_stops_are_left_out_and_told() {
+fn b064_blank_stops_are_left_out_and_told() {
     let with = |stops: &[&str]| Call { stops: stops.iter().map(ToString::to_string).collect(), ..asking() };
     let (body, told) = sent(&with(&["\n", "END", ""])).unwrap();
     assert_eq!(body["stop_sequences"], json!(["END"]));
@@ -254,7 +254,7 @@ fn blank_stops_are_left_out_and_told() {
 
 /// Case B066, and B081 and B083 on this API's side.
 #[test]
-fn a_promise_that_cannot_be_kept_is_refused() {
+fn b066_b081_b083_a_promise_that_cannot_be_kept_is_refused() {
     let schema = json!({"type": "object", "properties": {"a": {"type": "integer"}}, "required": ["a"], "additionalProperties": false});
     let format = Format::Schema(Schema {
         name: "n".to_owned(),

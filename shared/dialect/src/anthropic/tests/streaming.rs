@@ -31,7 +31,7 @@ fn stream(blocks: Vec<Value>, reason: &str) -> Vec<Value> {
 
 /// Cases B034 and B036: calls are parts of their own, with arguments of their own, and a call without any is whole.
 #[test]
-fn parallel_calls_keep_their_arguments_apart() {
+fn b034_b036_parallel_calls_keep_their_arguments_apart() {
     let payloads = stream(
         vec![
             opened(0, json!({"type": "text", "text": ""})),
@@ -62,7 +62,7 @@ fn parallel_calls_keep_their_arguments_apart() {
 
 /// Arguments that stand in the start of the block are the call's, unless pieces say them anew (as in case B033).
 #[test]
-fn arguments_that_come_whole_are_taken_once() {
+fn b033_arguments_that_come_whole_are_taken_once() {
     let whole = json!({"type": "tool_use", "id": "t", "name": "get", "input": {"q": 1}});
     for pieces in [vec![], vec![grown(0, arguments("{\"q\":1}"))]] {
         let blocks = [vec![opened(0, whole.clone())], pieces, vec![closed(0)]].concat();
@@ -74,7 +74,7 @@ fn arguments_that_come_whole_are_taken_once() {
 
 /// Case B016.
 #[test]
-fn a_stream_that_was_cut_is_never_called_whole() {
+fn b016_a_stream_that_was_cut_is_never_called_whole() {
     let half = [started(), opened(0, called("t")), grown(0, arguments("{\"path\":\"/a"))];
     let (events, fault) = followed([&sse(&half)[..]]);
     assert_eq!(fault, Some(StreamFault::Cut));
@@ -96,7 +96,7 @@ fn a_stream_that_was_cut_is_never_called_whole() {
 
 /// Case B017, with this API's own proof of an end.
 #[test]
-fn a_reason_is_an_end_without_the_stop_of_the_message() {
+fn b017_a_reason_is_an_end_without_the_stop_of_the_message() {
     let mut payloads = stream(vec![opened(0, json!({"type": "text", "text": "hi"}))], "end_turn");
     payloads.pop();
     payloads.push(closed(0));
@@ -115,7 +115,7 @@ fn a_reason_is_an_end_without_the_stop_of_the_message() {
 
 /// Cases B008, B014 and B088.
 #[test]
-fn an_error_in_a_stream_is_one() {
+fn b008_b014_b088_an_error_in_a_stream_is_one() {
     let busy = UpstreamError {
         message: "busy".to_owned(),
         kind: "overloaded_error".to_owned(),
@@ -134,7 +134,7 @@ fn an_error_in_a_stream_is_one() {
 
 /// Cases B003 and B009.
 #[test]
-fn framing_does_not_change_what_is_said() {
+fn b003_b009_framing_does_not_change_what_is_said() {
     let tight = "event:message_start\ndata:{\"type\":\"message_start\",\"message\":{\"usage\":{\"input_tokens\":3,\"output_tokens\":1}}}\n\n";
     let (events, _cut) = followed([tight.as_bytes()]);
     assert_eq!(events.last(), Some(&Event::Usage(Usage { input: 3, output: 1, ..Usage::default() })));
@@ -144,7 +144,7 @@ fn framing_does_not_change_what_is_said() {
 
 /// Cases B047 and B049.
 #[test]
-fn signatures_and_sealed_thoughts_reach_the_caller() {
+fn b047_b049_signatures_and_sealed_thoughts_reach_the_caller() {
     let payloads = stream(
         vec![
             opened(0, json!({"type": "thinking", "thinking": "", "signature": ""})),
@@ -169,7 +169,7 @@ fn signatures_and_sealed_thoughts_reach_the_caller() {
 
 /// Case B068.
 #[test]
-fn an_empty_text_makes_no_block() {
+fn b068_an_empty_text_makes_no_block() {
     let call = Opening::ToolCall { id: "c".to_owned(), name: "w".to_owned(), signature: None };
     let events = [
         Event::Open { choice: 0, part: 0, opening: call },
@@ -189,7 +189,7 @@ fn an_empty_text_makes_no_block() {
 
 /// Cases B073 and B079.
 #[test]
-fn reports_of_usage_replace_each_other() {
+fn b073_b079_reports_of_usage_replace_each_other() {
     let used = |start: Value, deltas: &[Value]| {
         let mut first = started();
         first["message"]["usage"] = start;

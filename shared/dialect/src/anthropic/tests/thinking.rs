@@ -9,7 +9,7 @@ fn with(thinking: Thinking, max_tokens: u64) -> Call {
 
 /// Case B051.
 #[test]
-fn a_budget_is_below_the_cap_and_not_below_the_least() {
+fn b051_a_budget_is_below_the_cap_and_not_below_the_least() {
     let budget = |thinking, cap| {
         let (body, told) = sent_to(&with(thinking, cap), BY_BUDGET).unwrap();
         (body["thinking"]["budget_tokens"].as_u64(), told.len())
@@ -24,7 +24,7 @@ fn a_budget_is_below_the_cap_and_not_below_the_least() {
 
 /// Case B051: what cannot stand beside thinking.
 #[test]
-fn a_forced_tool_goes_before_thinking_and_thinking_before_a_temperature() {
+fn b051_a_forced_tool_goes_before_thinking_and_thinking_before_a_temperature() {
     let warm = Sampling { temperature: serde_json::Number::from_f64(0.2), ..Sampling::default() };
     let thinking = Call { sampling: warm, ..with(Thinking::Effort(Effort::High), 9_000) };
     let (body, told) = sent(&thinking).unwrap();
@@ -75,7 +75,7 @@ fn after_a_call(thought: Option<Part>) -> Call {
 
 /// Cases B047 and B049, the second turn.
 #[test]
-fn signed_and_sealed_thoughts_go_back_unchanged_before_the_call() {
+fn b047_b049_signed_and_sealed_thoughts_go_back_unchanged_before_the_call() {
     let signed = Part::Thought { text: "hm".to_owned(), signature: Some("S1".to_owned()) };
     let sealed = Part::SealedThought { data: "ENC==".to_owned() };
     let blocks = [

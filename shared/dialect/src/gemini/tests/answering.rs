@@ -12,7 +12,7 @@ fn answer_of(body: &Value) -> Result<Answer, BadReply> {
 
 /// Case B043: two calls of one function without ids have two names, and those of another answer have others.
 #[test]
-fn calls_without_ids_are_named() {
+fn b043_calls_without_ids_are_named() {
     let call = |city: &str| json!({"functionCall": {"name": "w", "args": {"c": city}}});
     let ids = |id: &str| {
         let content = json!({"role": "model", "parts": [call("A"), call("B")]});
@@ -32,7 +32,7 @@ fn calls_without_ids_are_named() {
 
 /// Case B090 and its legal twin.
 #[test]
-fn a_success_without_an_answer_is_none() {
+fn b090_a_success_without_an_answer_is_none() {
     let bad = |body: &str| read_answer(body.as_bytes()).unwrap_err();
     assert_eq!(bad("<html>busy</html>"), BadReply::Malformed);
     assert_eq!(bad(r#"{"candidates":[{"content":{"parts":[{"te"#), BadReply::Malformed);
@@ -85,7 +85,7 @@ fn parts_are_told_by_what_they_are() {
 
 /// Case B083.
 #[test]
-fn choices_are_told_apart_by_their_index() {
+fn b083_choices_are_told_apart_by_their_index() {
     let said = |text: &str, index: Option<u32>| {
         let content = json!({"parts": [{"text": text}], "role": "model"});
         json!({"content": content, "finishReason": "STOP", "index": index})

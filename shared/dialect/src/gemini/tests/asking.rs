@@ -41,7 +41,7 @@ fn image(source: Source) -> Part {
 
 /// Case B052: all instructions come before the conversation, in order.
 #[test]
-fn instructions_are_no_contents() {
+fn b052_instructions_are_no_contents() {
     let mut call = asked(vec![user("hi"), turn(Role::System, vec![Part::text("Now in French.")])]);
     call.system = vec![Part::text("Be brief"), Part::text("You are Q")];
     let body = written(&call);
@@ -55,7 +55,7 @@ fn instructions_are_no_contents() {
 
 /// Case B054: turns of one speaker become one, and their parts stay apart and in order.
 #[test]
-fn turns_alternate() {
+fn b054_turns_alternate() {
     let second = turn(Role::User, vec![Part::text("b"), image(Source::Bytes(b"\x89PNG"[..].into()))]);
     let said = |text: &str| turn(Role::Assistant, vec![Part::text(text)]);
     let body = written(&asked(vec![user("a"), second, said("c"), said("d"), user("e")]));
@@ -70,7 +70,7 @@ fn turns_alternate() {
 
 /// Cases B038 and B040.
 #[test]
-fn each_choice_among_tools_has_its_mode() {
+fn b038_b040_each_choice_among_tools_has_its_mode() {
     let config = |choice: Option<ToolChoice>, tools: Vec<Tool>| {
         let call = Call { tool_choice: choice, tools, ..asked(vec![user("a")]) };
         written(&call).get("toolConfig").map(|config| config["functionCallingConfig"].clone())
@@ -95,7 +95,7 @@ fn each_choice_among_tools_has_its_mode() {
 
 /// Case B036: no arguments are an empty object, and what is no object is refused before any call.
 #[test]
-fn arguments_are_an_object() {
+fn b036_arguments_are_an_object() {
     let call = |arguments: &str| {
         let called = turn(Role::Assistant, vec![tool_call("c1", "snooze", arguments)]);
         let result = turn(Role::User, vec![tool_result("c1", vec![Part::text("ok")], None)]);
@@ -116,7 +116,7 @@ fn arguments_are_an_object() {
 
 /// Case B043: results come in the order of their calls, by their calls' names.
 #[test]
-fn results_find_their_call() {
+fn b043_results_find_their_call() {
     let calls = vec![tool_call("x", "w", "{\"c\":\"A\"}"), tool_call("y", "w", "{\"c\":\"B\"}")];
     let result = |id: &str, text: &str| tool_result(id, vec![Part::text(text)], None);
     let turns = vec![
@@ -169,7 +169,7 @@ fn callers_results_find_their_call_by_id_or_name() {
 
 /// Case B046: an image in a result stands beside it, and a failure is one.
 #[test]
-fn results_keep_their_media_and_their_failure() {
+fn b046_results_keep_their_media_and_their_failure() {
     let shot = vec![Part::text("shot"), image(Source::Bytes(b"\x89PNG"[..].into()))];
     let turns = vec![
         turn(Role::Assistant, vec![tool_call("t1", "look", "{}")]),
@@ -193,7 +193,7 @@ fn results_keep_their_media_and_their_failure() {
 
 /// Case B066: the shape that was promised binds.
 #[test]
-fn the_format_is_a_hard_constraint() {
+fn b066_the_format_is_a_hard_constraint() {
     let schema = json!({"type": "object", "properties": {"a": {"type": "integer"}}, "required": ["a"],
         "additionalProperties": false});
     let asked_for =
@@ -218,7 +218,7 @@ fn the_format_is_a_hard_constraint() {
 
 /// Case B083: several answers are asked for where they exist.
 #[test]
-fn several_answers_are_candidates() {
+fn b083_several_answers_are_candidates() {
     let call = Call { answers: 2, ..asked(vec![user("a")]) };
     assert_eq!(written(&call)["generationConfig"]["candidateCount"], 2);
 }
@@ -318,7 +318,7 @@ fn what_nobody_else_heeds_is_a_loss() {
 
 /// Case B064: an empty text ends nothing; one of blanks is taken here.
 #[test]
-fn stops_are_bounded_and_never_empty() {
+fn b064_stops_are_bounded_and_never_empty() {
     let stops = |texts: &[&str]| Call {
         stops: texts.iter().map(|text| (*text).to_owned()).collect(),
         ..asked(vec![user("a")])

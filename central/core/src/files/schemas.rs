@@ -1,0 +1,62 @@
+//! `schema` of a model, read and written.
+
+use schema::Validator;
+use serde_json::{Value as Json, json};
+use settings::{Fields, Value, flag, text};
+use wire::catalog::schema::{Schema, Tensor, Wav};
+
+use super::values::{self, variant};
+
+pub(super) fn read(fields: &mut Fields<'_, '_>) -> Option<Schema> {
+    let [request, response] = ["request", "response"].map(|name| fields.optional(name, json_schema));
+    let [inputs, outputs] = ["inputs", "outputs"].map(|name| fields.mappings(name, tensor));
+    let wav = fields.mapping("wav", wav);
+    Some(Schema { request: request?, response: response?, inputs: inputs?, outputs: outputs?, wav: wav? })
+}
+
+/// JSON Schemas are written as texts, in which a null keeps its meaning.
+pub(super) fn form(of: &Schema) -> Option<Json> {
+    (*of != Schema::default()).then(|| json!(of))
+}
+
+fn json_schema(value: &Value) -> Result<String, String> {
+    let text = match values::json(value)? {
+        Json::String(text) => text,
+        written_out => written_out.to_string(),
+    };
+    Validator::new(&text).map(|_compiles| text).map_err(|bad| bad.to_string())
+}
+
+fn tensor(fields: &mut Fields<'_, '_>) -> Option<Tensor> {
+    let (name, datatype) = (fields.required("name", text), fields.required("datatype", variant));
+    let (shape, optional) = (fields.list("shape", dimension), fields.or("optional", flag, false));
+    if shape == Some(None) {
+        fields.missing("shape", "is required; list the dimensions, as [-1, 4]");
+    }
+    Some(Tensor { name: name?, datatype: datatype?, shape: shape??, optional: optional? })
+}
+
+fn dimension(value: &Value) -> Result<i64, String> {
+    text(value)?
+        .parse()
+        .ok()
+        .filter(|size| *size >= -1)
+        .ok_or_else(|| "must be a size, or -1 for any".to_owned())
+}
+
+fn wav(fields: &mut Fields<'_, '_>) -> Option<Wav> {
+    let sample = fields.required("sample", variant);
+    let rate = fields.optional("rate", |value| within(value, 1_000, 768_000));
+    let channels = fields.optional("channels", |value| within(value, 1, 8));
+    Some(Wav { sample: sample?, rate: rate?, channels: channels? })
+}
+
+fn within<T: std::str::FromStr + PartialOrd + std::fmt::Display>(
+    value: &Value,
+    low: T,
+    high: T,
+) -> Result<T, String> {
+    Some(settings::whole(value)?)
+        .filter(|given| low <= *given && *given <= high)
+        .ok_or_else(|| format!("must be from {low} to {high}"))
+}

@@ -1,0 +1,77 @@
+//! Messages as they are, within the node's room for bodies.
+
+use std::sync::Arc;
+
+use bytes::{Buf as _, BufMut as _, Bytes};
+use egress::{Gathering, Room};
+use futures_util::stream;
+use http_body::{Body, Frame};
+use http_body_util::StreamBody;
+use seam::Lock;
+use tonic::Status;
+use tonic::codec::{Codec, DecodeBuf, Decoder, EncodeBuf, Encoder};
+
+use crate::ingress::{BodyError, Upload};
+use crate::rejection::Rejection;
+
+#[derive(Clone)]
+pub(super) struct Raw {
+    room: Room,
+    /// Bytes that arrived since the last whole message, and the room for them.
+    arrived: Arc<Lock<(usize, Gathering)>>,
+}
+
+/// The codec of one call, and its body.
+pub(super) fn open(room: &Room, body: Upload) -> (Raw, impl Body<Data = Bytes, Error = Status> + use<>) {
+    let codec = Raw { room: room.clone(), arrived: Arc::new(Lock::new((0, room.gather()))) };
+    let frames = stream::try_unfold((body, Arc::clone(&codec.arrived)), |(mut body, arrived)| async {
+        let Some(data) = body.next().await.map_err(status)? else { return Ok(None) };
+        {
+            let (bytes, held) = &mut *arrived.lock();
+            *bytes += data.len();
+            held.expect(*bytes).map_err(status)?;
+        }
+        Ok(Some((Frame::data(data), (body, arrived))))
+    });
+    (codec, StreamBody::new(frames))
+}
+
+impl Codec for Raw {
+    type Encode = Bytes;
+    type Decode = Bytes;
+    type Encoder = Self;
+    type Decoder = Self;
+
+    fn encoder(&mut self) -> Self {
+        self.clone()
+    }
+
+    fn decoder(&mut self) -> Self {
+        self.clone()
+    }
+}
+
+impl Encoder for Raw {
+    type Item = Bytes;
+    type Error = Status;
+
+    fn encode(&mut self, message: Bytes, out: &mut EncodeBuf<'_>) -> Result<(), Status> {
+        out.put(message);
+        Ok(())
+    }
+}
+
+impl Decoder for Raw {
+    type Item = Bytes;
+    type Error = Status;
+
+    fn decode(&mut self, read: &mut DecodeBuf<'_>) -> Result<Option<Bytes>, Status> {
+        let (_bytes, mut held) = std::mem::replace(&mut *self.arrived.lock(), (0, self.room.gather()));
+        held.push(read.copy_to_bytes(read.remaining())).map_err(status)?;
+        Ok(Some(held.finish()))
+    }
+}
+
+fn status(error: impl Into<BodyError>) -> Status {
+    Rejection::from(error.into()).grpc()
+}

@@ -1,0 +1,59 @@
+//! A rejection in the shapes of KServe, of gRPC, and of the mesh. The first two have no place for the code, which goes in a header.
+
+use base::Code;
+use dialect::Api;
+use http::{HeaderValue, Response};
+use tonic::metadata::MetadataMap;
+use tonic::{Code as Grpc, Status};
+use wire::call::Failure;
+
+use super::Rejection;
+use crate::ingress::Answer;
+
+const HEADER: &str = "x-portolan-error";
+
+impl Rejection {
+    pub(crate) fn kserve(self) -> Response<Answer> {
+        let (code, body) = (self.code, serde_json::json!({"error": self.message}));
+        let mut response = self.response(Api::Openai).map(|_other| Answer::whole(body.to_string().into()));
+        response.headers_mut().insert(HEADER, HeaderValue::from_static(code.as_str()));
+        response
+    }
+
+    /// By the table of `google/rpc/code.proto`; money that is spent is nothing to try again.
+    pub(crate) fn grpc(self) -> Status {
+        let code = match self.code.status() {
+            _any if self.code == Code::UpstreamError => Grpc::Internal,
+            401 => Grpc::Unauthenticated,
+            402 => Grpc::FailedPrecondition,
+            403 => Grpc::PermissionDenied,
+            404 => Grpc::NotFound,
+            408 | 504 => Grpc::DeadlineExceeded,
+            409 => Grpc::Aborted,
+            413 | 429 => Grpc::ResourceExhausted,
+            400..500 => Grpc::InvalidArgument,
+            502 | 503 => Grpc::Unavailable,
+            _other => Grpc::Internal,
+        };
+        // Clients refuse more than 8 KiB of metadata.
+        let message: String = self.message.chars().take(500).collect();
+        Status::with_metadata(code, message, MetadataMap::from_headers(self.kserve().into_parts().0.headers))
+    }
+
+    /// For the edge that asked in a caller's name.
+    pub(crate) fn failure(self) -> Failure {
+        let retry_after_ms = self.retry_after.and_then(|wait| wait.as_millis().try_into().ok());
+        Failure {
+            code: self.code,
+            message: self.message.into_owned(),
+            upstream_status: None,
+            body: None,
+            retry_after_ms,
+        }
+    }
+
+    /// When the same may pass, if that is known.
+    pub(crate) const fn wait(&self) -> Option<std::time::Duration> {
+        self.retry_after
+    }
+}

@@ -1,0 +1,195 @@
+//! Streams, files and batches that one edge keeps, asked for at the other.
+
+use std::time::Duration;
+
+use http::Method;
+use serde_json::{Value, json};
+use wire::ledger::Outcome;
+
+use super::caller::{Answered, Over};
+use super::server::COMPLETION;
+use super::stage::{EVENTS, JSON, Opened, PRICE, Saying, Stage, until, with};
+
+const CHAT: &str = "/v1/chat/completions";
+
+#[tokio::test]
+async fn a_stream_goes_on_at_another_edge_without_gap_or_repeat_and_is_charged_once() {
+    let stage = Stage::start(PRICE).await;
+    let (mut first, saying, id) = begin(&stage).await;
+    saying.say(word("two"));
+    first.until("two").await;
+    assert_eq!(resume(&stage, "sk-other", &id).await.0.status(), 404);
+    let second = resume(&stage, "sk-test", &id).await;
+    assert!(http_body_util::BodyExt::collect(first.0).await.is_err(), "the newest reader has the stream");
+    saying.say(word("three") + "data: [DONE]\n\n");
+    let name = id.strip_suffix('1').unwrap();
+    let rest =
+        format!("id: {name}2\n{}id: {name}3\n{}id: {name}4\ndata: [DONE]\n\n", word("two"), word("three"));
+    assert_eq!(second.read().await.text(), rest);
+    assert_eq!(resume(&stage, "sk-test", &id).await.read().await.text(), rest, "also after its end");
+    assert!(stage.receipt(1).await.outcome == Outcome::Complete && stage.is_unasked().await);
+}
+
+#[tokio::test]
+async fn only_the_last_1024_events_are_kept() {
+    let stage = Stage::start("price: {input: 0, output: 0}").await;
+    let (mut first, saying, id) = begin(&stage).await;
+    saying.say(word("a").repeat(1_024) + &word("last"));
+    first.until("last").await;
+    let name = id.strip_suffix('1').unwrap();
+    for (seen, status) in [(1, 404), (2, 200), (1_026, 200), (1_027, 404)] {
+        assert_eq!(resume(&stage, "sk-test", &format!("{name}{seen}")).await.0.status(), status);
+    }
+}
+
+#[tokio::test]
+async fn a_stream_that_nobody_resumes_is_cancelled() {
+    let stage =
+        Stage::with(PRICE, "http", 1 << 40, |config| config.guard.resume_time = Duration::from_millis(8))
+            .await;
+    let (first, saying, id) = begin(&stage).await;
+    drop(first);
+    saying.cancelled().await;
+    assert_eq!(
+        (stage.receipt(1).await.outcome, resume(&stage, "sk-test", &id).await.0.status().as_u16()),
+        (Outcome::CallerGone, 404)
+    );
+}
+
+#[tokio::test]
+async fn a_file_is_its_applications_alone_and_takes_room_until_it_is_deleted() {
+    let stage = Stage::with(PRICE, "http", 1, |config| config.files.tenant_bytes = 1 << 20).await;
+    let content = "0123456".repeat(100_000);
+    let file = upload(&stage, &content).await.json();
+    let path = format!("/v1/files/{}", file["id"].as_str().unwrap());
+    assert!(ask(&stage, Method::GET, &format!("{path}/content"), "").await.body == content);
+    assert_eq!(ask(&stage, Method::GET, "/v1/files", "").await.json()["data"], json!([file]));
+    let other = stage.there.caller().with_key("sk-other");
+    assert_eq!(other.over(Over::Plain1, other.get(&path)).await.status, 404);
+    assert_eq!(other.over(Over::Plain1, other.get("/v1/files")).await.json()["data"], json!([]));
+    assert_eq!(upload(&stage, &content).await.status, 413);
+    for status in [200, 404] {
+        assert_eq!(ask(&stage, Method::DELETE, &path, "").await.status, status);
+    }
+    assert_eq!(upload(&stage, &content).await.status, 200);
+}
+
+#[tokio::test]
+async fn a_batch_waits_where_its_budget_ends_and_every_line_has_one_result() {
+    let stage =
+        Stage::with("price: {input: 0, output: 0, call: 0.000001}", "http", 1_000, |_config| {}).await;
+    let batch =
+        submit(&stage, &[line("a", "nobody"), line("b", "m"), "\r".into(), line("c", "m")].join("\n")).await;
+    stage.asked().await.answer(JSON).1.say(COMPLETION);
+    let counts = json!({"total": 3, "completed": 1, "failed": 1});
+    let waiting = comes_to(&stage, &batch, "request_counts", counts).await;
+    assert_eq!(
+        ask(&stage, Method::DELETE, &format!("/v1/files/{}", waiting["input_file_id"].as_str().unwrap()), "")
+            .await
+            .status,
+        400
+    );
+    assert_eq!(
+        ask(&stage, Method::POST, &format!("{batch}/cancel"), "").await.json()["status"],
+        "cancelling"
+    );
+    let over = comes_to(&stage, &batch, "status", json!("cancelled")).await;
+    let content = async |name| {
+        ask(&stage, Method::GET, &format!("/v1/files/{}/content", over[name].as_str().unwrap()), "")
+            .await
+            .text()
+    };
+    assert!(content("output_file_id").await.contains(COMPLETION) && stage.is_unasked().await);
+    let failures: Vec<Value> =
+        content("error_file_id").await.lines().map(|line| line.parse().unwrap()).collect();
+    assert_eq!(
+        (failures.len(), &failures[0]["response"]["status_code"], &failures[1]["error"]["code"]),
+        (2, &json!(404), &json!("batch_cancelled"))
+    );
+}
+
+#[tokio::test]
+async fn outside_its_hours_a_batch_makes_no_call() {
+    let night = u8::try_from((seam::Host::real().wall().as_millis() / 3_600_000 + 12) % 24).unwrap();
+    let stage = Stage::with(PRICE, "http", 1, |config| config.files.batch_hours = Some(vec![night])).await;
+    let batch = submit(&stage, &line("a", "nobody")).await;
+    comes_to(&stage, &batch, "status", json!("in_progress")).await;
+    // A whole other batch comes and goes meanwhile.
+    comes_to(&stage, &submit(&stage, "?").await, "status", json!("failed")).await;
+    assert_eq!(ask(&stage, Method::GET, &batch, "").await.json()["request_counts"]["failed"], 0);
+}
+
+#[tokio::test]
+async fn a_bad_file_fails_its_batch_whole_and_names_its_lines() {
+    let stage = Stage::start(PRICE).await;
+    let batch = submit(
+        &stage,
+        &[line("a", "m"), String::new(), line("a", "m"), "{".into(), line("b", "m").replace("chat/", "")]
+            .join("\n"),
+    )
+    .await;
+    let over = comes_to(&stage, &batch, "status", json!("failed")).await;
+    let errors: Value = over["errors"]["data"]
+        .as_array()
+        .unwrap()
+        .iter()
+        .map(|error| json!([error["line"], error["code"]]))
+        .collect();
+    assert_eq!(errors, json!([[3, "duplicate_custom_id"], [4, "invalid_json_line"], [5, "invalid_url"]]));
+    assert!(stage.is_unasked().await);
+}
+
+/// A resumable stream after its first event, and the id of that.
+async fn begin(stage: &Stage) -> (Opened, Saying, String) {
+    let request = stage.post(
+        CHAT,
+        r#"{"model":"m","max_tokens":50,"stream":true,"messages":[{"role":"user","content":"hi"}]}"#,
+    );
+    let serving = async {
+        let (_sent, saying) = stage.asked().await.answer(EVENTS);
+        saying.say(word("one"));
+        saying
+    };
+    let (mut told, saying) = tokio::join!(stage.open(with(request, "x-portolan-resumable", "true")), serving);
+    let id = told.until("one").await.lines().find_map(|line| line.strip_prefix("id: ")).unwrap().to_owned();
+    (told, saying, id)
+}
+
+async fn resume(stage: &Stage, key: &'static str, id: &str) -> Opened {
+    let caller = stage.there.caller().with_key(key);
+    Opened(caller.open(Over::Plain1, with(caller.get("/v1/streams"), "last-event-id", id)).await)
+}
+
+fn word(text: &str) -> String {
+    format!("data: {}\n\n", json!({"choices": [{"delta": {"content": text}}]}))
+}
+
+fn line(id: &str, model: &str) -> String {
+    json!({"custom_id": id, "method": "POST", "url": CHAT, "body": {"model": model, "messages": [{"role": "user", "content": "hi"}]}}).to_string()
+}
+
+async fn upload(stage: &Stage, content: &str) -> Answered {
+    stage
+        .ask(stage.form("/v1/files", &[("file; filename=a", content.as_bytes()), ("purpose", b"batch")]))
+        .await
+}
+
+/// The path of a new batch.
+async fn submit(stage: &Stage, content: &str) -> String {
+    let order = json!({"input_file_id": upload(stage, content).await.json()["id"], "endpoint": CHAT, "completion_window": "24h"});
+    format!(
+        "/v1/batches/{}",
+        ask(stage, Method::POST, "/v1/batches", &order.to_string()).await.json()["id"].as_str().unwrap()
+    )
+}
+
+async fn comes_to(stage: &Stage, batch: &str, field: &str, value: Value) -> Value {
+    until(async || Some(ask(stage, Method::GET, batch, "").await.json()).filter(|told| told[field] == value))
+        .await
+}
+
+async fn ask(stage: &Stage, method: Method, path: &str, body: &str) -> Answered {
+    let mut request = stage.post(path, body.to_owned());
+    *request.method_mut() = method;
+    stage.there.caller().over(Over::Plain1, request).await
+}

@@ -1,0 +1,262 @@
+//! Operations beside chat, and calls that stay in their own API: what the server is sent, what the caller gets, and what is charged.
+
+use base::Code;
+use bytes::Bytes;
+use serde_json::{Value, json};
+use wire::ledger::Outcome;
+
+use super::server::COMPLETION;
+use super::stage::{EVENTS, JSON, PRICE, Stage, with};
+
+const CHAT: &str = r#"{"model":"m","max_tokens":5,"messages":[{"role":"user","content":"hi"}]}"#;
+
+#[tokio::test]
+async fn unknown_fields_survive_and_each_operation_is_charged_by_its_own_usage() {
+    let stage = Stage::start("upstream_model: up, operations: [completions, moderations, rerank, images], output_cap: 50, price: {input: 0.001, output: 0.01, image: 0.000001}").await;
+    for (nth, (path, fields, answer, cost)) in (1..).zip([
+        (
+            "/v1/completions",
+            r#""prompt":"a","max_tokens":5"#,
+            r#"{"choices":[{"text":"b"}],"usage":{"prompt_tokens":3,"completion_tokens":2}}"#,
+            23,
+        ),
+        (
+            "/v1/moderations",
+            r#""input":"a""#,
+            r#"{"results":[{"flagged":false}],"usage":{"prompt_tokens":4}}"#,
+            4,
+        ),
+        (
+            "/v1/rerank",
+            r#""query":"a","documents":["b"]"#,
+            r#"{"results":[{"index":0}], "usage":{"total_tokens":9}}"#,
+            9,
+        ),
+        (
+            "/v1/images/generations",
+            r#""prompt":"a","n":2"#,
+            r#"{"data":[{},{}],"usage":{"input_tokens":1,"output_tokens":7}}"#,
+            2_071,
+        ),
+    ]) {
+        let body = |model| format!(r#"{{"x" : 1.50,"model":"{model}",{fields}}}"#);
+        let (told, sent) = stage.exchange(stage.post(path, body("m-2025-01-01")), JSON, answer).await;
+        assert_eq!(
+            (told.text().as_str(), sent.uri().path(), sent.body()),
+            (answer, path, &body("up").into())
+        );
+        assert_eq!(stage.receipt(nth).await.cost.0, cost, "{path}");
+    }
+    assert_eq!(
+        stage.ask(stage.post("/v1/chat/completions", CHAT)).await.error(),
+        (400, "unsupported".into())
+    );
+}
+
+#[tokio::test]
+async fn what_multiplies_a_call_multiplies_its_hold() {
+    let stage = Stage::with(
+        &format!("{PRICE}, context: 100, operations: [completions, rerank, embeddings]"),
+        "http",
+        2_000,
+        |_config| {},
+    )
+    .await;
+    for (path, body) in [
+        ("/v1/completions", json!({"model": "m", "prompt": ["a", "b"], "best_of": 2, "max_tokens": 50})),
+        ("/v1/rerank", json!({"model": "m", "query": "q".repeat(500), "documents": vec!["d"; 4]})),
+        ("/v1/embeddings", json!({"model": "m", "input": vec!["t".repeat(90); 30]})),
+    ] {
+        assert_eq!(stage.ask(stage.post(path, body.to_string())).await.status, 402, "{path}");
+    }
+}
+
+#[tokio::test]
+async fn speech_flows_as_it_comes_is_charged_by_its_characters_and_shows_a_cut() {
+    let stage = Stage::start("operations: [speech], price: {input: 0.001}").await;
+    let serving = async {
+        let (_sent, saying) = stage.asked().await.answer("audio/mpeg");
+        saying.say("ID3");
+        saying
+    };
+    let (mut told, saying) =
+        tokio::join!(stage.open(stage.post("/v1/audio/speech", r#"{"model":"m","input":"Köln"}"#)), serving);
+    told.until("ID3").await;
+    saying.break_off();
+    assert!(http_body_util::BodyExt::collect(told.0).await.is_err());
+    let receipt = stage.receipt(1).await;
+    assert_eq!((receipt.outcome, receipt.cost.0), (Outcome::Cut, 4));
+}
+
+#[tokio::test]
+async fn b010_b013_b121_large_events_pass_whole_and_half_of_one_never_does() {
+    let stage = Stage::start("operations: [images], price: {input: 0}").await;
+    let partial = format!(
+        "data: {}\n\n",
+        json!({"type": "image_generation.partial_image", "b64_json": "A".repeat(3 << 20)})
+    );
+    let request = stage.post("/v1/images/generations", r#"{"model":"m","prompt":"a","stream":true}"#);
+    let (told, _sent) = stage
+        .exchange(request, EVENTS, partial.clone() + r#"data: {"type":"image_generation.completed","b6"#)
+        .await;
+    let last = dialect::sse::payloads(&told.body.slice(partial.len()..));
+    assert!(
+        told.body.starts_with(partial.as_bytes()) && last.len() == 1 && last[0].starts_with(br#"{"error":"#)
+    );
+    assert_eq!([&told.headers["cache-control"], &told.headers["x-accel-buffering"]], ["no-cache", "no"]);
+    assert!(!told.headers.contains_key("content-length"));
+    assert_eq!(stage.receipt(1).await.outcome, Outcome::Cut);
+}
+
+#[tokio::test]
+async fn a_mapped_api_speaks_in_base64_cut_anywhere() {
+    let mapping =
+        "{call: {say: '{{input}}'}, stream: {framing: ndjson, always: true, text: /b, end_mark: END}}";
+    let stage = Stage::start(&format!("dialect: mapped, operations: [speech], price: {{input: 0}}, request: {{paths: {{speech: /tts}}}}, mapping: {mapping}")).await;
+    let request = stage.post("/v1/audio/speech", r#"{"model":"m","input":"hi","voice":"v"}"#);
+    let (told, sent) =
+        stage.exchange(request, JSON, "{\"b\":\"YQ==\"}\n{\"b\":\"Ym\"}\n{\"b\":\"NkZQ\"}\nEND\n").await;
+    assert_eq!((told.text().as_str(), sent.body().as_ref()), ("abcde", &br#"{"say":"hi"}"#[..]));
+    assert!(told.headers["x-portolan-lost"].to_str().unwrap().starts_with("voice"));
+}
+
+#[tokio::test]
+async fn b084_an_adapted_apis_vectors_come_in_the_encoding_that_was_asked_for() {
+    let mapped = "mapped, request: {embeddings_path: /e}, mapping: {call: {t: '{{input}}'}, answer: {text: /v, input_tokens: /n}}";
+    for (dialect, path, answer) in [
+        (
+            "cohere",
+            "/v2/embed",
+            r#"{"embeddings":{"float":[[1.0,-2.0,0.5]]},"meta":{"billed_units":{"input_tokens":2.0}}}"#,
+        ),
+        ("ollama", "/api/embed", r#"{"embeddings":[[1.0,-2.0,0.5]],"prompt_eval_count":2}"#),
+        (mapped, "/e", r#"{"v":[[1,-2,0.5]],"n":2}"#),
+    ] {
+        let stage = Stage::start(&format!("{PRICE}, operations: [embeddings], dialect: {dialect}")).await;
+        let (told, sent) = stage
+            .exchange(
+                stage.post("/v1/embeddings", r#"{"model":"m","input":"x","encoding_format":"base64"}"#),
+                JSON,
+                answer,
+            )
+            .await;
+        assert_eq!(
+            (&told.json()["data"][0]["embedding"], sent.uri().path(), stage.receipt(1).await.cost.0),
+            (&json!("AACAPwAAAMAAAAA/"), path, 2)
+        );
+    }
+}
+
+#[tokio::test]
+async fn what_only_anthropics_api_can_say_passes_byte_for_byte_both_ways() {
+    let stage =
+        Stage::start(&format!("{PRICE}, dialect: anthropic, upstream_model: up, output_cap: 9, context: 99"))
+            .await;
+    let body = |model, cap| {
+        format!(
+            r#"{{"max_tokens": {cap},"x":1.50,"tools":[{{"type":"web_search_20250305"}}],"messages":[{{"role":"user","content":"hi"}}],"model":"{model}"}}"#
+        )
+    };
+    let answer = r#"{"type":"message","content":[{"type":"web_search_tool_result"},{"type":"text","text":"a","citations":[1]}],"stop_reason":"end_turn","usage":{"input_tokens":3,"output_tokens":2}}"#;
+    let (told, sent) = stage.exchange(stage.post("/v1/messages", body("m", 50)), JSON, answer).await;
+    assert_eq!(
+        (told.text().as_str(), sent.body(), stage.receipt(1).await.cost.0),
+        (answer, &body("up", 9).into(), 23)
+    );
+    let elsewhere = stage.ask(stage.post("/v1/messages", body("tiny", 50))).await;
+    assert!(elsewhere.status == 400 && elsewhere.text().contains("tools[0].type"), "{elsewhere:?}");
+}
+
+#[tokio::test]
+async fn geminis_responses_pass_as_they_came_in_either_framing() {
+    let stage = Stage::start(&format!("{PRICE}, dialect: gemini, output_cap: 9, context: 99")).await;
+    let event = r#"{"candidates":[{"content":{"parts":[{"text":"a"}]},"finishReason":"STOP","groundingMetadata":{"x":1.50}}]}"#;
+    for (query, expected) in [("?alt=sse", format!("data:{event}")), ("", format!("[{event}]"))] {
+        let request = stage.post(
+            &format!("/v1beta/models/m:streamGenerateContent{query}"),
+            r#"{"contents":[{"parts":[{"text":"hi"}]}],"safetySettings":[]}"#,
+        );
+        let (told, sent) = stage.exchange(request, EVENTS, format!("data: {event}\n\n: ping\n\n")).await;
+        assert_eq!(told.text().replace(char::is_whitespace, ""), expected);
+        assert_eq!(
+            sent.body(),
+            r#"{"generationConfig":{"maxOutputTokens":9},"contents":[{"parts":[{"text":"hi"}]}],"safetySettings":[]}"#
+        );
+    }
+}
+
+#[tokio::test]
+async fn nothing_passes_that_breaks_a_models_schema() {
+    let stage = Stage::start(&format!("{PRICE}, schema: {{request: {{properties: {{max_tokens: {{maximum: 5}}}}}}, response: {{required: [score]}}}}")).await;
+    let refused = stage.ask(stage.post("/v1/chat/completions", CHAT.replace('5', "6"))).await;
+    assert!(
+        refused.status == 400 && refused.text().contains("/max_tokens") && stage.is_unasked().await,
+        "{refused:?}"
+    );
+    let (told, _sent) = stage.exchange(stage.post("/v1/chat/completions", CHAT), JSON, COMPLETION).await;
+    assert_eq!(told.error(), (502, Code::UpstreamInvalid.as_str().into()));
+}
+
+#[tokio::test]
+async fn b060_no_address_in_a_call_is_fetched() {
+    let stage = Stage::start(&format!("{PRICE}, dialect: bedrock, context: 99")).await;
+    let body =
+        CHAT.replace("\"hi\"", r#"[{"type":"image_url","image_url":{"url":"http://169.254.169.254/"}}]"#);
+    let told = stage.ask(stage.post("/v1/chat/completions", body)).await;
+    assert_eq!(
+        (told.status.as_u16(), &told.json()["error"]["param"]),
+        (400, &json!("messages[].content[].image_url.url"))
+    );
+    assert!(stage.receipt(1).await.cost.0 == 0 && stage.is_unasked().await);
+}
+
+#[tokio::test]
+async fn b071_a_filtered_prompt_is_no_fault_of_the_server() {
+    let stage = Stage::start(PRICE).await;
+    let by_code = json!({"code": "content_filter"});
+    let by_inner = json!({"innererror": {"code": "ResponsibleAIPolicyViolation"}});
+    let by_words = json!({"message": "filtered by Azure OpenAI’s content management policy"});
+    for (nth, error) in (1..).zip([&by_code, &by_inner, &by_words, &by_code]) {
+        let serving = async {
+            stage.asked().await.head(400, &[]).1.say(json!({"error": error}).to_string());
+        };
+        assert_eq!(tokio::join!(stage.ask(stage.post("/v1/chat/completions", CHAT)), serving).0.status, 400);
+        assert_eq!(stage.receipt(nth).await.code, Some(Code::ContentFiltered));
+    }
+}
+
+#[tokio::test]
+async fn b114_b115_no_answer_is_cached() {
+    let stage = Stage::start(PRICE).await;
+    for (key, words) in [("sk-test", "one"), ("sk-test", "two"), ("sk-other", "three")] {
+        let request = stage.here.caller().with_key(key).post("/v1/chat/completions", CHAT);
+        let (told, _sent) = stage.exchange(request, JSON, COMPLETION.replace("hello", words)).await;
+        assert_eq!(told.json()["choices"][0]["message"]["content"], words);
+    }
+}
+
+#[tokio::test]
+async fn b116_b117_b119_bodies_are_uncompressed_and_have_their_own_lengths() {
+    let stage = Stage::start(PRICE).await;
+    for (coding, status) in [("identity", 200), ("br", 502)] {
+        let serving = async {
+            let (sent, saying) =
+                stage.asked().await.head(200, &[("content-encoding", coding), ("etag", "\"1\"")]);
+            saying.say(COMPLETION);
+            sent
+        };
+        let (told, sent) =
+            tokio::join!(stage.ask(with(stage.post("/v1/messages", CHAT), "accept-encoding", "br")), serving);
+        let length = |body: &Bytes| body.len().to_string();
+        assert!(
+            sent.headers()["accept-encoding"] == "identity"
+                && sent.headers()["content-length"] == length(sent.body())
+        );
+        assert!(
+            told.status == status
+                && told.json() != Value::Null
+                && told.headers["content-length"] == length(&told.body)
+        );
+        assert!(!told.headers.contains_key("content-encoding") && !told.headers.contains_key("etag"));
+    }
+}

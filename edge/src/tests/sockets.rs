@@ -1,0 +1,157 @@
+//! Chat and Realtime sessions over a WebSocket, and a model that is behind one.
+
+use egress::websocket::{self, CloseCode, Message, Role, Socket};
+use futures_util::{SinkExt as _, StreamExt as _};
+use serde_json::{Value, json};
+
+use super::stage::{EVENTS, PRICE, Stage, soon, with};
+
+const WORD: &str = "data: {\"choices\":[{\"delta\":{\"content\":\"a\"}}]}\n\n";
+
+/// A response holds 200 nano-dollars.
+const LIVE: &str = "operations: [realtime], context: 100, output_cap: 10";
+
+#[tokio::test]
+async fn each_call_of_a_socket_has_one_last_message_and_a_drain_waits_for_it() {
+    let stage = Stage::start("price: {input: 0, output: 0}").await;
+    let mut caller = connect(&stage, "/v1/chat/completions").await;
+    for model in ["nobody", "m", "m", "m"] {
+        say(&mut caller, json!({"model": model, "messages": [{"role": "user", "content": "hi"}]})).await;
+    }
+    assert_eq!(hear(&mut caller).await["error"]["code"], "model_not_found");
+    for ending in ["error", "cancelled", "done"] {
+        let (_sent, saying) = stage.asked().await.answer(EVENTS);
+        saying.say(WORD);
+        assert_eq!(hear(&mut caller).await["choices"][0]["delta"]["content"], "a");
+        match ending {
+            "error" => saying.break_off(),
+            "cancelled" => {
+                say(&mut caller, json!({"type": "cancel"})).await;
+                saying.cancelled().await;
+            }
+            _done => {
+                stage.here.draining.stop();
+                saying.say("data: [DONE]\n\n");
+            }
+        }
+        assert_eq!(hear(&mut caller).await["type"], ending);
+    }
+    assert_eq!(hear(&mut caller).await["error"]["code"], "draining");
+    assert_eq!(hear(&mut caller).await, u16::from(CloseCode::Away));
+}
+
+#[tokio::test]
+async fn a_session_pays_response_by_response_until_its_budget_holds_no_other() {
+    let stage = Stage::with(&format!("{PRICE}, {LIVE}"), "http", 450, |_config| {}).await;
+    let (mut caller, mut server) = tokio::join!(connect(&stage, "/v1/realtime?model=m"), accept(&stage));
+    for _eager in 0..5 {
+        say(&mut caller, json!({"type": "response.create"})).await;
+    }
+    for nth in 1..=2 {
+        assert_eq!(hear(&mut server).await["type"], "response.create");
+        for event in [created(), done(50, 10)] {
+            say(&mut server, event.clone()).await;
+            assert_eq!(hear(&mut caller).await, event);
+        }
+        assert_eq!(stage.receipt(nth).await.charges[0].amount.0, 150);
+    }
+    assert_eq!(hear(&mut caller).await["error"]["code"], "budget_exceeded");
+    assert_eq!(hear(&mut server).await, u16::from(CloseCode::Normal), "no third was asked for");
+    assert_eq!(stage.receipt(3).await.cost.0, 0);
+}
+
+#[tokio::test]
+async fn who_hangs_up_on_a_response_pays_what_it_used_or_else_its_bounds() {
+    for (is_told, cost) in [(true, 25), (false, 200)] {
+        let stage = Stage::start(&format!("{PRICE}, {LIVE}")).await;
+        let (mut caller, mut server) = tokio::join!(connect(&stage, "/v1/realtime?model=m"), accept(&stage));
+        say(&mut server, created()).await;
+        hear(&mut caller).await;
+        drop(caller);
+        assert_eq!(hear(&mut server).await, json!({"type": "response.cancel", "response_id": "r"}));
+        if is_told {
+            say(&mut server, done(5, 2)).await;
+        }
+        drop(server);
+        assert_eq!(stage.receipt(1).await.cost.0, cost);
+    }
+}
+
+#[tokio::test]
+async fn a_model_behind_a_socket_is_whole_only_where_it_says_so() {
+    let mapping = "{call: ['{{prompt}}', '{{max_tokens}}'], stream: {framing: messages, always: true, text: /t, finish: /f}, finish: {eos: stop}}";
+    let stage = Stage::with(
+        &format!("{PRICE}, dialect: mapped, request: {{chat_path: /}}, mapping: {mapping}"),
+        "ws",
+        1 << 40,
+        |_config| {},
+    )
+    .await;
+    for (finish, last) in [(Some("eos"), "[DONE]"), (None, "upstream_cut")] {
+        let serving = async {
+            let mut server = accept(&stage).await;
+            assert_eq!(hear(&mut server).await, json!(["user: hi\n", 5]));
+            say(&mut server, json!({"t": "a", "f": finish})).await;
+            finish.map(|_stays_open| server)
+        };
+        let request = stage.post(
+            "/v1/chat/completions",
+            r#"{"model":"m","max_tokens":5,"stream":true,"messages":[{"role":"user","content":"hi"}]}"#,
+        );
+        let (told, _server) = tokio::join!(stage.ask(request), serving);
+        assert!(told.text().contains(last), "{told:?}");
+    }
+}
+
+/// As a browser does, with the key of RFC 6455 §1.3.
+async fn connect(stage: &Stage, path: &str) -> Socket {
+    let headers = [
+        ("connection", "Upgrade"),
+        ("upgrade", "websocket"),
+        ("sec-websocket-version", "13"),
+        ("sec-websocket-key", "dGhlIHNhbXBsZSBub25jZQ=="),
+        ("sec-websocket-protocol", "openai-insecure-api-key.sk-test, realtime"),
+    ];
+    let request =
+        headers.into_iter().fold(stage.here.caller().with_key("").get(path), |request, (name, value)| {
+            with(request, name, value)
+        });
+    let response = stage.open(request).await.0;
+    assert_eq!(
+        [&response.headers()["sec-websocket-accept"], &response.headers()["sec-websocket-protocol"]],
+        ["s3pPLMBiTxaQ9kYGzzhZRbK+xOo=", "realtime"]
+    );
+    websocket::socket(hyper::upgrade::on(response).await.unwrap(), Role::Client, 1 << 20).await
+}
+
+async fn accept(stage: &Stage) -> Socket {
+    let asked = stage.asked().await;
+    assert!(!format!("{:?}", asked.request).contains("sk-test"));
+    let accept = websocket::accept(asked.request.headers()["sec-websocket-key"].as_bytes());
+    let (request, _no_body) = asked
+        .head(101, &[("connection", "Upgrade"), ("upgrade", "websocket"), ("sec-websocket-accept", &accept)]);
+    websocket::socket(hyper::upgrade::on(request).await.unwrap(), Role::Server, 1 << 20).await
+}
+
+async fn say(socket: &mut Socket, event: Value) {
+    socket.send(format!("{event:#}").into()).await.unwrap();
+}
+
+/// An event, or the code that the socket is closed with.
+async fn hear(socket: &mut Socket) -> Value {
+    loop {
+        match soon(socket.next()).await.unwrap().unwrap() {
+            Message::Text(event) => return event.parse().unwrap(),
+            Message::Close(frame) => return u16::from(frame.unwrap().code).into(),
+            _ping => {}
+        }
+    }
+}
+
+fn created() -> Value {
+    json!({"type": "response.created", "response": {"id": "r"}})
+}
+
+fn done(input: u64, output: u64) -> Value {
+    json!({"type": "response.done", "response": {"id": "r", "usage": {"input_tokens": input, "output_tokens": output}}})
+}

@@ -1,0 +1,275 @@
+//! Two edges, a budget, and a model `m` in the other region whose server is the test itself: it takes each request and answers it.
+
+use std::collections::BTreeSet;
+use std::io;
+use std::net::SocketAddr;
+use std::time::Duration;
+
+use base::{Amount, Unit};
+use bytes::Bytes;
+use central_core::files::{self, Source};
+use futures_util::stream::{self, BoxStream, StreamExt as _};
+use http::{Request, Response};
+use http_body::Frame;
+use http_body_util::{BodyExt as _, Full, StreamBody};
+use hyper::body::Incoming;
+use hyper::service::service_fn;
+use hyper_util::rt::{TokioExecutor, TokioIo};
+use hyper_util::server::conn::auto;
+use seam::{Bound, Host};
+use tokio::sync::{Mutex, mpsc, oneshot};
+use wire::catalog::{Budget, Catalog, Change, Window};
+use wire::ledger::Receipt;
+
+use super::caller::{Answered, Over};
+use super::world::World;
+use crate::config::Config;
+use crate::fixtures;
+
+/// A nano-dollar for each token read, ten for each written.
+pub(super) const PRICE: &str = "price: {input: 0.001, output: 0.01}";
+pub(super) const JSON: &str = "application/json";
+pub(super) const EVENTS: &str = "text/event-stream";
+
+type Body = StreamBody<BoxStream<'static, io::Result<Frame<Bytes>>>>;
+
+pub(super) struct Stage {
+    pub(super) here: World,
+    pub(super) there: World,
+    asked: Mutex<mpsc::UnboundedReceiver<Asked>>,
+    _central: Bound<()>,
+}
+
+/// A request at the model's server.
+pub(super) struct Asked {
+    pub(super) request: Request<Bytes>,
+    reply: oneshot::Sender<Response<Body>>,
+}
+
+/// An answer's body; it ends in good order when this is dropped.
+pub(super) struct Saying(pub(super) mpsc::UnboundedSender<io::Result<Frame<Bytes>>>);
+
+impl Stage {
+    /// `model`: its fields, as in a file.
+    pub(super) async fn start(model: &str) -> Self {
+        Self::with(model, "http", u64::MAX / 4, |_config| {}).await
+    }
+
+    /// `limit`: of a strict budget, in nano-dollars.
+    pub(super) async fn with(
+        model: &str,
+        scheme: &str,
+        limit: u64,
+        adjust: impl FnOnce(&mut Config),
+    ) -> Self {
+        let host = Host::real();
+        let (address, asked) = serve(&host).await;
+        let budget =
+            Budget { limit: Amount(limit), window: Window::Total, ..fixtures::budget("all", Unit::NanoUsd) };
+        let mut catalog = catalog(&format!(
+            "{model}, replicas: [{{name: one, region: there, url: '{scheme}://{address}'}}]"
+        ));
+        catalog.budgets.insert(budget.name.clone(), budget.clone());
+        let mesh =
+            mesh::pki::create_authority(&host, &"test".parse().unwrap(), Duration::from_secs(3_600)).unwrap();
+        let here = World::join(&mesh, "here", catalog.clone(), |config, _| adjust(config)).await;
+        let there = World::join(&mesh, "there", catalog, |_, _| {}).await;
+        for world in [&here, &there] {
+            world.edge.snapshots.install_nodes(vec![here.address.clone(), there.address.clone()]);
+        }
+        let central = here.fund(&budget);
+        until(async || {
+            (here.edge.dispatcher.reaches("there") && there.edge.dispatcher.reaches("here")).then_some(())
+        })
+        .await;
+        Self { here, there, asked: Mutex::new(asked), _central: central }
+    }
+
+    pub(super) fn post(&self, path: &str, body: impl Into<Bytes>) -> Request<Full<Bytes>> {
+        self.here.caller().post(path, body)
+    }
+
+    /// A form of these parts, each the rest of its `Content-Disposition` and its content.
+    pub(super) fn form(&self, path: &str, parts: &[(&str, &[u8])]) -> Request<Full<Bytes>> {
+        let part = |(name, content): &(&str, &[u8])| {
+            [
+                format!("--B0\r\ncontent-disposition: form-data; name={name}\r\n\r\n").as_bytes(),
+                content,
+                b"\r\n",
+            ]
+            .concat()
+        };
+        let body = [parts.iter().map(part).collect::<Vec<_>>().concat(), b"--B0--\r\n".to_vec()].concat();
+        with(self.post(path, body), "content-type", "multipart/form-data; boundary=B0")
+    }
+
+    pub(super) async fn ask(&self, request: Request<Full<Bytes>>) -> Answered {
+        soon(self.open(request)).await.read().await
+    }
+
+    /// A disk that is slow to put credit to use refuses a call, which is then made again.
+    pub(super) async fn open(&self, request: Request<Full<Bytes>>) -> Opened {
+        self.open_over(Over::Plain1, request).await
+    }
+
+    pub(super) async fn open_over(&self, over: Over, request: Request<Full<Bytes>>) -> Opened {
+        until(async || {
+            let response = self.here.caller().open(over, request.clone()).await;
+            (response.headers().get("retry-after").is_none_or(|wait| wait != "1")).then_some(Opened(response))
+        })
+        .await
+    }
+
+    /// The next request at the server.
+    pub(super) async fn asked(&self) -> Asked {
+        soon(self.asked.lock().await.recv()).await.unwrap()
+    }
+
+    pub(super) async fn is_unasked(&self) -> bool {
+        self.asked.lock().await.is_empty()
+    }
+
+    /// What a caller gets and what the server was sent, where that answers so.
+    pub(super) async fn exchange(
+        &self,
+        request: Request<Full<Bytes>>,
+        kind: &str,
+        answer: impl Into<Bytes>,
+    ) -> (Answered, Request<Bytes>) {
+        let serving = async {
+            let (request, saying) = self.asked().await.answer(kind);
+            saying.say(answer);
+            request
+        };
+        tokio::join!(self.ask(request), serving)
+    }
+
+    /// From 1.
+    pub(super) async fn receipt(&self, nth: usize) -> Receipt {
+        until(async || {
+            self.here.edge.purse.batch(base::Incarnation(1), 0, 100)?.receipts.get(nth - 1).cloned()
+        })
+        .await
+    }
+}
+
+/// An answer whose head is here.
+pub(super) struct Opened(pub(super) Response<Incoming>);
+
+impl Opened {
+    pub(super) async fn read(self) -> Answered {
+        let (mut head, body) = self.0.into_parts();
+        let body = soon(body.collect()).await.unwrap();
+        head.headers.extend(body.trailers().cloned().unwrap_or_default());
+        Answered { status: head.status, headers: head.headers, body: body.to_bytes() }
+    }
+
+    /// Reads on until there is `wanted`.
+    pub(super) async fn until(&mut self, wanted: &str) -> String {
+        let mut read = String::new();
+        while !read.contains(wanted) {
+            read +=
+                &String::from_utf8_lossy(soon(self.0.frame()).await.unwrap().unwrap().data_ref().unwrap());
+        }
+        read
+    }
+}
+
+impl Asked {
+    pub(super) fn answer(self, kind: &str) -> (Request<Bytes>, Saying) {
+        self.head(200, &[("content-type", kind)])
+    }
+
+    pub(super) fn head(self, status: u16, headers: &[(&str, &str)]) -> (Request<Bytes>, Saying) {
+        let (saying, mut said) = mpsc::unbounded_channel();
+        let head = headers
+            .iter()
+            .fold(Response::builder().status(status), |head, (name, value)| head.header(*name, *value));
+        drop(self.reply.send(
+            head.body(StreamBody::new(stream::poll_fn(move |cx| said.poll_recv(cx)).boxed())).unwrap(),
+        ));
+        (self.request, Saying(saying))
+    }
+}
+
+impl Saying {
+    pub(super) fn say(&self, bytes: impl Into<Bytes>) -> &Self {
+        drop(self.0.send(Ok(Frame::data(bytes.into()))));
+        self
+    }
+
+    pub(super) fn break_off(self) {
+        drop(self.0.send(Err(io::ErrorKind::ConnectionReset.into())));
+    }
+
+    /// Waits until the mesh has cancelled the call.
+    pub(super) async fn cancelled(self) {
+        soon(self.0.closed()).await;
+    }
+}
+
+pub(super) fn with<B>(mut request: Request<B>, name: &'static str, value: &str) -> Request<B> {
+    request.headers_mut().insert(name, value.parse().unwrap());
+    request
+}
+
+/// Within a time that only a fault exceeds.
+pub(super) async fn soon<T>(work: impl Future<Output = T>) -> T {
+    Host::real().timeout(Duration::from_secs(40), Box::pin(work)).await.expect("it never came")
+}
+
+pub(super) async fn until<T>(mut look: impl AsyncFnMut() -> Option<T>) -> T {
+    soon(async {
+        loop {
+            if let Some(seen) = look().await {
+                return seen;
+            }
+            Host::real().sleep(Duration::from_millis(5)).await;
+        }
+    })
+    .await
+}
+
+/// With another tenant, whose key is `sk-other`.
+fn catalog(model: &str) -> Catalog {
+    let other = format!(
+        "tenants: [{{name: other}}]\napps: [{{tenant: other, name: web}}]\nkeys: [{{name: k3, tenant: other, app: web, secret: {:x<48}}}]",
+        "sk-"
+    );
+    let (sources, mut catalog) = (
+        [Source { name: "test".into(), text: format!("{other}\nmodels: [{{name: m, {model}}}]") }],
+        fixtures::catalog(),
+    );
+    let parsed =
+        files::read(&sources, &catalog, &BTreeSet::new(), &|_secret| fixtures::hash("sk-other")).unwrap();
+    parsed.objects.into_iter().for_each(|object| catalog.apply(Change::Put(object)));
+    assert_eq!(central_core::catalog::check(&catalog), []);
+    catalog
+}
+
+async fn serve(host: &Host) -> (SocketAddr, mpsc::UnboundedReceiver<Asked>) {
+    let (listener, (asking, asked)) =
+        (host.listen(SocketAddr::from(([127, 0, 0, 1], 0))).await.unwrap(), mpsc::unbounded_channel());
+    let (address, own) = (listener.local_addr().unwrap(), host.clone());
+    let service = service_fn(move |request: Request<Incoming>| {
+        let (asking, (head, body), (reply, replied)) =
+            (asking.clone(), request.into_parts(), oneshot::channel());
+        async move {
+            drop(asking.send(Asked {
+                request: Request::from_parts(head, body.collect().await.unwrap().to_bytes()),
+                reply,
+            }));
+            replied.await
+        }
+    });
+    drop(host.spawn("server", async move {
+        while let Ok((stream, _from)) = listener.accept().await {
+            let builder = auto::Builder::new(TokioExecutor::new());
+            drop(own.spawn(
+                "served",
+                builder.serve_connection_with_upgrades(TokioIo::new(stream), service.clone()).into_owned(),
+            ));
+        }
+    }));
+    (address, asked)
+}

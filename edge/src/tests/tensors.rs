@@ -1,0 +1,207 @@
+//! KServe V2 from either protocol to either, and conversations with decoupled models.
+
+use std::io::Write as _;
+
+use bytes::Bytes;
+use dialect::Api;
+use dialect::kserve::proto::{Envelope, StreamResponse};
+use dialect::kserve::{Side, grpc, rest};
+use dialect::prefixed::{Prefix, Splitter};
+use http_body::Frame;
+use prost::Message as _;
+use serde_json::{Value, json};
+
+use super::caller::{Answered, Over};
+use super::stage::{JSON, PRICE, Saying, Stage, with};
+
+const INFER: &str = "/v2/models/m/infer";
+const BINARY: &[u8] = b"{\"inputs\":[{\"name\":\"x\",\"shape\":[2],\"datatype\":\"INT32\",\"parameters\":{\"binary_data_size\":8}}]}\x01\0\0\0\x02\0\0\0";
+const CHAT: &str =
+    r#"{"model":"m","max_tokens":5,"stream":true,"messages":[{"role":"user","content":"hi"}]}"#;
+
+#[tokio::test]
+async fn b126_binary_tensors_reach_a_server_of_json_and_wrong_lengths_reach_none() {
+    let stage =
+        Stage::start("dialect: kserve, upstream_model: 'up:2', price: {input: 0, call: 0.000001}").await;
+    let request = |body: &'static [u8], length| with(stage.post(INFER, body), rest::JSON_LENGTH, length);
+    let (told, sent) = stage.exchange(request(BINARY, "92"), JSON, words("a").to_string()).await;
+    assert_eq!(
+        (told.json(), sent.uri().path(), sent.headers().get(rest::JSON_LENGTH)),
+        (words("a"), "/v2/models/up/versions/2/infer", None)
+    );
+    assert_eq!(sent.body(), r#"{"inputs":[{"datatype":"INT32","name":"x","shape":[2],"data":[1,2]}]}"#);
+    assert_eq!(stage.receipt(1).await.cost.0, 1_000);
+    for bad in [
+        stage.post(INFER, BINARY),
+        request(BINARY, "91"),
+        request(BINARY, "101"),
+        request(&BINARY[..99], "92"),
+    ] {
+        let told = stage.ask(bad).await;
+        assert!(
+            told.status == 400 && told.json()["error"].is_string() && stage.is_unasked().await,
+            "{told:?}"
+        );
+    }
+}
+
+#[tokio::test]
+async fn declared_tensors_are_told_and_held_to_both_ways() {
+    let stage = Stage::start("dialect: triton, price: {input: 0}, schema: {inputs: [{name: x, datatype: INT32, shape: [-1]}], outputs: [{name: y, datatype: BOOL, shape: []}]}").await;
+    assert_eq!(
+        stage.ask(stage.here.caller().get("/v2/models/m")).await.json()["inputs"],
+        json!([{"name": "x", "datatype": "INT32", "shape": [-1]}])
+    );
+    let refused = stage
+        .ask(stage.post(INFER, r#"{"inputs":[{"name":"x","shape":[1],"datatype":"FP32","data":[1]}]}"#))
+        .await;
+    assert_eq!(refused.json()["error"], "`inputs[0]` is FP32 [1], and the model's x is INT32 [-1]");
+    let (told, sent) = stage
+        .exchange(with(stage.post(INFER, BINARY), rest::JSON_LENGTH, "92"), JSON, words("a").to_string())
+        .await;
+    assert_eq!((told.status.as_u16(), sent.body().as_ref()), (502, BINARY));
+
+    let mut bomb = flate2::write::GzEncoder::new(Vec::new(), flate2::Compression::fast());
+    bomb.write_all(&vec![b' '; 1 << 20]).unwrap();
+    assert_eq!(
+        stage.ask(with(stage.post(INFER, bomb.finish().unwrap()), "content-encoding", "gzip")).await.status,
+        413
+    );
+}
+
+#[tokio::test]
+async fn b123_the_trailers_decide_whatever_came_before_them() {
+    for (theirs, status, ours) in
+        [("0", 200, "0"), ("3", 400, "3"), ("4", 504, "4"), ("8", 429, "8"), ("10", 502, "13")]
+    {
+        let stage = Stage::with("dialect: kserve-grpc, price: {input: 0}", "grpc", 1, |_config| {}).await;
+        let serving = async {
+            loop {
+                end(
+                    stage
+                        .asked()
+                        .await
+                        .answer(grpc::FRAMED)
+                        .1
+                        .say(Prefix::Grpc.frame(&encoded(Side::Response, &words("a")))),
+                    theirs,
+                );
+            }
+        };
+        let calling = async {
+            (stage.ask(stage.post(INFER, r#"{"inputs":[]}"#)).await, call(&stage, "ModelInfer", &["1"]).await)
+        };
+        let (by_rest, by_grpc) = tokio::select! {
+            biased;
+            told = calling => told,
+            never = serving => never,
+        };
+        assert_eq!(
+            (by_rest.status.as_u16(), by_grpc.headers["grpc-status"].to_str().unwrap()),
+            (status, ours)
+        );
+        assert_eq!(by_rest.json() == words("a"), status == 200);
+    }
+}
+
+#[tokio::test]
+async fn b123_b125_each_request_of_a_stream_ends_by_itself() {
+    let stage = Stage::with("dialect: triton-grpc, price: {input: 0}", "grpc", 1, |_config| {}).await;
+    let serving = async {
+        for _request in 0..3 {
+            let (sent, saying) = stage.asked().await.answer(grpc::FRAMED);
+            let sent: Envelope = grpc::decode(&sent.body().slice(5..)).unwrap();
+            assert!(sent.flag(grpc::WANTS_FINAL));
+            match sent.id() {
+                "good" => end(saying.say(response("a")).say(last("")), "0"),
+                "cut" => end(saying.say(response("a")), "10"),
+                _bad => end(saying.say(last("it is empty\nAt: model.py")), "0"),
+            }
+        }
+    };
+    let (told, ()) = tokio::join!(call(&stage, "ModelStreamInfer", &["good", "cut", "bad"]), serving);
+    let mut frames = Splitter::new(Prefix::Grpc, 1_000);
+    frames.push(&told.body);
+    let mut errors: Vec<_> = std::iter::from_fn(|| frames.pop().unwrap())
+        .map(|frame| StreamResponse::decode(frame.payload).unwrap().error)
+        .collect();
+    errors.sort();
+    assert_eq!(
+        errors,
+        [
+            "",
+            "",
+            "invalid_request: it is empty",
+            "upstream_cut: The model's answer broke off; it is incomplete."
+        ]
+    );
+    assert_eq!(told.headers["grpc-status"], "14");
+}
+
+#[tokio::test]
+async fn b123_b125_b128_a_conversation_ends_with_the_final_response_with_an_error_or_with_its_caller() {
+    let stage =
+        Stage::with(&format!("{PRICE}, preset: triton-decoupled"), "grpc", 1 << 40, |_config| {}).await;
+    let begin = async || {
+        let serving = async {
+            let (sent, saying) = stage.asked().await.answer(grpc::FRAMED);
+            assert!(sent.headers().contains_key("grpc-timeout"));
+            saying.say(response("one")).say(response("two"));
+            saying
+        };
+        let (mut told, saying) = tokio::join!(stage.open(stage.post("/v1/chat/completions", CHAT)), serving);
+        told.until("two").await;
+        (told, saying)
+    };
+    let (told, saying) = begin().await;
+    saying.say(last(""));
+    let rest = told.read().await.text();
+    assert!(rest.ends_with("data: [DONE]\n\n") && !rest.contains("content"), "{rest}");
+
+    let (told, saying) = begin().await;
+    end(&saying, "10");
+    assert!(told.read().await.text().starts_with("data: {\"error\""));
+
+    let (told, saying) = begin().await;
+    drop(told);
+    saying.cancelled().await;
+}
+
+/// Requests of these ids by a method.
+async fn call(stage: &Stage, method: &str, ids: &[&str]) -> Answered {
+    let framed =
+        |id| Prefix::Grpc.frame(&encoded(Side::Request, &json!({"model_name": "m", "id": id, "inputs": []})));
+    let request =
+        stage.post(&format!("{}{method}", grpc::SERVICE), ids.iter().flat_map(framed).collect::<Bytes>());
+    stage.open_over(Over::Plain2, with(request, "content-type", grpc::FRAMED)).await.read().await
+}
+
+fn words(text: &str) -> Value {
+    json!({"outputs": [{"name": "text_output", "datatype": "BYTES", "shape": [1], "data": [text]}]})
+}
+
+fn encoded(side: Side, message: &Value) -> Bytes {
+    grpc::write(
+        side,
+        &rest::read(side, &message.to_string().into(), None, &mut Api::Openai.losses()).unwrap(),
+    )
+    .concat()
+    .into()
+}
+
+fn response(text: &str) -> Bytes {
+    Prefix::Grpc.frame(
+        &StreamResponse { error: String::new(), response: encoded(Side::Response, &words(text)) }
+            .encode_to_vec(),
+    )
+}
+
+fn last(error: &str) -> Bytes {
+    Prefix::Grpc.frame(&grpc::last("", &[], error.to_owned()))
+}
+
+fn end(saying: &Saying, status: &str) {
+    drop(saying.0.send(Ok(Frame::trailers(
+        [("grpc-status".parse().unwrap(), status.parse().unwrap())].into_iter().collect(),
+    ))));
+}

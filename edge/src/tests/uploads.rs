@@ -1,0 +1,102 @@
+//! Forms with files, through a peer region.
+
+use bytes::Bytes;
+use memchr::memmem::find;
+
+use super::caller::Over;
+use super::stage::{EVENTS, JSON, Stage};
+
+const PATH: &str = "/v1/audio/transcriptions";
+const FILE: &str = "file; filename=a.wav";
+const HEARS: &str =
+    "operations: [transcriptions], upstream_model: up, price: {input: 0.001}, audio: {tokens_per_s: 10}";
+
+#[tokio::test]
+async fn b061_the_model_may_follow_a_large_file_which_is_sent_again_where_an_attempt_fails() {
+    let (stage, file) = (Stage::start(HEARS).await, wav(&[7, 8, 9].repeat(1_760_000)));
+    let serving = async {
+        drop(stage.asked().await.head(503, &[]));
+        let (sent, saying) = stage.asked().await.answer(JSON);
+        saying.say(r#"{"text":"hi","usage":{"type":"duration","seconds":1.25}}"#);
+        sent.into_body()
+    };
+    let request = stage.form(PATH, &[(FILE, &file), ("model", b"m"), ("x[]", b"kept")]);
+    let (told, sent) = tokio::join!(stage.open_over(Over::Plain2, request), serving);
+    assert_eq!(told.read().await.json()["text"], "hi");
+    for part in [&file[..], b"name=\"model\"\r\n\r\nup\r\n", b"name=\"x[]\"\r\n\r\nkept\r\n"] {
+        assert!(find(&sent, part).is_some());
+    }
+    assert_eq!(stage.receipt(1).await.cost.0, 13);
+    let scratch = &stage.here.edge.kept.scratch;
+    assert_eq!((scratch.room.held(), stage.here.host.disk().list(&scratch.dir).await.unwrap()), (0, vec![]));
+}
+
+#[tokio::test]
+async fn a_recording_is_converted_and_without_usage_charged_by_its_length() {
+    let stage = Stage::start(&format!("{HEARS}, schema: {{wav: {{sample: s16}}}}")).await;
+    let request = stage
+        .form(PATH, &[("model", b"m"), (FILE, &wav(&[0, 128, 192].repeat(100_000))), ("stream", b"true")]);
+    let (told, sent) = stage.exchange(request, "text/plain", "hi").await;
+    assert!(
+        told.headers["content-type"] == EVENTS
+            && told.text().ends_with("\"type\":\"transcript.text.done\"}\n\n"),
+        "{told:?}"
+    );
+    assert!(find(sent.body(), &[0, 128, 0, 0, 0, 64].repeat(100_000)).is_some());
+    assert_eq!(stage.receipt(1).await.cost.0, 380, "37.5 s are 38");
+}
+
+#[tokio::test]
+async fn a_mapped_api_gets_the_recording_in_base64() {
+    let mapped = "dialect: mapped, request: {paths: {transcriptions: /asr}}, mapping: {call: {w: '{{audio}}'}, answer: {text: /t}}";
+    let stage = Stage::start(&format!("operations: [transcriptions], price: {{input: 0}}, {mapped}")).await;
+    let request = stage.form(PATH, &[("model", b"m"), (FILE, ("abc".repeat(500_000) + "d").as_bytes())]);
+    let (told, sent) = stage.exchange(request, JSON, r#"{"t":"hi"}"#).await;
+    assert!(told.text() == r#"{"text":"hi"}"# && sent.headers()["content-type"] == JSON);
+    assert!(*sent.body() == format!(r#"{{"w":"{}ZA=="}}"#, "YWJj".repeat(500_000)));
+}
+
+#[tokio::test]
+async fn bad_forms_are_refused_with_their_mend_before_anything_is_sent() {
+    let model = format!("{HEARS}, schema: {{wav: {{sample: s16, rate: 16000, channels: 1}}}}");
+    let (stage, good) = (
+        Stage::with(&model, "http", 1 << 40, |config| config.files.upload_bytes = 2_048).await,
+        wav(&[0; 9]),
+    );
+    let model = ("model", &b"m"[..]);
+    for (parts, code, words) in [
+        (
+            &[model, (FILE, &good)][..],
+            "invalid_audio_format",
+            "ffmpeg -i INPUT -ar 16000 -ac 1 -c:a pcm_s16le",
+        ),
+        (
+            &[model, (FILE, &good[..48])],
+            "invalid_audio_format",
+            "has 48 bytes, and its RIFF header claims 53",
+        ),
+        (&[model, (FILE, &good), ("model", b"dear")], "invalid_request", "`model` is given more than once"),
+        (&[model], "invalid_request", "`file` is missing"),
+        (&[(FILE, &good)], "invalid_request", "`model` is missing"),
+        (&[(FILE, &[0; 2_048]), model], "body_too_large", "2048 bytes"),
+    ] {
+        let told = stage.ask(stage.form(PATH, parts)).await;
+        assert!(told.error().1 == code && told.text().contains(words), "{told:?}");
+    }
+    assert_eq!(stage.ask(stage.post(PATH, "{}")).await.status, 415);
+    assert!(stage.is_unasked().await);
+}
+
+/// 8,000 samples a second, of 8 bits.
+fn wav(samples: &[u8]) -> Bytes {
+    let size = |more| u32::try_from(samples.len() + more).unwrap().to_le_bytes();
+    [
+        b"RIFF",
+        &size(36)[..],
+        b"WAVEfmt \x10\0\0\0\x01\0\x01\0\x40\x1f\0\0\x40\x1f\0\0\x01\0\x08\0data",
+        &size(0),
+        samples,
+    ]
+    .concat()
+    .into()
+}

@@ -1,0 +1,192 @@
+//! KServe V2, the Open Inference Protocol, with Triton's binary tensors and streams. [`rest`] and [`grpc`] read and write one
+//! [`Message`], whose tensors are slices of the body wherever that has them in binary.
+
+mod elements;
+pub mod grpc;
+pub mod proto;
+pub mod rest;
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use wire::catalog::schema::{self, Datatype};
+
+use crate::canon::Unfit;
+pub use proto::{Choice, Parameter, Wanted};
+
+/// Most tensors of one message.
+const MOST_TENSORS: usize = 1_024;
+
+/// Most dimensions of a tensor, as in `numpy`.
+const MOST_DIMENSIONS: usize = 64;
+
+/// Parameters by their names.
+pub type Parameters = BTreeMap<String, Parameter>;
+
+/// Which way a message goes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Side {
+    /// To the model.
+    Request,
+    /// From it.
+    Response,
+}
+
+/// A request or a response.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct Message {
+    /// Empty in requests over REST, whose path says it.
+    pub model: String,
+    /// Of the model; empty: the server's choice.
+    pub version: String,
+    /// The caller's name of the request.
+    pub id: String,
+    /// Of the whole.
+    pub parameters: Parameters,
+    /// Inputs or outputs.
+    pub tensors: Vec<Tensor>,
+    /// The outputs that a request asks for; none: all.
+    pub wanted: Vec<Wanted>,
+}
+
+/// A tensor whose data fills its shape.
+#[derive(Clone, Debug, PartialEq)]
+pub struct Tensor {
+    name: String,
+    datatype: Datatype,
+    shape: Vec<i64>,
+    parameters: Parameters,
+    /// Row-major and little-endian; each element of `BYTES` behind its length in four bytes.
+    data: Bytes,
+}
+
+impl Side {
+    const fn field(self) -> &'static str {
+        match self {
+            Self::Request => "inputs",
+            Self::Response => "outputs",
+        }
+    }
+
+    fn unfit(self, at: usize, what: impl Into<String>) -> Unfit {
+        Unfit::new(format!("{}[{at}]", self.field()), what)
+    }
+}
+
+impl Message {
+    /// Checks its tensors against those that a model declares, if it declares any.
+    ///
+    /// # Errors
+    /// [`Unfit`] names the tensor and what the model has instead.
+    pub fn conform(&self, side: Side, declared: &[schema::Tensor]) -> Result<(), Unfit> {
+        if declared.is_empty() {
+            return Ok(());
+        }
+        for (at, tensor) in self.tensors.iter().enumerate() {
+            let Some(own) = declared.iter().find(|own| own.name == tensor.name) else {
+                let names: Vec<_> = declared.iter().map(|own| own.name.as_str()).collect();
+                return Err(side.unfit(at, format!("is none of the model's, which are {}", names.join(", "))));
+            };
+            let fits = own.shape.len() == tensor.shape.len()
+                && own.shape.iter().zip(&tensor.shape).all(|(own, size)| *own == -1 || own == size);
+            if !fits || own.datatype != tensor.datatype {
+                let (has, wants) = (tensor.datatype.as_str(), own.datatype.as_str());
+                return Err(side.unfit(
+                    at,
+                    format!(
+                        "is {has} {:?}, and the model's {} is {wants} {:?}",
+                        tensor.shape, own.name, own.shape
+                    ),
+                ));
+            }
+        }
+        let lacks = |own: &&schema::Tensor| {
+            side == Side::Request
+                && !own.optional
+                && self.tensors.iter().all(|tensor| tensor.name != own.name)
+        };
+        declared
+            .iter()
+            .find(lacks)
+            .map_or(Ok(()), |own| Err(Unfit::new("inputs", format!("lacks {}; add it", own.name))))
+    }
+
+    /// Its tensors as a JSON object of flat lists by their names, which is what mappings point into.
+    #[must_use]
+    pub fn by_name(&self) -> Option<String> {
+        let member = |tensor: &Tensor| {
+            Some(format!(
+                "{}:{}",
+                serde_json::json!(tensor.name),
+                elements::to_json(tensor.datatype, &tensor.data)?
+            ))
+        };
+        Some(format!("{{{}}}", self.tensors.iter().map(member).collect::<Option<Vec<_>>>()?.join(",")))
+    }
+
+    /// Whether a parameter of the whole is `true`.
+    #[must_use]
+    pub fn flag(&self, name: &str) -> bool {
+        flag(&self.parameters, name) == Some(true)
+    }
+
+    /// A server's shared memory is every tenant's.
+    fn checked(self) -> Result<Self, Unfit> {
+        let mut all = self
+            .tensors
+            .iter()
+            .map(|one| &one.parameters)
+            .chain(self.wanted.iter().map(|one| &one.parameters));
+        if all.any(|parameters| parameters.contains_key("shared_memory_region")) {
+            return Err(Unfit::new(
+                "shared_memory_region",
+                "does not reach across a network; send the tensors themselves",
+            ));
+        }
+        Ok(self)
+    }
+}
+
+impl Tensor {
+    fn checked(self) -> Result<Self, String> {
+        let wanted = self
+            .shape
+            .iter()
+            .try_fold(1_usize, |product, size| product.checked_mul(usize::try_from(*size).ok()?));
+        let wanted = wanted
+            .filter(|_product| self.shape.len() <= MOST_DIMENSIONS)
+            .ok_or("has a shape that no tensor can have; give each dimension its size")?;
+        match elements::count(self.datatype, &self.data) {
+            Some(has) if has == wanted => Ok(self),
+            Some(has) => Err(format!("has {has} elements, and its shape {:?} holds {wanted}", self.shape)),
+            None => Err(format!(
+                "has {} bytes, which are no whole elements of {}",
+                self.data.len(),
+                self.datatype.as_str()
+            )),
+        }
+    }
+}
+
+/// A model and its version of a name that is `MODEL` or `MODEL:VERSION`.
+#[must_use]
+pub fn split_name(name: &str) -> (&str, &str) {
+    name.rsplit_once(':').unwrap_or((name, ""))
+}
+
+/// The reverse of [`split_name`].
+#[must_use]
+pub fn join_name(model: &str, version: &str) -> String {
+    if version.is_empty() { model.to_owned() } else { format!("{model}:{version}") }
+}
+
+fn flag(parameters: &Parameters, name: &str) -> Option<bool> {
+    parameters.get(name).map(|given| *given == Parameter::from(true))
+}
+
+fn datatype(name: &str) -> Result<Datatype, String> {
+    let known = Datatype::ALL.into_iter().find(|known| known.as_str() == name);
+    known.ok_or_else(|| {
+        format!("must have one of the datatypes {}", Datatype::ALL.map(Datatype::as_str).join(", "))
+    })
+}

@@ -1,0 +1,125 @@
+//! A tensor's elements between their binary form, JSON, and the typed lists of gRPC. Nothing is clipped or wrapped: an element
+//! that its type cannot hold makes the whole `None`.
+
+use bytes::{Buf as _, BufMut as _};
+use half::{bf16, f16};
+use serde_json::Value;
+use wire::catalog::schema::Datatype::{
+    self, Bf16, Bool, Bytes, Fp16, Fp32, Fp64, Int8, Int16, Int32, Int64, Uint8, Uint16, Uint32, Uint64,
+};
+
+use super::proto::Contents;
+
+pub(super) fn count(datatype: Datatype, data: &[u8]) -> Option<usize> {
+    match datatype.width() {
+        Some(width) => data.len().is_multiple_of(width).then(|| data.len() / width),
+        None => each(datatype, data).try_fold(0, |count, element| element.map(|_whole| count + 1)),
+    }
+}
+
+/// Of valid JSON, flat or nested. Numbers are read from their digits, so that each is rounded once.
+pub(super) fn from_json(datatype: Datatype, json: &str) -> Option<Vec<u8>> {
+    let mut out = Vec::new();
+    if datatype == Bytes {
+        put_texts(&json.parse().ok()?, &mut out)?;
+    } else {
+        let mut words = json.split(['[', ']', ',']).map(str::trim).filter(|word| !word.is_empty());
+        words.try_for_each(|word| put_word(datatype, word, &mut out))?;
+    }
+    Some(out)
+}
+
+pub(super) fn from_contents(datatype: Datatype, contents: &Contents) -> Option<Vec<u8>> {
+    let mut out = Vec::new();
+    let mut whole = |number: i128| put_whole(datatype, number, &mut out);
+    match datatype {
+        Bool => contents.bools.iter().try_for_each(|one| whole((*one).into()))?,
+        Int8 | Int16 | Int32 => contents.ints.iter().try_for_each(|one| whole((*one).into()))?,
+        Int64 => contents.int64s.iter().try_for_each(|one| whole((*one).into()))?,
+        Uint8 | Uint16 | Uint32 => contents.uints.iter().try_for_each(|one| whole((*one).into()))?,
+        Uint64 => contents.uint64s.iter().try_for_each(|one| whole((*one).into()))?,
+        Fp32 => contents.fp32s.iter().for_each(|one| out.put_f32_le(*one)),
+        Fp64 => contents.fp64s.iter().for_each(|one| out.put_f64_le(*one)),
+        Bytes => contents.bytes.iter().try_for_each(|one| put_bytes(one, &mut out))?,
+        Fp16 | Bf16 => return None,
+    }
+    Some(out)
+}
+
+/// A flat list; `None` for what JSON cannot hold: numbers that are not finite, and bytes that are no text.
+pub(super) fn to_json(datatype: Datatype, data: &[u8]) -> Option<String> {
+    let mut json = "[".to_owned();
+    for element in each(datatype, data) {
+        if json.len() > 1 {
+            json.push(',');
+        }
+        json.push_str(&word(datatype, element?)?);
+    }
+    Some(json + "]")
+}
+
+/// Ends after the first element that is not whole.
+fn each(datatype: Datatype, mut data: &[u8]) -> impl Iterator<Item = Option<&[u8]>> {
+    std::iter::from_fn(move || {
+        data.first()?;
+        let len = datatype.width().or_else(|| data.try_get_u32_le().ok().map(|len| len as usize));
+        let (element, rest) = len.and_then(|len| data.split_at_checked(len)).unzip();
+        data = rest.unwrap_or_default();
+        Some(element)
+    })
+}
+
+fn word(datatype: Datatype, mut element: &[u8]) -> Option<String> {
+    let single = |number: f32| number.is_finite().then(|| format!("{number:?}"));
+    match datatype {
+        Bool => Some((element.get_u8() != 0).to_string()),
+        Uint8 | Uint16 | Uint32 | Uint64 => Some(element.get_uint_le(element.len()).to_string()),
+        Int8 | Int16 | Int32 | Int64 => Some(element.get_int_le(element.len()).to_string()),
+        Fp16 => single(f16::from_bits(element.get_u16_le()).into()),
+        Bf16 => single(bf16::from_bits(element.get_u16_le()).into()),
+        Fp32 => single(element.get_f32_le()),
+        Fp64 => {
+            Some(element.get_f64_le()).filter(|number| number.is_finite()).map(|number| format!("{number:?}"))
+        }
+        Bytes => Some(Value::from(str::from_utf8(element).ok()?).to_string()),
+    }
+}
+
+fn put_word(datatype: Datatype, word: &str, out: &mut Vec<u8>) -> Option<()> {
+    match datatype {
+        Bool => out.push(word.parse::<bool>().ok()?.into()),
+        Uint8 | Uint16 | Uint32 | Uint64 | Int8 | Int16 | Int32 | Int64 => {
+            put_whole(datatype, word.parse().ok()?, out)?;
+        }
+        Fp16 => out.put_u16_le(word.parse().ok().map(f16::from_f64).filter(|one| one.is_finite())?.to_bits()),
+        Bf16 => {
+            out.put_u16_le(word.parse().ok().map(bf16::from_f64).filter(|one| one.is_finite())?.to_bits());
+        }
+        Fp32 => out.put_f32_le(word.parse().ok().filter(|one: &f32| one.is_finite())?),
+        Fp64 => out.put_f64_le(word.parse().ok().filter(|one: &f64| one.is_finite())?),
+        Bytes => return None,
+    }
+    Some(())
+}
+
+fn put_whole(datatype: Datatype, number: i128, out: &mut Vec<u8>) -> Option<()> {
+    let width = datatype.width()?;
+    let values = 1_i128 << (width * 8);
+    let least = if matches!(datatype, Int8 | Int16 | Int32 | Int64) { -values / 2 } else { 0 };
+    (least..least + values)
+        .contains(&number)
+        .then(|| out.extend(number.to_le_bytes().into_iter().take(width)))
+}
+
+fn put_texts(texts: &Value, out: &mut Vec<u8>) -> Option<()> {
+    match texts.as_array() {
+        Some(items) => items.iter().try_for_each(|item| put_texts(item, out)),
+        None => put_bytes(texts.as_str()?.as_bytes(), out),
+    }
+}
+
+fn put_bytes(bytes: &[u8], out: &mut Vec<u8>) -> Option<()> {
+    out.put_u32_le(bytes.len().try_into().ok()?);
+    out.put_slice(bytes);
+    Some(())
+}

@@ -1,0 +1,147 @@
+//! Follows a session of OpenAI's Realtime API. Events pass as they came, but for one rule that lets a budget hold for one
+//! response at a time: a caller's `response.create` waits while another response is asked for or under way.
+
+use std::collections::VecDeque;
+
+use base::{Code, Usage};
+use bytes::Bytes;
+use serde::Deserialize;
+use serde_json::value::RawValue;
+use serde_json::{Map, Value, json};
+
+use super::{results, scan};
+use crate::canon::Unfit;
+
+/// Most bytes of requests for responses that wait.
+const WAITING_BYTES: usize = 1 << 20;
+
+/// One session.
+#[derive(Debug)]
+pub struct Session {
+    /// The `event_id` of each request for a response, which the caller cannot know: no other error is taken for its refusal.
+    mark: String,
+    tokens_per_s: Option<u32>,
+    /// The caller's own id of the request that was sent and is not answered.
+    asked: Option<Value>,
+    /// Ids of responses under way.
+    active: Vec<String>,
+    waiting: VecDeque<Bytes>,
+}
+
+/// An event of the server.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Heard {
+    /// For the caller.
+    pub event: Bytes,
+    /// Whether it ends work that is billed.
+    pub is_billed: bool,
+    /// What that used, where it says so.
+    pub usage: Option<Usage>,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct Event<'a> {
+    r#type: String,
+    id: String,
+    #[serde(borrow)]
+    usage: Option<&'a RawValue>,
+    response: Option<Box<Self>>,
+}
+
+impl Session {
+    /// `drawn` is a number that the caller cannot guess; `tokens_per_s`: what a transcribed second counts as.
+    #[must_use]
+    pub fn new(drawn: u64, tokens_per_s: Option<u32>) -> Self {
+        Self {
+            mark: format!("event_{drawn:016x}"),
+            tokens_per_s,
+            asked: None,
+            active: Vec::new(),
+            waiting: VecDeque::new(),
+        }
+    }
+
+    /// An event of the caller: what goes to the server now. Ask for [`Self::due`] afterwards.
+    ///
+    /// # Errors
+    /// [`Unfit`] when it is no event, or too many wait; the session goes on without it.
+    pub fn said(&mut self, event: Bytes) -> Result<Option<Bytes>, Unfit> {
+        let [kind] = scan::object(&event, &["type"]).map_err(|bad| Unfit::new("", bad.message))?;
+        let kind: String = kind
+            .and_then(|kind| serde_json::from_str(kind.get()).ok())
+            .ok_or_else(|| Unfit::new("type", "must name the event"))?;
+        if kind != "response.create" {
+            return Ok(Some(event));
+        }
+        if (self.is_busy()
+            && self.waiting.iter().chain([&event]).map(|one| one.len() + 1024).sum::<usize>() > WAITING_BYTES)
+            || serde_json::from_slice::<Value>(&event).is_err()
+        {
+            return Err(Unfit::new(
+                "response.create",
+                "cannot wait for its turn; send it again after `response.done`",
+            ));
+        }
+        self.waiting.push_back(event);
+        Ok(None)
+    }
+
+    /// The request for a response whose turn it is.
+    pub fn due(&mut self) -> Option<Bytes> {
+        if self.is_busy() {
+            return None;
+        }
+        let mut event: Map<String, Value> = serde_json::from_slice(&self.waiting.pop_front()?).ok()?;
+        self.asked = Some(event.insert("event_id".to_owned(), json!(self.mark)).unwrap_or_default());
+        Some(Value::Object(event).to_string().into())
+    }
+
+    /// An event of the server; `None` when it is none, and nothing more can be metered.
+    pub fn heard(&mut self, event: &Bytes) -> Option<Heard> {
+        let Event { r#type, usage, response, .. } = serde_json::from_slice(event).ok()?;
+        let response = response.unwrap_or_default();
+        let usage = response.usage.or(usage).and_then(|raw| results::usage(raw, self.tokens_per_s));
+        let mut heard = Heard { event: event.clone(), is_billed: false, usage };
+        match r#type.as_str() {
+            "response.created" => {
+                self.asked = None;
+                self.active.push(Some(response.id).filter(|id| id.len() <= 256 && self.active.len() < 64)?);
+            }
+            "response.done" => {
+                if self.active.is_empty() {
+                    self.asked = None;
+                }
+                self.active.retain(|id| *id != response.id);
+                heard.is_billed = true;
+            }
+            "conversation.item.input_audio_transcription.completed" => heard.is_billed = usage.is_some(),
+            "error" if memchr::memmem::find(event, self.mark.as_bytes()).is_some() => {
+                let (ours, theirs) =
+                    (json!(self.mark).to_string(), self.asked.take().unwrap_or_default().to_string());
+                heard.event =
+                    String::from_utf8_lossy(event).replace(&ours, &theirs).replace(&self.mark, "").into();
+            }
+            _other => {}
+        }
+        Some(heard)
+    }
+
+    /// Whether a response is asked for or under way.
+    #[must_use]
+    pub const fn is_busy(&self) -> bool {
+        self.asked.is_some() || !self.active.is_empty()
+    }
+
+    /// The event that ends the response under way, which then tells what it used.
+    #[must_use]
+    pub fn cancel(&self) -> Option<Bytes> {
+        self.active.first().map(|id| json!({"type": "response.cancel", "response_id": id}).to_string().into())
+    }
+}
+
+/// An error of the gateway as an event.
+#[must_use]
+pub fn error(code: Code, message: &str) -> Bytes {
+    [&br#"{"type":"error","#[..], &super::error_body(code, message, None).slice(1..)].concat().into()
+}

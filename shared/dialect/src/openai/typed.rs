@@ -1,0 +1,62 @@
+//! Follows the streams of transcripts, speech and images, whose events say their `type`. Only the last type of each, or the end
+//! mark of servers that stream transcripts as chunks, proves an answer whole.
+
+use base::Usage;
+use bytes::Bytes;
+use serde::Deserialize;
+use serde::de::IgnoredAny;
+use serde_json::value::RawValue;
+
+use super::{StreamFault, results, upstream_error};
+use crate::sse::{Judged, read_event};
+
+const LAST: [&str; 4] =
+    ["transcript.text.done", "speech.audio.done", "image_generation.completed", "image_edit.completed"];
+
+#[derive(Debug, Default)]
+pub(crate) struct Meter {
+    pub(crate) tokens_per_s: Option<u32>,
+    pub(crate) usage: Option<Usage>,
+    pub(crate) started: bool,
+    pub(crate) done: bool,
+    pub(crate) fault: Option<StreamFault>,
+}
+
+#[derive(Deserialize)]
+struct Event<'a> {
+    #[serde(default)]
+    r#type: String,
+    error: Option<IgnoredAny>,
+    #[serde(borrow)]
+    usage: Option<&'a RawValue>,
+}
+
+impl Meter {
+    pub(crate) fn judge(&mut self, event: &[u8]) -> Judged {
+        let payload = read_event(event).data.lines().join(&b'\n');
+        if self.done || payload.is_empty() {
+            return Judged::Drop;
+        }
+        match serde_json::from_slice::<Event<'_>>(&payload) {
+            Ok(Event { r#type, error: None, usage }) if r#type != "error" => {
+                (self.started, self.done) = (true, LAST.contains(&r#type.as_str()));
+                self.usage = usage.and_then(|raw| results::usage(raw, self.tokens_per_s)).or(self.usage);
+            }
+            Ok(_error) => self.fault = Some(StreamFault::Error(upstream_error(&payload).unwrap_or_default())),
+            Err(_no_json) if self.started && payload.trim_ascii() == b"[DONE]" => self.done = true,
+            Err(_no_json) => self.fault = Some(StreamFault::Malformed),
+        }
+        if self.fault.is_some() { Judged::Stop } else { Judged::Keep }
+    }
+
+    /// The last event may lack its blank line.
+    pub(crate) fn close(&mut self, rest: &[u8]) -> Option<Bytes> {
+        (self.judge(rest) == Judged::Keep).then(|| [rest, b"\n\n"].concat().into())
+    }
+}
+
+/// Whether it is the last event of such a stream.
+pub(crate) fn is_last(event: &[u8]) -> bool {
+    let mut meter = Meter::default();
+    meter.judge(event) == Judged::Keep && meter.done
+}

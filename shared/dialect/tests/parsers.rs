@@ -1,0 +1,280 @@
+//! Framings, media and tensors: what they must come to, and harnesses that replay `corpus.txt` and then damage it. `cargo test` runs
+//! each harness for a second; `BOLERO_RANDOM_TEST_TIME_MS` says for how long else.
+
+#![expect(clippy::unwrap_used, reason = "a helper's failure is the test's failure")]
+#![expect(clippy::indexing_slicing, reason = "a missing field is the test's failure")]
+
+use bytes::Bytes;
+use dialect::kserve::{Message, Side, grpc, rest};
+use dialect::multipart::{self, Head, Item, Parser};
+use dialect::openai::realtime::Session;
+use dialect::openai::{Patch, results, scan_call};
+use dialect::prefixed::{self, Prefix};
+use dialect::{Api, Meter, Native, Place, Target, array, lines, msgpack, sse, wav};
+use serde_json::{Value, json};
+use wire::catalog::Operation;
+use wire::catalog::schema::{Datatype, Sample, Wav};
+
+const SAMPLES: [Sample; 6] = [Sample::U8, Sample::S16, Sample::S24, Sample::S32, Sample::F32, Sample::F64];
+
+#[test]
+fn a_form_is_the_same_split_at_every_byte_and_written_anew() {
+    let file = Head { name: "f".into(), filename: Some("x___y".into()), media_type: Some("a/b".into()) };
+    assert_eq!(parts(&sample("--B"), "B", 1).unwrap()[1], (file, b"\r\n--\r\n-B".to_vec()));
+    fuzz(|input| {
+        let whole = parts(input, "B", usize::MAX);
+        assert_eq!(parts(input, "B", 1), whole);
+        let written =
+            whole.iter().flatten().enumerate().flat_map(|(at, (head, data))| {
+                [head.write("other", at == 0).to_vec(), data.clone()].concat()
+            });
+        let written: Vec<_> = written.chain(multipart::closing("other")).collect();
+        let contents = |parts: Option<Vec<(Head, Vec<u8>)>>| {
+            parts.into_iter().flatten().map(|(head, data)| (head.name, data)).collect::<Vec<_>>()
+        };
+        assert_eq!(contents(parts(&written, "other", 7)), contents(whole));
+    });
+}
+
+#[test]
+fn frames_are_the_same_split_at_every_byte() {
+    let frames = |input: &Bytes, step| {
+        let mut splitters = [Prefix::Length, Prefix::Grpc, Prefix::Zmtp]
+            .map(|prefix| (prefixed::Splitter::new(prefix, 99), Vec::new()));
+        let (mut by_line, mut by_element, mut texts) =
+            (lines::Splitter::new(9_999), array::Splitter::new(9_999), [vec![], vec![]]);
+        for read in input.chunks(step) {
+            by_line.push(read, |line| texts[0].push(line.to_vec())).unwrap();
+            for (splitter, frames) in &mut splitters {
+                splitter.push(read);
+                frames.extend(std::iter::from_fn(|| splitter.pop().ok()?));
+            }
+        }
+        let is_array = input
+            .chunks(step)
+            .all(|read| by_element.push(read, |element| texts[1].push(element.to_vec())).is_ok());
+        (splitters.map(|(_splitter, frames)| frames), texts, is_array)
+    };
+    assert_eq!(frames(&sample("\x01\0\x02"), 1).0[2][1].payload, "ab");
+    fuzz(|input| assert_eq!(frames(input, 1), frames(input, usize::MAX)));
+}
+
+#[test]
+fn what_is_unpacked_can_be_packed() {
+    assert_eq!(msgpack::from_json(br#"{"a":[1,true]}"#).unwrap(), b"\x81\xa1a\x92\x01\xc3"[..]);
+    assert_eq!(msgpack::to_json(&vec![0x91; 100_000]), None);
+    fuzz(|input| assert!(msgpack::to_json(input).is_none_or(|json| msgpack::from_json(&json).is_some())));
+}
+
+#[test]
+fn a_converted_recording_is_what_was_wanted_and_widening_loses_nothing() {
+    let stereo = sample("RIFF,");
+    for wider in &SAMPLES[2..] {
+        assert_eq!(converted(&converted(&stereo, *wider, 2).unwrap(), Sample::S16, 2).unwrap(), stereo);
+    }
+    assert_eq!(converted(&stereo, Sample::U8, 1).unwrap()[44..], [128, 192]);
+    let wanted = Some(Wav { sample: Sample::S16, rate: None, channels: None });
+    assert_eq!(
+        wav::conform_inline(&sample("{\"data"), 1, wanted).unwrap(),
+        r#"{"data":"UklGRigAAABXQVZFZm10IBAAAAABAAEAQB8AAIA+AAACABAAZGF0YQQAAAAAgABA"}"#
+    );
+    fuzz(|input| {
+        drop(wav::conform_inline(input, 0, wanted));
+        for sample in SAMPLES {
+            let Some(file) = converted(input, sample, 1).filter(|file| file.len() > 44) else { continue };
+            assert_eq!(
+                wav::conform(&file, file.len() as u64, Some(Wav { sample, rate: None, channels: Some(1) })),
+                Ok(None)
+            );
+        }
+    });
+}
+
+#[test]
+fn tensors_survive_every_form() {
+    assert_eq!(grpc::read(Side::Request, &sample("\n\x01m")).unwrap().by_name().unwrap(), r#"{"x":[1,2]}"#);
+    fuzz(|input| {
+        let Some(request) = by_rest(input, None).or_else(|| grpc::read(Side::Request, input).ok()) else {
+            return;
+        };
+        let (by_grpc, said) = (grpc::write(Side::Request, &request).concat().into(), request.by_name());
+        assert_eq!(grpc::read(Side::Request, &by_grpc).unwrap().by_name(), said);
+        for written in [true, false].into_iter().flat_map(|binary| rest::write_request(&request, binary)) {
+            assert_eq!(
+                by_rest(&written.pieces.concat().into(), written.json_length).unwrap().by_name(),
+                said
+            );
+        }
+    });
+}
+
+#[test]
+fn every_bit_of_a_number_survives_json_and_none_is_clipped() {
+    let tensor = |datatype, last: &str| {
+        format!(r#"{{"inputs":[{{"name":"x","shape":[],"datatype":"{datatype}",{last}}}]}}"#)
+    };
+    for (datatype, word) in [
+        ("INT8", "128"),
+        ("UINT64", "-1"),
+        ("INT32", "1.5"),
+        ("FP16", "1e9"),
+        ("FP32", "\"1\""),
+        ("BOOL", "1"),
+    ] {
+        assert_eq!(by_rest(&tensor(datatype, &format!("\"data\":[{word}]")).into(), None), None);
+    }
+    bolero::check!().with_type().for_each(|bits: &[u8; 8]| {
+        for datatype in &Datatype::ALL[1..13] {
+            let width = datatype.width().unwrap();
+            let json = tensor(datatype.as_str(), &format!(r#""parameters":{{"binary_data_size":{width}}}"#));
+            let request =
+                by_rest(&[json.as_bytes(), &bits[..width]].concat().into(), Some(json.len())).unwrap();
+            if let Ok(written) = rest::write_request(&request, false) {
+                assert_eq!(by_rest(&written.pieces[0], None), Some(request));
+            }
+        }
+    });
+}
+
+#[test]
+fn a_patched_call_has_its_cap_however_it_is_spelt() {
+    fuzz(|input| {
+        let patch =
+            Patch { model: Some("up"), include_usage: true, cap: Some(base::Tokens(9)), ..Patch::default() };
+        if let Ok(ask) = scan_call(Operation::Completions, input) {
+            assert!(
+                scan_call(Operation::Completions, &ask.patch(input, &patch)).unwrap().cap.unwrap().0 <= 9
+            );
+        }
+        for api in [Api::Anthropic, Api::Gemini] {
+            let Some(native) = Native::scan(api, Place::default(), input) else { continue };
+            let patched = Native::scan(api, Place::default(), &native.patch(input, "up", Some(9))).unwrap();
+            assert!(scan_call(Operation::Chat, &patched.stand_in()).unwrap().cap.unwrap().0 <= 9);
+        }
+    });
+}
+
+#[test]
+fn nothing_that_is_read_reports_senseless_usage() {
+    fuzz(|input| {
+        let (mut meter, mut session) = (Meter::typed(Some(u32::MAX)), Session::new(1, None));
+        sse::each(input).iter().for_each(|event| drop(meter.judge(event)));
+        drop((
+            session.said(input.clone()),
+            session.due(),
+            Operation::ALL.map(|operation| scan_call(operation, input)),
+        ));
+        let whole =
+            Operation::ALL.map(|operation| results::check(operation, "", input, Some(50)).ok().flatten());
+        let mut all = whole
+            .into_iter()
+            .chain([meter.usage(), session.heard(input).and_then(|heard| heard.usage)])
+            .flatten();
+        assert!(all.all(|usage| usage.input.max(usage.output).0 < 1_000_000_000));
+    });
+}
+
+#[test]
+fn only_its_own_refusal_lets_the_next_response_be_asked_for() {
+    let mut session = Session::new(7, None);
+    for _twice in 0..2 {
+        assert_eq!(session.said(sample("{\"type\":\"response.create")), Ok(None));
+    }
+    let sent: Value = serde_json::from_slice(&session.due().unwrap()).unwrap();
+    let error = |id: &Value| Bytes::from(json!({"type": "error", "error": {"event_id": id}}).to_string());
+    session.heard(&error(&json!("e"))).unwrap();
+    assert_eq!(session.due(), None);
+    assert_eq!(session.heard(&error(&sent["event_id"])).unwrap().event, error(&json!("e")));
+    assert!(session.due().is_some());
+}
+
+#[test]
+fn events_that_are_only_skimmed_count_all_the_same() {
+    let mut meter = Meter::new(Target::Gemini, false);
+    for (reported, expected) in [(1, 1), (2, 2), (2, 7), (2, 12), (9, 9)] {
+        let usage = json!({"promptTokenCount": 3, "candidatesTokenCount": reported});
+        meter.judge(
+            format!(
+                "data: {}\n\n",
+                json!({"candidates": [{"content": {"parts": [{"text": "Köln"}]}}], "usageMetadata": usage})
+            )
+            .as_bytes(),
+        );
+        assert_eq!(meter.usage().unwrap().output.0, expected);
+    }
+}
+
+/// A case is an input of the corpus with runs of bytes replaced by others of it, or by a drawn one.
+fn fuzz(harness: impl Fn(&Bytes) + std::panic::RefUnwindSafe) {
+    let corpus = corpus();
+    corpus.iter().for_each(&harness);
+    bolero::check!().with_type().for_each(|(which, edits): &(u8, [(u8, u8, u8); 2])| {
+        let mut input = corpus[usize::from(*which) % corpus.len()].to_vec();
+        for (kind, at, with) in edits {
+            let run = |at: &u8, len| {
+                let at = usize::from(*at) % (input.len() + 1);
+                at..input.len().min(at + usize::from(len))
+            };
+            let (old, new) = if kind % 2 == 0 {
+                (run(at, 1), vec![*with])
+            } else {
+                (run(at, kind / 64), input[run(with, kind / 2 % 8)].to_vec())
+            };
+            input.splice(old, new);
+        }
+        harness(&input.into());
+    });
+}
+
+fn corpus() -> Vec<Bytes> {
+    include_str!("corpus.txt")
+        .lines()
+        .filter(|line| !line.starts_with('#'))
+        .map(|line| percent_encoding::percent_decode_str(line).collect())
+        .collect()
+}
+
+fn sample(start: &str) -> Bytes {
+    corpus().into_iter().find(|input| input.starts_with(start.as_bytes())).unwrap()
+}
+
+fn parts(form: &[u8], boundary: &str, step: usize) -> Option<Vec<(Head, Vec<u8>)>> {
+    let (mut parser, mut parts) = (
+        Parser::new(&format!("Multipart/Form-Data; boundary=\"{boundary}\""))?,
+        Vec::<(Head, Vec<u8>)>::new(),
+    );
+    for read in form.chunks(step) {
+        parser.push(read);
+        while let Some(item) = parser.pop().ok()? {
+            match item {
+                Item::Head(head) => parts.push((head, Vec::new())),
+                Item::Data(data) => parts.last_mut()?.1.extend(data),
+            }
+        }
+    }
+    parser.is_whole().then_some(parts)
+}
+
+fn converted(file: &[u8], sample: Sample, channels: u16) -> Option<Vec<u8>> {
+    let conversion =
+        wav::conform(file, file.len() as u64, Some(Wav { sample, rate: None, channels: Some(channels) }))
+            .ok()??;
+    Some(
+        [
+            conversion.header(),
+            conversion
+                .convert(&file[conversion.data.start.try_into().ok()?..conversion.data.end.try_into().ok()?]),
+        ]
+        .concat(),
+    )
+}
+
+fn by_rest(body: &Bytes, json_length: Option<usize>) -> Option<Message> {
+    rest::read(
+        Side::Request,
+        body,
+        json_length.map(|length| length.to_string()).as_deref().map(str::as_bytes),
+        &mut Api::Openai.losses(),
+    )
+    .ok()
+}

@@ -1,0 +1,156 @@
+//! The WebSocket protocol (RFC 6455): what both ends of the gateway share, and the client's side. Keys of handshakes are drawn from the host.
+
+use std::time::Duration;
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use bytes::Bytes;
+use dialect::{MAX_EVENT, lines};
+use futures_util::stream::{self, SplitSink, Stream};
+use futures_util::{SinkExt as _, StreamExt as _, TryStreamExt as _};
+use http::header::{
+    CONNECTION, CONTENT_TYPE, SEC_WEBSOCKET_ACCEPT, SEC_WEBSOCKET_KEY, SEC_WEBSOCKET_VERSION, UPGRADE,
+};
+use http::{HeaderValue, Request, Response, StatusCode};
+use http_body_util::{BodyExt as _, Empty, Limited};
+use hyper::upgrade::Upgraded;
+use hyper_util::rt::TokioIo;
+use ring::digest::{SHA1_FOR_LEGACY_USE_ONLY, digest};
+use seam::{ByteStream, Host, Stop, Stopper};
+use tokio::sync::mpsc;
+use tokio_tungstenite::WebSocketStream;
+use tokio_tungstenite::tungstenite::protocol::WebSocketConfig;
+pub use tokio_tungstenite::tungstenite::protocol::frame::coding::CloseCode;
+pub use tokio_tungstenite::tungstenite::protocol::{CloseFrame, Message, Role};
+use upstream::Fault;
+
+use crate::call::MAX_ERROR;
+use crate::source::Feed;
+
+/// How long a peer has to take our closing frame.
+pub const CLOSE_WITHIN: Duration = Duration::from_secs(1);
+
+/// An open WebSocket.
+pub type Socket = WebSocketStream<TokioIo<Upgraded>>;
+
+/// Takes what a caller says in a session: one message a line, cut anywhere.
+pub type Uplink = mpsc::Sender<Bytes>;
+
+/// The `Sec-WebSocket-Accept` that answers a key (§4.2.2).
+#[must_use]
+pub fn accept(key: &[u8]) -> String {
+    STANDARD
+        .encode(digest(&SHA1_FOR_LEGACY_USE_ONLY, &[key, b"258EAFA5-E914-47DA-95CA-C5AB0DC85B11"].concat()))
+}
+
+/// Speaks the protocol on a connection whose handshake is done; `limit` bounds a message in bytes.
+pub async fn socket(upgraded: Upgraded, role: Role, limit: usize) -> Socket {
+    let config = WebSocketConfig::default()
+        .read_buffer_size(8 * 1024)
+        .write_buffer_size(0)
+        .max_message_size(Some(limit))
+        .max_frame_size(Some(limit));
+    // Pongs that a peer asks for and never reads must not pile up.
+    WebSocketStream::from_raw_socket(
+        TokioIo::new(upgraded),
+        role,
+        Some(config.max_write_buffer_size(8 * MAX_EVENT + 1024)),
+    )
+    .await
+}
+
+/// Shakes hands: a socket, or the server's refusal.
+pub(crate) async fn open(
+    host: &Host,
+    stream: ByteStream,
+    mut request: Request<()>,
+) -> Result<Result<Socket, Response<Feed>>, Fault> {
+    let (key, headers) = (STANDARD.encode(host.random_u128().to_le_bytes()), request.headers_mut());
+    headers.remove(CONTENT_TYPE);
+    headers.extend(
+        [(CONNECTION, "Upgrade"), (UPGRADE, "websocket"), (SEC_WEBSOCKET_VERSION, "13")]
+            .map(|(name, value)| (name, HeaderValue::from_static(value))),
+    );
+    headers.extend(key.parse().ok().map(|key| (SEC_WEBSOCKET_KEY, key)));
+    let (mut sender, driver) =
+        hyper::client::conn::http1::handshake(TokioIo::new(stream)).await.map_err(closed)?;
+    let _driving = host.spawn("egress-upgrade", driver.with_upgrades()).bound();
+    let response = sender.send_request(request.map(|()| Empty::<Bytes>::new())).await.map_err(closed)?;
+    if response.status().as_u16() >= 400 {
+        let (head, body) = response.into_parts();
+        let body =
+            Limited::new(body, MAX_ERROR).collect().await.map(|all| all.to_bytes()).unwrap_or_default();
+        return Ok(Err(Response::from_parts(head, Feed::whole(body))));
+    }
+    let accepted =
+        response.headers().get(SEC_WEBSOCKET_ACCEPT).is_some_and(|told| *told == accept(key.as_bytes()));
+    if response.status() != StatusCode::SWITCHING_PROTOCOLS || !accepted {
+        return Err(Fault::Malformed);
+    }
+    Ok(Ok(socket(hyper::upgrade::on(response).await.map_err(closed)?, Role::Client, MAX_EVENT).await))
+}
+
+/// Sends `first` and whatever the uplink takes, for as long as the server's messages are read. Only a normal closure is an end in
+/// good order.
+pub(crate) fn converse(
+    host: &Host,
+    socket: Socket,
+    first: Option<Message>,
+) -> (Uplink, impl Stream<Item = Result<Bytes, Fault>> + use<>) {
+    let ((sink, messages), (uplink, said), (reading, unread)) =
+        (socket.split(), mpsc::channel(1), Stopper::new());
+    drop(host.spawn("egress-socket", write(host.clone(), sink, (first, said), unread)));
+    let messages = stream::try_unfold((messages, reading), |(mut messages, reading)| async {
+        loop {
+            match messages.try_next().await.ok().flatten().ok_or(Fault::Cut)? {
+                message @ (Message::Text(_) | Message::Binary(_)) => {
+                    return Ok(Some((message.into_data(), (messages, reading))));
+                }
+                Message::Close(None | Some(CloseFrame { code: CloseCode::Normal, .. })) => return Ok(None),
+                Message::Close(Some(_failure)) => return Err(Fault::Aborted),
+                Message::Ping(_) | Message::Pong(_) | Message::Frame(_) => {}
+            }
+        }
+    });
+    (uplink, messages)
+}
+
+/// A message of text, unless the bytes are none.
+#[must_use]
+pub fn text(bytes: Bytes) -> Message {
+    bytes.clone().try_into().map_or(Message::Binary(bytes), Message::Text)
+}
+
+async fn write(
+    host: Host,
+    mut sink: SplitSink<Socket, Message>,
+    (first, mut said): (Option<Message>, mpsc::Receiver<Bytes>),
+    unread: Stop,
+) {
+    let writing = async {
+        let (mut splitter, mut due) = (lines::Splitter::new(2 * MAX_EVENT), Vec::from_iter(first));
+        loop {
+            for message in due.drain(..) {
+                sink.send(message).await.ok()?;
+            }
+            let Some(piece) = said.recv().await else { return std::future::pending::<Option<()>>().await };
+            splitter.push(&piece, |line| due.push(text(Bytes::copy_from_slice(line)))).ok()?;
+        }
+    };
+    tokio::select! {
+        biased;
+        () = unread.wanted() => {}
+        _broken = writing => {}
+    }
+    drop(
+        host.timeout(
+            CLOSE_WITHIN,
+            sink.send(Message::Close(Some(CloseFrame { code: CloseCode::Normal, reason: "".into() }))),
+        )
+        .await,
+    );
+}
+
+fn closed(_error: hyper::Error) -> Fault {
+    Fault::Closed
+}

@@ -1,0 +1,119 @@
+//! What a model can be asked to do.
+
+use serde::{Deserialize, Serialize};
+
+/// What a model does. It grows at its end.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Operation {
+    /// Continues a conversation.
+    Chat,
+    /// Turns texts into vectors.
+    Embeddings,
+    /// Continues a text.
+    Completions,
+    /// Classifies content.
+    Moderations,
+    /// Orders documents by their relevance.
+    Rerank,
+    /// Draws images.
+    Images,
+    /// Changes images.
+    ImageEdits,
+    /// Writes down speech.
+    Transcriptions,
+    /// Writes down speech in English.
+    Translations,
+    /// Speaks a text.
+    Speech,
+    /// Holds a session over a WebSocket.
+    Realtime,
+    /// Turns tensors into tensors.
+    Infer,
+}
+
+impl Operation {
+    /// All of them.
+    pub const ALL: [Self; 12] = [
+        Self::Chat,
+        Self::Embeddings,
+        Self::Completions,
+        Self::Moderations,
+        Self::Rerank,
+        Self::Images,
+        Self::ImageEdits,
+        Self::Transcriptions,
+        Self::Translations,
+        Self::Speech,
+        Self::Realtime,
+        Self::Infer,
+    ];
+
+    /// Its path in OpenAI's API, or at the servers that extend that.
+    #[must_use]
+    pub const fn openai_path(self) -> Option<&'static str> {
+        Some(match self {
+            Self::Chat => "/v1/chat/completions",
+            Self::Embeddings => "/v1/embeddings",
+            Self::Completions => "/v1/completions",
+            Self::Moderations => "/v1/moderations",
+            Self::Rerank => "/v1/rerank",
+            Self::Images => "/v1/images/generations",
+            Self::ImageEdits => "/v1/images/edits",
+            Self::Transcriptions => "/v1/audio/transcriptions",
+            Self::Translations => "/v1/audio/translations",
+            Self::Speech => "/v1/audio/speech",
+            Self::Realtime => "/v1/realtime",
+            Self::Infer => return None,
+        })
+    }
+
+    /// Its name in files, metrics and records.
+    #[must_use]
+    pub const fn as_str(self) -> &'static str {
+        match self {
+            Self::Chat => "chat",
+            Self::Embeddings => "embeddings",
+            Self::Completions => "completions",
+            Self::Moderations => "moderations",
+            Self::Rerank => "rerank",
+            Self::Images => "images",
+            Self::ImageEdits => "image_edits",
+            Self::Transcriptions => "transcriptions",
+            Self::Translations => "translations",
+            Self::Speech => "speech",
+            Self::Realtime => "realtime",
+            Self::Infer => "infer",
+        }
+    }
+
+    /// Whether it writes text up to a cap of tokens that its call carries.
+    #[must_use]
+    pub const fn is_capped(self) -> bool {
+        matches!(self, Self::Chat | Self::Completions)
+    }
+
+    /// Whether it makes text of a recording.
+    #[must_use]
+    pub const fn hears(self) -> bool {
+        matches!(self, Self::Transcriptions | Self::Translations)
+    }
+
+    /// Whether it makes images.
+    #[must_use]
+    pub const fn draws(self) -> bool {
+        matches!(self, Self::Images | Self::ImageEdits)
+    }
+
+    /// Whether its calls are `multipart/form-data`.
+    #[must_use]
+    pub const fn takes_files(self) -> bool {
+        self.hears() || matches!(self, Self::ImageEdits)
+    }
+
+    /// Whether its streams are of server-sent events; others are of their protocol's own messages.
+    #[must_use]
+    pub const fn has_events(self) -> bool {
+        !matches!(self, Self::Realtime | Self::Infer)
+    }
+}

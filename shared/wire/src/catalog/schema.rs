@@ -1,0 +1,134 @@
+//! What a model declares that it takes and gives. What it does not declare is not checked.
+
+use serde::{Deserialize, Serialize};
+
+/// What a model takes and gives.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Schema {
+    /// JSON Schema of the JSON that its server is sent.
+    pub request: Option<String>,
+    /// JSON Schema of its server's whole answers.
+    pub response: Option<String>,
+    /// The tensors that it takes.
+    pub inputs: Vec<Tensor>,
+    /// The tensors that it gives.
+    pub outputs: Vec<Tensor>,
+    /// The only recordings that it takes.
+    pub wav: Option<Wav>,
+}
+
+/// One of a model's tensors.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Tensor {
+    /// Its name.
+    pub name: String,
+    /// What its elements are.
+    pub datatype: Datatype,
+    /// Its dimensions, that of the batch included; -1 stands for any.
+    pub shape: Vec<i64>,
+    /// Whether a call may leave it out.
+    pub optional: bool,
+}
+
+/// The element types of KServe V2, and Triton's `BF16`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "UPPERCASE")]
+#[expect(missing_docs, reason = "the protocol's own names")]
+pub enum Datatype {
+    Bool,
+    Uint8,
+    Uint16,
+    Uint32,
+    Uint64,
+    Int8,
+    Int16,
+    Int32,
+    Int64,
+    Fp16,
+    Bf16,
+    Fp32,
+    Fp64,
+    Bytes,
+}
+
+impl Datatype {
+    /// All of them.
+    pub const ALL: [Self; 14] = [
+        Self::Bool,
+        Self::Uint8,
+        Self::Uint16,
+        Self::Uint32,
+        Self::Uint64,
+        Self::Int8,
+        Self::Int16,
+        Self::Int32,
+        Self::Int64,
+        Self::Fp16,
+        Self::Bf16,
+        Self::Fp32,
+        Self::Fp64,
+        Self::Bytes,
+    ];
+
+    /// Its name in the protocol.
+    #[must_use]
+    pub const fn as_str(self) -> &'static str {
+        match self {
+            Self::Bool => "BOOL",
+            Self::Uint8 => "UINT8",
+            Self::Uint16 => "UINT16",
+            Self::Uint32 => "UINT32",
+            Self::Uint64 => "UINT64",
+            Self::Int8 => "INT8",
+            Self::Int16 => "INT16",
+            Self::Int32 => "INT32",
+            Self::Int64 => "INT64",
+            Self::Fp16 => "FP16",
+            Self::Bf16 => "BF16",
+            Self::Fp32 => "FP32",
+            Self::Fp64 => "FP64",
+            Self::Bytes => "BYTES",
+        }
+    }
+
+    /// Bytes of one element; `None` where each has its own length.
+    #[must_use]
+    pub const fn width(self) -> Option<usize> {
+        match self {
+            Self::Bool | Self::Uint8 | Self::Int8 => Some(1),
+            Self::Uint16 | Self::Int16 | Self::Fp16 | Self::Bf16 => Some(2),
+            Self::Uint32 | Self::Int32 | Self::Fp32 => Some(4),
+            Self::Uint64 | Self::Int64 | Self::Fp64 => Some(8),
+            Self::Bytes => None,
+        }
+    }
+}
+
+/// Uncompressed sound.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Wav {
+    /// How a sample is written.
+    pub sample: Sample,
+    /// Samples a second; `None`: any.
+    pub rate: Option<u32>,
+    /// Channels; `None`: any.
+    pub channels: Option<u16>,
+}
+
+/// How a sample is written, little-endian.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Sample {
+    /// 8 bits, with silence at 128.
+    U8,
+    /// 16 bits, signed.
+    S16,
+    /// 24 bits, signed.
+    S24,
+    /// 32 bits, signed.
+    S32,
+    /// Floating point of 32 bits, from -1 to 1.
+    F32,
+    /// Floating point of 64 bits.
+    F64,
+}
