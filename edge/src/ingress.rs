@@ -24,7 +24,7 @@ use ::http::{HeaderValue, Request, Response};
 use prometheus_client::metrics::gauge::Gauge;
 
 pub(crate) use answer::{Answer, Broken, End, Outlet};
-pub(crate) use arrival::{Arrival, BadHeader, Behalf, PRIORITY, USER, asks_debug, behalf};
+pub(crate) use arrival::{Arrival, BadHeader, Behalf, PRIORITY, SCENARIO, USER, asks_debug, behalf};
 pub(crate) use body::{Allowed, BodyError, Upload};
 pub use certificate::TlsError;
 pub(crate) use flows::Flows;

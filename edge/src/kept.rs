@@ -156,8 +156,8 @@ async fn answer(edge: &Arc<Edge>, Question { api_key, ask }: Question) -> Result
         Ask::Batch(id) => Store::open(edge).await?.find(&owner, batch::PREFIX, &id)?.told(),
         Ask::Delete(id) => to_its_end(edge, files::delete(own, owner, id)).await?,
         Ask::Cancel(id) => to_its_end(edge, batch::cancel(own, owner, id)).await?,
-        Ask::Submit(order) => {
-            to_its_end(edge, batch::submit(own, (owner, api_key), Order::read(&order)?)).await?
+        Ask::Submit(order, behalf) => {
+            to_its_end(edge, batch::submit(own, (owner, api_key), Order::read(&order)?, behalf)).await?
         }
     };
     Ok(Answer::whole(told.to_string().into()))

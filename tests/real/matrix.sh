@@ -116,7 +116,7 @@ check() {
         ;;
     stt)
         serve pocketsphinx-en-us openai http://127.0.0.1:18131 'operations: [transcriptions, translations], price: {input: 100},
-            audio: {tokens_per_s: 1}, schema: {wav: {sample: s16, channels: 1}}'
+            audio: {tokens_per_s: 1, least_kbps: 16}, schema: {wav: {sample: s16, channels: 1}}'
         smoke openai CHECKS_openai='audio audio_stream'
         own float_stereo
         ;;

@@ -398,6 +398,11 @@ fn what_does_not_fit_a_models_api_is_refused_at_its_place() {
         ("http", "dialect: gemini, operations: [speech]", "operations: `dialect: gemini` has no speech"),
         ("http", "dialect: kserve, price: {input: 1}", "price: counts tokens"),
         ("http", "operations: [transcriptions], price: {input: 1}", "audio: needs `tokens_per_s`"),
+        (
+            "http",
+            "operations: [translations], price: {input: 1}, context: 9, audio: {tokens_per_s: 1}",
+            "`least_kbps`",
+        ),
         ("http", "schema: {request: {type: 5}}", "schema.request: "),
         ("http", "schema: {request: {$ref: 'file:///etc/passwd'}}", "schema.request: "),
         ("http", "schema: {wav: {sample: s16, channels: 0}}", "channels: must be from 1 to 8"),

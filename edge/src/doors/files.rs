@@ -42,8 +42,12 @@ pub(super) async fn batches(door: &Door, body: Upload) -> Handled {
     match (door.head.method.as_str(), segments(door).as_slice()) {
         ("POST", []) => {
             convert::readable(&door.head.headers)?;
+            ingress::behalf(&door.head.headers)?;
+            let given =
+                |name: &str| Some((name.to_owned(), door.head.headers.get(name)?.as_bytes().to_vec()));
+            let behalf = [ingress::USER, ingress::SCENARIO].into_iter().filter_map(given).collect();
             let body = call::whole(&door.edge, &door.head.headers, body).await?;
-            ask(door, &Order::read(&body)?.input_file_id, |_file| Ask::Submit(body)).await
+            ask(door, &Order::read(&body)?.input_file_id, |_file| Ask::Submit(body, behalf)).await
         }
         ("GET", []) => list(door, Ask::Batches, 20).await,
         ("GET", [id]) => ask(door, id, Ask::Batch).await,

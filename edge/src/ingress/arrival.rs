@@ -123,7 +123,7 @@ pub(crate) fn asks_debug(headers: &HeaderMap, uri: &Uri) -> bool {
 }
 
 /// Names the scenario.
-const SCENARIO: &str = "x-portolan-scenario";
+pub(crate) const SCENARIO: &str = "x-portolan-scenario";
 
 /// Says how pressing the call is; never more than its key may say.
 pub(crate) const PRIORITY: &str = "x-portolan-priority";

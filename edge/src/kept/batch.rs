@@ -50,6 +50,8 @@ pub(super) struct Batch {
     pub(super) order: Order,
     /// Whose calls it makes.
     pub(super) api_key: KeyHash,
+    /// The headers of its order that name an end user and a scenario.
+    pub(super) behalf: Vec<(String, Vec<u8>)>,
     /// When it came to each status after the first.
     pub(super) history: BTreeMap<Status, u64>,
     /// Calls in its file.
@@ -170,6 +172,7 @@ pub(super) async fn submit(
     edge: Arc<Edge>,
     (owner, api_key): (Owner, KeyHash),
     order: Order,
+    behalf: Vec<(String, Vec<u8>)>,
 ) -> Result<Value, Rejection> {
     let store = Store::open(&edge).await?;
     let _changing = store.change().await;
@@ -187,6 +190,7 @@ pub(super) async fn submit(
     let batch = Batch {
         order,
         api_key,
+        behalf,
         history: BTreeMap::new(),
         total: 0,
         errors: Vec::new(),

@@ -126,8 +126,10 @@ fn fault(text: &[u8], endpoint: &str, ids: &mut BTreeSet<String>) -> Option<(&'s
         Some(("invalid_request", "`body` must be an object that asks for no stream."))
     } else if ids.len() >= MOST {
         Some(("too_many_requests", "A batch has at most 50,000 calls; split the file."))
-    } else if line.custom_id.len() > 512 || !ids.insert(line.custom_id) {
-        Some(("duplicate_custom_id", "`custom_id` must be unique in its file, and of at most 512 bytes."))
+    } else if line.custom_id.len() > 512 {
+        Some(("invalid_request", "`custom_id` must be of at most 512 bytes."))
+    } else if !ids.insert(line.custom_id) {
+        Some(("duplicate_custom_id", "`custom_id` must be unique in its file."))
     } else {
         None
     }

@@ -13,7 +13,7 @@ use base::{Code, Mono, RequestId};
 use bytes::Bytes;
 use futures_util::StreamExt as _;
 use futures_util::stream::FuturesUnordered;
-use http::{HeaderValue, Request};
+use http::{HeaderName, HeaderValue, Request};
 use prometheus_client::metrics::gauge::Gauge;
 use seam::{File, Open};
 
@@ -314,6 +314,10 @@ async fn reopen(edge: &Edge, results: &Results) -> io::Result<Box<dyn File>> {
 
 fn door(edge: &Arc<Edge>, batch: &Batch) -> Door {
     let (mut head, ()) = Request::new(()).into_parts();
+    let header = |(name, value): &(String, Vec<u8>)| {
+        name.parse::<HeaderName>().ok().zip(HeaderValue::from_bytes(value).ok())
+    };
+    head.headers.extend(batch.behalf.iter().filter_map(header));
     head.headers.insert(PRIORITY, HeaderValue::from_static("batch"));
     let via = Arc::new(Via { http: "batch", alt_svc: None, metrics: false, connections: Gauge::default() });
     Door { edge: Arc::clone(edge), request: RequestId::default(), key: Ok(batch.api_key), via, head }

@@ -83,6 +83,7 @@ async fn a_batch_waits_where_its_budget_ends_and_every_line_has_one_result() {
     stage.asked().await.answer(JSON).1.say(COMPLETION);
     let counts = json!({"total": 3, "completed": 1, "failed": 1});
     let waiting = comes_to(&stage, &batch, "request_counts", counts).await;
+    assert!(stage.receipt(1).await.user.is_some());
     assert_eq!(
         ask(&stage, Method::DELETE, &format!("/v1/files/{}", waiting["input_file_id"].as_str().unwrap()), "")
             .await
@@ -189,7 +190,7 @@ async fn comes_to(stage: &Stage, batch: &str, field: &str, value: Value) -> Valu
 }
 
 async fn ask(stage: &Stage, method: Method, path: &str, body: &str) -> Answered {
-    let mut request = stage.post(path, body.to_owned());
+    let mut request = with(stage.post(path, body.to_owned()), "x-portolan-user", "ann");
     *request.method_mut() = method;
     stage.there.caller().over(Over::Plain1, request).await
 }

@@ -8,8 +8,7 @@ use super::stage::{EVENTS, JSON, Stage};
 
 const PATH: &str = "/v1/audio/transcriptions";
 const FILE: &str = "file; filename=a.wav";
-const HEARS: &str =
-    "operations: [transcriptions], upstream_model: up, price: {input: 0.001}, audio: {tokens_per_s: 10}";
+const HEARS: &str = "operations: [transcriptions], upstream_model: up, price: {input: 0.001}, audio: {tokens_per_s: 10, least_kbps: 8}";
 
 #[tokio::test]
 async fn b061_the_model_may_follow_a_large_file_which_is_sent_again_where_an_attempt_fails() {
@@ -44,6 +43,14 @@ async fn a_recording_is_converted_and_without_usage_charged_by_its_length() {
     );
     assert!(find(sent.body(), &[0, 128, 0, 0, 0, 64].repeat(100_000)).is_some());
     assert_eq!(stage.receipt(1).await.cost.0, 380, "37.5 s are 38");
+}
+
+#[tokio::test]
+async fn a_compressed_recording_without_usage_is_charged_the_longest_that_it_can_be() {
+    let stage = Stage::start(HEARS).await;
+    let request = stage.form(PATH, &[("model", b"m"), ("prompt", b"a"), (FILE, &[1; 9_000])]);
+    stage.exchange(request, JSON, r#"{"text":"hi"}"#).await;
+    assert_eq!(stage.receipt(1).await.cost.0, 101, "9 s, one for rounding, and the prompt");
 }
 
 #[tokio::test]

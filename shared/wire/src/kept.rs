@@ -32,6 +32,6 @@ pub enum Ask {
     Batch(String),
     /// That a batch be cancelled.
     Cancel(String),
-    /// A new batch, as its caller's JSON describes it.
-    Submit(Bytes),
+    /// A new batch, as its caller's JSON describes it, and the headers that say on whose behalf its calls are.
+    Submit(Bytes, Vec<(String, Vec<u8>)>),
 }

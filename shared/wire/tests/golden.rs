@@ -71,7 +71,11 @@ fn kept() {
     ];
     golden(
         "kept",
-        &(Opening::Kept, asks, Question { api_key: KeyHash([3; 32]), ask: Ask::Submit("{}".into()) }),
+        &(
+            Opening::Kept,
+            asks,
+            Question { api_key: KeyHash([3; 32]), ask: Ask::Submit("{}".into(), Vec::new()) },
+        ),
     );
 }
 

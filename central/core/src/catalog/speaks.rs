@@ -52,9 +52,14 @@ fn of_model(model: &Model) -> [Rule; 4] {
             "is required with `dialect: anthropic`, whose API demands a cap of each call; give the most tokens that the model answers with",
         ),
         (
-            hears && by_token && model.audio.is_none_or(|audio| audio.tokens_per_s.is_none()),
+            hears
+                && by_token
+                && model.audio.is_none_or(|audio| {
+                    audio.tokens_per_s.is_none()
+                        || (audio.least_kbps.is_none() && audio.most_tokens.is_none())
+                }),
             "audio",
-            "needs `tokens_per_s` where recordings are priced by token; for a price by the second, give 1",
+            "needs `tokens_per_s` where recordings are priced by token; for a price by the second, give 1. Compressed ones need `least_kbps` or `most_tokens` too",
         ),
         (
             infers && by_token,
