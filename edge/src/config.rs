@@ -51,6 +51,10 @@ pub struct Config {
     pub lame_duck: Duration,
     /// Whether keys that may debug are told a call's hops, attempts and timings.
     pub debug: bool,
+    /// Databases of where addresses are; `None`: the node does not know.
+    pub geo: Option<Vec<PathBuf>>,
+    /// The zone that it is a name server of; only with `geo`.
+    pub dns: Option<zone::config::Config>,
 }
 
 /// This node's end of the mesh.

@@ -8,6 +8,7 @@
 //! and `metrics` (what is seen of a call), `pages` (what is no call), `peers` (calls of other nodes), [`node`] (all of it,
 //! started and stopped). Protocols other than one request and its answer come in by `doors`, which make calls of them; `multipart`
 //! and `scratch` take uploads, and `kept` has what outlives a request.
+//! `dns` is how callers find the node.
 
 mod admission;
 mod call;
@@ -18,6 +19,7 @@ mod counting;
 mod debug;
 mod dice;
 mod dispatch;
+mod dns;
 mod doors;
 mod hall;
 mod idempotency;

@@ -24,6 +24,7 @@ use crate::config::Config;
 use crate::counting::Counting;
 use crate::dice::Dice;
 use crate::dispatch::Dispatcher;
+use crate::dns;
 use crate::hall::Hall;
 use crate::idempotency::{Idempotency, Remote};
 pub use crate::ingress::{BindError, TlsError};
@@ -76,6 +77,9 @@ pub enum NodeError {
     /// Traces cannot be sent.
     #[error("traces cannot be sent")]
     Traces(#[from] TraceError),
+    /// Places cannot be read, or DNS cannot be served.
+    #[error(transparent)]
+    Geo(#[from] geodns::StartError),
 }
 
 impl NodeError {
@@ -108,6 +112,7 @@ pub struct Node {
     identity: Identity,
     listeners: Listeners,
     endpoint: Endpoint,
+    geo: Option<geodns::Service>,
 }
 
 impl Node {
@@ -122,9 +127,11 @@ impl Node {
             let dir = config.mesh.credentials.clone();
             return Err(NodeError::Role { dir, role: identity.role });
         }
-        let listeners = Listeners::bind(&host, &config.ingress, config.guard).await?;
+        let geo = dns::bind(&host, &config, &identity.region).await?;
+        let places = geo.as_ref().map(geodns::Service::places);
+        let listeners = Listeners::bind(&host, &config.ingress, config.guard, places).await?;
         let endpoint = Endpoint::bind(&host, config.mesh.listen, credentials.clone())?;
-        Ok(Self { host, config, credentials, identity, listeners, endpoint })
+        Ok(Self { host, config, credentials, identity, listeners, endpoint, geo })
     }
 
     /// Where callers reach it, in the configuration's order.
@@ -175,14 +182,13 @@ impl Node {
     /// Starts every part, in the order they need one another.
     pub(crate) async fn start(self, drain: &Stop, rest: &Stop) -> Result<Running, NodeError> {
         let advertise = self.mesh_address()?;
-        let Self { host, config, credentials, identity, listeners, endpoint } = self;
+        let Self { host, config, credentials, identity, listeners, endpoint, geo } = self;
         let metrics = EdgeMetrics::new();
         let tracer = tracer(&host, &config, &identity, &metrics, rest)?;
         let sink = config.record.sink.clone();
         let recorder = Recorder::start(&host, sink, metrics.records_dropped.clone(), rest.clone());
         let snapshots = Snapshots::new(identity.region.clone());
         let (purse, keeper) = Purse::open(&host, &config.data).await?;
-
         let options = link::Options {
             seeds: config.central.clone(),
             advertise,
@@ -226,6 +232,7 @@ impl Node {
             draining: drain.clone(),
         });
         drop(host.spawn("kept", kept::keep(Arc::clone(&edge))));
+        dns::start(geo, &edge, &links, rest);
         keep_tokenizers(&edge, config.tokenizers.clone(), rest.clone());
         drop(host.spawn("flows", flows.watch(host.clone(), config.guard.stall_time, rest.clone())));
         let follow = view.clone().follow(host.clone(), identity.node, snapshots, links, rest.clone());

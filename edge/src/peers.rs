@@ -13,7 +13,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use wire::control::Opening;
 
 use crate::call::Edge;
-use crate::kept;
+use crate::{dns, kept};
 
 /// Calls of other nodes at once; more wait at their senders, which the mesh bounds too. And calls that were left.
 const CALLS: usize = 8_192;
@@ -108,6 +108,15 @@ async fn connected(host: Host, connection: Connection, serving: Serving) {
                     }
                     drop(place);
                 }));
+            }
+            Opening::Vitals => {
+                let telling = dns::tell(
+                    host.clone(),
+                    Arc::downgrade(&serving.edge),
+                    sender,
+                    serving.edge.draining.clone(),
+                );
+                drop(host.spawn("vitals", telling));
             }
             // Dropping both directions resets the stream.
             Opening::Control | Opening::Rpc | Opening::Status | Opening::Usage | Opening::Claims => {

@@ -17,6 +17,17 @@ fn the_example_of_an_edge_is_one() {
 }
 
 #[test]
+fn the_example_of_a_name_server_is_one_and_needs_its_places() {
+    let parse = |kinds: &[&str]| {
+        edge::config::Config::parse("edge.toml", &kinds.iter().copied().map(example).collect::<String>())
+    };
+    assert_eq!(parse(&["toml edge"]).unwrap().dns, None);
+    assert!(parse(&["toml edge", "toml dns"]).unwrap_err().to_string().contains("add a table [geo]"));
+    let dns = parse(&["toml edge", "toml geo", "toml dns"]).unwrap().dns.unwrap();
+    zone::RoundTrips::parse("round-trips.toml", &example("toml round-trips"), &dns.regions).unwrap();
+}
+
+#[test]
 fn the_example_of_a_central_node_is_one() {
     central::config::Config::parse("central.toml", &example("toml central")).unwrap();
 }
@@ -36,8 +47,13 @@ fn the_example_of_a_mesh_is_one() {
 
 #[test]
 fn every_field_that_is_read_is_documented() {
-    let readers =
-        ["edge/src/config", "edge/src/config.rs", "central/src/config.rs", "central/core/src/files"];
+    let readers = [
+        "edge/src/config",
+        "edge/src/config.rs",
+        "edge/zone/src/config",
+        "central/src/config.rs",
+        "central/core/src/files",
+    ];
     let asks = [
         "required(",
         "optional(",

@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 use base::Code;
 
 /// Packages that decide and never act (their manifests name no I/O, clock or randomness).
-const PURE: [&str; 9] = [
+const PURE: [&str; 11] = [
     "shared/schema",
     "shared/base",
     "shared/wire",
@@ -18,18 +18,21 @@ const PURE: [&str; 9] = [
     "shared/signing",
     "shared/tokens",
     "shared/upstream",
+    "shared/geo",
     "edge/core",
+    "edge/zone",
     "central/core",
 ];
 
 /// The files that may use what `.clippy.toml` bans, in whole or in one place: the seam itself, what stands outside of
 /// every node, and tests of what is real. Nothing else of a node may.
-const DOORS: [&str; 35] = [
+const DOORS: [&str; 36] = [
     "central/usage/src/tests.rs",
     "deploy/cli/src/files.rs",
     "deploy/cli/tests/commands.rs",
     "deploy/cli/tests/up.rs",
     "edge/core/benches/admission.rs",
+    "edge/dns/benches/answers.rs",
     "edge/src/snapshot/callers.rs",
     "shared/mesh/src/pki.rs",
     "shared/mesh/src/tests/keeping.rs",

@@ -111,7 +111,8 @@ impl Acceptor {
             | Opening::Refusal
             | Opening::Claims
             | Opening::Replay
-            | Opening::Kept => {
+            | Opening::Kept
+            | Opening::Vitals => {
                 tracing::warn!(%peer, ?opening, "a node opened a stream that it may not open here");
                 Ok(())
             }

@@ -68,6 +68,11 @@ fn root(fields: &mut Fields<'_, '_>) -> Option<Config> {
     let drain = fields.or("drain_ms", millis, DRAIN);
     let lame_duck = fields.or("lame_duck_ms", pause, Duration::ZERO);
     let debug = fields.or("debug", flag, true);
+    let geo = fields.mapping("geo", zone::config::databases);
+    let dns = fields.mapping("dns", zone::config::dns);
+    if geo == Some(None) && dns != Some(None) {
+        fields.at_fault("dns", "needs places; add a table [geo] with `databases = [\"city.mmdb\"]`");
+    }
     let data = data?;
     Some(Config {
         tokenizers: tokenizers?.unwrap_or_else(|| data.join("tokenizers")),
@@ -83,6 +88,8 @@ fn root(fields: &mut Fields<'_, '_>) -> Option<Config> {
         drain: drain?,
         lame_duck: lame_duck?,
         debug: debug?,
+        geo: geo?,
+        dns: dns?,
     })
 }
 

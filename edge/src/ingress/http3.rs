@@ -90,6 +90,7 @@ pub(super) async fn serve(
     let Ok(connecting) = incoming.accept() else { return };
     let Some(connection) = begun(&door, &stop, async { Ok(connecting.await?) }).await else { return };
     let _open = Open::new(&door.http3.connections);
+    door.count(connection.remote_address());
     let signals = Signals::default();
     let quic = quic::Connection::new(connection.clone(), signals.clone());
     let mut builder = h3::server::builder();

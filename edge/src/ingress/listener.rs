@@ -7,9 +7,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ::http::HeaderValue;
+use geodns::Places;
 use rustls::ServerConfig;
 use seam::{Gone, Host, Listener, Stop};
-use telemetry::metrics::EdgeMetrics;
+use telemetry::metrics::{EdgeMetrics, GeoMetrics};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio_rustls::TlsAcceptor;
 
@@ -63,6 +64,16 @@ pub(super) struct Door {
     pub(super) http1: Arc<Via>,
     pub(super) http2: Arc<Via>,
     pub(super) http3: Arc<Via>,
+    geo: Option<(Places, GeoMetrics)>,
+}
+
+impl Door {
+    /// Counts a connection by its country, once its address is proven.
+    pub(super) fn count(&self, peer: SocketAddr) {
+        if let Some((places, metrics)) = &self.geo {
+            metrics.connected(places.of(peer.ip()).country.as_ref().map(|country| country.as_str()));
+        }
+    }
 }
 
 /// Bound addresses, not yet served.
@@ -72,6 +83,7 @@ pub(crate) struct Listeners {
     guard: Guard,
     bound: Vec<Bound>,
     places: Arc<Semaphore>,
+    geo: Option<Places>,
 }
 
 #[derive(Debug)]
@@ -90,13 +102,18 @@ impl Listeners {
     ///
     /// # Errors
     /// [`BindError`] names the address and what is wrong with it.
-    pub(crate) async fn bind(host: &Host, wanted: &[Ingress], guard: Guard) -> Result<Self, BindError> {
+    pub(crate) async fn bind(
+        host: &Host,
+        wanted: &[Ingress],
+        guard: Guard,
+        geo: Option<Places>,
+    ) -> Result<Self, BindError> {
         let mut bound = Vec::with_capacity(wanted.len());
         for ingress in wanted {
             bound.push(bind(host, ingress, &guard).await?);
         }
         let places = Arc::new(Semaphore::new(guard.connections as usize));
-        Ok(Self { host: host.clone(), guard, bound, places })
+        Ok(Self { host: host.clone(), guard, bound, places, geo })
     }
 
     /// The addresses bound, in the configuration's order.
@@ -108,7 +125,7 @@ impl Listeners {
     pub(crate) async fn run(self, handler: &Handler, metrics: &EdgeMetrics, stop: Stop) {
         let mut tasks = Vec::new();
         for bound in self.bound {
-            let door = Arc::new(bound.door(&self.host, self.guard, handler, metrics));
+            let door = Arc::new(bound.door(&self.host, self.guard, handler, metrics, self.geo.clone()));
             if let Some(certificate) = bound.certificate.clone() {
                 let (host, stop) = (self.host.clone(), stop.clone());
                 let watch = async move { certificate.watch(&host, &stop).await };
@@ -175,7 +192,14 @@ async fn bind_pair(
 }
 
 impl Bound {
-    fn door(&self, host: &Host, guard: Guard, handler: &Handler, metrics: &EdgeMetrics) -> Door {
+    fn door(
+        &self,
+        host: &Host,
+        guard: Guard,
+        handler: &Handler,
+        metrics: &EdgeMetrics,
+        geo: Option<Places>,
+    ) -> Door {
         let advertised = self.udp.as_ref().map(|_| format!("h3=\":{}\"; ma=86400", self.public_port));
         let alt_svc = advertised.and_then(|text| HeaderValue::try_from(text).ok());
         let via = |http, alt_svc| {
@@ -188,6 +212,7 @@ impl Bound {
             http1: via("1.1", alt_svc.clone()),
             http2: via("2", alt_svc),
             http3: via("3", None),
+            geo: geo.map(|places| (places, metrics.geo.clone())),
         }
     }
 }
@@ -201,8 +226,9 @@ async fn accept_tcp(bound: Bound, door: Arc<Door>, places: Arc<Semaphore>, stop:
             accepted = bound.tcp.accept() => accepted,
         };
         match accepted {
-            Ok((stream, _peer)) => {
+            Ok((stream, peer)) => {
                 let Some(place) = place(&places) else { continue };
+                door.count(peer);
                 let serving = http::serve(stream, tls.clone(), Arc::clone(&door), stop.clone(), place);
                 drop(door.host.spawn("connection", serving));
             }

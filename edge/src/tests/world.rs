@@ -219,6 +219,8 @@ fn config(dir: &Path) -> Config {
         drain: Duration::from_secs(5),
         tokenizers: dir.join("tokenizers"),
         lame_duck: Duration::ZERO,
+        geo: None,
+        dns: None,
         debug: true,
     }
 }

@@ -5,6 +5,7 @@
 
 mod central;
 mod edge;
+mod geo;
 mod keys;
 mod queue;
 mod recalls;
@@ -12,6 +13,7 @@ mod runtime;
 
 pub use central::{BudgetLevels, CentralMetrics};
 pub use edge::{BudgetGauges, EdgeMetrics, ModelMetrics, Path, TenantMetrics};
+pub use geo::GeoMetrics;
 pub use keys::{KeyAway, KeyLevels, KeyMetrics, KeyResult};
 pub use queue::{QueueMetrics, Waits};
 pub use recalls::RecallMetrics;

@@ -59,6 +59,12 @@ metrics! {
     EPOCH = "portolan_config_epoch", "Version of the configuration in force";
     CONFIG_AGE_SECONDS = "portolan_config_age_seconds", "Time since central last confirmed the configuration, in seconds";
     LINK_RTT_SECONDS = "portolan_link_rtt_seconds", "Round trip to another node, in seconds, by node";
+    GEO_CONNECTIONS = "portolan_geo_connections", "Connections that callers opened, by country, at an edge with databases of places";
+    GEO_REFUSED = "portolan_geo_files_refused", "1 while a database of places or the file of round trips is refused and earlier ones are in force, 0 otherwise";
+    DNS_QUERIES = "portolan_dns_queries", "DNS queries, by outcome (answered, nodata, nxdomain, refused, formerr, notimp, badvers, truncated, dropped)";
+    DNS_LIMITED = "portolan_dns_limited", "DNS queries beyond their network's rate, which were sent to TCP or dropped";
+    DNS_EDGE_UP = "portolan_dns_edge_up", "1 while this name server holds an edge to be up, 0 otherwise, by edge";
+    DNS_EDGE_SHED = "portolan_dns_edge_shed_ratio", "Share of an edge's prefixes that this name server sends to a neighbour if one is near, by edge";
     RAFT_TERM = "portolan_raft_term", "Raft term";
     RAFT_LEADER = "portolan_raft_is_leader", "1 on the leader, 0 elsewhere";
     RAFT_COMMITTED = "portolan_raft_committed_index", "Index of the last committed log entry";

@@ -29,6 +29,8 @@ pub enum Opening {
     Replay,
     /// An edge asks another for a stream, a file or a batch that it keeps.
     Kept,
+    /// An edge that is a name server asks another to keep saying how it is.
+    Vitals,
 }
 
 /// What an edge sends.

@@ -85,6 +85,7 @@ fn openings() {
     golden("opening-status", &Opening::Status);
     golden("opening-usage", &Opening::Usage);
     golden("opening-refusal", &Opening::Refusal);
+    golden("vitals", &(Opening::Vitals, wire::vitals::Vitals { ready: true, load_per_mille: 750 }));
 }
 
 #[test]

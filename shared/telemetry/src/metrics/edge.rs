@@ -13,7 +13,7 @@ use wire::catalog::Operation;
 use wire::ledger::{Outcome, Usage};
 
 use super::runtime::Tasks;
-use super::{Exposition, QueueMetrics, RecallMetrics, SECONDS, register};
+use super::{Exposition, GeoMetrics, QueueMetrics, RecallMetrics, SECONDS, register};
 use crate::names;
 
 type Labels<const N: usize> = [(&'static str, String); N];
@@ -87,6 +87,8 @@ pub struct EdgeMetrics {
     queue_wait: Family<Labels<2>, Histogram, fn() -> Histogram>,
     /// What is counted of credit that central asks back.
     pub recalls: RecallMetrics,
+    /// What is counted of places and of DNS.
+    pub geo: GeoMetrics,
     /// Calls in progress.
     pub in_flight: Gauge,
     /// Streamed calls in progress.
@@ -151,6 +153,7 @@ impl EdgeMetrics {
             queue_depth: Family::default(),
             queue_wait: Family::new_with_constructor(SECONDS),
             recalls: RecallMetrics::default(),
+            geo: GeoMetrics::default(),
             in_flight: Gauge::default(),
             streams: Gauge::default(),
             unsettled_drops: Counter::default(),
@@ -192,6 +195,7 @@ impl EdgeMetrics {
         register(registry, names::LEASE_SPENT, &self.lease_spent);
         register(registry, names::LEASE_HELD, &self.lease_held);
         self.recalls.register(registry);
+        self.geo.register(registry);
         register(registry, names::LINK_RTT_SECONDS, &self.link_rtt);
         register(registry, names::CONNECTIONS, &self.connections);
         register(registry, names::QUEUE_DEPTH, &self.queue_depth);

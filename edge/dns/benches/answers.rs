@@ -1,0 +1,97 @@
+//! The time of one answer, and answers a second over loopback with one thread that asks and one that answers.
+//!
+//! Twelve regions, clients from all over IPv4, and the databases that the arguments name or else a made-up one.
+
+#![expect(clippy::unwrap_used, clippy::indexing_slicing, clippy::print_stdout, reason = "a measurement")]
+
+use std::net::{Ipv4Addr, SocketAddr, UdpSocket};
+use std::path::PathBuf;
+use std::time::Duration;
+
+use geo::Atlas;
+use geo::sample::{city, database};
+use geodns::Service;
+use seam::{Host, Stopper};
+use telemetry::metrics::GeoMetrics;
+use zone::config::Config;
+use zone::sample::{self, query};
+use zone::{Asker, Chart, Outcome, RoundTrips, Standing, State, Transport, Zone};
+
+/// Queries under way at once.
+const WINDOW: usize = 128;
+
+#[tokio::main(worker_threads = 1)]
+async fn main() {
+    let (host, dir) = (Host::real(), tempfile::tempdir().unwrap());
+    let mut files: Vec<_> =
+        std::env::args().filter(|one| one.ends_with(".mmdb")).map(PathBuf::from).collect();
+    if files.is_empty() {
+        files.push(dir.path().join("made-up.mmdb"));
+        seam::write_atomic(&**host.disk(), &files[0], made_up().into()).await.unwrap();
+    }
+    let config =
+        Config { answers_per_s: 10_000_000, ..sample::config(&(4..=12).map(region).collect::<String>()) };
+    let client = |n: u32| Ipv4Addr::from_bits(n.wrapping_mul(0x9e37_79b9)).to_string();
+    let queries: Vec<_> =
+        (0..500_000).map(|n| query("api.mesh.test", [1, 28, 65][n as usize % 3], &client(n))).collect();
+    let begun = host.now();
+    let service = Service::bind(&host, &files, Some(&config), &"sa".parse().unwrap()).await.unwrap();
+    println!("files read in {:.2?}", host.now().since(begun));
+    handler(&host, &config, &host.disk().read(&files[0]).await.unwrap(), &queries);
+    let (at, metrics, (_stopper, stop)) = (service.addresses()[0], GeoMetrics::default(), Stopper::new());
+    drop(host.spawn("dns", service.run(metrics.clone(), stop)));
+    loopback(&host, at, &queries);
+    assert_eq!(metrics.queries("answered").get(), queries.len() as u64);
+}
+
+fn handler(host: &Host, config: &Config, file: &[u8], queries: &[Vec<u8>]) {
+    let chart = Chart::new(&Atlas::read(file).unwrap(), &RoundTrips::parse("", "", &config.regions).unwrap());
+    let edges = [Standing { state: State::Up, shed_per_mille: 200, is_settled: true }; 12];
+    let asker = Asker { address: Ipv4Addr::LOCALHOST.into(), transport: Transport::Datagram };
+    let (zone, mut out) = (Zone::new(config), Vec::new());
+    let time = |query: &Vec<u8>| {
+        let begun = host.now();
+        assert_eq!(zone.answer(query, asker, &chart, &edges, &mut out), Outcome::Answered);
+        host.now().since(begun)
+    };
+    let mut times: Vec<_> = queries.iter().map(time).collect();
+    times.sort_unstable();
+    println!("handler: p50 {:?}, p99 {:?}", times[times.len() / 2], times[times.len() / 100 * 99]);
+}
+
+/// The asker never sleeps: waking it would be the server's work, as it is not for an asker on another machine.
+#[expect(clippy::disallowed_methods, reason = "the asker stands outside of every node")]
+fn loopback(host: &Host, server: SocketAddr, queries: &[Vec<u8>]) {
+    let socket = UdpSocket::bind((Ipv4Addr::LOCALHOST, 0)).unwrap();
+    socket.connect(server).unwrap();
+    socket.set_nonblocking(true).unwrap();
+    let begun = host.now();
+    for at in 0..queries.len() + WINDOW {
+        while at >= WINDOW && socket.recv(&mut [0; 512]).is_err() {
+            assert!(host.now().since(begun) < Duration::from_secs(60), "an answer was lost");
+        }
+        if let Some(query) = queries.get(at) {
+            socket.send(query).unwrap();
+        }
+    }
+    println!(
+        "loopback: {:.0} answers a second",
+        queries.len() as f64 / host.now().since(begun).as_secs_f64()
+    );
+}
+
+fn region(n: i32) -> String {
+    let edge = format!("{{ name = 'e{n}', addresses = ['192.0.2.{n}', '2001:db8::{n}'] }}");
+    format!(
+        "[[dns.regions]]\nname = 'r{n}'\nat = [{}, {}]\nedges = [{edge}]\n",
+        n * 37 % 90 - 35,
+        n * 40 - 320
+    )
+}
+
+fn made_up() -> Vec<u8> {
+    let place = |n: u32| city("US", f64::from(n * 7 % 113) - 50.0, f64::from(n * 131 % 360) - 180.0);
+    database(
+        &(0..1 << 19).map(|n| (format!("{}/19", Ipv4Addr::from_bits(n << 13)), place(n))).collect::<Vec<_>>(),
+    )
+}

@@ -1,0 +1,139 @@
+use std::future::poll_fn;
+use std::io::IoSliceMut;
+use std::net::SocketAddr;
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+use geo::Country;
+use geo::sample::{country, database};
+use quinn::udp::{RecvMeta, Transmit};
+use seam::{ByteStream, Host, Stopper};
+use telemetry::metrics::GeoMetrics;
+use tempfile::TempDir;
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use zone::State;
+use zone::config::Config;
+use zone::sample::{self, Told, query};
+
+use super::*;
+
+#[tokio::test]
+async fn datagrams_beyond_the_rate_are_sent_to_tcp_which_answers() {
+    let server = Server::start().await;
+    let socket = server.host.datagram(([127, 0, 0, 1], 0).into()).unwrap();
+    let mut poller = Arc::clone(&socket).create_io_poller();
+    poll_fn(|cx| poller.as_mut().poll_writable(cx)).await.unwrap();
+    let contents = &query("api.mesh.test", 1, "11.0.0.0");
+    let destination = ([127, 0, 0, 2], server.at.port()).into();
+    let transmit = Transmit { destination, ecn: None, contents, segment_size: None, src_ip: None };
+    let ask = async || {
+        socket.try_send(&transmit).unwrap();
+        let (mut room, mut arrival) = ([0; 512], [RecvMeta::default()]);
+        poll_fn(|cx| socket.poll_recv(cx, &mut [IoSliceMut::new(&mut room)], &mut arrival)).await.unwrap();
+        assert_eq!(arrival[0].addr, destination, "the address that was asked answers");
+        Told::read(&room[..arrival[0].len]).unwrap()
+    };
+    assert_eq!(ask().await.addresses[0], "192.0.2.3");
+    server.until(async || ask().await.flags == 0x8600).await;
+    assert_eq!((server.metrics.limited.get(), server.metrics.queries("truncated").get()), (1, 1));
+    assert_eq!(server.nearest().await, "192.0.2.3");
+}
+
+#[tokio::test]
+async fn new_files_come_into_force_and_a_broken_one_changes_nothing() {
+    let server = Server::start().await;
+    put(server.dir.path(), "places", b"half a download".to_vec()).await;
+    server.until(async || server.metrics.refused.get() == 1).await;
+    assert_eq!(server.nearest().await, "192.0.2.3");
+    assert!(matches!(bind(server.dir.path()).await, Err(StartError::File(FileError::Database(..)))));
+
+    put(server.dir.path(), "places", database(&[("11.0.0.0/8", country("US"))])).await;
+    server.until(async || server.metrics.refused.get() == 0).await;
+    assert_eq!(server.nearest().await, "192.0.2.2");
+    assert_eq!(server.places.of([11, 0, 0, 1].into()).country, Country::new("US"));
+
+    put(server.dir.path(), "trips", b"from = [{ country = 'US', ms = { eu = 1 } }]".to_vec()).await;
+    server.until(async || server.nearest().await == "192.0.2.1").await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_verdict_is_in_force_within_a_tenth_of_a_second() {
+    let host = Host::real();
+    let board = Arc::new(Board::new(&host, &sample::config(""), "eu".parse().unwrap()));
+    let _keeping = host.spawn("board", Arc::clone(&board).keep(GeoMetrics::default())).bound();
+    host.sleep(Duration::from_millis(2)).await;
+    board.rule_out(["ap".parse().unwrap()].into());
+    host.sleep(Duration::from_millis(100)).await;
+    assert_eq!(board.standings.load()[2].state, State::Down);
+}
+
+#[tokio::test]
+async fn a_connection_takes_many_queries_until_it_gives_way_to_newer_ones() {
+    let server = Server::start().await;
+    let mut oldest = server.connect().await;
+    assert!(exchange(&mut oldest).await.is_some() && exchange(&mut oldest).await.is_some());
+    for _ in 0..streams::CONNECTIONS {
+        server.nearest().await;
+    }
+    assert!(exchange(&mut oldest).await.is_none());
+}
+
+struct Server {
+    host: Host,
+    dir: TempDir,
+    at: SocketAddr,
+    places: Places,
+    metrics: GeoMetrics,
+    _stopper: Stopper,
+}
+
+impl Server {
+    /// In a region without edges, so that the silence of all is held against none.
+    async fn start() -> Self {
+        let (host, dir, metrics) = (Host::real(), TempDir::new().unwrap(), GeoMetrics::default());
+        put(dir.path(), "places", database(&[("11.0.0.0/8", country("JP"))])).await;
+        put(dir.path(), "trips", Vec::new()).await;
+        let (service, (_stopper, stop)) = (bind(dir.path()).await.unwrap(), Stopper::new());
+        let (at, places) = (service.addresses()[0], service.places());
+        drop(host.spawn("dns", service.run(metrics.clone(), stop)));
+        Self { host, dir, at, places, metrics, _stopper }
+    }
+
+    async fn connect(&self) -> ByteStream {
+        self.host.connect("127.0.0.1", self.at.port()).await.unwrap()
+    }
+
+    async fn nearest(&self) -> String {
+        exchange(&mut self.connect().await).await.unwrap().addresses.remove(0)
+    }
+
+    async fn until(&self, holds: impl AsyncFn() -> bool) {
+        let looking = async {
+            while !holds().await {
+                self.host.sleep(Duration::from_millis(10)).await;
+            }
+        };
+        self.host.timeout(Duration::from_secs(60), looking).await.unwrap();
+    }
+}
+
+async fn bind(dir: &Path) -> Result<Service, StartError> {
+    let listen = vec![([0; 4], 0).into()];
+    let config =
+        Config { listen, answers_per_s: 1, round_trips: Some(dir.join("trips")), ..sample::config("") };
+    Service::bind(&Host::real(), &[dir.join("places")], Some(&config), &"sa".parse().unwrap()).await
+}
+
+async fn put(dir: &Path, name: &str, bytes: Vec<u8>) {
+    seam::write_atomic(&**Host::real().disk(), &dir.join(name), bytes.into()).await.unwrap();
+}
+
+async fn exchange(stream: &mut ByteStream) -> Option<Told> {
+    let query = query("api.mesh.test", 1, "11.0.0.0");
+    stream.write_u16(query.len().try_into().ok()?).await.ok()?;
+    stream.write_all(&query).await.ok()?;
+    let mut answer = vec![0; stream.read_u16().await.ok()?.into()];
+    stream.read_exact(&mut answer).await.ok()?;
+    Told::read(&answer)
+}

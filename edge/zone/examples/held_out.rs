@@ -1,0 +1,102 @@
+//! How often the region that is expected to be nearest is within 10 ms of the best, on measured round trips.
+//!
+//! Reads lines of `cloud:site,latitude,longitude`, then of `from,to,milliseconds`. Some sites are drawn as regions, the
+//! others are clients, each a country of its own in its cloud's network. A fifth is held out in turn: of the pairs, or
+//! of the clients with all their pairs. The client's choice is judged once for each pair that was held out.
+
+#![expect(clippy::unwrap_used, clippy::indexing_slicing, clippy::print_stdout, reason = "a measurement")]
+
+use std::collections::BTreeMap;
+use std::io;
+
+use geo::{Country, Place, Point};
+use zone::RoundTrips;
+use zone::config::Region;
+
+const DRAWS: u64 = 20;
+const FOLDS: u64 = 5;
+
+#[derive(Clone, Copy)]
+enum Held {
+    Pairs,
+    Clients,
+    All,
+}
+
+struct Site {
+    name: String,
+    place: Place,
+    /// The same, as a file of measurements says it.
+    head: String,
+    ms: BTreeMap<String, f64>,
+}
+
+fn main() {
+    let sites = read();
+    println!("regions, then % within 10 ms when held out are: pairs, whole clients, all (distance alone)");
+    for regions in [3, 6, 12, 24] {
+        let [pairs, clients, all] = [Held::Pairs, Held::Clients, Held::All].map(|held| {
+            let judged: Vec<_> = (0..DRAWS).flat_map(|draw| play(&sites, regions, held, draw)).collect();
+            100.0 * judged.iter().filter(|good| **good).count() as f64 / judged.len() as f64
+        });
+        println!("{regions} {pairs:.1} {clients:.1} {all:.1}");
+    }
+}
+
+fn play(sites: &[Site], regions: usize, held: Held, draw: u64) -> Vec<bool> {
+    let mut sites: Vec<_> = sites.iter().collect();
+    sites.sort_by_key(|site| lot(draw, &site.name, "order"));
+    let (edges, clients) = sites.split_at(regions);
+    let region = |at: usize| Region {
+        name: format!("r{at}").parse().unwrap(),
+        point: edges[at].place.point.unwrap(),
+        edges: Vec::new(),
+    };
+    let named: Vec<_> = (0..regions).map(region).collect();
+    let truth = |client: &Site, at: usize| client.ms[&edges[at].name];
+    let mut judged = Vec::new();
+    for fold in 0..FOLDS {
+        let is_held = |client: &Site, at: usize| match held {
+            Held::Pairs => lot(draw, &client.name, &edges[at].name) % FOLDS == fold,
+            Held::Clients => lot(draw, &client.name, "fold") % FOLDS == fold,
+            Held::All => true,
+        };
+        let row = |client: &&Site| {
+            let known = (0..regions).filter(|at| !is_held(client, *at));
+            let times: Vec<_> = known.map(|at| format!("ms.r{at} = {}\n", truth(client, at))).collect();
+            (!times.is_empty()).then(|| client.head.clone() + &times.concat())
+        };
+        let model =
+            RoundTrips::parse("", &clients.iter().filter_map(row).collect::<String>(), &named).unwrap();
+        for client in clients {
+            let expected = model.expected_ms(&client.place).unwrap();
+            let chosen = (0..regions).min_by(|a, b| expected[*a].total_cmp(&expected[*b])).unwrap();
+            let is_good = (0..regions).all(|at| truth(client, chosen) <= truth(client, at) + 10.0);
+            judged.extend((0..regions).filter(|at| is_held(client, *at)).map(|_| is_good));
+        }
+    }
+    judged
+}
+
+fn read() -> Vec<Site> {
+    let mut sites: Vec<Site> = Vec::new();
+    let mut codes = ('A'..='Z').flat_map(|first| ('A'..='Z').map(move |second| format!("{first}{second}")));
+    for line in io::stdin().lines().map(Result::unwrap) {
+        let [name, second, third] = line.trim().split(',').collect::<Vec<_>>().try_into().unwrap();
+        if let Some(site) = sites.iter_mut().find(|site| site.name == name) {
+            site.ms.insert(second.to_owned(), third.parse().unwrap());
+            continue;
+        }
+        let (code, asn) = (codes.next().unwrap(), (lot(0, name.split(':').next().unwrap(), "") >> 32) as u32);
+        let point = Point::new(second.parse().unwrap(), third.parse().unwrap());
+        let place = Place { country: Country::new(&code), asn: Some(asn), point };
+        let head = format!("[[from]]\ncountry = '{code}'\nasn = {asn}\nat = [{second}, {third}]\n");
+        sites.push(Site { name: name.to_owned(), place, head, ms: BTreeMap::new() });
+    }
+    sites
+}
+
+fn lot(draw: u64, one: &str, other: &str) -> u64 {
+    let stir = |lot: u64, byte| (lot.rotate_left(29) ^ u64::from(byte)).wrapping_mul(0x9e37_79b9_7f4a_7c15);
+    one.bytes().chain(other.bytes()).fold(draw, stir)
+}

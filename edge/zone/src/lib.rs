@@ -1,0 +1,38 @@
+//! What a name server of the mesh answers: the nearest edges that are well and have room.
+//!
+//! A [`Zone`] turns the bytes of a query into those of its answer, from a [`Chart`] (which regions are nearest to each
+//! address) and the [`Standing`] of each edge, which [`Health`] decides from what edges say of themselves. [`Limiter`]
+//! says who is answered at all. Nothing here does I/O, reads a clock or draws a random number, and an answer allocates
+//! nothing.
+
+mod answer;
+mod chart;
+mod choice;
+pub mod config;
+mod domain;
+mod health;
+mod limiter;
+mod query;
+mod records;
+mod reply;
+mod round_trips;
+#[cfg(any(test, feature = "sample"))]
+pub mod sample;
+
+pub use answer::{Asker, Transport, Zone};
+pub use chart::Chart;
+pub use domain::Domain;
+pub use health::{Health, Standing, State};
+pub use limiter::{Limiter, Pass};
+pub use reply::Outcome;
+pub use round_trips::RoundTrips;
+
+/// Spreads numbers evenly, the same on every node (the finaliser of `SplitMix64`).
+const fn mix(number: u64) -> u64 {
+    let number = (number ^ (number >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
+    let number = (number ^ (number >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
+    number ^ (number >> 31)
+}
+
+#[cfg(test)]
+mod tests;

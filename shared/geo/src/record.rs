@@ -1,0 +1,52 @@
+//! What a database says of a network, in MaxMind's nested layout or in the flat one of ip-location-db.
+
+use serde::Deserialize;
+
+use crate::{Country, Place, Point};
+
+#[derive(Deserialize)]
+pub(crate) struct Record<'a> {
+    #[serde(borrow)]
+    country: Option<Nation<'a>>,
+    #[serde(borrow)]
+    registered_country: Option<Nation<'a>>,
+    location: Option<Location>,
+    country_code: Option<&'a str>,
+    latitude: Option<Degrees>,
+    longitude: Option<Degrees>,
+    autonomous_system_number: Option<u32>,
+}
+
+#[derive(Deserialize)]
+struct Nation<'a> {
+    iso_code: Option<&'a str>,
+}
+
+#[derive(Deserialize)]
+struct Location {
+    latitude: Option<Degrees>,
+    longitude: Option<Degrees>,
+}
+
+/// Floats of either width: the reader widens none by itself.
+#[derive(Deserialize)]
+#[serde(untagged)]
+enum Degrees {
+    Any(f64),
+}
+
+impl Record<'_> {
+    pub(crate) fn place(self) -> Place {
+        let nested = self.country.or(self.registered_country).and_then(|nation| nation.iso_code);
+        let at = self.location.unwrap_or(Location { latitude: self.latitude, longitude: self.longitude });
+        // Databases write ZZ, and 0° north 0° east, for what they do not know.
+        let degrees =
+            at.latitude.zip(at.longitude).map(|(Degrees::Any(north), Degrees::Any(east))| (north, east));
+        let degrees = degrees.filter(|degrees| *degrees != (0.0, 0.0));
+        Place {
+            country: nested.or(self.country_code).filter(|code| *code != "ZZ").and_then(Country::new),
+            asn: self.autonomous_system_number,
+            point: degrees.and_then(|(north, east)| Point::new(north, east)),
+        }
+    }
+}

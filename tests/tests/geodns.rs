@@ -1,0 +1,119 @@
+//! An edge as a name server among real processes: answers follow load, death, return and drain, also without central.
+
+#![expect(clippy::unwrap_used, reason = "a helper's failure is the test's failure")]
+
+use geo::sample::{country, database};
+use seam::Host;
+use tests::mesh::{self, Mesh};
+use tests::until::until;
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use zone::sample::{Told, ZONE, query};
+
+const EU: &str = "192.0.2.1";
+const US: &str = "192.0.2.2";
+const AP: &str = "192.0.2.3";
+
+/// Of the edge in `us`.
+const CONNECTIONS: usize = 8;
+
+#[tokio::test]
+async fn answers_follow_the_edges() {
+    let mut mesh = Mesh::start(env!("CARGO_BIN_EXE_node"));
+    reconfigure(&mut mesh, "us", |text| {
+        format!("lame_duck_ms = 600000\n{text}\n[guard]\nconnections = {CONNECTIONS}\n")
+    });
+    let port = name_server(&mut mesh, ZONE).await;
+    for edge in ["eu", "us", "ap"] {
+        shows(&mesh, &format!("portolan_dns_edge_up{{edge=\"edge-{edge}\"}} 1")).await;
+    }
+    answers(port, "api.mesh.test", &[US, EU]).await;
+    shows(&mesh, "portolan_geo_connections_total{country=\"unknown\"}").await;
+    mesh.facts.nodes.iter().filter(|node| node.role == "central").for_each(|node| mesh::kill(node.pid));
+
+    let mut crowd = Vec::new();
+    for _ in 0..CONNECTIONS {
+        crowd.push(get(&mesh, "us", "/healthz HTTP/1.1").await);
+    }
+    shows(&mesh, "portolan_dns_edge_shed_ratio{edge=\"edge-us\"} 0.1").await;
+
+    mesh::kill(mesh.edge("us").pid);
+    answers(port, "api.mesh.test", &[EU, AP]).await;
+    answers(port, "api.us.mesh.test", &[US]).await;
+
+    mesh.restart("edge-us");
+    answers(port, "api.mesh.test", &[US, EU]).await;
+
+    mesh.terminate("edge-us");
+    answers(port, "api.mesh.test", &[EU, AP]).await;
+    assert!(mesh.ended("edge-us").is_none(), "it left the answers while it still served");
+    mesh::kill(mesh.edge("us").pid);
+}
+
+#[tokio::test]
+async fn an_edge_of_the_own_region_is_heard_and_one_in_the_wrong_region_is_not_told() {
+    let mut mesh = Mesh::start(env!("CARGO_BIN_EXE_node"));
+    let [pki, out] =
+        ["pki", "credentials/edge-eu2"].map(|dir| format!("{}/mesh/{dir}", mesh.dir().display()));
+    let issue = [
+        "pki", "issue", "--role", "edge", "--region", "eu", "--node", "edge-eu2", "--dir", &pki, "--out",
+        &out,
+    ];
+    assert!(mesh.portolan(&issue).status.success());
+    reconfigure(&mut mesh, "ap", |text| text.replace("edge-ap", "edge-eu2"));
+    let zone = ZONE.replace("\"us\"", "\"ca\"").replace("\"edge-eu\"", "\"edge-eu2\"");
+    let port = name_server(&mut mesh, &zone).await;
+    shows(&mesh, "portolan_dns_edge_up{edge=\"edge-eu2\"} 1").await;
+    answers(port, "api.mesh.test", &[EU]).await;
+}
+
+/// Makes the edge in `eu` one, and gives its port.
+async fn name_server(mesh: &mut Mesh, zone: &str) -> u16 {
+    let file = mesh.dir().join("places.mmdb");
+    let places = database(&[("12.0.0.0/8", country("US"))]);
+    seam::write_atomic(&**Host::real().disk(), &file, places.into()).await.unwrap();
+    reconfigure(mesh, "eu", |text| format!("{text}\n[geo]\ndatabases = [{file:?}]\n{zone}"));
+    until("the name server's port", async || {
+        let log = mesh::text_so_far(&mesh.edge("eu").log);
+        let line = log.lines().find(|line| line.contains("answers DNS queries"))?;
+        line.split_once("127.0.0.1:")?.1.split(|c: char| !c.is_ascii_digit()).next()?.parse().ok()
+    })
+    .await
+}
+
+fn reconfigure(mesh: &mut Mesh, region: &str, change: impl Fn(String) -> String) {
+    let edge = mesh.edge(region).clone();
+    mesh::kill(edge.pid);
+    mesh::rewrite(&edge.config, &change(mesh::text(&edge.config)));
+    mesh.restart(&edge.name);
+}
+
+/// Waits until a client in the United States is told these addresses.
+async fn answers(port: u16, name: &str, addresses: &[&str]) {
+    let query = query(name, 1, "12.0.0.0");
+    until(&format!("{addresses:?} for {name}"), async || {
+        let mut stream = Host::real().connect("127.0.0.1", port).await.ok()?;
+        stream.write_u16(query.len().try_into().ok()?).await.ok()?;
+        stream.write_all(&query).await.ok()?;
+        let mut answer = vec![0; stream.read_u16().await.ok()?.into()];
+        stream.read_exact(&mut answer).await.ok()?;
+        (Told::read(&answer)?.addresses == addresses).then_some(())
+    })
+    .await;
+}
+
+/// Waits for a line among the name server's metrics.
+async fn shows(mesh: &Mesh, line: &str) {
+    until(line, async || {
+        let mut page = String::new();
+        get(mesh, "eu", "/metrics HTTP/1.0").await.read_to_string(&mut page).await.ok()?;
+        page.contains(line).then_some(())
+    })
+    .await;
+}
+
+async fn get(mesh: &Mesh, region: &str, what: &str) -> seam::ByteStream {
+    let port = mesh.plain(region).rsplit(':').next().unwrap().parse().unwrap();
+    let mut stream = Host::real().connect("127.0.0.1", port).await.unwrap();
+    stream.write_all(format!("GET {what}\r\nhost: edge\r\n\r\n").as_bytes()).await.unwrap();
+    stream
+}
