@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 use base::Code;
 
 /// Packages that decide and never act (their manifests name no I/O, clock or randomness).
-const PURE: [&str; 11] = [
+const PURE: [&str; 13] = [
     "shared/schema",
     "shared/base",
     "shared/wire",
@@ -21,12 +21,14 @@ const PURE: [&str; 11] = [
     "shared/geo",
     "edge/core",
     "edge/zone",
+    "edge/steering",
     "central/core",
+    "central/scheduler",
 ];
 
 /// The files that may use what `.clippy.toml` bans, in whole or in one place: the seam itself, what stands outside of
 /// every node, and tests of what is real. Nothing else of a node may.
-const DOORS: [&str; 36] = [
+const DOORS: [&str; 38] = [
     "central/usage/src/tests.rs",
     "deploy/cli/src/files.rs",
     "deploy/cli/tests/commands.rs",
@@ -34,6 +36,7 @@ const DOORS: [&str; 36] = [
     "edge/core/benches/admission.rs",
     "edge/dns/benches/answers.rs",
     "edge/src/snapshot/callers.rs",
+    "edge/steering/benches/decision.rs",
     "shared/mesh/src/pki.rs",
     "shared/mesh/src/tests/keeping.rs",
     "shared/seam/src/host.rs",
@@ -44,6 +47,7 @@ const DOORS: [&str; 36] = [
     "shared/wire/tests/golden.rs",
     "simulations/hooks/src/steps.rs",
     "simulations/hooks/tests/interposed.rs",
+    "simulations/planet/src/outside.rs",
     "simulations/src/engine/clock.rs",
     "simulations/src/engine/disk/process.rs",
     "simulations/src/engine/machine.rs",

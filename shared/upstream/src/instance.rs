@@ -16,7 +16,7 @@ use crate::{Backoff, Terms};
 const FAILURES: u32 = 3;
 
 /// How long an instance is out. Short at first: a restarted model server is back within seconds.
-const OUT: Backoff = Backoff { first: Duration::from_secs(1), cap: Duration::from_secs(30) };
+pub(crate) const OUT: Backoff = Backoff { first: Duration::from_secs(1), cap: Duration::from_secs(30) };
 
 /// Longest time for which an upstream's `Retry-After` keeps calls away.
 const MAX_PACE: Duration = Duration::from_secs(60);

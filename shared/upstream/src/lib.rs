@@ -5,17 +5,27 @@
 //! fault an answer or a broken connection is ([`of_status`], [`of_fault`]), how long to wait ([`Backoff`],
 //! [`retry_after`]), and in which order calls are served that wait ([`Queue`]). From: offers, outcomes, the time and drawn numbers, all handed in. Nothing here does I/O, reads a
 //! clock or draws.
+//!
+//! [`Replicas`] and [`Breaker`] are the second tier of scheduling across regions (`docs/planet.md`). Running nodes do not
+//! use them yet.
 
+mod affinity;
 mod backoff;
+mod breaker;
 mod choice;
 mod instance;
 mod keys;
 mod queue;
 mod quota;
+mod replicas;
+mod speed;
 mod terms;
 mod verdict;
+mod window;
 
+pub use affinity::Affinity;
 pub use backoff::{Backoff, retry_after};
+pub use breaker::{Breaker, BreakerOptions, Pass};
 pub use choice::{Choice, choose};
 pub use instance::{Health, Instance, Offer, Ticket};
 pub use keys::{
@@ -23,5 +33,8 @@ pub use keys::{
 };
 pub use queue::{Bounds, Crowded, Lack, Queue, Served, Turn, Waiter};
 pub use quota::{Left, Quota};
+pub use replicas::{Occupancy, Replicas, Seat};
+pub use speed::Speed;
 pub use terms::Terms;
 pub use verdict::{Fault, Verdict, of_fault, of_status};
+pub use window::{Counts, Outcome, Trip, Window};

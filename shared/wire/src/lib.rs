@@ -14,6 +14,7 @@ pub mod idempotency;
 pub mod kept;
 pub mod ledger;
 pub mod refusal;
+pub mod regions;
 pub mod vitals;
 
 /// The newest session level this build speaks; `Hello` carries it and the lower of both ends rules.

@@ -1,0 +1,52 @@
+//! Whether a pool could serve its demand now, and after the loss of any one site (N−1).
+//!
+//! A deficit is found as a maximum flow, so it is exact also where residency groups overlap.
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+use wire::regions::{Site, Sites};
+
+use crate::Pool;
+use crate::transport::Transport;
+
+/// Tokens of work a second that a pool has to spare in its tightest residency group; below 0, what it cannot serve.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Headroom {
+    /// As it is.
+    pub now: i64,
+    /// After the worst loss of one site.
+    pub after_loss: i64,
+    /// That site.
+    pub worst: Option<Site>,
+}
+
+impl Headroom {
+    pub(crate) fn of(pool: &Pool) -> Self {
+        let sites: Sites = pool.supplies.keys().copied().collect();
+        let mut groups = BTreeMap::from([(sites, 0)]);
+        for demand in pool.demands.iter().filter(|demand| demand.rate > 0) {
+            *groups.entry(demand.allowed & sites).or_default() += i64::from(demand.rate);
+        }
+        let now = spare(pool, &groups, sites);
+        let worst = sites.iter().map(|site| (spare(pool, &groups, sites - Sites::only(site)), site)).min();
+        Self { now, after_loss: worst.map_or(now, |(spare, _)| spare), worst: worst.map(|(_, site)| site) }
+    }
+}
+
+fn spare(pool: &Pool, groups: &BTreeMap<Sites, i64>, left: Sites) -> i64 {
+    let capacity = |site| pool.supplies.get(&site).map_or(0, |supply| i64::from(supply.capacity));
+    let mut problem = Transport::new(left.iter().map(|site| vec![(capacity(site), 0)]), 1);
+    for (group, rate) in groups {
+        problem.push(*rate, left.iter().map(|site| group.contains(site).then_some(0)));
+    }
+    let unserved = problem.solve(&mut { u64::MAX }).unserved();
+    if unserved > 0 {
+        return -unserved;
+    }
+    let spare = |group: &Sites| {
+        let confined = groups.iter().filter(|(other, _)| ((**other & left) - *group).is_empty());
+        (*group & left).iter().map(capacity).sum::<i64>() - confined.map(|(_, rate)| rate).sum::<i64>()
+    };
+    groups.keys().map(spare).min().unwrap_or_default()
+}

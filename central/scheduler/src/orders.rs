@@ -1,0 +1,57 @@
+//! Operators' orders to keep calls from a site, as replicated state. Each expires: a forgotten one would cost a region.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use base::WallMs;
+use serde::{Deserialize, Serialize};
+use wire::regions::{Order, OrderKind, Site};
+
+/// How long an order holds that names no time.
+const USUAL: Duration = Duration::from_secs(3_600);
+
+/// An order would hold for longer than [`Order::LONGEST`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("an order holds for at most 72 hours")]
+pub struct TooLong;
+
+/// The last order for each site.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Orders(BTreeMap<Site, Order>);
+
+impl Orders {
+    /// Keeps calls from a site for `span`, or for an hour. A site that an earlier order still spares is left at once,
+    /// so that renewing a drain sends no calls back.
+    ///
+    /// # Errors
+    /// [`TooLong`].
+    pub fn give(
+        &mut self,
+        site: Site,
+        kind: OrderKind,
+        span: Option<Duration>,
+        at: WallMs,
+    ) -> Result<(), TooLong> {
+        let span = Some(span.unwrap_or(USUAL)).filter(|span| *span <= Order::LONGEST).ok_or(TooLong)?;
+        let kind = if self.share(site, at) < 1.0 { OrderKind::Shift } else { kind };
+        self.0.insert(site, Order { kind, from: at, until: at.plus(span) });
+        Ok(())
+    }
+
+    /// Ends a site's order; its calls return within a minute.
+    pub fn lift(&mut self, site: Site, at: WallMs) {
+        if let Some(order) = self.0.get_mut(&site) {
+            order.until = order.until.min(at);
+        }
+    }
+
+    /// Those that still have an effect.
+    #[must_use]
+    pub fn in_force(&self, at: WallMs) -> BTreeMap<Site, Order> {
+        self.0.iter().filter(|(_, order)| !order.is_over(at)).map(|(site, order)| (*site, *order)).collect()
+    }
+
+    pub(crate) fn share(&self, site: Site, at: WallMs) -> f64 {
+        self.0.get(&site).map_or(1.0, |order| order.share(at))
+    }
+}

@@ -1,0 +1,87 @@
+//! What one model costs with so many replicas in each region. A search asks the same again and again, so it is remembered.
+
+use std::collections::BTreeMap;
+
+use super::{Effect, HORIZON, Model, Problem, Region, UNSERVED};
+use crate::flow;
+use crate::transport::Transport;
+
+/// Answers remembered over all models: some tens of megabytes.
+const REMEMBERED: usize = 400_000;
+
+#[derive(Debug)]
+pub(super) struct Costs<'a> {
+    model: &'a Model,
+    regions: &'a [Region],
+    transport: Transport,
+    known: BTreeMap<Vec<u16>, f64>,
+    most: usize,
+}
+
+impl<'a> Costs<'a> {
+    pub(super) fn new(problem: &'a Problem, model: &'a Model) -> Self {
+        let regions = &problem.regions;
+        let mut transport = Transport::new(regions.iter().map(|_| Vec::new()), UNSERVED);
+        for demand in &model.demands {
+            transport.push(
+                demand.rate.into(),
+                regions.iter().map(|region| flow::distance(demand, region.site, &problem.rtts)),
+            );
+        }
+        Self { model, regions, transport, known: BTreeMap::new(), most: REMEMBERED / problem.models.len() }
+    }
+
+    pub(super) fn of(&mut self, row: &[u16]) -> f64 {
+        if let Some(cost) = self.known.get(row) {
+            return *cost;
+        }
+        if self.known.len() >= self.most {
+            self.known.clear();
+        }
+        let cost = self.effect(row).cost;
+        self.known.insert(row.to_vec(), cost);
+        cost
+    }
+
+    /// What is saved with one replica more (1) or less (−1) in a region.
+    pub(super) fn gain(&mut self, row: &[u16], region: usize, by: i16) -> f64 {
+        let mut changed = row.to_vec();
+        changed[region] = changed[region].saturating_add_signed(by);
+        self.of(row) - self.of(&changed)
+    }
+
+    pub(super) fn effect(&mut self, row: &[u16]) -> Effect {
+        for (sink, count) in self.transport.sinks.iter_mut().zip(row) {
+            *sink = flow::segments(i64::from(*count) * i64::from(self.model.peak));
+        }
+        let solution = self.transport.solve(&mut { u64::MAX });
+        let mut effect = Effect {
+            cost: self.transport.cost(&solution),
+            unserved: solution.unserved(),
+            ..Effect::default()
+        };
+        if self.model.critical {
+            let losses = (0..row.len()).filter(|region| row[*region] > 0);
+            let unserved =
+                losses.map(|region| self.transport.without(region).solve(&mut { u64::MAX }).unserved());
+            effect.at_risk = unserved.max().unwrap_or(effect.unserved);
+        }
+        for (region, count) in self.regions.iter().zip(row) {
+            let gpus = u64::from(*count) * u64::from(self.model.gpus(region).unwrap_or_default());
+            let new =
+                usize::from(*count).saturating_sub(self.model.running.get(&region.site).map_or(0, Vec::len));
+            effect.gpus += gpus;
+            effect.cost += gpus as f64 * region.gpu_cost as f64;
+            effect.move_cost += new as f64 * self.start(region);
+        }
+        effect.cost += effect.move_cost + effect.at_risk as f64 * UNSERVED as f64;
+        effect
+    }
+
+    /// A new replica's weights are fetched, and its work waits while it loads.
+    fn start(&self, region: &Region) -> f64 {
+        let demand: f64 = self.model.demands.iter().map(|demand| f64::from(demand.rate)).sum();
+        let missed = demand.min(self.model.peak.into()) * self.model.load_time.div_duration_f64(HORIZON);
+        missed * UNSERVED as f64 + f64::from(self.model.weights_gb) * region.fetch_cost as f64
+    }
+}

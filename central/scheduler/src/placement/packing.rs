@@ -1,0 +1,81 @@
+//! Whether replicas fit into a region's nodes, and into which. A replica never spans nodes.
+//!
+//! Sizes are powers of two, so each divides the larger ones. First fit decreasing is then exact (Coffman, Garey and
+//! Johnson, "Bin packing with divisible item sizes", 1987), and whether it succeeds can be told by counting.
+
+use std::cmp::Reverse;
+
+use super::{Counts, Problem};
+
+/// The node of each replica, given the `free` GPUs of each node and the replicas' `sizes`; `None` if they do not fit.
+#[must_use]
+pub fn pack(free: &[u8], sizes: &[u8]) -> Option<Vec<usize>> {
+    let (mut free, mut nodes) = (free.to_vec(), vec![0; sizes.len()]);
+    let mut order: Vec<_> = (0..sizes.len()).collect();
+    order.sort_by_key(|replica| Reverse(sizes[*replica]));
+    for replica in order {
+        nodes[replica] = free.iter().position(|gpus| *gpus >= sizes[replica])?;
+        free[nodes[replica]] -= sizes[replica];
+    }
+    Some(nodes)
+}
+
+/// A placement, and the room it leaves.
+#[derive(Clone, Debug)]
+pub(super) struct Packing {
+    pub(super) counts: Counts,
+    /// By model, then by region.
+    sizes: Vec<Vec<Option<u8>>>,
+    /// By region, for each power of two: GPUs left for replicas of that size or more.
+    room: Vec<[i64; 8]>,
+}
+
+impl Packing {
+    /// As much of `counts` as fits.
+    pub(super) fn new(problem: &Problem, counts: &Counts) -> Self {
+        let regions = || problem.regions.iter();
+        let room = |nodes: &[u8]| {
+            std::array::from_fn(|power| nodes.iter().map(|node| i64::from(node >> power << power)).sum())
+        };
+        let mut packing = Self {
+            counts: vec![vec![0; problem.regions.len()]; problem.models.len()],
+            sizes: problem
+                .models
+                .iter()
+                .map(|model| regions().map(|region| model.gpus(region)).collect())
+                .collect(),
+            room: regions().map(|region| room(&region.nodes)).collect(),
+        };
+        for (model, region) in packing.cells() {
+            while packing.counts[model][region] < counts[model][region] && packing.fits(model, region) {
+                packing.change(model, region, 1);
+            }
+        }
+        packing
+    }
+
+    /// Every model with every region.
+    pub(super) fn cells(&self) -> impl Iterator<Item = (usize, usize)> + use<> {
+        let regions = self.room.len();
+        (0..self.counts.len()).flat_map(move |model| (0..regions).map(move |region| (model, region)))
+    }
+
+    pub(super) fn size(&self, model: usize, region: usize) -> Option<u8> {
+        self.sizes[model][region]
+    }
+
+    pub(super) fn fits(&self, model: usize, region: usize) -> bool {
+        let has_room =
+            |size: u8| self.room[region][..=size.ilog2() as usize].iter().all(|room| *room >= size.into());
+        self.counts[model][region] < u16::MAX && self.size(model, region).is_some_and(has_room)
+    }
+
+    /// Adds a replica that fits (1), or removes one that is there (−1).
+    pub(super) fn change(&mut self, model: usize, region: usize, by: i16) {
+        let Some(size) = self.size(model, region) else { return };
+        self.counts[model][region] = self.counts[model][region].saturating_add_signed(by);
+        for room in &mut self.room[region][..=size.ilog2() as usize] {
+            *room -= i64::from(by) * i64::from(size);
+        }
+    }
+}

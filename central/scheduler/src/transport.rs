@@ -1,0 +1,276 @@
+//! The linear program behind plans and placements: a transportation problem whose sinks get dearer as they fill.
+//!
+//! Solved exactly, in integers, by successive shortest paths (Ahuja, Magnanti and Orlin, "Network Flows", §9.7, §14.3).
+//! Sources are many and sinks few, so paths are sought among sinks alone: a step from one to another moves flow of a
+//! source that may use both. Each sink has a price, and every source's flow lies where cost plus price is least.
+
+#![expect(clippy::indexing_slicing, reason = "every index is a source or a sink of the one problem")]
+
+/// More than any sum of amounts or of costs.
+pub(crate) const ENDLESS: i64 = i64::MAX / 4;
+
+/// Up to which load a unit costs how much, both rising. The sink takes no more than the last.
+pub(crate) type Segments = Vec<(i64, i64)>;
+
+#[derive(Clone, Debug)]
+pub(crate) struct Transport {
+    /// The last one takes what no other does.
+    pub(crate) sinks: Vec<Segments>,
+    amounts: Vec<i64>,
+    /// By source, then by sink; [`ENDLESS`] where the source may not go.
+    costs: Vec<i64>,
+}
+
+#[derive(Clone, Debug)]
+pub(crate) struct Solution {
+    /// Laid out like the costs.
+    flows: Vec<i64>,
+    pub(crate) loads: Vec<i64>,
+}
+
+impl Transport {
+    /// A problem without sources, in which a unit that is not served costs `unserved`.
+    pub(crate) fn new(sinks: impl Iterator<Item = Segments>, unserved: i64) -> Self {
+        Self {
+            sinks: sinks.chain([vec![(ENDLESS, unserved)]]).collect(),
+            amounts: Vec::new(),
+            costs: Vec::new(),
+        }
+    }
+
+    /// Adds a source with its cost at each sink, `None` where it may not go.
+    pub(crate) fn push(&mut self, amount: i64, costs: impl Iterator<Item = Option<i64>>) {
+        let costs = costs.chain(std::iter::repeat(None)).take(self.sinks.len() - 1);
+        self.costs.extend(costs.map(|cost| cost.unwrap_or(ENDLESS)).chain([0]));
+        self.amounts.push(amount);
+    }
+
+    /// The cheapest flow, for as long as there is `effort` left, counted in arcs looked at. What remains then goes
+    /// greedily to the cheapest segment with room, which is feasible as well.
+    pub(crate) fn solve(&self, effort: &mut u64) -> Solution {
+        let width = self.sinks.len();
+        let mut solver = Solver {
+            problem: self,
+            solution: Solution { flows: vec![0; self.costs.len()], loads: vec![0; width] },
+            users: vec![Vec::new(); width],
+            prices: vec![0; width],
+            labels: vec![Label::default(); width],
+        };
+        // Those with the least choice go first, which saves moves and is all the foresight that greed has.
+        let mut sources: Vec<_> = (0..self.amounts.len()).collect();
+        sources.sort_by_cached_key(|source| {
+            self.costs_of(*source).iter().filter(|cost| **cost < ENDLESS).count()
+        });
+        for source in sources {
+            let mut left = self.amounts[source];
+            while left > 0 {
+                let exit = solver.search(source, effort);
+                left -= solver.augment(exit, left);
+            }
+        }
+        solver.solution
+    }
+
+    /// The same problem after the loss of a sink.
+    pub(crate) fn without(&self, sink: usize) -> Self {
+        let mut problem = self.clone();
+        problem.sinks[sink].clear();
+        problem
+    }
+
+    /// The flow in which each source's amount is split by `shares` of `whole`, by sink.
+    pub(crate) fn split(&self, shares: impl Fn(usize, usize) -> i64, whole: i64) -> Solution {
+        let width = self.sinks.len();
+        let flow = |at: usize| self.amounts[at / width] * shares(at / width, at % width) / whole;
+        let flows: Vec<_> = (0..self.costs.len()).map(flow).collect();
+        Solution {
+            loads: (0..width).map(|sink| flows.iter().skip(sink).step_by(width).sum()).collect(),
+            flows,
+        }
+    }
+
+    pub(crate) fn cost(&self, solution: &Solution) -> f64 {
+        let mut sum =
+            solution.flows.iter().zip(&self.costs).map(|(flow, cost)| *flow as f64 * *cost as f64).sum();
+        for (segments, load) in self.sinks.iter().zip(&solution.loads) {
+            let mut from = 0;
+            for (to, cost) in segments {
+                sum += (load.min(to) - from).max(0) as f64 * *cost as f64;
+                from = *to;
+            }
+        }
+        sum
+    }
+
+    pub(crate) fn allows(&self, source: usize, sink: usize) -> bool {
+        self.costs_of(source)[sink] < ENDLESS
+    }
+
+    fn costs_of(&self, source: usize) -> &[i64] {
+        &self.costs[source * self.sinks.len()..][..self.sinks.len()]
+    }
+}
+
+impl Solution {
+    /// Each source's flow to each sink, and last what is not served.
+    pub(crate) fn rows(&self) -> impl Iterator<Item = &[i64]> {
+        self.flows.chunks(self.loads.len())
+    }
+
+    pub(crate) fn unserved(&self) -> i64 {
+        self.loads.last().copied().unwrap_or_default()
+    }
+}
+
+struct Solver<'a> {
+    problem: &'a Transport,
+    solution: Solution,
+    /// The sources that have flow at each sink.
+    users: Vec<Vec<usize>>,
+    prices: Vec<i64>,
+    labels: Vec<Label>,
+}
+
+/// The shortest known path to a sink ends with flow of `source` that leaves the sink `from`, or is new.
+#[derive(Clone, Copy, Default)]
+struct Label {
+    distance: i64,
+    source: usize,
+    from: Option<usize>,
+    is_final: bool,
+}
+
+impl Solver<'_> {
+    /// Dijkstra's search for the sink whose load should grow for one more unit of `source`.
+    fn search(&mut self, source: usize, effort: &mut u64) -> usize {
+        let width = self.prices.len();
+        for (sink, cost) in self.problem.costs_of(source).iter().enumerate() {
+            self.labels[sink] =
+                Label { distance: cost + self.prices[sink], source, from: None, is_final: false };
+        }
+        let (mut least, mut exit) = (ENDLESS, width - 1);
+        while let Some(sink) = self.nearest(least) {
+            self.labels[sink].is_final = true;
+            let distance = self.labels[sink].distance;
+            if let Some((_, cost)) = self.segment(sink)
+                && distance + cost - self.prices[sink] < least
+            {
+                (least, exit) = (distance + cost - self.prices[sink], sink);
+            }
+            if distance < least && *effort > 0 {
+                *effort = effort.saturating_sub((self.users[sink].len() * width) as u64);
+                self.relax(sink);
+            }
+        }
+        for (price, label) in self.prices.iter_mut().zip(&self.labels) {
+            *price += (least - label.distance).max(0);
+        }
+        exit
+    }
+
+    fn nearest(&self, below: i64) -> Option<usize> {
+        let open =
+            self.labels.iter().enumerate().filter(|(_, label)| !label.is_final && label.distance < below);
+        open.min_by_key(|(_, label)| label.distance).map(|(sink, _)| sink)
+    }
+
+    fn relax(&mut self, from: usize) {
+        for &source in &self.users[from] {
+            let costs = self.problem.costs_of(source);
+            let start = self.labels[from].distance - costs[from] - self.prices[from];
+            for ((label, cost), price) in self.labels.iter_mut().zip(costs).zip(&self.prices) {
+                let distance = start + cost + price;
+                if distance < label.distance && *cost < ENDLESS && !label.is_final {
+                    *label = Label { distance, source, from: Some(from), is_final: false };
+                }
+            }
+        }
+    }
+
+    /// Sends as much of `most` as fits along the path to `exit`, and says how much.
+    fn augment(&mut self, exit: usize, most: i64) -> i64 {
+        let room = self.segment(exit).map_or(most, |(to, _)| to - self.solution.loads[exit]);
+        let (width, labels, flows) = (self.prices.len(), &self.labels, &mut self.solution.flows);
+        let path =
+            || std::iter::successors(Some(exit), |sink| labels[*sink].from).map(|sink| (sink, labels[sink]));
+        let movable = path().filter_map(|(_, label)| Some(flows[label.source * width + label.from?]));
+        let amount = movable.fold(most.min(room), i64::min);
+        for (sink, Label { source, from, .. }) in path() {
+            for (sink, change) in [(sink, amount)].into_iter().chain(from.map(|from| (from, -amount))) {
+                let flow = &mut flows[source * width + sink];
+                if *flow == 0 {
+                    self.users[sink].push(source);
+                }
+                *flow += change;
+                if *flow == 0 {
+                    self.users[sink].retain(|user| *user != source);
+                }
+            }
+        }
+        self.solution.loads[exit] += amount;
+        amount
+    }
+
+    /// The first segment of a sink that has room.
+    fn segment(&self, sink: usize) -> Option<(i64, i64)> {
+        self.problem.sinks[sink].iter().copied().find(|(to, _)| self.solution.loads[sink] < *to)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::collection::vec;
+    use proptest::option::weighted;
+    use proptest::prelude::*;
+
+    use super::*;
+
+    proptest! {
+        #[test]
+        fn every_flow_is_feasible_whatever_the_effort(problem in problems(), mut effort in 0..200u64) {
+            let solution = problem.solve(&mut effort);
+            for (source, row) in solution.rows().enumerate() {
+                prop_assert_eq!(row.iter().sum::<i64>(), problem.amounts[source]);
+                prop_assert!((0..5).all(|sink| row[sink] == 0 || (row[sink] > 0 && problem.allows(source, sink))));
+            }
+            for (sink, segments) in problem.sinks.iter().enumerate() {
+                prop_assert_eq!(solution.rows().map(|row| row[sink]).sum::<i64>(), solution.loads[sink]);
+                prop_assert!(solution.loads[sink] <= segments.last().unwrap().0);
+            }
+        }
+
+        /// A flow is optimal exactly when its residual network has no cycle of negative cost.
+        #[test]
+        fn no_cycle_makes_the_flow_cheaper(problem in problems()) {
+            let solution = problem.solve(&mut { u64::MAX });
+            let mut arcs = Vec::new();
+            for (sink, load) in solution.loads.iter().enumerate() {
+                let segments = || problem.sinks[sink].iter();
+                arcs.extend(segments().find(|(to, _)| load < to).map(|(_, cost)| (sink, 5, *cost)));
+                arcs.extend(segments().find(|(to, _)| load <= to && *load > 0).map(|(_, cost)| (5, sink, -cost)));
+                for (source, row) in solution.rows().enumerate() {
+                    let cost = problem.costs_of(source)[sink];
+                    arcs.push((6 + source, sink, cost));
+                    arcs.extend((row[sink] > 0).then_some((sink, 6 + source, -cost)));
+                }
+            }
+            let mut distances = [0; 16];
+            for (from, to, cost) in arcs.repeat(16) {
+                distances[to] = distances[to].min(distances[from] + cost);
+            }
+            prop_assert!(arcs.iter().all(|(from, to, cost)| distances[*to] <= distances[*from] + cost));
+        }
+    }
+
+    fn problems() -> impl Strategy<Value = Transport> {
+        let sources = vec((0..60i64, vec(weighted(0.7, 0..100i64), 4)), 0..10);
+        (vec((0..50i64, 0..30i64, 0..80i64), 4), sources).prop_map(|(sinks, sources)| {
+            let sinks = sinks.into_iter().map(|(free, more, cost)| vec![(free, 0), (free + more, cost)]);
+            let mut problem = Transport::new(sinks, 150);
+            for (amount, costs) in sources {
+                problem.push(amount, costs.into_iter());
+            }
+            problem
+        })
+    }
+}

@@ -1,0 +1,55 @@
+//! When a second copy of a call may be sent: after the 95th percentile of first bytes, for one call in fifty
+//! (Dean and Barroso, "The Tail at Scale", 2013).
+
+use std::collections::VecDeque;
+use std::time::Duration;
+
+use base::Mono;
+
+/// Calls that pay for one hedge.
+const PRICE: u32 = 50;
+
+/// Hedges that can be saved up.
+const SAVED: u32 = 20;
+
+/// First bytes that the percentile is taken of: at least, at most, and how often.
+const FEWEST: usize = 20;
+const MOST: usize = 256;
+const REFRESH: Duration = Duration::from_secs(3);
+
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Hedges {
+    calls: u32,
+    samples: VecDeque<Duration>,
+    delay: Option<Duration>,
+    next_refresh: Mono,
+}
+
+impl Hedges {
+    pub(crate) fn call(&mut self) {
+        self.calls = (self.calls + 1).min(PRICE * SAVED);
+    }
+
+    pub(crate) fn take(&mut self) -> bool {
+        self.calls.checked_sub(PRICE).inspect(|left| self.calls = *left).is_some()
+    }
+
+    pub(crate) const fn delay(&self) -> Option<Duration> {
+        self.delay
+    }
+
+    pub(crate) fn answered(&mut self, after: Duration) {
+        if self.samples.len() == MOST {
+            self.samples.pop_front();
+        }
+        self.samples.push_back(after);
+    }
+
+    pub(crate) fn tick(&mut self, now: Mono) {
+        if now >= self.next_refresh && self.samples.len() >= FEWEST {
+            let mut samples = Vec::from(self.samples.clone());
+            self.delay = Some(*samples.select_nth_unstable(self.samples.len() * 95 / 100).1);
+            self.next_refresh = now + REFRESH;
+        }
+    }
+}

@@ -1,0 +1,27 @@
+//! To which region or provider an edge sends a call, and when it stops and starts trusting one (PLC-2, PLC-6, SEC-2).
+//!
+//! An edge keeps one [`Schedule`], central's plan as it ages, and one [`Router`] for each pool. The router is told load
+//! reports and outcomes, and decides from them and the schedule alone. The words *site*, *pool*, *class* and *work* are
+//! those of [`wire::regions`]. Nothing here does I/O, reads a clock, draws a number or holds a lock.
+//!
+//! Running edges do not use this package yet; the planet simulation does (`docs/planet.md`).
+
+mod call;
+mod choice;
+mod correction;
+mod failover;
+mod hedge;
+mod load;
+mod router;
+mod schedule;
+mod target;
+
+pub use call::{Call, Decision, Preferences, Reason, Refusal};
+pub use failover::Status;
+pub use load::report;
+pub use router::{Actions, Attempt, Options, Router};
+pub use schedule::{Freshness, Schedule};
+pub use target::Profile;
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,132 @@
+//! How long a call will wait in a region, from its last report and what this edge sent there since.
+//!
+//! A report shows up to four *lanes*, each a quarter of the replicas. The edge plays its own calls on them as the region
+//! will, so that it does not herd between reports. What other edges send is unknown: as a report ages, their
+//! calls are taken to be as many as usual, and a little more.
+
+use std::collections::VecDeque;
+use std::time::Duration;
+
+use base::Mono;
+use upstream::{Occupancy, Speed};
+use wire::regions::Load;
+
+const LANES: usize = 4;
+
+/// Own calls are remembered in so many batches of [`BATCH`]: longer than any round trip on Earth.
+const BATCHES: usize = 64;
+const BATCH: Duration = Duration::from_millis(10);
+
+/// After this long without a report any sequence is taken: its sender may have restarted, or lied before.
+const RESTART: Duration = Duration::from_secs(1);
+
+/// An older report says nothing.
+pub(crate) const EXPIRED: Duration = Duration::from_secs(30);
+
+/// The report of a pool's `occupancy` just now.
+#[must_use]
+pub fn report(occupancy: &Occupancy, sequence: u64) -> Load {
+    let count = occupancy.waits.len();
+    let wait = |lane: usize| occupancy.waits.get(lane * count.max(LANES) / LANES).copied().map_or(0, millis);
+    Load {
+        sequence,
+        age_ms: 0,
+        replicas: u32::try_from(count).unwrap_or(u32::MAX),
+        calls: occupancy.calls,
+        waits_ms: std::array::from_fn(wait),
+    }
+}
+
+pub(crate) fn millis(span: Duration) -> u32 {
+    u32::try_from(span.as_millis()).unwrap_or(u32::MAX)
+}
+
+/// One edge's estimate of one pool in one region. Instants are those at which a call leaves the edge.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Estimate {
+    last: Option<(Load, Mono)>,
+    /// Calls that left later are not in the report.
+    cut: Mono,
+    /// From when on a call finds each lane free.
+    lanes: [Mono; LANES],
+    /// When, how many calls, how much prefill.
+    sent: VecDeque<(Mono, u32, Duration)>,
+    own_calls: u32,
+    /// Those of other edges: in the last report, and on average.
+    other_calls: u32,
+    usual_calls: f64,
+}
+
+impl Estimate {
+    /// Takes a report unless it was overtaken, and says so.
+    pub(crate) fn update(&mut self, load: Load, rtt: Duration, now: Mono) -> bool {
+        if self.last.is_some_and(|(last, at)| load.sequence <= last.sequence && now < at + RESTART) {
+            return false;
+        }
+        self.last = Some((load, now));
+        self.cut = Mono::ZERO + now.since(Mono::ZERO + rtt + Duration::from_millis(load.age_ms.into()));
+        self.lanes = load.waits_ms.map(|wait| self.cut + Duration::from_millis(wait.into()));
+        let mut seen = self.own_calls;
+        for (at, calls, prefill) in
+            self.sent.iter().skip(self.sent.partition_point(|(at, ..)| *at <= self.cut))
+        {
+            seen = seen.saturating_sub(*calls);
+            occupy(&mut self.lanes, load.replicas, *prefill, *at);
+        }
+        self.other_calls = load.calls.saturating_sub(seen);
+        self.usual_calls += (f64::from(self.other_calls) - self.usual_calls) / 4.0;
+        true
+    }
+
+    pub(crate) fn begin(&mut self, prefill: Duration, now: Mono) {
+        self.own_calls = self.own_calls.saturating_add(1);
+        occupy(&mut self.lanes, self.last.map_or(0, |(load, _)| load.replicas), prefill, now);
+        if let Some((_, calls, sum)) = self.sent.back_mut().filter(|(at, ..)| now < *at + BATCH) {
+            (*calls, *sum) = (calls.saturating_add(1), sum.saturating_add(prefill));
+            return;
+        }
+        if self.sent.len() == BATCHES {
+            self.sent.pop_front();
+        }
+        self.sent.push_back((now, 1, prefill));
+    }
+
+    pub(crate) const fn end(&mut self) {
+        self.own_calls = self.own_calls.saturating_sub(1);
+    }
+
+    /// How old the report will be when a call that leaves now arrives; `None` without one, as of a provider.
+    pub(crate) fn age(&self, now: Mono) -> Option<Duration> {
+        self.last.map(|_| now.since(self.cut))
+    }
+
+    #[expect(
+        clippy::cast_possible_truncation,
+        clippy::cast_sign_loss,
+        reason = "a count of calls, saturating"
+    )]
+    pub(crate) fn wait(&self, speed: &Speed, placed: u32, now: Mono) -> Duration {
+        let Some((load, _)) = self.last else { return Duration::ZERO };
+        let age = now.since(self.cut);
+        if age >= EXPIRED {
+            return speed.slot_wait(self.own_calls, placed);
+        }
+        let lane = self
+            .lanes
+            .iter()
+            .take(load.replicas as usize)
+            .min()
+            .map_or(Duration::ZERO, |free| free.since(now));
+        let replaced = (age.as_secs_f64() * 1e3 / f64::from(speed.call_ms.max(1))).min(1.0);
+        // Two standard deviations, were their calls a Poisson process.
+        let likely = self.usual_calls + 2.0 * self.usual_calls.sqrt();
+        let others = f64::from(self.other_calls) * (1.0 - replaced) + likely * replaced;
+        lane.max(speed.slot_wait(self.own_calls.saturating_add(others.round() as u32), load.replicas))
+    }
+}
+
+fn occupy(lanes: &mut [Mono; LANES], replicas: u32, prefill: Duration, at: Mono) {
+    if let Some(free) = lanes.iter_mut().take(replicas as usize).min() {
+        *free = at.max(*free) + prefill / replicas * replicas.min(4);
+    }
+}

@@ -1,0 +1,135 @@
+//! All that an edge knows of one pool at one site, and what a call would cost there, in seconds.
+
+use std::time::Duration;
+
+use base::{Mono, NanoUsd, Rates, Tokens, Usage};
+use upstream::{Outcome, Speed};
+use wire::regions::Site;
+
+use crate::correction::Correction;
+use crate::failover::{Event, Failover};
+use crate::load::Estimate;
+use crate::{Call, Decision, Reason};
+
+/// Seconds of round trip over which a site's pull falls to 1/e.
+const NEAR: f64 = 0.060;
+
+/// Prefill that a cache spares counts so many times more, for the calls that would wait behind it.
+const SPARED: f64 = 4.0;
+
+/// A site is suspect whose slowdown is above this for [`SLOW_FOR`].
+const SLOW: f64 = 3.0;
+const SLOW_FOR: Duration = Duration::from_secs(2);
+
+/// What configuration and the link say of a pool at a site.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Profile {
+    /// The round trip from this edge.
+    pub rtt: Duration,
+    /// Replicas placed there; of a provider, as many as would serve its rate limit.
+    pub replicas: u32,
+    /// Of one of them.
+    pub speed: Speed,
+    /// The longest input it takes.
+    pub context: Tokens,
+    /// What a provider charges; `None` for a region of the mesh.
+    pub rates: Option<Rates>,
+    /// What the traffic of a million tokens costs.
+    pub egress: NanoUsd,
+}
+
+impl Profile {
+    /// After how long a site that has not acknowledged a call or a probe is unreachable.
+    #[must_use]
+    pub fn connect_timeout(&self) -> Duration {
+        self.rtt.saturating_mul(3).max(Duration::from_millis(250))
+    }
+
+    /// Its weight in a draw by proximity; above 0.
+    fn pull(&self) -> f64 {
+        f64::from(self.replicas.max(1)) * (-self.rtt.as_secs_f64().min(2.0) / NEAR).exp()
+    }
+}
+
+#[derive(Clone, Debug)]
+pub(crate) struct Target {
+    pub(crate) site: Site,
+    pub(crate) profile: Profile,
+    pub(crate) pull: f64,
+    pub(crate) load: Estimate,
+    pub(crate) correction: Correction,
+    pub(crate) failover: Failover,
+    /// When the next report is overdue. Silence is doubted once: a site that then answers needs no reports to serve.
+    pub(crate) silent_at: Option<Mono>,
+    /// Whether it is, and nothing was answered since.
+    pub(crate) is_silent: bool,
+    /// Until when it asked to be left alone.
+    pub(crate) paced_until: Mono,
+    slow_since: Option<Mono>,
+}
+
+/// A possible decision and its cost.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Bid {
+    pub(crate) decision: Decision,
+    pub(crate) cost: f64,
+}
+
+impl Target {
+    pub(crate) fn new(site: Site, profile: Profile, slow: Duration) -> Self {
+        Self {
+            site,
+            profile,
+            pull: profile.pull(),
+            load: Estimate::default(),
+            correction: Correction::default(),
+            failover: Failover::new(slow),
+            silent_at: None,
+            is_silent: false,
+            paced_until: Mono::ZERO,
+            slow_since: None,
+        }
+    }
+
+    pub(crate) fn set_profile(&mut self, profile: Profile) {
+        (self.profile, self.pull) = (profile, profile.pull());
+    }
+
+    pub(crate) fn bid(&self, call: &Call, cached: Tokens, reason: Reason, now: Mono) -> Bid {
+        let Profile { rtt, speed, rates, egress, .. } = &self.profile;
+        let factor = self.correction.factor(now);
+        let prefill = speed.prefill(call.input, cached);
+        let nominal = self.load.wait(speed, self.profile.replicas, now).saturating_add(prefill);
+        let first_byte = rtt.as_secs_f64() + factor * nominal.as_secs_f64();
+        let decode = call.output.0 as f64 * f64::from(speed.decode_us) / 1e6;
+        let usage = Usage { cached_input: cached, ..Usage::of_text(call.input, call.output) };
+        let price = rates.as_ref().map_or(0.0, |rates| rates.cost(&usage).0 as f64);
+        let traffic = call.input.saturating_add(call.output).0 as f64 * egress.0 as f64 / 1e6;
+        let spared = speed.prefill(call.input, Tokens(0)).saturating_sub(prefill).as_secs_f64();
+        let cost = first_byte - SPARED * spared
+            + self.correction.penalty(now)
+            + decode / call.preferences.decode.as_secs_f64().max(1e-3)
+            + (price + traffic) / call.preferences.money.0.max(1) as f64;
+        let first_byte = Duration::try_from_secs_f64(first_byte).unwrap_or(Duration::MAX);
+        Bid { decision: Decision { site: self.site, reason, first_byte, nominal, prefill }, cost }
+    }
+
+    /// Of a site that has fallen silent, one failure of transport is proof enough.
+    pub(crate) fn record(&mut self, outcome: Outcome, began: Mono, now: Mono, draw: u64) {
+        self.failover.handle(Event::Outcome(outcome, began), now, draw);
+        self.is_silent &= outcome == Outcome::Unreachable;
+        if self.is_silent {
+            self.failover.handle(Event::Condemned, now, draw);
+        }
+    }
+
+    pub(crate) fn tick(&mut self, now: Mono, draw: u64) {
+        self.slow_since = (self.correction.slowdown(now) > SLOW).then(|| self.slow_since.unwrap_or(now));
+        let is_silent = self.silent_at.take_if(|at| now >= *at).is_some();
+        self.is_silent |= is_silent;
+        if is_silent || self.slow_since.is_some_and(|since| now >= since + SLOW_FOR) {
+            self.failover.handle(Event::Doubt, now, draw);
+        }
+        self.failover.handle(Event::Tick, now, draw);
+    }
+}

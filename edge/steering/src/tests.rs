@@ -1,0 +1,291 @@
+use std::time::Duration;
+
+use base::{Mono, NanoUsd, Priority, Rates, Tokens, WallMs};
+use fastrand::Rng;
+use proptest::prelude::*;
+use upstream::{Outcome, Speed};
+use wire::regions::{ClassId, Load, Order, OrderKind, Row, Site, Sites, Table};
+
+use super::*;
+
+const GOOD: Outcome = Outcome::Answered(Duration::from_millis(100));
+
+/// REQ PLC-2
+#[test]
+fn calls_stay_near_until_a_report_shows_a_queue_and_an_overtaken_report_is_ignored() {
+    let mut edge = Edge::new();
+    assert!(edge.percent(0) >= 98);
+    edge.router.hear(
+        site(0),
+        Load { sequence: 2, replicas: 4, waits_ms: [900; 4], ..Load::default() },
+        edge.now,
+        0,
+    );
+    edge.router.hear(site(0), Load { sequence: 1, replicas: 4, ..Load::default() }, edge.now, 0);
+    assert_eq!(edge.percent(0), 0);
+}
+
+#[test]
+fn a_decision_allocates_nothing() {
+    let mut edge = Edge::new();
+    edge.fail(0, Outcome::Unreachable);
+    assert_eq!(allocation_counter::measure(|| assert_eq!(edge.percent(0), 0)).count_total, 0);
+}
+
+/// REQ RTE-6
+#[test]
+fn a_tenant_weighs_price_against_time() {
+    let mut edge = Edge::new();
+    let provider =
+        Profile { rates: Some(Rates { call: NanoUsd(100_000), ..Rates::default() }), ..profile(0) };
+    edge.router.configure(&[(site(0), provider), (site(1), profile(1))].into());
+    assert!(edge.percent(0) >= 98);
+    edge.call.preferences.money = NanoUsd(0);
+    assert_eq!(edge.percent(0), 0);
+}
+
+/// REQ PLC-6
+#[test]
+fn a_lost_site_is_evacuated_once_replaced_by_its_backup_and_returns_by_a_ramp() {
+    let mut edge = Edge::new();
+    edge.fail(0, Outcome::Unreachable);
+    assert_eq!(
+        [(); 2].map(|()| edge.router.tick(&edge.schedule, edge.now, 0).evacuate),
+        [Sites(1), Sites::NONE]
+    );
+    assert!(edge.percent(3) >= 98);
+    edge.pass(10);
+    assert!((7..13).contains(&edge.percent(0)));
+    edge.pass(30);
+    assert!((48..60).contains(&edge.percent(0)));
+    edge.pass(30);
+    assert_eq!(edge.router.status(site(0)), Some(Status::Up));
+}
+
+#[test]
+fn a_flapping_site_is_held_for_ten_minutes_except_for_calls_that_have_no_other() {
+    let mut edge = Edge::new();
+    for _ in 0..3 {
+        edge.fail(0, Outcome::Unreachable);
+        edge.pass(30);
+    }
+    edge.pass(560);
+    assert_eq!(edge.percent(0), 0);
+    edge.call.allowed = Sites(1);
+    assert_eq!(edge.percent(0), 100);
+    edge.pass(20);
+    assert_eq!(edge.router.status(site(0)), Some(Status::Ramping));
+}
+
+#[test]
+fn in_a_panic_reachable_sites_serve_batch_yields_and_nobody_is_accused() {
+    let mut edge = Edge::new();
+    edge.fail(0, Outcome::Failed);
+    edge.fail(1, Outcome::Unreachable);
+    edge.fail(2, Outcome::Unreachable);
+    assert!(edge.percent(0) >= 98 && edge.percent(1) == 0);
+    assert!(edge.router.suspects_itself() && edge.router.report(edge.now).down.is_empty());
+    edge.call.priority = Priority::Batch;
+    assert_eq!(edge.decide(), Err(Refusal::Shed));
+}
+
+#[test]
+fn a_refusal_names_its_reason() {
+    let mut edge = Edge::new();
+    edge.fail(0, Outcome::Unreachable);
+    let refusal = |call| edge.router.decide(&call, &edge.schedule, edge.now, 0).unwrap_err();
+    assert_eq!(refusal(Call { allowed: Sites(1), ..edge.call }), Refusal::Down);
+    assert_eq!(refusal(Call { allowed: Sites(1 << 9), ..edge.call }), Refusal::NotAllowed);
+    assert_eq!(refusal(Call { input: Tokens(u64::MAX), ..edge.call }), Refusal::TooLong);
+    assert_eq!(refusal(Call { tried: Sites::ALL, ..edge.call }), Refusal::Exhausted);
+}
+
+#[test]
+fn a_drain_ends_without_central_even_if_it_claims_not_to() {
+    let mut edge = Edge::new();
+    let order =
+        Order { kind: OrderKind::Drain, from: WallMs::default(), until: WallMs::from_millis(u64::MAX) };
+    edge.publish(|table| table.orders = [(site(0), order)].into());
+    edge.pass(15);
+    assert!((45..55).contains(&edge.percent(0)));
+    edge.pass(60);
+    assert_eq!(edge.percent(0), 0);
+    edge.now = edge.now + Order::LONGEST;
+    assert!(edge.percent(0) > 90);
+}
+
+#[test]
+fn a_plan_is_held_then_fades_and_is_never_replaced_by_an_older() {
+    let Edge { mut schedule, now, .. } = Edge::new();
+    let later = [14, 120, 360, 9_000].map(|seconds| now + Duration::from_secs(seconds));
+    assert_eq!(
+        later.map(|at| schedule.freshness(at)),
+        [Freshness::Fresh, Freshness::Held, Freshness::Fading(0.5), Freshness::Fading(1.0)]
+    );
+    assert!(!schedule.install(Table::default(), Duration::ZERO, later[3]));
+    schedule.confirm(schedule.table().stamp, later[3]);
+    assert_eq!(schedule.freshness(later[3]), Freshness::Fresh);
+}
+
+#[test]
+fn one_call_in_fifty_is_hedged() {
+    let Edge { mut router, schedule, call, now, .. } = Edge::new();
+    let hedges = (0..1_000).filter_map(|drawn| {
+        router.arrive(&call);
+        router.hedge(&call, &schedule, now, drawn)
+    });
+    assert_eq!(hedges.count(), 20);
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig::with_cases(128))]
+
+    /// REQ SEC-2
+    #[test]
+    fn nothing_that_happens_relaxes_residency(steps in steps(), allowed in 0..32u64, tried in 0..4u64) {
+        let mut edge = Edge::new();
+        for step in steps {
+            edge.suffer(step);
+            let (call, drawn) = (Call { allowed: Sites(allowed), tried: Sites(tried), ..edge.call }, edge.rng.u128(..));
+            (0..50).for_each(|_| edge.router.arrive(&call));
+            let hedge = edge.router.hedge(&call, &edge.schedule, edge.now, drawn);
+            for decision in edge.router.decide(&call, &edge.schedule, edge.now, drawn).into_iter().chain(hedge) {
+                prop_assert!((call.allowed - call.tried).contains(decision.site));
+                prop_assert_ne!(edge.router.status(decision.site), Some(Status::Latched));
+            }
+        }
+    }
+
+    #[test]
+    fn every_site_that_answers_again_comes_back(steps in steps()) {
+        let mut edge = Edge::new();
+        steps.into_iter().for_each(|step| edge.suffer(step));
+        (0..4).for_each(|index| edge.router.set_latched(site(index), false, edge.now));
+        edge.pass(1_800);
+        prop_assert!((0..4).all(|index| edge.router.status(site(index)) == Some(Status::Up)));
+    }
+}
+
+fn steps() -> impl Strategy<Value = Vec<(u8, usize, u32)>> {
+    prop::collection::vec((0..9u8, 0..5usize, prop_oneof![0..3u32, 0..30_000u32, Just(u32::MAX)]), 0..60)
+}
+
+/// Four sites: the own, and three that are alike. The plan names the own, and the last as its backup.
+struct Edge {
+    router: Router,
+    schedule: Schedule,
+    call: Call,
+    now: Mono,
+    rng: Rng,
+}
+
+impl Edge {
+    fn new() -> Self {
+        let (now, call) = (Mono::ZERO, Call::new(ClassId(0), Sites::ALL, Tokens(1_000), Tokens(200)));
+        let mut edge = Self {
+            router: Router::new(Options::default(), now),
+            schedule: Schedule::default(),
+            call,
+            now,
+            rng: Rng::with_seed(1),
+        };
+        edge.router.configure(&(0..4).map(|index| (site(index), profile(index))).collect());
+        let row =
+            Row { weights: vec![(site(0), 1_000)], backups: [(site(0), vec![(site(3), 1_000)])].into() };
+        edge.publish(|table| table.rows = [(ClassId(0), row)].into());
+        edge
+    }
+
+    fn publish(&mut self, change: impl FnOnce(&mut Table)) {
+        let mut table = self.schedule.table().clone();
+        table.stamp.revision.0 += 1;
+        change(&mut table);
+        assert!(self.schedule.install(table, Duration::ZERO, self.now));
+    }
+
+    fn decide(&mut self) -> Result<Decision, Refusal> {
+        self.router.decide(&self.call, &self.schedule, self.now, self.rng.u128(..))
+    }
+
+    fn percent(&mut self, index: usize) -> usize {
+        (0..2_000).filter(|_| self.decide().unwrap().site == site(index)).count().div_ceil(20)
+    }
+
+    fn fail(&mut self, index: usize, outcome: Outcome) {
+        (0..3).for_each(|_| self.router.probed(site(index), outcome, self.now, self.now, 0));
+    }
+
+    /// Every probe is answered meanwhile.
+    fn pass(&mut self, seconds: u32) {
+        for _ in 0..seconds {
+            self.now = self.now + Duration::from_secs(1);
+            for site in self.router.tick(&self.schedule, self.now, 0).probe.iter() {
+                self.router.probed(site, GOOD, self.now, self.now, 0);
+            }
+        }
+    }
+
+    /// Failures, lost probes, and reports, plans and calls that make no sense.
+    fn suffer(&mut self, (kind, index, n): (u8, usize, u32)) {
+        let (site, span, huge) = (site(index), Duration::from_millis(n.into()), u64::from(n).pow(2));
+        match kind {
+            0 => self.fail(index, Outcome::Unreachable),
+            1 => self.fail(index, Outcome::Failed),
+            2 => {
+                let load = Load {
+                    sequence: huge,
+                    age_ms: n * self.rng.u32(..2),
+                    replicas: n >> self.rng.u8(..32),
+                    calls: n,
+                    waits_ms: [n; 4],
+                };
+                self.router.hear(site, load, self.now, huge);
+            }
+            3 => self.publish(|table| {
+                table.down = Sites(huge);
+                table.rows.insert(
+                    ClassId(0),
+                    Row { weights: vec![(site, n.try_into().unwrap_or(u16::MAX))], ..Row::default() },
+                );
+                table.orders.insert(
+                    site,
+                    Order {
+                        kind: OrderKind::Drain,
+                        from: WallMs::default(),
+                        until: WallMs::from_millis(huge),
+                    },
+                );
+            }),
+            4 => self.router.set_latched(site, n % 2 == 0, self.now),
+            5 => self.router.pace(site, span, self.now),
+            6 => self.pass(n % 20),
+            7 => self.now = self.now + span,
+            _ => {
+                self.call = Call { input: Tokens(huge), output: Tokens(huge), session: Some(1), ..self.call };
+                if let Ok(decision) = self.decide() {
+                    let mut attempt = self.router.begin(&self.call, decision, self.now);
+                    self.router.record(&mut attempt, Outcome::Answered(span), self.now, 0);
+                    self.router.end(attempt, self.now);
+                }
+            }
+        }
+        self.router.tick(&self.schedule, self.now, huge);
+    }
+}
+
+fn profile(index: usize) -> Profile {
+    let speed = Speed {
+        prefill_us: 35_000,
+        token_ns: 55_000,
+        square_ps: 5_500,
+        decode_us: 30_000,
+        slots: 64,
+        call_ms: 10_000,
+    };
+    let rtt = Duration::from_millis(if index == 0 { 2 } else { 80 });
+    Profile { rtt, replicas: 4, speed, context: Tokens(u64::MAX - 1), rates: None, egress: NanoUsd(0) }
+}
+
+fn site(index: usize) -> Site {
+    Site::new(index).unwrap()
+}

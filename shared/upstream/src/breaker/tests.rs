@@ -1,0 +1,83 @@
+use proptest::prelude::*;
+
+use super::*;
+use crate::Outcome::{Failed, TimedOut, Unreachable};
+
+const GOOD: Outcome = Outcome::Answered(Duration::from_millis(100));
+
+/// REQ RES-1
+#[test]
+fn each_rule_trips_on_its_own_pattern() {
+    let trip = |pattern: &[Outcome], gap_ms: u64| {
+        let mut window = Window::new(Duration::MAX);
+        (0..2_000)
+            .zip(pattern.iter().cycle())
+            .find_map(|(call, outcome)| window.record(*outcome, at(call * gap_ms)))
+    };
+    assert_eq!(trip(&[Unreachable], 15_000), Some(Trip::Consecutive));
+    assert_eq!(trip(&[Unreachable, Unreachable, GOOD], 500), Some(Trip::FailureShare));
+    assert_eq!(trip(&[GOOD, Failed], 200), Some(Trip::Burst));
+    assert_eq!(trip(&[GOOD, GOOD, TimedOut], 500), Some(Trip::Timeouts));
+    assert_eq!(trip(&[GOOD, GOOD, Failed], 200), None);
+    assert_eq!(trip(&[&[GOOD; 99][..], &[Failed]].concat(), 1), None);
+}
+
+/// REQ RES-5
+#[test]
+fn only_a_probe_closes_it_and_calls_return_from_a_tenth_doubling() {
+    let mut breaker = Breaker::new(BreakerOptions::default(), at(0));
+    let early = breaker.pass();
+    breaker.open(Trip::Broken, at(0), 0);
+    breaker.record(early, GOOD, at(100), 0);
+    assert_eq!((breaker.tripped(), breaker.take_probe(at(100))), (Some(Trip::Broken), false));
+    assert!(breaker.take_probe(at(1_000)));
+    breaker.record(breaker.pass(), GOOD, at(1_000), 0);
+    assert_eq!(
+        [1, 3, 5, 7, 9].map(|second| breaker.share(at(second * 1_000)).to_string()),
+        ["0.1", "0.2", "0.4", "0.8", "1"]
+    );
+}
+
+/// REQ RES-7
+#[test]
+fn two_minutes_of_failure_latch_it_until_a_human_resets_it() {
+    let mut breaker = Breaker::new(
+        BreakerOptions { latch_after: Some(Duration::from_secs(120)), ..BreakerOptions::default() },
+        at(0),
+    );
+    (0..130).for_each(|second| breaker.record(breaker.pass(), Failed, at(second * 1_000), 0));
+    breaker.record(breaker.pass(), GOOD, at(900_000), 0);
+    assert!(breaker.is_latched() && !breaker.take_probe(at(900_000)));
+    breaker.reset(at(900_000));
+    assert!(breaker.share(at(900_000)) > 0.0);
+}
+
+proptest! {
+    /// Whatever was lost or came late before, and however many probes overtake the one that is answered.
+    #[test]
+    fn half_open_is_never_stuck(steps in prop::collection::vec((0..5usize, 0..3_000u64, any::<u64>()), 0..60), takes in 0..60u64) {
+        let (mut breaker, mut now, mut passes) = (Breaker::new(BreakerOptions::default(), at(0)), 0, Vec::new());
+        for (kind, gap, draw) in steps {
+            now += gap;
+            breaker.take_probe(at(now));
+            passes.push(breaker.pass());
+            if let Some(outcome) = [GOOD, Failed, TimedOut, Unreachable].get(kind) {
+                let pass = passes.remove(if draw % 4 == 0 { 0 } else { passes.len() - 1 });
+                breaker.record(pass, *outcome, at(now), draw);
+            }
+        }
+        now += 30_000;
+        prop_assert!(breaker.take_probe(at(now)));
+        let pass = breaker.pass();
+        for _ in 0..takes {
+            now += 1_000;
+            breaker.take_probe(at(now));
+        }
+        breaker.record(pass, GOOD, at(now), 0);
+        prop_assert!(breaker.share(at(now + 8_000)) >= 1.0);
+    }
+}
+
+fn at(ms: u64) -> Mono {
+    Mono::ZERO + Duration::from_millis(ms)
+}

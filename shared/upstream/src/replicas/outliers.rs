@@ -1,0 +1,34 @@
+//! Which replica is removed for being slow (RES-1).
+//!
+//! A slow replica still serves, and removing it loads the others. So at most a third are out, and none is removed
+//! when most are slow: that is overload.
+
+use base::Mono;
+
+use super::Replica;
+use crate::{Trip, Window};
+
+/// Outcomes in its window before a replica is compared with its peers.
+const ENOUGH: u64 = 5;
+
+pub(super) fn find(members: &[Replica], now: Mono) -> Option<(usize, Trip)> {
+    let serving = || members.iter().enumerate().filter(|(_, member)| member.is_in(now));
+    let (count, out) =
+        (serving().count(), members.iter().filter_map(|member| member.breaker.tripped()).count());
+    if (out + 1) * 3 > count + out {
+        return None;
+    }
+    let (index, worst) = serving().max_by(|(_, a), (_, b)| a.slowdown.total_cmp(&b.slowdown))?;
+    let peers = || serving().filter(|(other, _)| *other != index).map(|(_, member)| member);
+    let mean = peers().map(|peer| peer.slowdown).sum::<f64>() / (count - 1) as f64;
+    let variance = peers().map(|peer| (peer.slowdown - mean).powi(2)).sum::<f64>() / (count - 1) as f64;
+    // Peers that are much alike must not make an outlier of a small difference.
+    let deviation = variance.sqrt().max(mean / 2.0);
+    let window = worst.breaker.window();
+    if worst.slowdown > mean + 3.0 * deviation && window.counts(Window::SPAN, now).calls >= ENOUGH {
+        return Some((index, Trip::Outlier));
+    }
+    let late_peers =
+        || peers().filter(|peer| peer.breaker.window().counts(Window::SPAN, now).late > 0).count();
+    (window.is_slow(now) && late_peers() * 3 < count).then_some((index, Trip::Slow))
+}

@@ -1,0 +1,70 @@
+use super::*;
+use crate::Trip;
+
+const NOW: Mono = Mono::ZERO;
+
+/// REQ RTE-7
+#[test]
+fn tokens_in_flight_count_rather_than_calls() {
+    let mut replicas = replicas(2);
+    assert_eq!([900, 100, 100, 100].map(|input| take(&mut replicas, input, None).replica()), [0, 1, 1, 1]);
+    replicas.set_foreign([(0, Duration::ZERO), (1, Duration::from_secs(1))]);
+    assert_eq!(take(&mut replicas, 100, None).replica(), 0);
+}
+
+#[test]
+fn a_session_stays_until_its_replica_is_saturated() {
+    let mut replicas = replicas(2);
+    assert_eq!([500, 510].map(|input| take(&mut replicas, input, Some(7)).replica()), [0, 0]);
+    replicas.set_foreign([(1, Duration::from_secs(2))]);
+    assert_eq!(take(&mut replicas, 520, Some(7)).replica(), 1);
+}
+
+#[test]
+fn an_idle_newcomer_starts_with_a_tenth_and_nothing_stays_counted() {
+    let mut replicas = replicas(2);
+    replicas.breaker(1).unwrap().reset(NOW);
+    replicas.set_foreign([(1, Duration::from_secs(9))]);
+    let seats: Vec<_> =
+        (0..1_000).map(|draw| replicas.take(Tokens(1), None, |_| true, NOW, draw).unwrap()).collect();
+    assert_eq!(seats.iter().filter(|seat| seat.replica() == 1).count(), 100);
+    seats.into_iter().for_each(|seat| replicas.end(seat));
+    assert!(replicas.in_flight().all(|left| left == (0, Duration::ZERO)));
+}
+
+/// REQ RES-1
+#[test]
+fn one_slow_replica_is_removed_but_overload_removes_none() {
+    let trips = |input, times_ms: [u64; 3]| {
+        let mut replicas = replicas(3);
+        for (index, ms) in times_ms.into_iter().enumerate().cycle().take(60) {
+            let mut seat = replicas.take(Tokens(input), None, |other| other == index, NOW, 0).unwrap();
+            replicas.record(&mut seat, Outcome::Answered(Duration::from_millis(ms)), NOW, 0);
+            replicas.end(seat);
+        }
+        replicas.tick(NOW, 0);
+        [0, 1, 2].map(|index| replicas.breaker(index).unwrap().tripped())
+    };
+    assert_eq!(trips(100, [100, 500, 110]), [None, Some(Trip::Outlier), None]);
+    assert_eq!(trips(2_000, [2_000, 2_000, 3_500]), [None, None, Some(Trip::Slow)]);
+    assert_eq!(trips(2_000, [4_000, 5_000, 6_000]), [None; 3]);
+}
+
+fn take(replicas: &mut Replicas, input: u64, session: Option<u64>) -> Seat {
+    replicas.take(Tokens(input), session, |_| true, NOW, 0).unwrap()
+}
+
+/// A token takes a millisecond.
+fn replicas(count: usize) -> Replicas {
+    let speed = Speed {
+        prefill_us: 0,
+        token_ns: 1_000_000,
+        square_ps: 0,
+        decode_us: 0,
+        slots: 1_000,
+        call_ms: 1_000,
+    };
+    let mut replicas = Replicas::new(speed, Duration::from_millis(750), 16);
+    (0..count).for_each(|_| replicas.push(BreakerOptions::default(), NOW));
+    replicas
+}

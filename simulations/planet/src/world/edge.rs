@@ -1,0 +1,298 @@
+//! An edge: the shell around a [`Router`] or a baseline. All policies retry by the rules of running edges.
+
+use std::time::Duration;
+
+use base::{Code, Mono, NanoUsd, Rates, Tokens};
+use edge_core::retry::{Budget, Failed, Next, Tries};
+use steering::{Attempt, Call, Decision, Options, Profile, Router, Schedule, Status};
+use upstream::Outcome;
+use wire::regions::{ClassId, Sites};
+
+use super::{Event, Reply, World};
+use crate::baselines::{Balancer, Place, Report};
+use crate::fault::{CENTRAL, Fault, STRUCK};
+use crate::policy::Policy;
+use crate::setup::{GROUP, Planet, site};
+use crate::workload::session;
+
+/// Four bytes a token at two cents a GB, AWS's usual price between regions.
+const EGRESS: NanoUsd = NanoUsd(80_000);
+
+/// What the provider asks for a million tokens.
+const PRICE: NanoUsd = NanoUsd(1_000_000_000);
+
+pub(super) struct Edge<'a> {
+    pub(super) router: Router,
+    pub(super) schedule: Schedule,
+    balancer: Balancer<'a>,
+    retries: Budget,
+}
+
+/// An attempt of a call, or a probe.
+pub(super) struct Flight {
+    pub(super) edge: usize,
+    pub(super) place: Place,
+    pub(super) request: Option<usize>,
+    pub(super) began: Mono,
+    attempt: Option<Attempt>,
+    is_streaming: bool,
+}
+
+#[derive(Default)]
+pub(super) struct Progress {
+    tries: Tries,
+    tried: Sites,
+    flights: Vec<u64>,
+}
+
+impl<'a> Edge<'a> {
+    pub(super) fn new(planet: &'a Planet<'a>, edge: usize) -> Self {
+        let (setup, now) = (planet.setup, planet.setup.span().start);
+        let options = Options {
+            report_period: setup.report_period(),
+            slow: setup.workload.slow(),
+            ..Options::default()
+        };
+        let mut router = Router::new(options, now);
+        router.configure(
+            &planet.regions().map(|region| (site(region), profile(planet, edge, region))).collect(),
+        );
+        Self {
+            router,
+            schedule: Schedule::default(),
+            balancer: Balancer::new(planet, edge),
+            retries: Budget::new(now),
+        }
+    }
+}
+
+pub(super) fn profile(planet: &Planet<'_>, edge: usize, region: usize) -> Profile {
+    Profile {
+        rtt: planet.rtt(edge, region),
+        replicas: planet.replicas[region] as u32,
+        speed: planet.speed,
+        context: Tokens(131_072),
+        rates: planet.is_provider(region).then(|| Rates { input: PRICE, output: PRICE, ..Rates::default() }),
+        egress: if edge == region { NanoUsd(0) } else { EGRESS },
+    }
+}
+
+impl World<'_> {
+    pub(super) fn call(&mut self, request: usize) {
+        let call = self.describe(request);
+        let edge = &mut self.edges[self.requests[request].origin];
+        edge.router.arrive(&call);
+        edge.retries.call();
+        self.attempt(request);
+    }
+
+    pub(super) fn reply(&mut self, id: u64, reply: Reply) {
+        let Some(flight) = self.flights.get_mut(&id) else { return };
+        match reply {
+            Reply::FirstByte => {
+                flight.is_streaming = true;
+                let (request, is_remote, after) =
+                    (flight.request, flight.edge != flight.place.0, self.now.since(flight.began));
+                self.record(id, Outcome::Answered(after));
+                let Some(request) = request else { return };
+                self.figures.answered(request, is_remote, self.now);
+                let losers = self.waiting.remove(&request).into_iter().flat_map(|progress| progress.flights);
+                losers.filter(|other| *other != id).for_each(|other| self.abandon(other));
+            }
+            Reply::Done => drop(self.land(id)),
+            _ if flight.is_streaming => {
+                self.figures.cut += u32::from(flight.request.is_some());
+                self.land(id);
+            }
+            Reply::RateLimited if self.policy.is_ours() => {
+                self.edges[flight.edge].router.pace(site(flight.place.0), Duration::from_secs(1), self.now);
+                self.retry(id, Code::UpstreamRateLimited);
+            }
+            Reply::Error | Reply::RateLimited => {
+                self.record(id, Outcome::Failed);
+                self.retry(id, Code::UpstreamError);
+            }
+            Reply::Unreachable => {
+                self.record(id, Outcome::Unreachable);
+                self.retry(id, Code::MeshUnreachable);
+            }
+        }
+    }
+
+    pub(super) fn hedge(&mut self, id: u64) {
+        let Some(request) = self.waits_alone(id) else { return };
+        let call = self.describe(request);
+        let edge = &mut self.edges[self.requests[request].origin];
+        if let Some(decision) = edge.router.hedge(&call, &edge.schedule, self.now, self.rng.u128(..)) {
+            self.figures.hedges += 1;
+            self.follow(request, &call, decision);
+        }
+    }
+
+    /// A call that waited too long moves if it may, and if another site promises an answer in less time than that.
+    pub(super) fn lose_patience(&mut self, id: u64) {
+        let Some(request) = self.waits_alone(id) else { return };
+        let (call, waited) = (self.describe(request), self.now.since(self.flights[&id].began));
+        let edge = &self.edges[self.requests[request].origin];
+        if let Ok(decision) = edge.router.decide(&call, &edge.schedule, self.now, self.rng.u128(..))
+            && decision.first_byte < waited
+            && self.may_retry(request, Code::UpstreamTimeout)
+        {
+            self.record(id, Outcome::TimedOut);
+            self.abandon(id);
+            self.follow(request, &call, decision);
+        }
+    }
+
+    pub(super) fn hear(&mut self, edge: usize, region: usize, report: &Report) {
+        if self.policy.is_ours() {
+            self.edges[edge].router.hear(site(region), report.load, self.now, self.rng.u64(..));
+        } else {
+            self.edges[edge].balancer.hear(region, report, self.now);
+        }
+    }
+
+    pub(super) fn tick_edge(&mut self, edge: usize, reports: bool) {
+        let Edge { router, schedule, .. } = &mut self.edges[edge];
+        let actions = router.tick(schedule, self.now, self.rng.u64(..));
+        if self.fault != Fault::None && router.status(site(STRUCK)) == Some(Status::Down) {
+            self.figures.detected.entry(edge).or_insert(self.now);
+        }
+        if let Some(report) =
+            reports.then(|| router.report(self.now)).filter(|_| self.fault.has_central(edge))
+        {
+            let demand = Event::Demand(edge, schedule.table().stamp, Box::new(report));
+            self.send(edge, CENTRAL, demand);
+        }
+        for site in actions.probe.iter() {
+            self.launch(edge, (site.index(), None), None, None);
+        }
+        for site in actions.evacuate.iter() {
+            self.evacuate(edge, site.index());
+        }
+    }
+
+    fn describe(&self, index: usize) -> Call {
+        let request = &self.requests[index];
+        let (class, input) =
+            (ClassId((request.allowed == GROUP).into()), Tokens(request.traced.input_length.into()));
+        Call {
+            tried: self.waiting.get(&index).map_or(Sites::NONE, |progress| progress.tried),
+            session: session(request.traced),
+            priority: request.priority,
+            ..Call::new(class, request.allowed, input, self.planet.output)
+        }
+    }
+
+    /// Sends a call where the policy says, if it says anything.
+    fn attempt(&mut self, index: usize) -> Option<u64> {
+        let (call, request) = (self.describe(index), &self.requests[index]);
+        let (edge, untried) = (&mut self.edges[request.origin], call.allowed - call.tried);
+        let place = match self.policy {
+            Policy::Portolan | Policy::Unhedged => {
+                let decision = edge.router.decide(&call, &edge.schedule, self.now, self.rng.u128(..)).ok()?;
+                return Some(self.follow(index, &call, decision));
+            }
+            Policy::Oracle => self.foresee(index, untried)?,
+            other => edge.balancer.take(other, request, untried, self.now, &mut self.rng)?,
+        };
+        Some(self.launch(request.origin, place, Some(index), None))
+    }
+
+    fn follow(&mut self, request: usize, call: &Call, decision: Decision) -> u64 {
+        let edge = self.requests[request].origin;
+        let router = &mut self.edges[edge].router;
+        let (attempt, hedge) = (router.begin(call, decision, self.now), router.hedge_after(call, &decision));
+        let id = self.launch(edge, (decision.site.index(), None), Some(request), Some(attempt));
+        self.after(decision.patience(), Event::Impatience(id));
+        if let Some(delay) = hedge.filter(|_| self.policy == Policy::Portolan) {
+            self.after(delay, Event::Hedge(id));
+        }
+        id
+    }
+
+    fn launch(&mut self, edge: usize, place: Place, request: Option<usize>, attempt: Option<Attempt>) -> u64 {
+        self.next_flight += 1;
+        let id = self.next_flight;
+        self.flights.insert(
+            id,
+            Box::new(Flight { edge, place, request, began: self.now, attempt, is_streaming: false }),
+        );
+        if let Some(request) = request {
+            let progress = self.waiting.entry(request).or_default();
+            progress.tried.insert(site(place.0));
+            progress.flights.push(id);
+            self.figures.strayed += u32::from(!self.requests[request].allowed.contains(site(place.0)));
+        }
+        self.after(self.way(edge, place.0), Event::Arrival(id));
+        id
+    }
+
+    fn record(&mut self, id: u64, outcome: Outcome) {
+        let Some(flight) = self.flights.get_mut(&id) else { return };
+        let (edge, place, draw) = (flight.edge, flight.place, self.rng.u64(..));
+        let Edge { router, balancer, .. } = &mut self.edges[edge];
+        if let Some(attempt) = &mut flight.attempt {
+            router.record(attempt, outcome, self.now, draw);
+        } else if flight.request.is_none() {
+            router.probed(site(place.0), outcome, flight.began, self.now, draw);
+        } else if balancer.record(place, outcome, self.now) && outcome == Outcome::Unreachable {
+            self.evacuate(edge, place.0);
+        }
+    }
+
+    fn evacuate(&mut self, edge: usize, region: usize) {
+        let waiting = self.waiting.values().flat_map(|progress| progress.flights.iter().copied());
+        let stranded: Vec<_> = waiting
+            .filter(|id| (self.flights[id].edge, self.flights[id].place.0) == (edge, region))
+            .collect();
+        for id in stranded {
+            self.retry(id, Code::MeshUnreachable);
+        }
+    }
+
+    fn retry(&mut self, id: u64, code: Code) {
+        let request = self.waits_alone(id);
+        self.abandon(id);
+        if let Some(request) = request
+            && !(self.may_retry(request, code) && self.attempt(request).is_some())
+        {
+            self.waiting.remove(&request);
+        }
+    }
+
+    fn may_retry(&mut self, request: usize, code: Code) -> bool {
+        let failed = Failed { code, reached_upstream: code != Code::MeshUnreachable, retry_after: None };
+        let may = self
+            .waiting
+            .get_mut(&request)
+            .is_some_and(|progress| progress.tries.after(&failed, 0) != Next::Stop)
+            && self.edges[self.requests[request].origin].retries.take(self.now);
+        self.figures.retries += u32::from(may);
+        may
+    }
+
+    /// The call that waits for this flight and no other.
+    fn waits_alone(&self, id: u64) -> Option<usize> {
+        let request = self.flights.get(&id)?.request?;
+        (self.waiting.get(&request)?.flights == [id]).then_some(request)
+    }
+
+    fn abandon(&mut self, id: u64) {
+        if let Some(flight) = self.land(id) {
+            self.send(flight.edge, flight.place.0, Event::Cancel { region: flight.place.0, flight: id });
+        }
+    }
+
+    fn land(&mut self, id: u64) -> Option<Box<Flight>> {
+        let mut flight = self.flights.remove(&id)?;
+        match flight.attempt.take() {
+            Some(attempt) => self.edges[flight.edge].router.end(attempt, self.now),
+            None => self.edges[flight.edge].balancer.end(flight.place),
+        }
+        if let Some(progress) = flight.request.and_then(|request| self.waiting.get_mut(&request)) {
+            progress.flights.retain(|other| *other != id);
+        }
+        Some(flight)
+    }
+}
