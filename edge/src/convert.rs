@@ -272,6 +272,7 @@ impl Call {
         match feature {
             Feature::Tools if uses.needs_tool => Some(Use::Needed),
             Feature::Tools if uses.tools => Some(Use::Spare),
+            Feature::Choices if uses.choices && self.operation != Operation::Chat => Some(Use::Needed),
             Feature::Choices if uses.choices => Some(Use::Spare),
             Feature::Reasoning if uses.reasoning => Some(Use::Spare),
             Feature::Images if uses.images => Some(Use::Needed),
@@ -311,10 +312,9 @@ impl Call {
         let likely = facts.characters.map_or(likely, |spoken| Tokens(spoken as u64));
         // What the model is sent beyond the call's form in OpenAI's API.
         let added = match model.dialect {
-            Dialect::Anthropic | Dialect::Gemini | Dialect::Bedrock => self
-                .foreign
-                .as_ref()
-                .map(|foreign| foreign.unformed_bytes(self.is_native(model), facts.media_bytes)),
+            Dialect::Anthropic | Dialect::Gemini | Dialect::Bedrock => {
+                self.foreign.as_ref().map(|foreign| foreign.unformed_bytes(self.is_native(model), facts))
+            }
             Dialect::Mapped => {
                 model.mapping.as_ref().map(|mapping| dialect::added_bytes(mapping, facts.messages))
             }
@@ -499,8 +499,11 @@ mod tests {
         let held = |dialect| {
             call.size(&Model { dialect, ..fixtures::model("m", "http://127.0.0.1:1") }).input.unwrap().0
         };
-        for dialect in [Dialect::Anthropic, Dialect::Gemini, Dialect::Bedrock] {
-            assert_eq!(held(dialect), held(Dialect::Openai) + 9_500);
+        // Its own API is sent the JSON around them too.
+        for (dialect, more) in
+            [(Dialect::Anthropic, 9_546), (Dialect::Gemini, 9_500), (Dialect::Bedrock, 9_500)]
+        {
+            assert_eq!(held(dialect), held(Dialect::Openai) + more);
         }
     }
 

@@ -15,7 +15,7 @@ use crate::ingress::BodyError;
 use crate::rejection::Rejection;
 
 /// Bytes that are written or read at once.
-pub(crate) const PIECE: usize = 128 * 1024;
+pub(crate) const PIECE: usize = 64 * 1024;
 
 /// The node's room for uploads.
 #[derive(Debug)]

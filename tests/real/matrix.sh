@@ -109,7 +109,8 @@ check() {
         answer: {'"$said"'}, stream: {framing: sse, '"$said"'}, finish: {eos: stop, word: stop, limit: length}}' \
         'tools tools_stream tools_json_schema json_schema object' ;;
     litellm-chat) converse openai http://127.0.0.1:18141 "$litellm" ;;
-    litellm-gemini) converse gemini http://127.0.0.1:18141 "upstream_model: gemini-local, $litellm" ;;
+    # LiteLLM loses `parametersJsonSchema`, which passes to it as the caller wrote it.
+    litellm-gemini) converse gemini http://127.0.0.1:18141 "upstream_model: gemini-local, $litellm" tools_json_schema ;;
     embed)
         serve all-minilm-l6-v2 openai http://127.0.0.1:18102 'operations: [embeddings], price: {input: 0.01}'
         smoke "$([ "$mode" = full ] && echo openai litellm langchain node || echo openai)" CHECKS_{openai,litellm,langchain,node}=embeddings

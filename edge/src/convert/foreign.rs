@@ -5,8 +5,10 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
-use dialect::canon::{self, Embed, Losses, Part, Thinking, Unfit};
+use dialect::canon::{self, Embed, Losses, Part, Thinking, ToolChoice, Unfit};
 use dialect::gemini::{self, Batch};
+use dialect::openai::Facts;
+use dialect::shape::{self, Look};
 use dialect::{Native, Place, Target};
 use edge_core::bound::Bound;
 use wire::catalog::{Dialect, Feature, Model};
@@ -39,6 +41,7 @@ impl Foreign {
     /// # Errors
     /// [`Unfit`] names the field at fault, as its caller does.
     pub(super) fn read(asks: &Asks, body: Bytes) -> Result<(Self, Bytes), Unfit> {
+        shape::check(&body, Look::Names)?;
         let api = asks.form.api;
         let mut read = api.losses();
         let place = Place { model: &asks.model, stream: asks.verb == Verb::Stream };
@@ -76,9 +79,12 @@ impl Foreign {
 
     /// The most bytes that a model gets beyond its form as an OpenAI call. One that speaks its API `natively` gets fields that
     /// were not read, of any length; others get earlier thoughts. Signatures count: they hold thoughts, encrypted.
-    pub(super) fn unformed_bytes(&self, natively: bool, media_bytes: usize) -> u64 {
-        if natively && !self.read.is_empty() {
-            return self.body.len().saturating_sub(media_bytes) as u64;
+    pub(super) fn unformed_bytes(&self, natively: bool, form: &Facts) -> u64 {
+        // Tools that may not be called are not in the form.
+        let is_narrowed =
+            self.chat().is_some_and(|call| matches!(call.tool_choice, Some(ToolChoice::Named(_))));
+        if natively && (is_narrowed || !self.read.is_empty()) {
+            return self.body.len().saturating_sub(form.media_bytes) as u64;
         }
         let signed = |signature: &Option<String>| signature.as_ref().map_or(0, String::len);
         let bytes = |part: &Part| match part {
@@ -87,8 +93,9 @@ impl Foreign {
             Part::ToolCall(call) => signed(&call.signature),
             Part::Text { .. } | Part::Media(_) | Part::ToolResult(_) | Part::Refusal { .. } => 0,
         };
-        self.chat().iter().flat_map(|call| &call.turns).flat_map(|turn| &turn.parts).map(bytes).sum::<usize>()
-            as u64
+        let thoughts: usize =
+            self.chat().iter().flat_map(|call| &call.turns).flat_map(|turn| &turn.parts).map(bytes).sum();
+        thoughts.max(if natively { self.body.len().saturating_sub(form.bytes) } else { 0 }) as u64
     }
 
     /// Length of its body in bytes.

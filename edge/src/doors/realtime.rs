@@ -110,7 +110,7 @@ impl Relay {
             self.unsent = self.unsent.take().or_else(|| self.session.due());
             let told = tokio::select! {
                 biased;
-                () = edge.draining.wanted(), if !self.session.is_busy() => return Err(socket::draining()),
+                () = edge.draining.wanted(), if !self.session.owes() => return Err(socket::draining()),
                 () = &mut tick => {
                     tick.set(edge.host.sleep(edge.guard.keep_alive));
                     vec![Message::Ping(Bytes::new())]
@@ -169,7 +169,7 @@ impl Relay {
     async fn wind_down(mut self) {
         let (host, mut cancelled) = (self.edge.host.clone(), None);
         let winding = async {
-            while self.session.is_busy() {
+            while self.session.owes() {
                 let cancel = self
                     .session
                     .cancel()
@@ -193,7 +193,7 @@ impl Drop for Relay {
             Some(Code::CallerGone) => Outcome::CallerGone,
             Some(_other) => Outcome::Cut,
         };
-        let usage = (!self.session.is_busy()).then(Usage::default);
+        let usage = (!self.session.owes()).then(Usage::default);
         self.account.close(Tail { outcome, code: self.code, usage, ..self.body.tail() });
     }
 }

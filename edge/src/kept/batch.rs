@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 use wire::catalog::Operation;
 
-use super::store::{Entry, KEPT_S, Owner, Store, Thing};
+use super::store::{Entry, KEPT_S, LEAST, Owner, Store, Thing};
 use super::{files, new_id, runner};
 use crate::call::Edge;
 use crate::ingress::{Asks, Verb};
@@ -186,6 +186,8 @@ pub(super) async fn submit(
             "Too many batches are not over yet. Wait for one, or cancel one.",
         ));
     }
+    let within_an_eighth = edge.kept.config.tenant_bytes as u64 / 8 / LEAST;
+    store.forget_batches(&owner.tenant, within_an_eighth.try_into().unwrap_or(usize::MAX)).await?;
     let results = [(); 2].map(|()| Results { id: new_id(&edge, files::PREFIX), lines: 0, bytes: 0 });
     let batch = Batch {
         order,

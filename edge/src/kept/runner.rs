@@ -29,6 +29,9 @@ use crate::rejection::Rejection;
 /// Calls of one batch at once; half as many after each refusal, one more after each answer.
 const AT_ONCE: usize = 8;
 
+/// No new line is begun while so many are put off.
+const DEFERRED: usize = 64;
+
 /// How often a batch that waits looks at itself, and its first pause.
 const LOOK: Duration = Duration::from_millis(500);
 
@@ -52,6 +55,8 @@ struct Runner<'a> {
     /// Ahead of `batch.progress` until it is committed.
     progress: Progress,
     unreached: BTreeMap<u64, u8>,
+    /// From where on the lines that were put off are next.
+    turn: u64,
     width: usize,
     /// Until when no call begins, and for how long that was.
     pause: (Mono, Duration),
@@ -105,6 +110,7 @@ async fn run(edge: &Arc<Edge>, id: &str) -> io::Result<()> {
         results,
         progress,
         unreached: BTreeMap::new(),
+        turn: 0,
         width: 1,
         pause,
     }
@@ -167,11 +173,20 @@ impl Runner<'_> {
             && self.store.has_room(&self.entry.owner.tenant, config).is_ok()
     }
 
+    /// New lines come first, and those that were put off take turns: one that no budget holds does not keep the others waiting.
     async fn take_line(&mut self) -> io::Result<Option<(u64, Line)>> {
-        let at = self.progress.deferred.pop_first().unwrap_or(self.progress.next);
-        let Some((line, next)) = self.input.line(at).await? else { return Ok(None) };
-        self.progress.next = self.progress.next.max(next);
-        Ok(Some((at, line)))
+        let Progress { next, deferred, .. } = &mut self.progress;
+        if deferred.len() < DEFERRED
+            && let Some((line, after)) = self.input.line(*next).await?
+        {
+            return Ok(Some((std::mem::replace(next, after), line)));
+        }
+        let Some(&at) = deferred.range(self.turn..).next().or_else(|| deferred.first()) else {
+            return Ok(None);
+        };
+        deferred.remove(&at);
+        self.turn = at + 1;
+        Ok(self.input.line(at).await?.map(|(line, _after)| (at, line)))
     }
 
     fn make(&self, (at, request, line): (u64, RequestId, Line)) -> impl Future<Output = Made> + use<> {
@@ -208,7 +223,10 @@ impl Runner<'_> {
     }
 
     fn is_for_now(&mut self, at: u64, code: Code) -> bool {
-        if matches!(code, Code::UpstreamUnreachable | Code::MeshUnreachable | Code::ModelGpuOom) {
+        if matches!(
+            code,
+            Code::UpstreamUnreachable | Code::MeshUnreachable | Code::ModelGpuOom | Code::Overloaded
+        ) {
             return *self.unreached.entry(at).and_modify(|times| *times += 1).or_insert(1) < UNREACHED;
         }
         matches!(code.status(), 402 | 429 | 503)

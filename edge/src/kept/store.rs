@@ -24,7 +24,7 @@ use crate::rejection::Rejection;
 pub(super) const KEPT_S: u64 = 30 * 86_400;
 
 /// What anything counts as at least, in bytes, so that the bounds of bytes bound numbers too.
-const LEAST: u64 = 256 * 1024;
+pub(super) const LEAST: u64 = 256 * 1024;
 
 #[derive(Debug)]
 pub(super) struct Store {
@@ -245,6 +245,17 @@ impl Store {
 
     pub(super) fn data(&self, id: &str) -> PathBuf {
         self.dir.join(format!("{id}.data"))
+    }
+
+    /// Forgets a tenant's oldest batches that are over, beyond so many: no caller can delete one. Their files stay.
+    pub(super) async fn forget_batches(&self, tenant: &TenantName, kept: usize) -> io::Result<()> {
+        let over = self.those(|entry| {
+            entry.owner.tenant == *tenant && matches!(&entry.thing, Thing::Batch(batch) if batch.is_over())
+        });
+        for entry in over.iter().rev().skip(kept) {
+            self.remove(&entry.id).await?;
+        }
+        Ok(())
     }
 
     pub(super) async fn sweep(&self) -> io::Result<()> {

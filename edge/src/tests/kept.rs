@@ -176,6 +176,29 @@ async fn upload(stage: &Stage, content: &str) -> Answered {
 }
 
 /// The path of a new batch.
+#[tokio::test]
+async fn a_line_that_no_budget_holds_lets_the_next_go_first() {
+    let stage = Stage::with(&format!("{PRICE}, output_cap: 9"), "http", 10_000, |_config| {}).await;
+    let mut dear: Value = line("a", "m").parse().unwrap();
+    dear["body"]["n"] = json!(100_000);
+    let batch = submit(&stage, &format!("{dear}\n{}", line("b", "m"))).await;
+    stage.asked().await.answer(JSON).1.say(COMPLETION);
+    comes_to(&stage, &batch, "request_counts", json!({"total": 2, "completed": 1, "failed": 0})).await;
+}
+
+#[tokio::test]
+async fn old_batches_make_room_for_new_ones() {
+    let (stage, mut batches) =
+        (Stage::with(PRICE, "http", 1, |config| config.files.tenant_bytes = 2 << 20).await, Vec::new());
+    for nth in 0..3 {
+        batches.push(submit(&stage, "no line").await);
+        comes_to(&stage, &batches[nth], "status", json!("failed")).await;
+    }
+    for (batch, status) in batches.iter().zip([404, 200, 200]) {
+        assert_eq!(ask(&stage, Method::GET, batch, "").await.status, status);
+    }
+}
+
 async fn submit(stage: &Stage, content: &str) -> String {
     let order = json!({"input_file_id": upload(stage, content).await.json()["id"], "endpoint": CHAT, "completion_window": "24h"});
     format!(

@@ -260,3 +260,39 @@ async fn b116_b117_b119_bodies_are_uncompressed_and_have_their_own_lengths() {
         assert!(!told.headers.contains_key("content-encoding") && !told.headers.contains_key("etag"));
     }
 }
+
+#[tokio::test]
+async fn nothing_passes_that_a_server_might_read_in_place_of_what_was_held() {
+    let stage =
+        Stage::with(&format!("{PRICE}, dialect: gemini, output_cap: 9"), "http", 20_000, |_config| {}).await;
+    let (gemini, chat) =
+        ("/v1beta/models/m:generateContent", |more| CHAT.replacen('{', &format!("{{\"{more}\":9,"), 1));
+    let narrowed = json!({
+        "contents": [{"parts": [{"text": "hi"}]}],
+        "tools": [{"functionDeclarations": [{"name": "f"}, {"name": "g", "description": "x".repeat(30_000)}, {"name": "h"}]}],
+        "toolConfig": {"functionCallingConfig": {"mode": "ANY", "allowedFunctionNames": ["f", "h"]}},
+    });
+    for (path, body, told) in [
+        (gemini, narrowed.to_string(), "budget"),
+        (gemini, r#"{"contents":[{"parts":[{"text":"long"}],"parts":[{"text":"a"}]}]}"#.into(), "twice"),
+        ("/v2/models/m/infer", r#"{"inputs":[],"parameters":{"a":1},"parameters":{}}"#.into(), "twice"),
+        ("/v1/chat/completions", chat("Model"), "capitals"),
+        ("/v1/chat/completions", chat("max_to\u{212a}ens"), "capitals"),
+        ("/v1/chat/completions", chat("n_predict"), "send `max_tokens`"),
+        ("/v1/completions", chat("max_completion_tokens"), "send `max_tokens`"),
+    ] {
+        let refused = stage.ask(stage.post(path, body)).await;
+        assert!(refused.status.is_client_error() && refused.text().contains(told), "{refused:?}");
+    }
+}
+
+#[tokio::test]
+async fn who_asks_for_nothing_does_not_take_a_server_out() {
+    let stage = Stage::start(&format!("{PRICE}, operations: [rerank, completions, embeddings]")).await;
+    let body =
+        r#"{"model":"m","query":"a","documents":["b"],"top_n":0,"prompt":[],"input":[ ],"max_tokens":1}"#;
+    assert_eq!(stage.exchange(stage.post("/v1/rerank", body), JSON, r#"{"results":[]}"#).await.0.status, 200);
+    for path in ["/v1/completions", "/v1/embeddings"] {
+        assert_eq!(stage.ask(stage.post(path, body)).await.status, 400);
+    }
+}

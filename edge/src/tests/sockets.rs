@@ -78,6 +78,19 @@ async fn who_hangs_up_on_a_response_pays_what_it_used_or_else_its_bounds() {
 }
 
 #[tokio::test]
+async fn a_session_keeps_its_model_and_pays_for_a_transcript_that_it_leaves() {
+    let stage = Stage::start(&format!("{PRICE}, {LIVE}")).await;
+    let (mut caller, mut server) = tokio::join!(connect(&stage, "/v1/realtime?model=m"), accept(&stage));
+    say(&mut caller, json!({"type": "session.update", "session": {"model": "dear", "x": 1}})).await;
+    assert_eq!(hear(&mut server).await["session"], json!({"x": 1}));
+    say(&mut server, json!({"type": "conversation.item.input_audio_transcription.delta", "item_id": "i"}))
+        .await;
+    hear(&mut caller).await;
+    drop((caller, server));
+    assert_eq!(stage.receipt(1).await.cost.0, 200);
+}
+
+#[tokio::test]
 async fn a_model_behind_a_socket_is_whole_only_where_it_says_so() {
     let mapping = "{call: ['{{prompt}}', '{{max_tokens}}'], stream: {framing: messages, always: true, text: /t, finish: /f}, finish: {eos: stop}}";
     let stage = Stage::with(

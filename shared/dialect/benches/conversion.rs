@@ -8,7 +8,7 @@ use criterion::{BatchSize, Criterion, Throughput, criterion_group, criterion_mai
 use dialect::canon::{Answer, Call, Choice, Part, Role, Stop, Turn, Usage};
 use dialect::openai::responses::Echo;
 use dialect::sse::Splitter;
-use dialect::{Adapter, Api, Form, Meter, Place, Stamp, Target, Transcoder, Translator};
+use dialect::{Adapter, Api, Form, Meter, Place, Stamp, Target, Transcoder, Translator, shape};
 
 const PAIRS: [(Api, Target); 3] =
     [(Api::Openai, Target::Openai), (Api::Anthropic, Target::Anthropic), (Api::Gemini, Target::Gemini)];
@@ -33,6 +33,7 @@ fn calls(criterion: &mut Criterion) {
             let answered = theirs.write_answer(&answer, &stamp);
             criterion.bench_function(&format!("call/{api:?} at {target:?}"), |bencher| {
                 bencher.iter(|| {
+                    shape::check(&asked, shape::Look::Names).unwrap();
                     let mut losses = api.losses();
                     let call =
                         api.read_call(Place { model: "m", stream: false }, &asked, &mut losses).unwrap();
@@ -57,7 +58,8 @@ fn events(criterion: &mut Criterion) {
                 assert!(meter.started() && meter.fault().is_none());
             });
         });
-        for api in Api::ALL.into_iter().filter(|api| (*api, target) != (Api::Openai, Target::Openai)) {
+        // Within one API events pass; only Gemini's may have to be framed anew.
+        for api in Api::ALL.into_iter().filter(|api| *api != theirs || theirs == Api::Gemini) {
             group.bench_function(format!("{target:?} to {api:?}"), |bencher| {
                 let told = |mut translator: Translator| {
                     stream.iter().map(|read| translator.push(read).unwrap().len()).sum::<usize>()

@@ -23,6 +23,7 @@ mod ollama;
 pub mod openai;
 mod overrides;
 pub mod prefixed;
+pub mod shape;
 pub mod sse;
 mod table;
 mod target;

@@ -4,7 +4,7 @@ use bytes::Bytes;
 use serde::Deserialize as _;
 use serde_json::Value;
 
-use crate::openai::MAX_DEPTH;
+use crate::shape::MAX_DEPTH;
 
 /// Its media type.
 pub const MEDIA_TYPE: &str = "application/msgpack";

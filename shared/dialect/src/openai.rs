@@ -31,7 +31,7 @@ pub use limits::{Allowance, rate_headers};
 pub use models::{ListedModel, models_list};
 pub use reply::{BadReply, check_chat, check_embeddings};
 pub use reshape::{is_stream, stream_of_whole, whole_of_stream};
-pub use scan::MAX_DEPTH;
+
 pub use sound::Sounds;
 pub use stream::{Meter, StreamFault, is_last};
 pub use texts::{Content, Texts, chat_texts, input_texts};

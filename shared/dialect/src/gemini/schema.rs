@@ -8,7 +8,7 @@ mod read;
 use serde_json::{Map, Value, json};
 
 use crate::canon::{Losses, Unfit};
-use crate::openai::scan::MAX_DEPTH;
+use crate::shape::MAX_DEPTH;
 
 pub(super) use read::from_subset;
 

@@ -9,6 +9,7 @@ use wire::catalog::schema::Datatype::{
 };
 
 use super::proto::Contents;
+use crate::shape::after_string;
 
 pub(super) fn count(datatype: Datatype, data: &[u8]) -> Option<usize> {
     match datatype.width() {
@@ -21,7 +22,7 @@ pub(super) fn count(datatype: Datatype, data: &[u8]) -> Option<usize> {
 pub(super) fn from_json(datatype: Datatype, json: &str) -> Option<Vec<u8>> {
     let mut out = Vec::new();
     if datatype == Bytes {
-        put_texts(&json.parse().ok()?, &mut out)?;
+        put_texts(json.as_bytes(), &mut out)?;
     } else {
         let mut words = json.split(['[', ']', ',']).map(str::trim).filter(|word| !word.is_empty());
         words.try_for_each(|word| put_word(datatype, word, &mut out))?;
@@ -111,11 +112,16 @@ fn put_whole(datatype: Datatype, number: i128, out: &mut Vec<u8>) -> Option<()> 
         .then(|| out.extend(number.to_le_bytes().into_iter().take(width)))
 }
 
-fn put_texts(texts: &Value, out: &mut Vec<u8>) -> Option<()> {
-    match texts.as_array() {
-        Some(items) => items.iter().try_for_each(|item| put_texts(item, out)),
-        None => put_bytes(texts.as_str()?.as_bytes(), out),
+fn put_texts(mut json: &[u8], out: &mut Vec<u8>) -> Option<()> {
+    while let Some(start) = json.iter().position(|byte| !b"[], \t\r\n".contains(byte)) {
+        let rest = after_string(json.get(start + 1..)?);
+        put_bytes(
+            serde_json::from_slice::<String>(json.get(start..json.len() - rest.len())?).ok()?.as_bytes(),
+            out,
+        )?;
+        json = rest;
     }
+    Some(())
 }
 
 fn put_bytes(bytes: &[u8], out: &mut Vec<u8>) -> Option<()> {

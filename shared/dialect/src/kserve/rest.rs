@@ -13,6 +13,7 @@ use super::{
 };
 use crate::adapter::json::{list, object};
 use crate::canon::{Losses, Unfit};
+use crate::shape::{self, Look};
 
 /// The header that says how many of a body's bytes are JSON.
 pub const JSON_LENGTH: &str = "inference-header-content-length";
@@ -53,6 +54,9 @@ pub fn read(
         )
     })?;
     let (json, mut binary) = (body.slice(..split), body.slice(split..));
+    if side == Side::Request {
+        shape::check(&json, Look::Tensors)?;
+    }
     let of_body = |what| Unfit::new("", format!("the body {what}"));
     let mut members = Raw::of(&json).map_err(|what| {
         of_body(format!("{what}; where tensors follow it, `{JSON_LENGTH}` must give its length"))

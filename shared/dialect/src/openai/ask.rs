@@ -14,7 +14,9 @@ use super::features::{self, Off, Uses};
 use super::scan::{self, given, span};
 pub use operations::scan_call;
 
-const CHAT: &[&str; 19] = &[
+const CHAT: &[&str; 21] = &[
+    "n_predict",
+    "n_cmpl",
     "model",
     "messages",
     "stream",
@@ -123,8 +125,10 @@ pub struct Patch<'a> {
 /// # Errors
 /// [`BadRequest`] when the body is not JSON or a field that we read has the wrong type.
 pub fn scan_chat(body: &Bytes) -> Result<Ask, BadRequest> {
+    let [n_predict, n_cmpl, fields @ ..] = scan::object(body, CHAT)?;
+    no_synonyms(&[("n_predict", n_predict, "max_tokens"), ("n_cmpl", n_cmpl, "n")])?;
     let [model, messages, stream, options, max_tokens, max_completion, n, web, prediction, dear @ ..] =
-        scan::object(body, CHAT)?;
+        fields;
     let mut spans = Spans { start: first_brace(body), ..Spans::default() };
     let name = model_name(body, model, &mut spans)?;
     let messages = given(messages).ok_or_else(|| missing("messages", "an array of messages"))?;
@@ -157,7 +161,7 @@ pub fn scan_embeddings(body: &Bytes) -> Result<Ask, BadRequest> {
     let [model, input] = scan::object(body, EMBEDDINGS)?;
     let mut spans = Spans { start: first_brace(body), ..Spans::default() };
     let name = model_name(body, model, &mut spans)?;
-    let input = given(input).ok_or_else(|| missing("input", "a text or an array of texts"))?;
+    let input = filled(input).ok_or_else(|| missing("input", "a text or an array of texts"))?;
     if !matches!(input.get().as_bytes().first(), Some(b'"' | b'[')) {
         return Err(wrong("input", "a text, an array of texts or an array of token numbers", input));
     }
@@ -227,6 +231,19 @@ pub(crate) fn apply(body: &Bytes, edits: &[(Range<usize>, Cow<'static, str>)]) -
     }
     out.extend_from_slice(body.get(at..).unwrap_or_default());
     out.freeze()
+}
+
+/// Refuses fields that some servers obey in place of the one that bounds a call.
+fn no_synonyms(fields: &[(&'static str, Option<&RawValue>, &str)]) -> Result<(), BadRequest> {
+    let found = fields.iter().find(|(_name, value, _instead)| given(*value).is_some());
+    found.map_or(Ok(()), |(name, _value, instead)| {
+        Err(BadRequest::field(name, format!("is not taken here; send `{instead}`")))
+    })
+}
+
+/// An empty list would get an empty answer, which looks like a failure of the server.
+fn filled(value: Option<&RawValue>) -> Option<&RawValue> {
+    given(value).filter(|raw| !super::reply::is_empty_list(raw))
 }
 
 fn first_brace(body: &[u8]) -> usize {

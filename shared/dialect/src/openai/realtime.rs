@@ -1,7 +1,7 @@
-//! Follows a session of OpenAI's Realtime API. Events pass as they came, but for one rule that lets a budget hold for one
+//! Follows a session of OpenAI's Realtime API. Events pass as they came, but that the model cannot be changed, and that a budget holds for one
 //! response at a time: a caller's `response.create` waits while another response is asked for or under way.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use base::{Code, Usage};
 use bytes::Bytes;
@@ -25,6 +25,8 @@ pub struct Session {
     asked: Option<Value>,
     /// Ids of responses under way.
     active: Vec<String>,
+    /// Ids of the items whose transcripts have begun and not ended.
+    transcribing: BTreeSet<String>,
     waiting: VecDeque<Bytes>,
 }
 
@@ -44,6 +46,7 @@ pub struct Heard {
 struct Event<'a> {
     r#type: String,
     id: String,
+    item_id: Option<String>,
     #[serde(borrow)]
     usage: Option<&'a RawValue>,
     response: Option<Box<Self>>,
@@ -58,6 +61,7 @@ impl Session {
             tokens_per_s,
             asked: None,
             active: Vec::new(),
+            transcribing: BTreeSet::new(),
             waiting: VecDeque::new(),
         }
     }
@@ -71,6 +75,11 @@ impl Session {
         let kind: String = kind
             .and_then(|kind| serde_json::from_str(kind.get()).ok())
             .ok_or_else(|| Unfit::new("type", "must name the event"))?;
+        if kind == "session.update" {
+            return without_model(&event)
+                .map(Some)
+                .map_err(|_other| Unfit::new("session", "must be an object"));
+        }
         if kind != "response.create" {
             return Ok(Some(event));
         }
@@ -99,8 +108,8 @@ impl Session {
 
     /// An event of the server; `None` when it is none, and nothing more can be metered.
     pub fn heard(&mut self, event: &Bytes) -> Option<Heard> {
-        let Event { r#type, usage, response, .. } = serde_json::from_slice(event).ok()?;
-        let response = response.unwrap_or_default();
+        let Event { r#type, usage, response, item_id, .. } = serde_json::from_slice(event).ok()?;
+        let (response, item) = (response.unwrap_or_default(), item_id.unwrap_or_default());
         let usage = response.usage.or(usage).and_then(|raw| results::usage(raw, self.tokens_per_s));
         let mut heard = Heard { event: event.clone(), is_billed: false, usage };
         match r#type.as_str() {
@@ -115,7 +124,15 @@ impl Session {
                 self.active.retain(|id| *id != response.id);
                 heard.is_billed = true;
             }
-            "conversation.item.input_audio_transcription.completed" => heard.is_billed = usage.is_some(),
+            "conversation.item.input_audio_transcription.delta" => {
+                self.transcribing
+                    .insert(Some(item).filter(|id| id.len() <= 256 && self.transcribing.len() < 64)?);
+            }
+            "conversation.item.input_audio_transcription.completed"
+            | "conversation.item.input_audio_transcription.failed" => {
+                self.transcribing.remove(&item);
+                heard.is_billed = usage.is_some();
+            }
             "error" if memchr::memmem::find(event, self.mark.as_bytes()).is_some() => {
                 let (ours, theirs) =
                     (json!(self.mark).to_string(), self.asked.take().unwrap_or_default().to_string());
@@ -133,11 +150,29 @@ impl Session {
         self.asked.is_some() || !self.active.is_empty()
     }
 
+    /// Whether work is under way that is not billed yet: a response, or a transcript.
+    #[must_use]
+    pub fn owes(&self) -> bool {
+        self.is_busy() || !self.transcribing.is_empty()
+    }
+
     /// The event that ends the response under way, which then tells what it used.
     #[must_use]
     pub fn cancel(&self) -> Option<Bytes> {
         self.active.first().map(|id| json!({"type": "response.cancel", "response_id": id}).to_string().into())
     }
+}
+
+/// SDKs repeat the model in their settings. Another would be served at this one's price.
+fn without_model(update: &[u8]) -> serde_json::Result<Bytes> {
+    type Members = BTreeMap<String, Box<RawValue>>;
+    let mut update: Members = serde_json::from_slice(update)?;
+    for (_name, session) in update.iter_mut().filter(|(name, _value)| name.eq_ignore_ascii_case("session")) {
+        let mut settings: Members = serde_json::from_str(session.get())?;
+        settings.retain(|name, _value| !name.eq_ignore_ascii_case("model"));
+        *session = serde_json::value::to_raw_value(&settings)?;
+    }
+    serde_json::to_vec(&update).map(Bytes::from)
 }
 
 /// An error of the gateway as an event.

@@ -19,7 +19,7 @@ use crate::adapter::json::{count, object, text};
 /// Checks an answer of this `media_type` and reads its usage; a second of sound that it reports is `tokens_per_s` of input.
 ///
 /// # Errors
-/// [`BadReply`] when it is no answer. An empty transcript is one: the recording may be silent.
+/// [`BadReply`] when it is no answer. An empty transcript is one: the recording may be silent. So is an empty ranking.
 pub fn check(
     operation: Operation,
     media_type: &str,
@@ -42,7 +42,9 @@ pub fn check(
         Operation::Transcriptions | Operation::Translations => member("text"),
         Operation::Speech | Operation::Realtime | Operation::Infer => None,
     };
-    result.filter(|result| !is_empty_list(result)).ok_or(BadReply::Empty)?;
+    result
+        .filter(|result| operation == Operation::Rerank || !is_empty_list(result))
+        .ok_or(BadReply::Empty)?;
     Ok(member("usage").and_then(|raw| usage(raw, tokens_per_s)))
 }
 

@@ -3,15 +3,11 @@
 use std::fmt;
 use std::ops::Range;
 
-use memchr::memchr2;
 use serde::de::{DeserializeSeed, Deserializer, MapAccess, Visitor};
 use serde_json::value::RawValue;
 
 use super::BadRequest;
-
-/// Deepest nesting of arrays and objects accepted. JSON parsers of model servers recurse, and real calls (tool schemas
-/// included) stay below 40.
-pub const MAX_DEPTH: usize = 128;
+use crate::shape::{self, Look};
 
 /// The values of the fields asked for, in the order asked; `None`: absent. A null is a value.
 pub(crate) type Fields<'a, const N: usize> = [Option<&'a RawValue>; N];
@@ -27,9 +23,7 @@ pub(crate) fn object<'a, const N: usize>(
     let text = std::str::from_utf8(body).map_err(|error| {
         BadRequest::body(format!("the body is not UTF-8 (byte {}); send JSON as UTF-8", error.valid_up_to()))
     })?;
-    if too_deep(body) {
-        return Err(BadRequest::body(format!("the body nests deeper than {MAX_DEPTH} levels; flatten it")));
-    }
+    shape::check(body, Look::Size).map_err(|unfit| BadRequest::body(unfit.to_string()))?;
     if text.trim_start().as_bytes().first() != Some(&b'{') {
         return Err(BadRequest::body("the body must be one JSON object, such as {\"model\": …}".to_owned()));
     }
@@ -47,9 +41,10 @@ pub(super) fn fields<'a, const N: usize>(
         Ok(found)
     });
     match found {
-        Ok(Found { repeated: Some(name), .. }) => {
-            Err(BadRequest::field(name, "is given more than once; send it once".to_owned()))
-        }
+        Ok(Found { repeated: Some(name), .. }) => Err(BadRequest::field(
+            name,
+            "is given more than once, or with other capitals; send it once".to_owned(),
+        )),
         Ok(Found { values, .. }) => Ok(Ok(values)),
         Err(error) => Ok(Err(error)),
     }
@@ -64,39 +59,6 @@ pub(crate) fn given(value: Option<&RawValue>) -> Option<&RawValue> {
 pub(crate) fn span(whole: &[u8], part: &RawValue) -> Range<usize> {
     let start = part.get().as_ptr().addr().saturating_sub(whole.as_ptr().addr());
     start..start.saturating_add(part.get().len())
-}
-
-/// Whether arrays and objects nest deeper than [`MAX_DEPTH`]. Strings, most of any real body, are skipped at
-/// memory speed.
-fn too_deep(body: &[u8]) -> bool {
-    let mut depth = 0_usize;
-    let mut rest = body;
-    while let Some((byte, tail)) = rest.split_first() {
-        rest = tail;
-        match byte {
-            b'"' => rest = after_string(tail),
-            b'{' | b'[' => depth += 1,
-            b'}' | b']' => depth = depth.saturating_sub(1),
-            _other => {}
-        }
-        if depth > MAX_DEPTH {
-            return true;
-        }
-    }
-    false
-}
-
-/// What follows the string whose opening quote came just before `text`.
-fn after_string(text: &[u8]) -> &[u8] {
-    let mut rest = text;
-    while let Some(at) = memchr2(b'"', b'\\', rest) {
-        let escape = rest.get(at) == Some(&b'\\');
-        rest = rest.get(at + if escape { 2 } else { 1 }..).unwrap_or_default();
-        if !escape {
-            return rest;
-        }
-    }
-    &[]
 }
 
 struct Found<'a, const N: usize> {
@@ -117,10 +79,11 @@ impl<'de, const N: usize> Visitor<'de> for Top<N> {
 
     fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<Self::Value, A::Error> {
         let mut found = Found { values: [None; N], repeated: None };
-        while let Some(index) = map.next_key_seed(Key { names: self.names })? {
+        while let Some(key) = map.next_key_seed(Key { names: self.names })? {
             let value: &RawValue = map.next_value()?;
+            let (index, is_exact) = key.unzip();
             let slot = index.and_then(|index| found.values.get_mut(index));
-            if slot.is_some_and(|slot| slot.replace(value).is_some()) {
+            if is_exact == Some(false) || slot.is_some_and(|slot| slot.replace(value).is_some()) {
                 found.repeated = index.and_then(|index| self.names.get(index).copied());
             }
         }
@@ -128,13 +91,14 @@ impl<'de, const N: usize> Visitor<'de> for Top<N> {
     }
 }
 
-/// Tells which of the fields a key is; unescapes it first, so that no spelling of a key slips by.
+/// Tells which of the fields a key is; unescapes it first, so that no spelling of a key slips by. Also whether it is spelt exactly so:
+/// servers written in Go take any capitals, and two letters beyond ASCII for `s` and `k`.
 struct Key<const N: usize> {
     names: &'static [&'static str; N],
 }
 
 impl<'de, const N: usize> DeserializeSeed<'de> for Key<N> {
-    type Value = Option<usize>;
+    type Value = Option<(usize, bool)>;
 
     fn deserialize<D: Deserializer<'de>>(self, deserializer: D) -> Result<Self::Value, D::Error> {
         deserializer.deserialize_str(self)
@@ -142,13 +106,19 @@ impl<'de, const N: usize> DeserializeSeed<'de> for Key<N> {
 }
 
 impl<const N: usize> Visitor<'_> for Key<N> {
-    type Value = Option<usize>;
+    type Value = Option<(usize, bool)>;
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("a key")
     }
 
     fn visit_str<E>(self, key: &str) -> Result<Self::Value, E> {
-        Ok(self.names.iter().position(|field| *field == key))
+        let folded = (!key.is_ascii()).then(|| key.replace('\u{17f}', "s").replace('\u{212a}', "k"));
+        let found = self
+            .names
+            .iter()
+            .enumerate()
+            .find(|(_at, field)| field.eq_ignore_ascii_case(folded.as_deref().unwrap_or(key)));
+        Ok(found.map(|(at, field)| (at, *field == key)))
     }
 }

@@ -6,8 +6,8 @@ use serde_json::value::RawValue;
 use wire::catalog::Operation;
 
 use super::{
-    Ask, BadRequest, Facts, Spans, Uses, cap, cap_spans, choices, first_brace, flag, given, missing,
-    model_name, scan, scan_chat, scan_embeddings, stream_options, wrong,
+    Ask, BadRequest, Facts, Spans, Uses, cap, cap_spans, choices, filled, first_brace, flag, given, missing,
+    model_name, no_synonyms, scan, scan_chat, scan_embeddings, stream_options, wrong,
 };
 
 /// Tokens that a reranker's template may put around a query and a document; those that are chat models have instructions there.
@@ -53,15 +53,34 @@ fn plain(body: &Bytes, model: Option<&RawValue>, stream: Option<&RawValue>) -> R
 
 /// Each prompt is answered `best_of` times, of which `n` are told and all are billed.
 fn completion(body: &Bytes) -> Result<Ask, BadRequest> {
-    let [model, stream, options, prompt, max_tokens, n, best_of] =
-        scan::object(body, &["model", "stream", "stream_options", "prompt", "max_tokens", "n", "best_of"])?;
+    let [model, stream, options, prompt, max_tokens, n, best_of, of_chats, n_predict, n_cmpl] = scan::object(
+        body,
+        &[
+            "model",
+            "stream",
+            "stream_options",
+            "prompt",
+            "max_tokens",
+            "n",
+            "best_of",
+            "max_completion_tokens",
+            "n_predict",
+            "n_cmpl",
+        ],
+    )?;
+    no_synonyms(&[
+        ("max_completion_tokens", of_chats, "max_tokens"),
+        ("n_predict", n_predict, "max_tokens"),
+        ("n_cmpl", n_cmpl, "n"),
+    ])?;
     let mut ask = plain(body, model, stream)?;
-    let prompt = given(prompt).ok_or_else(|| missing("prompt", "a text or an array of texts"))?;
+    let prompt = filled(prompt).ok_or_else(|| missing("prompt", "a text or an array of texts"))?;
     let is_tokens = !prompt.get().bytes().skip(1).any(|byte| matches!(byte, b'"' | b'['));
     let prompts = length(prompt).filter(|_items| !is_tokens).unwrap_or(1);
     let best_of = choices(best_of)
         .map_err(|_of_n| BadRequest::field("best_of", "must be a whole number from 1".to_owned()))?;
     ask.choices = choices(n)?.max(best_of).saturating_mul(prompts.try_into().unwrap_or(u32::MAX));
+    ask.uses.choices = choices(n)?.max(best_of) > 1;
     ask.include_usage = stream_options(body, options, &mut ask.spans)?;
     ask.cap = cap("max_tokens", max_tokens)?;
     ask.spans.caps = cap_spans(body, [max_tokens, None], [ask.cap, None]);
@@ -87,6 +106,7 @@ fn images(body: &Bytes) -> Result<Ask, BadRequest> {
     let mut ask = plain(body, model, stream)?;
     given(prompt).ok_or_else(|| missing("prompt", "a text that says what to draw"))?;
     (ask.choices, ask.uses.images) = (choices(n)?, true);
+    ask.uses.choices = ask.choices > 1;
     ask.facts.images = images.and_then(length).unwrap_or(0) + usize::from(given(mask).is_some());
     ask.facts.media_bytes = [images, mask].into_iter().flatten().map(|media| media.get().len()).sum();
     if ask.stream && ask.choices > 1 {
