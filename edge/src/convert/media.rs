@@ -41,7 +41,7 @@ impl Files {
         }
         let file = form.file(FILE)?;
         let (head, size) = (form.stored.start(file.range.clone(), wav::HEAD).await?, file.size());
-        wav::conform(&head, size, None).map_err(Unreadable::Audio)?;
+
         Ok(Self { form, recording: Some((head, size)) })
     }
 
@@ -67,7 +67,7 @@ impl Files {
     /// Adds its files to what bounds the call.
     pub(super) fn bound(&self, facts: &mut Facts) {
         match &self.recording {
-            Some((head, size)) => facts.sounds = Sounds::of_file(head, *size),
+            Some((head, size)) => facts.sounds = Sounds::of_file(head, wav::sound_len(head, *size)),
             None => facts.images = self.form.parts.iter().filter(|part| part.text.is_none()).count(),
         }
     }

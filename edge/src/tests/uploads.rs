@@ -43,6 +43,8 @@ async fn a_recording_is_converted_and_without_usage_charged_by_its_length() {
     );
     assert!(find(sent.body(), &[0, 128, 0, 0, 0, 64].repeat(100_000)).is_some());
     assert_eq!(stage.receipt(1).await.cost.0, 380, "37.5 s are 38");
+    stage.exchange(stage.form(PATH, &[("model", b"m"), (FILE, &wav(&[0; 8_000]))]), "text/plain", "hi").await;
+    assert_eq!(stage.receipt(2).await.cost.0, 10, "a header is no sound");
 }
 
 #[tokio::test]
@@ -83,6 +85,7 @@ async fn bad_forms_are_refused_with_their_mend_before_anything_is_sent() {
             "has 48 bytes, and its RIFF header claims 53",
         ),
         (&[model, (FILE, &good), ("model", b"dear")], "invalid_request", "`model` is given more than once"),
+        (&[model, (FILE, &good[..48])], "invalid_audio_format", "-ar 16000 -ac 1"),
         (&[model], "invalid_request", "`file` is missing"),
         (&[(FILE, &good)], "invalid_request", "`model` is missing"),
         (&[(FILE, &[0; 2_048]), model], "body_too_large", "2048 bytes"),

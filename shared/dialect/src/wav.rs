@@ -72,6 +72,13 @@ pub fn conform(head: &[u8], len: u64, wanted: Option<Wav>) -> Result<Option<Conv
     Ok((from != to).then_some(conversion))
 }
 
+/// How many bytes of such a file may be sound: all but those before the samples of an undamaged WAV.
+#[must_use]
+pub fn sound_len(head: &[u8], len: u64) -> u64 {
+    let found = is_wav(head).then(|| read(head, len).ok().flatten()).flatten();
+    found.map_or(len, |(_format, data)| len.saturating_sub(data.start))
+}
+
 impl Conversion {
     /// Bytes of one sample of all channels, before the conversion.
     #[must_use]

@@ -88,7 +88,7 @@ fn of_mapping(model: &Model, provider: Option<&Provider>) -> [Rule; 6] {
         (
             has_mapping && requests.any(Overrides::changes_body),
             "request",
-            "or its provider's changes the body, which could undo the cap; write the body in `mapping.call` alone",
+            "changes the body, here or at its provider, which could undo the cap; write the body in `mapping.call` alone",
         ),
         (is_mapped && !has_mapping, "mapping", "is required with `dialect: mapped`; describe the API"),
         (has_mapping && !is_mapped, "mapping", "is read with `dialect: mapped` only; add that"),
