@@ -451,6 +451,12 @@ pub(crate) struct Up {
     /// Keep the mesh in this directory and find it there again; without, it is forgotten at the end
     #[arg(long, value_name = "DIR")]
     pub(crate) data: Option<PathBuf>,
+    /// Three to eight regions, such as eu,us,ap,sa: an edge and a demo model server in each, central in the first three
+    #[arg(long, value_name = "NAMES", value_delimiter = ',')]
+    pub(crate) regions: Vec<RegionName>,
+    /// Delay what goes between regions as the distance between continents does
+    #[arg(long)]
+    pub(crate) wan: bool,
     /// A real server that speaks OpenAI, to be called through central
     #[arg(long, value_name = "URL")]
     pub(crate) upstream: Option<String>,

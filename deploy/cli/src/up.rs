@@ -1,5 +1,5 @@
-//! `portolan up`: a real mesh on this machine, each node a process of its own: three central nodes, three regions with
-//! an edge each, demo model servers in two regions and one behind central.
+//! `portolan up`: a real mesh on this machine, each node a process of its own: three central nodes, regions with
+//! an edge each, demo model servers in regions and one behind central.
 //!
 //! It starts its children by running this executable again, waits until the mesh serves, says what to run next, and
 //! reports children that die. When it stops, they stop: asked first, killed after a while, and by themselves when it is
@@ -11,6 +11,7 @@ mod layout;
 mod ready;
 pub(crate) mod tell;
 mod upstream;
+mod wan;
 
 use std::path::{Path, PathBuf};
 
@@ -32,7 +33,10 @@ pub(crate) fn run(arguments: &Up) -> Outcome {
         let host = Host::real();
         let signals = node::signals(&host, false)?;
         let mut home = Home::open(&host, arguments.data.as_deref()).await?;
-        let layout = Layout::choose(&host, home.path(), arguments.port).await?;
+        let layout = Layout::choose(&host, home.path(), arguments.port, &arguments.regions).await?;
+        let layout = if arguments.wan { layout.behind_links(&host)? } else { layout };
+        // Outlives the nodes, which drain over it.
+        let _links = arguments.wan.then(|| wan::start(&layout)).transpose()?;
         let upstream = Upstream::of(&host, arguments).await?;
         let (tokenizers, traces) = (arguments.tokenizers.as_deref(), arguments.traces.as_deref());
         let mesh = files::write(&host, &layout, upstream.as_ref(), tokenizers, traces)?;
@@ -58,7 +62,8 @@ struct Plan<'a> {
 
 async fn serve(host: &Host, plan: &Plan<'_>, children: &mut Children, stop: &Stop) -> Outcome {
     let started = host.now();
-    out::remark("starting three central nodes, three edges and three demo model servers…");
+    let (edges, demos) = (plan.layout.edges.len(), plan.layout.demos.len());
+    out::remark(format_args!("starting 3 central nodes, {edges} edges and {demos} demo model servers…"));
     children.start_all()?;
     let ready = tokio::select! {
         biased;

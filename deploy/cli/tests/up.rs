@@ -6,9 +6,11 @@
 #![expect(clippy::indexing_slicing, reason = "a missing field is the test's failure")]
 #![expect(clippy::panic, reason = "a failure here is the test's failure")]
 
-use std::io::{BufRead as _, BufReader, Read as _};
+use std::io::{BufRead as _, BufReader, Read as _, Write as _};
+use std::net::TcpStream;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Output, Stdio};
+use std::time::{Duration, Instant};
 
 use serde_json::Value;
 
@@ -16,7 +18,7 @@ use serde_json::Value;
 fn a_mesh_starts_reports_a_death_and_leaves_nothing_behind() {
     let dir = tempfile::tempdir().unwrap();
     let data = dir.path().join("mesh");
-    let mut up = Up::start(&data);
+    let mut up = Up::start(&data, &[]);
     for expected in ["curl ", "openai", "portolan status --mesh ", "edge-eu", "edge-us", "edge-ap"] {
         assert!(up.told.contains(expected), "{expected} is not in\n{}", up.told);
     }
@@ -48,7 +50,7 @@ fn a_mesh_starts_reports_a_death_and_leaves_nothing_behind() {
 fn processes_stop_by_themselves_when_up_is_killed_and_damaged_data_is_named() {
     let dir = tempfile::tempdir().unwrap();
     let data = dir.path().join("mesh");
-    let mut up = Up::start(&data);
+    let mut up = Up::start(&data, &[]);
     let pids = up.pids();
     up.process.kill().unwrap();
     up.process.wait().unwrap();
@@ -98,6 +100,38 @@ fn a_mesh_without_data_is_forgotten_on_ctrl_c_and_its_advice_can_be_pasted() {
     assert_eq!(std::fs::read_dir(&temporary).unwrap().count(), 0, "nothing is left");
 }
 
+#[test]
+fn named_regions_are_far_apart_and_one_can_be_taken_away_and_brought_back() {
+    let dir = tempfile::tempdir().unwrap();
+    let data = dir.path().join("mesh");
+    let mut up = Up::start(&data, &["--regions", "eu,us,ap,sa", "--wan"]);
+    for region in ["eu", "us", "ap", "sa"] {
+        until(|| up.serves_itself(region).then_some(()));
+    }
+    // A busy machine only adds to a round trip. QUIC takes off what it believes the peer waited.
+    for (to, ms) in [("edge-eu", 203), ("edge-us", 116), ("edge-ap", 282)] {
+        let measured = until(|| round_trip_us(&data, "edge-sa", to));
+        assert!(measured >= ms * 900, "{measured} µs to {to}");
+    }
+
+    let row = up.told.lines().find(|line| line.starts_with("  ap ")).unwrap();
+    let [_region, away, back] = row.split("kill").collect::<Vec<_>>()[..] else { panic!("{row}") };
+    let paste =
+        |rest| assert!(Command::new("sh").args(["-c", &format!("kill{rest}")]).status().unwrap().success());
+    let pids = up.pids();
+    paste(away);
+    until(|| (pids.iter().filter(|pid| is_frozen(**pid)).count() == 3).then_some(()));
+    assert!(is_frozen(up.pid_of("edge-ap")) && is_frozen(up.pid_of("central-ap")));
+    until(|| up.serves_itself("sa").then_some(()));
+    paste(back);
+    until(|| up.serves_itself("ap").then_some(()));
+
+    paste(away);
+    signal(up.process.id(), "INT");
+    assert!(up.process.wait().unwrap().success());
+    assert!(pids.iter().all(|pid| !runs(*pid)), "a process outlived the mesh");
+}
+
 /// A running `portolan up`. Dropping it kills it, and with it its processes.
 struct Up {
     process: Child,
@@ -106,10 +140,11 @@ struct Up {
 }
 
 impl Up {
-    fn start(data: &Path) -> Self {
+    fn start(data: &Path, more: &[&str]) -> Self {
         let process = Command::new(env!("CARGO_BIN_EXE_portolan"))
             .args(["up", "--port", "0", "--data"])
             .arg(data)
+            .args(more)
             .stdout(Stdio::piped())
             .stderr(Stdio::piped())
             .spawn()
@@ -144,6 +179,22 @@ impl Up {
         u32::try_from(node["pid"].as_u64().unwrap()).unwrap()
     }
 
+    /// Whether a call at a region's edge is answered by that region's model server.
+    fn serves_itself(&self, region: &str) -> bool {
+        let nodes = self.facts["nodes"].as_array().unwrap();
+        let edge = nodes.iter().find(|node| node["name"] == format!("edge-{region}")).unwrap();
+        let mut stream = TcpStream::connect(edge["plain"].as_str().unwrap().replace("http://", "")).unwrap();
+        let body = r#"{"model": "demo-small", "messages": [{"role": "user", "content": "Where are you?"}]}"#;
+        let (key, len) = (self.facts["key"].as_str().unwrap(), body.len());
+        let call = format!(
+            "POST /v1/chat/completions HTTP/1.1\r\nhost: localhost\r\nauthorization: Bearer {key}\r\n\
+             connection: close\r\ncontent-type: application/json\r\ncontent-length: {len}\r\n\r\n{body}"
+        );
+        stream.write_all(call.as_bytes()).unwrap();
+        let answer = std::io::read_to_string(stream).unwrap();
+        answer.starts_with("HTTP/1.1 200") && answer.contains(&format!("demo-{region}"))
+    }
+
     fn next_remark(&mut self) -> String {
         let lines = BufReader::new(self.process.stderr.as_mut().unwrap()).lines();
         lines
@@ -172,4 +223,22 @@ fn signal(pid: u32, name: &str) {
 /// Whether a process runs; one that ended and waits to be read has no command line.
 fn runs(pid: u32) -> bool {
     std::fs::read(format!("/proc/{pid}/cmdline")).is_ok_and(|line| !line.is_empty())
+}
+
+fn is_frozen(pid: u32) -> bool {
+    std::fs::read_to_string(format!("/proc/{pid}/stat")).unwrap().contains(") T ")
+}
+
+/// What an edge measured, once `status` tells it.
+fn round_trip_us(data: &Path, from: &str, to: &str) -> Option<u64> {
+    let status: Value =
+        serde_json::from_slice(&portolan(&["status", "--json", "--mesh"], data).stdout).ok()?;
+    let edge = status["edges"].as_array()?.iter().find(|edge| edge["name"] == from)?;
+    edge["links"].as_array()?.iter().find(|link| link["to"] == to)?["rtt_us"].as_u64()
+}
+
+#[track_caller]
+fn until<T>(look: impl FnMut() -> Option<T>) -> T {
+    let end = Instant::now() + Duration::from_secs(60);
+    std::iter::repeat_with(look).take_while(|_| Instant::now() < end).flatten().next().unwrap()
 }

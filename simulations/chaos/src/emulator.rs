@@ -12,7 +12,7 @@ use rustix::event::{Timespec, epoll};
 
 use crate::loopback::Datagrams;
 use crate::medium::{Medium, Taken};
-use crate::{ChaosError, Lateness, Loopback, Namespace, Ports, streams, thread, tun};
+use crate::{ChaosError, Lateness, Loopback, Namespace, Ports, Relayed, streams, thread, tun};
 
 /// Packets read from one host before the others have their turn.
 const BATCH: usize = 64;
@@ -88,9 +88,17 @@ impl<F: Fates> Emulator<F> {
     /// # Errors
     /// [`ChaosError`] when an address is taken or the kernel refuses.
     pub fn on_loopback(loopback: Loopback, ports: &Ports<'_>, fates: F) -> Result<Self, ChaosError> {
-        let mut emulator = Self::over(Datagrams::bind(loopback, ports.datagrams)?, fates)?;
+        let mut emulator = Self::between(&loopback.relayed(ports.datagrams), fates)?;
         emulator.streams = Some(streams::serve(loopback, ports.streams, &emulator.shared)?);
         Ok(emulator)
+    }
+
+    /// Starts to carry datagrams between `hosts`.
+    ///
+    /// # Errors
+    /// [`ChaosError`] when an address is taken or the kernel refuses.
+    pub fn between(hosts: &[Relayed], fates: F) -> Result<Self, ChaosError> {
+        Self::over(Datagrams::bind(hosts)?, fates)
     }
 
     /// Starts to carry packets over `medium`.

@@ -18,7 +18,7 @@ mod tun;
 
 pub use emulator::{Emulator, Fate, Fates};
 pub use lateness::Lateness;
-pub use loopback::{Loopback, Ports};
+pub use loopback::{Loopback, Ports, Relayed};
 pub use mounts::{SmallDisk, isolate};
 pub use namespace::{Host, Namespace, forget_dead};
 pub use process::Process;

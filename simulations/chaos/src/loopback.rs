@@ -35,6 +35,15 @@ pub struct Ports<'a> {
     pub streams: &'a [u16],
 }
 
+/// A host whose datagrams are carried.
+#[derive(Clone, Copy, Debug)]
+pub struct Relayed {
+    /// Where others reach it; the emulator binds this.
+    pub face: SocketAddr,
+    /// What it binds itself, at an IP address that no other host has.
+    pub seat: SocketAddr,
+}
+
 impl Loopback {
     /// Addresses for so many hosts, 250 at most.
     #[must_use]
@@ -61,6 +70,13 @@ impl Loopback {
         self.at(SEATS, host)
     }
 
+    /// Every host, with its datagrams at `port`.
+    pub(crate) fn relayed(self, port: u16) -> Vec<Relayed> {
+        let one =
+            |host| Relayed { face: (self.face(host), port).into(), seat: (self.seat(host), port).into() };
+        (0..self.hosts).map(one).collect()
+    }
+
     /// Whose seat an address is.
     pub(crate) fn seated(self, address: IpAddr) -> Option<usize> {
         (0..self.hosts).find(|host| IpAddr::from(self.seat(*host)) == address)
@@ -75,23 +91,21 @@ impl Loopback {
 /// The sockets at all faces.
 #[derive(Debug)]
 pub(crate) struct Datagrams {
-    loopback: Loopback,
-    port: u16,
+    seats: Vec<SocketAddr>,
     sockets: Vec<UdpSocket>,
 }
 
 impl Datagrams {
-    pub(crate) fn bind(loopback: Loopback, port: u16) -> Result<Self, ChaosError> {
-        let bind = |host| {
-            let at = SocketAddr::from((loopback.face(host), port));
+    pub(crate) fn bind(hosts: &[Relayed]) -> Result<Self, ChaosError> {
+        let bind = |at: SocketAddr| {
             let bound = UdpSocket::bind(at).and_then(|socket| {
                 socket.set_nonblocking(true)?;
                 Ok(socket)
             });
             bound.map_err(ChaosError::kernel(format!("binding {at}")))
         };
-        let sockets = (0..loopback.hosts).map(bind).collect::<Result<_, _>>()?;
-        Ok(Self { loopback, port, sockets })
+        let sockets = hosts.iter().map(|host| bind(host.face)).collect::<Result<_, _>>()?;
+        Ok(Self { seats: hosts.iter().map(|host| host.seat).collect(), sockets })
     }
 }
 
@@ -108,13 +122,13 @@ impl Medium for Datagrams {
             Err(_none) => return None,
         };
         let bytes = buffer.get(..len).unwrap_or_default().into();
-        let from = self.loopback.seated(source.ip());
+        let from = self.seats.iter().position(|seat| seat.ip() == source.ip());
         Some(from.map(|from| Taken { from, to: device, is_datagram: true, bytes }))
     }
 
     fn deliver(&self, packet: &Taken) -> io::Result<()> {
         let socket = self.sockets.get(packet.from).ok_or(io::ErrorKind::NotConnected)?;
-        socket.send_to(&packet.bytes, (self.loopback.seat(packet.to), self.port))?;
+        socket.send_to(&packet.bytes, self.seats.get(packet.to).ok_or(io::ErrorKind::NotConnected)?)?;
         Ok(())
     }
 }

@@ -9,11 +9,12 @@ use std::process::{ExitStatus, Stdio};
 use std::time::Duration;
 
 use futures_util::future::select_all;
+use rustix::process::{Pid, Signal, kill_process};
 use seam::{Host, Stop};
 use tokio::process::{Child, ChildStdin, Command};
 
 use super::files::Written;
-use super::layout::Layout;
+use super::layout::{Layout, PROVIDER};
 use crate::failure::{Failure, Outcome};
 use crate::files;
 
@@ -59,8 +60,8 @@ impl Children {
             let mut arguments: Vec<OsString> = vec!["demo".into(), "--until-eof".into()];
             arguments.extend(["--listen".into(), demo.listen.to_string().into()]);
             arguments.extend(["--name".into(), demo.name.clone().into()]);
-            arguments.extend(["--region".into(), demo.region.into()]);
-            if demo.region == "provider" {
+            arguments.extend(["--region".into(), demo.region.clone().into()]);
+            if demo.region == PROVIDER {
                 arguments.extend(["--key".into(), written.provider_key.clone().into()]);
             }
             planned.push(Planned { name: demo.name.clone(), arguments, log: layout.log(&demo.name) });
@@ -122,6 +123,7 @@ impl Children {
 
     /// Asks every process to stop, edges first, and kills those that do not, or all once `now` is wanted.
     pub(super) async fn stop(&mut self, host: &Host, now: &Stop) {
+        self.running.iter().for_each(Running::thaw);
         while let Some(first) = self.running.last() {
             // Edges drain while central still takes their receipts, and central stops before its demo provider.
             let kind = kind_of(&first.name).to_owned();
@@ -148,6 +150,13 @@ impl Children {
 }
 
 impl Running {
+    /// Lets it go on if its region was taken away: a frozen process cannot drain.
+    fn thaw(&self) {
+        if let Some(pid) = self.process.id().and_then(|id| Pid::from_raw(id.try_into().ok()?)) {
+            let _ended_meanwhile = kill_process(pid, Signal::CONT);
+        }
+    }
+
     /// Closes the pipe that the process watches: it drains and stops, as on SIGTERM.
     fn ask_to_stop(&mut self) {
         drop(self.input.take());

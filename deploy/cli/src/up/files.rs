@@ -9,7 +9,7 @@ use base::{Name, Role};
 use mesh::Identity;
 use seam::Host;
 
-use super::layout::{Central, Edge, Layout, REGIONS};
+use super::layout::{Central, Demo, Edge, Layout, PROVIDER};
 use super::upstream::Upstream;
 use crate::failure::{Failure, Outcome};
 use crate::files::{self, Readers};
@@ -84,11 +84,11 @@ fn credentials(host: &Host, layout: &Layout) -> Outcome {
     if !pki::exists(&authority) {
         pki::init(host, &authority, &mesh, AUTHORITY_VALIDITY)?;
     }
-    let centrals = layout.centrals.iter().map(|node| (Role::Central, node.region, &*node.name));
-    let edges = layout.edges.iter().map(|node| (Role::Edge, node.region, &*node.name));
-    let [home, ..] = REGIONS;
-    for (role, region, node) in centrals.chain(edges).chain([(Role::Operator, home, "operator")]) {
-        let region = region.parse().map_err(Failure::failed)?;
+    let centrals = layout.centrals.iter().map(|node| (Role::Central, &node.region, &*node.name));
+    let edges = layout.edges.iter().map(|node| (Role::Edge, &node.region, &*node.name));
+    let operator = layout.regions.first().map(|home| (Role::Operator, home, "operator"));
+    for (role, region, node) in centrals.chain(edges).chain(operator) {
+        let region = region.clone();
         let identity =
             Identity { mesh: mesh.clone(), role, region, node: node.parse().map_err(Failure::failed)? };
         pki::issue(host, &authority, &identity, &layout.credentials(node), VALIDITY)?;
@@ -101,13 +101,15 @@ fn edge_config(layout: &Layout, edge: &Edge, tokenizers: &Path, traces: Option<&
     let seeds: Vec<String> = layout.centrals.iter().map(|central| format!("\"{}\"", central.mesh)).collect();
     let mut text = format!(
         "data = {data:?}\ncentral = [{seeds}]\ntokenizers = {tokenizers:?}\ndrain_ms = 5000\n\n\
-         [mesh]\nlisten = \"{mesh}\"\ncredentials = {credentials:?}\n\n\
+         [mesh]\nlisten = \"{listen}\"\n{advertise}credentials = {credentials:?}\n\n\
          [[ingress]]\nlisten = \"{secure}\"\ntls = {{ certificate = {certificate:?}, key = {key:?} }}\n\n\
          [[ingress]]\nlisten = \"{plain}\"\n\n\
          [record]\ndirectory = {records:?}\nsuccess_per_mille = 1000\n",
         data = layout.data(&edge.name),
         seeds = seeds.join(", "),
-        mesh = edge.mesh,
+        listen = edge.listen,
+        advertise =
+            if layout.is_behind_links() { format!("advertise = \"{}\"\n", edge.mesh) } else { String::new() },
         credentials = layout.credentials(&edge.name),
         secure = edge.secure,
         certificate = layout.path("listener").join(pki::LISTENER),
@@ -131,7 +133,7 @@ fn central_config(layout: &Layout, central: &Central, traces: Option<&str>) -> S
         data = layout.data(&central.name),
         number = central.number,
         seal = layout.path("seal.keys"),
-        mesh = central.mesh,
+        mesh = central.listen,
         credentials = layout.credentials(&central.name),
         admin = central.admin,
     );
@@ -148,11 +150,8 @@ fn central_config(layout: &Layout, central: &Central, traces: Option<&str>) -> S
 }
 
 fn catalog(layout: &Layout, key: &str, provider_key: &str, upstream: Option<&Upstream>) -> String {
-    let url = |region: &str| {
-        let demo = layout.demos.iter().find(|demo| demo.region == region);
-        demo.map(|demo| format!("http://{}", demo.listen)).unwrap_or_default()
-    };
-    let (eu, us, provider) = (url("eu"), url("us"), url("provider"));
+    let (behind, regional): (Vec<_>, Vec<_>) = layout.demos.iter().partition(|demo| demo.region == PROVIDER);
+    let provider = behind.first().map(|demo| format!("http://{}", demo.listen)).unwrap_or_default();
     let mut text = format!(
         "# The demo that `portolan up` applies at every start.\n\
          tenants:\n  - name: demo\n\
@@ -165,9 +164,11 @@ fn catalog(layout: &Layout, key: &str, provider_key: &str, upstream: Option<&Ups
     if let Some(upstream) = upstream {
         text.push_str(&upstream.provider());
     }
-    let replicas = format!(
-        "replicas: [{{name: demo-eu, region: eu, url: \"{eu}\"}}, {{name: demo-us, region: us, url: \"{us}\"}}]"
-    );
+    let replica = |Demo { name, region, listen }: &Demo| {
+        format!("{{name: {name}, region: \"{region}\", url: \"http://{listen}\"}}")
+    };
+    let replicas =
+        format!("replicas: [{}]", regional.into_iter().map(replica).collect::<Vec<_>>().join(", "));
     let context = crate::demo::CONTEXT;
     let _infallible = write!(
         text,
@@ -200,7 +201,7 @@ mod tests {
     #[tokio::test]
     async fn what_is_written_is_what_nodes_read_and_a_second_start_keeps_the_secrets() {
         let (host, home) = (Host::real(), tempfile::tempdir().unwrap());
-        let layout = Layout::choose(&host, home.path(), Some(0)).await.unwrap();
+        let layout = Layout::choose(&host, home.path(), Some(0), &[]).await.unwrap();
         let first = write(&host, &layout, None, None, Some("http://127.0.0.1:4318")).unwrap();
         let centrals = layout.centrals.iter().map(|node| &node.name);
         for name in centrals.chain(layout.edges.iter().map(|node| &node.name)) {

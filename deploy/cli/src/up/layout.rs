@@ -3,27 +3,33 @@
 //! Ports count from a base; base 0 takes free ones. They are kept in the mesh's directory: a mesh stays where it was first
 //! started, as its log names its members by their addresses. Every port is tried before anything starts, so that a taken one is named.
 
+use std::collections::BTreeSet;
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use base::RegionName;
 use seam::{Host, Listener};
 use serde::{Deserialize, Serialize};
 
 use crate::failure::Failure;
 use crate::files::{self, Readers};
 
-/// The regions of the mesh, in the order of their ports.
-pub(super) const REGIONS: [&str; 3] = ["eu", "us", "ap"];
-/// Where demo model servers run; the last is the provider behind central.
-pub(super) const DEMOS: [&str; 3] = ["eu", "us", "provider"];
+/// The regions when none are named. The last has no model server, which shows how a call goes to a peer.
+const USUAL_REGIONS: [&str; 3] = ["eu", "us", "ap"];
+/// Central nodes, each in a region of its own.
+const CENTRALS: usize = 3;
+/// With more, the ports of a mesh would not fit a hundred.
+pub(super) const MOST_REGIONS: usize = 8;
+/// What the demo model server behind central has for a region.
+pub(super) const PROVIDER: &str = "provider";
 /// Where ports are counted from when nobody says.
 const USUAL_BASE: u16 = 7_400;
 /// Where free ports are looked for: below those that Linux gives to connections and to port 0. So many are taken together.
 const BLOCKS: Range<u16> = 20_000..32_000;
-const BLOCK: usize = 20;
+const BLOCK: usize = 40;
 /// Where the chosen ports are kept.
 const PORTS: &str = "ports.json";
 
@@ -32,8 +38,11 @@ const PORTS: &str = "ports.json";
 pub(super) struct Central {
     pub(super) number: u64,
     pub(super) name: String,
-    pub(super) region: &'static str,
+    pub(super) region: RegionName,
+    /// Where other nodes reach it.
     pub(super) mesh: SocketAddr,
+    /// What it binds for them.
+    pub(super) listen: SocketAddr,
     pub(super) admin: SocketAddr,
 }
 
@@ -41,8 +50,11 @@ pub(super) struct Central {
 #[derive(Clone, Debug)]
 pub(super) struct Edge {
     pub(super) name: String,
-    pub(super) region: &'static str,
+    pub(super) region: RegionName,
+    /// Where other nodes reach it.
     pub(super) mesh: SocketAddr,
+    /// What it binds for them.
+    pub(super) listen: SocketAddr,
     pub(super) secure: SocketAddr,
     pub(super) plain: SocketAddr,
 }
@@ -51,7 +63,7 @@ pub(super) struct Edge {
 #[derive(Clone, Debug)]
 pub(super) struct Demo {
     pub(super) name: String,
-    pub(super) region: &'static str,
+    pub(super) region: String,
     pub(super) listen: SocketAddr,
 }
 
@@ -60,32 +72,44 @@ pub(super) struct Demo {
 pub(super) struct Layout {
     home: PathBuf,
     _claim: Option<Claim>,
+    pub(super) regions: Vec<RegionName>,
     pub(super) centrals: Vec<Central>,
     pub(super) edges: Vec<Edge>,
     pub(super) demos: Vec<Demo>,
 }
 
-/// Ports in the order of [`REGIONS`] and [`DEMOS`].
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+/// Ports in the order of the regions; the last of `demo` is the provider's.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 struct Ports {
-    central: [u16; 3],
-    admin: [u16; 3],
-    edge: [u16; 3],
-    secure: [u16; 3],
-    plain: [u16; 3],
-    demo: [u16; 3],
+    /// Those that were named, if any.
+    #[serde(default)]
+    regions: Vec<RegionName>,
+    central: Vec<u16>,
+    admin: Vec<u16>,
+    edge: Vec<u16>,
+    secure: Vec<u16>,
+    plain: Vec<u16>,
+    demo: Vec<u16>,
 }
 
 impl Layout {
-    /// Takes the ports that the mesh has, or chooses them: from `base`, or free ones. Makes sure that each is free.
-    pub(super) async fn choose(host: &Host, home: &Path, base: Option<u16>) -> Result<Self, Failure> {
+    /// Takes the regions and ports that the mesh has, or chooses ports: from `base`, or free ones. Makes sure that each is free.
+    pub(super) async fn choose(
+        host: &Host,
+        home: &Path,
+        base: Option<u16>,
+        named: &[RegionName],
+    ) -> Result<Self, Failure> {
         let kept: Option<Ports> =
             files::read(&home.join(PORTS)).ok().and_then(|text| serde_json::from_str(&text).ok());
-        let (ports, claim) = match (base, kept) {
-            (None | Some(0), Some(kept)) => (kept, None),
-            (Some(base), Some(kept)) if Ports::from_base(base)? != kept => return Err(kept.stays(home, base)),
-            (Some(0), None) => Ports::free(host).await.map(|(ports, claim)| (ports, Some(claim)))?,
-            (base, _same) => (Ports::from_base(base.unwrap_or(USUAL_BASE))?, None),
+        let named = regions(named, kept.as_ref())?;
+        let (ports, claim) = match (base, &kept) {
+            (None | Some(0), Some(kept)) => (kept.clone(), None),
+            (Some(base), Some(kept)) if Ports::from_base(base, named)? != *kept => {
+                return Err(kept.stays(home, base));
+            }
+            (Some(0), None) => Ports::free(host, named).await.map(|(ports, claim)| (ports, Some(claim)))?,
+            (base, _same) => (Ports::from_base(base.unwrap_or(USUAL_BASE), named)?, None),
         };
         // Where else it may be told to go; a mesh that is kept does not move.
         let base = kept.is_none().then(|| base.unwrap_or(USUAL_BASE));
@@ -97,26 +121,31 @@ impl Layout {
     }
 
     fn new(home: &Path, ports: &Ports) -> Self {
-        let numbered = REGIONS.into_iter().zip(1_u64..).zip(ports.central).zip(ports.admin);
-        let centrals = numbered.map(|(((region, number), mesh), admin)| Central {
+        let usual = USUAL_REGIONS.iter().filter_map(|name| name.parse().ok());
+        let regions = if ports.regions.is_empty() { usual.collect() } else { ports.regions.clone() };
+        let numbered = regions.iter().zip(1_u64..).zip(&ports.central).zip(&ports.admin);
+        let centrals = numbered.map(|(((region, number), &mesh), &admin)| Central {
             number,
             name: format!("central-{region}"),
-            region,
+            region: region.clone(),
             mesh: local(mesh),
+            listen: local(mesh),
             admin: local(admin),
         });
-        let edges = REGIONS.into_iter().zip(ports.edge).zip(ports.secure).zip(ports.plain).map(
-            |(((region, mesh), secure), plain)| Edge {
+        let edges = regions.iter().zip(&ports.edge).zip(&ports.secure).zip(&ports.plain).map(
+            |(((region, &mesh), &secure), &plain)| Edge {
                 name: format!("edge-{region}"),
-                region,
+                region: region.clone(),
                 mesh: local(mesh),
+                listen: local(mesh),
                 secure: local(secure),
                 plain: local(plain),
             },
         );
-        let demos = DEMOS.into_iter().zip(ports.demo).map(|(region, listen)| Demo {
+        let serving = regions.iter().map(RegionName::as_str).take(ports.demo.len().saturating_sub(1));
+        let demos = serving.chain([PROVIDER]).zip(&ports.demo).map(|(region, &listen)| Demo {
             name: format!("demo-{region}"),
-            region,
+            region: region.to_owned(),
             listen: local(listen),
         });
         Self {
@@ -125,7 +154,25 @@ impl Layout {
             centrals: centrals.collect(),
             edges: edges.collect(),
             demos: demos.collect(),
+            regions,
         }
+    }
+
+    /// Leaves the nodes' mesh addresses to the link emulator: each listens at a loopback address of its own instead.
+    pub(super) fn behind_links(mut self, host: &Host) -> Result<Self, Failure> {
+        let centrals = self.centrals.iter_mut().map(|node| (&node.name, &mut node.listen));
+        let edges = self.edges.iter_mut().map(|node| (&node.name, &mut node.listen));
+        for ((name, listen), nth) in centrals.chain(edges).zip(1..=u8::MAX) {
+            listen.set_ip([127, 0, 2, nth].into());
+            let mend = format!("let this machine bind {listen}, or leave --wan out to run without delays");
+            datagram(host, *listen, name, None).map_err(|failure| failure.mend(mend))?;
+        }
+        Ok(self)
+    }
+
+    /// Whether nodes reach each other through the link emulator.
+    pub(super) fn is_behind_links(&self) -> bool {
+        self.edges.iter().any(|edge| edge.listen != edge.mesh)
     }
 
     /// The mesh's own directory.
@@ -174,21 +221,32 @@ impl Layout {
 }
 
 impl Ports {
-    fn from_base(base: u16) -> Result<Self, Failure> {
+    fn from_base(base: u16, named: &[RegionName]) -> Result<Self, Failure> {
+        Self::counted(base, [1, 11, 21, 43, 80, 91], named)
+    }
+
+    /// A run of ports of each kind, at its offset from `base`.
+    fn counted(base: u16, offsets: [u16; 6], named: &[RegionName]) -> Result<Self, Failure> {
         let at = |offset: u16| {
             base.checked_add(offset).ok_or_else(|| {
                 Failure::failed(format!("ports from {base} on run past 65535"))
                     .mend("choose a lower --port, at most 65400")
             })
         };
-        let three = |offset: u16| Ok([at(offset)?, at(offset + 1)?, at(offset + 2)?]);
+        let run = |offset: u16, count| (offset..).take(count).map(at).collect::<Result<Vec<_>, _>>();
+        let (edges, demos) = match named.len() {
+            0 => (USUAL_REGIONS.len(), USUAL_REGIONS.len()),
+            count => (count, count + 1),
+        };
+        let [central, admin, edge, secure, plain, demo] = offsets;
         Ok(Self {
-            central: three(1)?,
-            admin: three(11)?,
-            edge: three(21)?,
-            secure: three(43)?,
-            plain: three(80)?,
-            demo: three(91)?,
+            regions: named.to_vec(),
+            central: run(central, CENTRALS)?,
+            admin: run(admin, CENTRALS)?,
+            edge: run(edge, edges)?,
+            secure: run(secure, edges)?,
+            plain: run(plain, edges)?,
+            demo: run(demo, demos)?,
         })
     }
 
@@ -204,14 +262,12 @@ impl Ports {
 
     /// A block of ports that are free now. They lie unbound until their nodes start, and again while one restarts: so they are
     /// none that the system hands out, and the block's first port is held, which keeps other meshes out of it.
-    async fn free(host: &Host) -> Result<(Self, Claim), Failure> {
+    async fn free(host: &Host, named: &[RegionName]) -> Result<(Self, Claim), Failure> {
         let firsts = BLOCKS.step_by(BLOCK);
         let drawn = usize::try_from(host.random_u64() % firsts.len() as u64).unwrap_or_default();
         for first in firsts.clone().cycle().skip(drawn).take(firsts.len()) {
             let Ok(claim) = host.listen(local(first)).await else { continue };
-            let [central, admin, edge, secure, plain, demo] =
-                [1, 4, 7, 10, 13, 16].map(|at| [0, 1, 2].map(|nth| first + at + nth));
-            let ports = Self { central, admin, edge, secure, plain, demo };
+            let ports = Self::counted(first, [1, 4, 7, 15, 23, 31], named)?;
             if Layout::new(Path::new(""), &ports).check(host, None).await.is_ok() {
                 return Ok((ports, claim.into()));
             }
@@ -223,6 +279,25 @@ impl Ports {
 
 /// The first port of a block; nothing is done with it but holding it.
 type Claim = Arc<dyn Listener>;
+
+/// The regions that are named now, or were when a mesh that is kept began.
+fn regions<'a>(named: &'a [RegionName], kept: Option<&'a Ports>) -> Result<&'a [RegionName], Failure> {
+    if named.is_empty() {
+        return Ok(kept.map_or(named, |kept| &kept.regions));
+    }
+    let usable: BTreeSet<_> = named.iter().filter(|name| name.as_str() != PROVIDER).collect();
+    if usable.len() != named.len() || !(CENTRALS..=MOST_REGIONS).contains(&named.len()) {
+        let what = format!(
+            "--regions takes {CENTRALS} to {MOST_REGIONS} different names, none of them `{PROVIDER}`"
+        );
+        return Err(Failure::failed(what).mend("name them as in --regions eu,us,ap,sa"));
+    }
+    if kept.is_some_and(|kept| kept.regions != named) {
+        return Err(Failure::failed("the mesh kept with --data was not started with these --regions")
+            .mend("leave --regions out, or keep another mesh with another --data"));
+    }
+    Ok(named)
+}
 
 const fn local(port: u16) -> SocketAddr {
     SocketAddr::new(std::net::IpAddr::V4(Ipv4Addr::LOCALHOST), port)
@@ -260,11 +335,12 @@ mod tests {
     async fn meshes_that_have_not_started_yet_share_no_port() {
         let (host, mut layouts) = (Host::real(), Vec::new());
         for _mesh in 0..100 {
-            layouts.push(Layout::choose(&host, tempfile::tempdir().unwrap().path(), Some(0)).await.unwrap());
+            layouts.push(
+                Layout::choose(&host, tempfile::tempdir().unwrap().path(), Some(0), &[]).await.unwrap(),
+            );
         }
         let edges = layouts.iter().flat_map(|layout| &layout.edges);
-        let ports: std::collections::BTreeSet<_> =
-            edges.flat_map(|edge| [edge.mesh, edge.secure, edge.plain]).collect();
+        let ports: BTreeSet<_> = edges.flat_map(|edge| [edge.mesh, edge.secure, edge.plain]).collect();
         assert_eq!(ports.len(), 900);
     }
 
@@ -272,20 +348,38 @@ mod tests {
     async fn a_taken_port_is_named_with_whose_it_was_to_be() {
         let host = Host::real();
         let home = tempfile::tempdir().unwrap();
-        let (free, _claim) = Ports::free(&host).await.unwrap();
+        let (free, _claim) = Ports::free(&host, &[]).await.unwrap();
         let text = serde_json::to_string(&free).unwrap();
         files::write(&home.path().join(PORTS), &text, Readers::All).unwrap();
         let squatter = host.listen(local(free.secure[1])).await.unwrap();
 
-        let error = Layout::choose(&host, home.path(), None).await.unwrap_err().to_string();
+        let error = Layout::choose(&host, home.path(), None, &[]).await.unwrap_err().to_string();
         let expected = format!("TCP port {}, meant for edge-us (HTTPS), is taken", free.secure[1]);
         assert!(error.contains(&expected), "{error}");
 
         drop(squatter);
-        let layout = Layout::choose(&host, home.path(), Some(0)).await.unwrap();
+        let layout = Layout::choose(&host, home.path(), Some(0), &[]).await.unwrap();
         assert_eq!(layout.edges[1].secure.port(), free.secure[1], "the ports are kept");
-        let moved = Layout::choose(&host, home.path(), Some(20_000)).await.unwrap_err().to_string();
+        let moved = Layout::choose(&host, home.path(), Some(20_000), &[]).await.unwrap_err().to_string();
         assert!(moved.contains("cannot move to those of --port 20000"), "{moved}");
-        assert!(Ports::from_base(65_500).is_err());
+        assert!(Ports::from_base(65_500, &[]).is_err());
+    }
+
+    #[tokio::test]
+    async fn a_mesh_keeps_its_regions_and_names_that_cannot_be_used_are_refused() {
+        let (host, home) = (Host::real(), tempfile::tempdir().unwrap());
+        let choose = async |names: &str| {
+            let named: Vec<_> = names.split_whitespace().map(|name| name.parse().unwrap()).collect();
+            Layout::choose(&host, home.path(), Some(0), &named).await
+        };
+        for wrong in ["a b", "a b a", "a b provider", "a b c d e f g h i"] {
+            assert!(choose(wrong).await.unwrap_err().what().contains("3 to 8 different names"), "{wrong}");
+        }
+        let first = choose("a b c d e f g h").await.unwrap();
+        let edges = first.edges.iter().flat_map(|edge| [edge.mesh, edge.secure, edge.plain]);
+        let ports: BTreeSet<_> = edges.chain(first.demos.iter().map(|demo| demo.listen)).collect();
+        assert_eq!(ports.len(), 8 * 4 + 1);
+        assert_eq!(choose("").await.unwrap().regions, first.regions);
+        assert!(choose("a b c").await.unwrap_err().to_string().contains("leave --regions out"));
     }
 }

@@ -9,6 +9,7 @@ use super::children::Children;
 use super::files::Written;
 use super::layout::Layout;
 use super::upstream::Upstream;
+use super::wan;
 use crate::failure::{Failure, Outcome};
 use crate::files::{self, Readers};
 use crate::out;
@@ -71,7 +72,7 @@ pub(super) fn next_steps(
 ) {
     let mut table = out::Table::new(&["edge", "HTTPS (1.1, 2, 3)", "HTTP", "models in its region"]);
     for edge in &layout.edges {
-        let own = layout.demos.iter().any(|demo| demo.region == edge.region);
+        let own = layout.demos.iter().any(|demo| demo.region == edge.region.as_str());
         table.row(vec![
             edge.name.clone(),
             format!("https://{}", edge.secure),
@@ -86,6 +87,9 @@ pub(super) fn next_steps(
         took.as_secs_f64(),
         table.text(2)
     ));
+    if layout.is_behind_links() {
+        out::line(format_args!("Round trips are those between {}.\n", wan::whereabouts(&layout.regions)));
+    }
     let plain = layout.edges.iter().map(|edge| edge.plain).next_back();
     let (Some(far), Some(near)) = (plain, layout.edges.first()) else { return };
     let (ca, key) = (pasted(&written.ca), &written.key);
@@ -112,11 +116,26 @@ pub(super) fn next_steps(
     }
     let (portolan, mesh) = (pasted(children.executable()), pasted(layout.home()));
     out::line(format_args!(
-        "Look at it:\n\n  {portolan} status --mesh {mesh}\n  {portolan} get --mesh {mesh}\n  \
-         {portolan} ledger check --mesh {mesh}\n"
+        "Look at it:\n\n  {portolan} status --mesh {mesh}\n  {portolan} regions --mesh {mesh}\n  \
+         {portolan} get --mesh {mesh}\n  {portolan} ledger check --mesh {mesh}\n"
     ));
+    out::line(format_args!("Watch a region fail:\n\n{}", outages(layout, children).text(2)));
     let home = layout.home().display();
     out::line(format_args!("Logs and call records are in {home}. Ctrl-C stops the mesh."));
+}
+
+/// For each region, the commands that freeze all its processes and let them go on.
+fn outages(layout: &Layout, children: &Children) -> out::Table {
+    let mut table = out::Table::new(&["region", "take it away", "bring it back"]);
+    for region in &layout.regions {
+        let centrals = layout.centrals.iter().map(|node| (node.region.as_str(), &node.name));
+        let edges = layout.edges.iter().map(|node| (node.region.as_str(), &node.name));
+        let demos = layout.demos.iter().map(|demo| (demo.region.as_str(), &demo.name));
+        let own = centrals.chain(edges).chain(demos).filter(|(of, _name)| *of == region.as_str());
+        let pids = own.map(|(_of, name)| children.pid(name).to_string()).collect::<Vec<_>>().join(" ");
+        table.row(vec![region.to_string(), format!("kill -STOP {pids}"), format!("kill -CONT {pids}")]);
+    }
+    table
 }
 
 /// A path as a shell reads it.

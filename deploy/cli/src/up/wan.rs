@@ -1,0 +1,112 @@
+//! Distance between the regions of one machine: every datagram of the mesh waits in the link emulator for half a round trip.
+//!
+//! The emulator takes each node's mesh address, and the node listens behind it, so that no privilege is needed and nothing
+//! outlives `up`. Callers, operators and model servers are never delayed.
+
+use std::time::Duration;
+
+use base::RegionName;
+use simulation_chaos::{ChaosError, Emulator, Fate, Fates, Relayed};
+
+use super::layout::{Layout, MOST_REGIONS};
+use crate::failure::Failure;
+
+/// The word that a region's name begins with, its city, and milliseconds from there to each place above it and back.
+///
+/// Mean pings between regions of AWS in April 2022, as the Skyplane project measured them
+/// (<https://github.com/skyplane-project/skyplane>, `profiles/latency.csv` at 945dca2).
+const PLACES: [(&str, &str, &[u64]); MOST_REGIONS] = [
+    ("eu", "Frankfurt", &[]),
+    ("us", "Virginia", &[90]),
+    ("ap", "Tokyo", &[223, 168]),
+    ("sa", "São Paulo", &[203, 116, 282]),
+    ("in", "Mumbai", &[114, 188, 130, 299]),
+    ("au", "Sydney", &[246, 197, 115, 308, 141]),
+    ("me", "Bahrain", &[84, 157, 158, 271, 36, 169]),
+    ("af", "Cape Town", &[164, 220, 370, 335, 156, 403, 141]),
+];
+
+/// Milliseconds there and back between two regions of one place, such as `eu-west` and `eu-north`.
+const NEIGHBOURS: u64 = 20;
+
+/// Where each node is, in the emulator's order.
+pub(super) struct Distances(Vec<Site>);
+
+#[derive(Clone)]
+struct Site {
+    region: RegionName,
+    /// In [`PLACES`].
+    place: usize,
+}
+
+/// Carries the mesh's datagrams until the result is dropped.
+pub(super) fn start(layout: &Layout) -> Result<Emulator<Distances>, Failure> {
+    let centrals = layout.centrals.iter().map(|node| (&node.region, node.mesh, node.listen));
+    let edges = layout.edges.iter().map(|node| (&node.region, node.mesh, node.listen));
+    let sites = sites(&layout.regions);
+    let nodes = centrals.chain(edges).filter_map(|(region, face, seat)| {
+        Some((sites.iter().find(|site| site.region == *region)?.clone(), Relayed { face, seat }))
+    });
+    let (sites, hosts): (_, Vec<_>) = nodes.unzip();
+    Emulator::between(&hosts, Distances(sites)).map_err(|error| refused(&error))
+}
+
+/// Says where each region is taken to be.
+pub(super) fn whereabouts(regions: &[RegionName]) -> String {
+    let told = |site: &Site| Some(format!("{} in {}", site.region, PLACES.get(site.place)?.1));
+    sites(regions).iter().filter_map(told).collect::<Vec<_>>().join(", ")
+}
+
+impl Fates for Distances {
+    fn fate(&mut self, from: usize, to: usize, _bytes: usize, _is_datagram: bool, now: Duration) -> Fate {
+        let ends = self.0.get(from).zip(self.0.get(to));
+        ends.map_or(Fate::Lost, |(from, to)| Fate::Arrives(now + from.round_trip(to) / 2))
+    }
+}
+
+impl Site {
+    fn round_trip(&self, to: &Self) -> Duration {
+        if self.region == to.region {
+            return Duration::ZERO;
+        }
+        let (above, below) = (self.place.min(to.place), self.place.max(to.place));
+        let measured = PLACES.get(below).and_then(|(.., trips)| trips.get(above));
+        Duration::from_millis(measured.copied().unwrap_or(NEIGHBOURS))
+    }
+}
+
+/// A name that tells no place gets the first that no other region has.
+fn sites(regions: &[RegionName]) -> Vec<Site> {
+    let named = |region: &RegionName| {
+        let first = region.as_str().split(|c: char| !c.is_ascii_alphabetic()).next()?;
+        PLACES.iter().position(|(word, ..)| word.eq_ignore_ascii_case(first))
+    };
+    let mut free = (0..PLACES.len()).filter(|place| regions.iter().all(|one| named(one) != Some(*place)));
+    let site = |region: &RegionName| Site {
+        region: region.clone(),
+        place: named(region).or_else(|| free.next()).unwrap_or_default(),
+    };
+    regions.iter().map(site).collect()
+}
+
+fn refused(error: &ChaosError) -> Failure {
+    let why = std::error::Error::source(error).map(|why| format!(": {why}")).unwrap_or_default();
+    Failure::failed(format!("cannot delay the links between regions: {error}{why}"))
+        .mend("leave --wan out: the same mesh then runs without delays")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_region_is_where_its_name_says_or_where_no_other_is() {
+        let sites = sites(&["eu-west", "moon", "US2", "eu-north", "mars"].map(|name| name.parse().unwrap()));
+        for (site, ms) in sites.iter().zip([0, 223, 90, 20, 203]) {
+            assert_eq!(
+                [sites[0].round_trip(site), site.round_trip(&sites[0])],
+                [Duration::from_millis(ms); 2]
+            );
+        }
+    }
+}
