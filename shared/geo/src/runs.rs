@@ -4,6 +4,9 @@
 
 use crate::Block;
 
+/// Runs from one mark to the next: a few lines of cache, which are fetched together.
+const STRIDE: usize = 32;
+
 /// A number for every block; 0 where nothing was said. Twelve bytes a run.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Runs {
@@ -11,13 +14,16 @@ pub struct Runs {
     starts: Vec<u64>,
     /// Of each start; neighbours differ.
     values: Vec<u32>,
+    /// The last start of every whole stride. Halving all starts would wait for memory at most steps.
+    marks: Vec<u64>,
 }
 
 impl Runs {
     /// The number of a block, and the length of the widest prefix around it that has this number throughout.
     #[must_use]
     pub fn find(&self, block: Block) -> (u32, u8) {
-        let next = self.starts.partition_point(|start| *start <= block.0);
+        let passed = self.marks.partition_point(|mark| *mark <= block.0) * STRIDE;
+        let next = passed + self.starts.iter().skip(passed).take_while(|start| **start <= block.0).count();
         let own = next.checked_sub(1);
         let before = own.and_then(|own| self.starts.get(own)?.checked_sub(1));
         let outside = before.into_iter().chain(self.starts.get(next).copied());
@@ -57,9 +63,11 @@ impl Runs {
         while self.starts.pop_if(|last| *last >= start).is_some() {
             self.values.pop();
         }
+        self.marks.truncate(self.starts.len() / STRIDE);
         if self.values.last().copied().unwrap_or(0) != value {
             self.starts.push(start);
             self.values.push(value);
+            self.marks.extend(self.starts.len().is_multiple_of(STRIDE).then_some(start));
         }
     }
 
@@ -76,12 +84,12 @@ mod tests {
 
     proptest! {
         #[test]
-        fn a_leaf_is_the_widest_prefix_of_one_number(values in prop::collection::vec(0..2_u32, 64)) {
+        fn a_leaf_is_the_widest_prefix_of_one_number(values in prop::collection::vec(0..2_u32, 256)) {
             let mut runs = Runs::default();
-            (0..).zip(&values).for_each(|(start, value)| runs.set_from(start, *value));
-            runs.set_from(64, 7);
+            (0..).zip(&values).for_each(|(start, value)| runs.append(Block(start), 24, *value));
+            runs.set_from(256, 7);
             let at = |number: u64| values.get(usize::try_from(number).unwrap()).copied();
-            for block in (0..64).map(Block) {
+            for block in (0..256).map(Block) {
                 let is_even = |bits: &u8| (0..block.span(*bits)).all(|n| at(block.prefix(*bits) + n) == at(block.0));
                 prop_assert_eq!(runs.find(block), (at(block.0).unwrap(), (0..=24).find(is_even).unwrap()));
             }
