@@ -3,27 +3,25 @@
 //! Never here: recursion, transfers of the zone, or "no such name" for a name whose edges are down.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::iter;
 use std::net::IpAddr;
+
+use hickory_proto::op::{Edns, OpCode, Query as Question};
+use hickory_proto::rr::RecordType::{A, AAAA, ANY, AXFR, HTTPS, IXFR};
+use hickory_proto::rr::{DNSClass, Name, Record};
 
 use crate::chart::Client;
 use crate::choice::Pool;
 use crate::config::Config;
-use crate::domain::{Domain, LONGEST, lineage};
-use crate::query::{Query, Question};
-use crate::records::{self, A, AAAA, ANY, AXFR, HINFO, HTTPS, INTERNET, IXFR, LONG_TTL, Record};
-use crate::reply::{DATAGRAM, OPCODE, Outcome, Reply, keyed, words};
-use crate::{Chart, Standing};
+use crate::query::Query;
+use crate::reply::{DATAGRAM, Outcome, Reply};
+use crate::{Chart, Domain, Standing, records};
 
 /// Bytes of a datagram that everybody takes (RFC 1035, 4.2.1).
 const SMALL_DATAGRAM: u16 = 512;
 
 /// Seconds that an answer lives at most while it is likely to change.
 const SHORT_TTL: u32 = 10;
-
-/// Keys of an HTTPS record's parameters (RFC 9460, 14.3.2).
-const ALPN: u16 = 1;
-const PORT: u16 = 3;
-const HINTS: [(u16, u16); 2] = [(4, A), (6, AAAA)];
 
 /// Who sent a query, and how.
 #[derive(Clone, Copy, Debug)]
@@ -51,7 +49,7 @@ pub struct Zone {
     apex: Domain,
     soa: Record,
     ttl: u32,
-    names: BTreeMap<Vec<u8>, Owner>,
+    names: BTreeMap<Name, Owner>,
 }
 
 /// What a name has; nothing when it only stands above others.
@@ -89,107 +87,103 @@ impl Zone {
         out: &mut Vec<u8>,
     ) -> Outcome {
         let Some(query) = Query::read(query) else { return Outcome::Dropped };
-        let mut reply = Reply::to(&query, out);
-        let locate = || chart.locate(query.subnet.and_then(|subnet| subnet.address), asker.address);
-        let outcome = match question(&query) {
-            Ok(question) => self.resolve(question, locate, edges, &mut reply),
-            Err(outcome) => outcome,
-        };
+        let locate = || chart.locate(query.client(), asker.address);
+        let reply =
+            question(&query).map_or_else(Reply::bare, |question| self.resolve(question, locate, edges));
         let room = match asker.transport {
             Transport::Datagram => {
-                query.extensions.map_or(0, |told| told.room).clamp(SMALL_DATAGRAM, DATAGRAM)
+                query.extensions.as_ref().map_or(0, Edns::max_payload).clamp(SMALL_DATAGRAM, DATAGRAM)
             }
             Transport::Slipped => 0,
             Transport::Stream => u16::MAX,
         };
-        reply.finish(outcome, room)
+        reply.write(&query, room, out)
     }
 
     fn resolve<'c>(
         &self,
-        question: Question<'_>,
+        question: &Question,
         locate: impl FnOnce() -> Client<'c>,
         edges: &[Standing],
-        reply: &mut Reply<'_>,
-    ) -> Outcome {
-        let mut lower = [0; LONGEST];
-        lower.iter_mut().zip(question.name).for_each(|(to, byte)| *to = byte.to_ascii_lowercase());
-        let Some(name) = lower.get(..question.name.len()).filter(|name| self.apex.holds(name)) else {
-            return Outcome::Refused;
-        };
-        let owner = self.names.get(name);
-        match (owner, question.kind) {
-            (Some(Owner { pool: Some(pool), .. }), kind @ (A | AAAA | HTTPS)) => {
-                self.tailor(pool, kind, &locate(), edges, reply);
+    ) -> Reply {
+        let (answers, scope) = match (self.names.get(&question.name), question.query_type) {
+            (Some(Owner { pool: Some(pool), .. }), A | AAAA | HTTPS) => {
+                let client = locate();
+                (
+                    self.tailor(pool, question, &client, edges),
+                    if pool.has_choice() { client.scope } else { 0 },
+                )
             }
-            (Some(owner), kind) => owner.tell(kind, reply),
-            (None, _) => {}
+            (Some(owner), _) => (owner.tell(question), 0),
+            (None, _) if self.apex.holds(&question.name) => return self.deny(question, Outcome::NoName),
+            (None, _) => return Reply::bare(Outcome::Refused),
+        };
+        if answers.is_empty() {
+            return self.deny(question, Outcome::NoData);
         }
-        if reply.answers > 0 {
-            return Outcome::Answered;
-        }
-        reply.authority(name.len() - self.apex.bytes().len(), &self.soa);
-        if owner.is_some() { Outcome::NoData } else { Outcome::NoName }
+        Reply { answers, scope, ..Reply::bare(Outcome::Answered) }
     }
 
-    fn tailor(&self, pool: &Pool, kind: u16, client: &Client<'_>, edges: &[Standing], reply: &mut Reply<'_>) {
+    fn tailor(
+        &self,
+        pool: &Pool,
+        question: &Question,
+        client: &Client<'_>,
+        edges: &[Standing],
+    ) -> Vec<Record> {
         let ttl = if pool.is_settled(edges) { self.ttl } else { self.ttl.min(SHORT_TTL) };
-        if kind == HTTPS {
-            reply.answer(HTTPS, ttl, |out| binding(pool, client, edges, out));
-        } else {
-            pool.choose(kind, client, edges)
-                .for_each(|address| reply.answer(kind, ttl, |out| out.extend(address)));
+        let record = |contents| Record::from_rdata(question.name.clone(), ttl, contents);
+        let choose = |kind| pool.choose(kind, client, edges);
+        if question.query_type == HTTPS {
+            return vec![record(records::binding(&pool.service, choose(A).chain(choose(AAAA))))];
         }
-        if reply.answers > 0 && pool.has_choice() {
-            reply.scope = client.scope;
-        }
+        // Room for the usual two: records are large, and the allocator is slower to give room for four.
+        let mut answers = Vec::with_capacity(2);
+        answers.extend(choose(question.query_type).map(|address| record(address.into())));
+        answers
+    }
+
+    fn deny(&self, question: &Question, outcome: Outcome) -> Reply {
+        let apex = question.name.trim_to(self.apex.name().iter().len());
+        Reply { authorities: vec![as_asked(apex, &self.soa)], ..Reply::bare(outcome) }
     }
 
     /// Names above one exist too: a resolver takes "no such name" to hold for all below (RFC 8020).
-    fn owner(&mut self, name: &Domain) -> &mut Owner {
-        for above in lineage(name.bytes()).filter(|above| self.apex.holds(above)) {
-            self.names.entry(above.to_vec()).or_default();
+    fn owner(&mut self, domain: &Domain) -> &mut Owner {
+        let lineage = iter::successors(Some(domain.name().clone()), |name| Some(name.base_name()));
+        for above in lineage.take_while(|above| self.apex.holds(above)) {
+            self.names.entry(above).or_default();
         }
-        self.names.entry(name.bytes().to_vec()).or_default()
+        self.names.entry(domain.name().clone()).or_default()
     }
 }
 
 impl Owner {
-    fn tell(&self, kind: u16, reply: &mut Reply<'_>) {
-        if kind == ANY && (self.pool.is_some() || !self.records.is_empty()) {
-            reply.answer(HINFO, LONG_TTL, |out| out.extend(b"\x07RFC8482\x00"));
+    fn tell(&self, question: &Question) -> Vec<Record> {
+        if question.query_type == ANY && (self.pool.is_some() || !self.records.is_empty()) {
+            return vec![records::instead_of_all(question.name.clone())];
         }
-        for record in self.records.iter().filter(|record| record.kind == kind) {
-            reply.answer(kind, record.ttl, |out| out.extend(&record.bytes));
-        }
+        let asked = self.records.iter().filter(|record| record.record_type() == question.query_type);
+        asked.map(|record| as_asked(question.name.clone(), record)).collect()
     }
 }
 
 /// What is to be looked up, or why nothing is.
-fn question<'q>(query: &Query<'q>) -> Result<Question<'q>, Outcome> {
-    if query.flags & OPCODE != 0 {
+fn question(query: &Query) -> Result<&Question, Outcome> {
+    if query.metadata.op_code != OpCode::Query {
         return Err(Outcome::NotImplemented);
     }
-    let question = query.question.filter(|_| query.is_sound).ok_or(Outcome::Malformed)?;
-    if query.extensions.is_some_and(|told| told.version != 0) {
+    let question = query.question.as_ref().filter(|_| query.is_sound).ok_or(Outcome::Malformed)?;
+    if query.extensions.as_ref().is_some_and(|told| told.version() != 0) {
         return Err(Outcome::BadVersion);
     }
-    if question.class != INTERNET || matches!(question.kind, AXFR | IXFR) {
+    if question.query_class != DNSClass::IN || matches!(question.query_type, AXFR | IXFR) {
         return Err(Outcome::Refused);
     }
     Ok(question)
 }
 
-/// An HTTPS record of priority 1 for the name itself, with the addresses that A and AAAA would tell.
-fn binding(pool: &Pool, client: &Client<'_>, edges: &[Standing], out: &mut Vec<u8>) {
-    out.extend([0, 1, 0]);
-    let protocols: &[u8] = if pool.service.http3 { b"\x02h3\x02h2" } else { b"\x02h2" };
-    keyed(out, ALPN, |out| out.extend(protocols));
-    keyed(out, PORT, |out| words(out, [pool.service.port]));
-    for (key, kind) in HINTS {
-        let mut addresses = pool.choose(kind, client, edges).peekable();
-        if addresses.peek().is_some() {
-            keyed(out, key, |out| out.extend(addresses.flatten()));
-        }
-    }
+/// A record with its name in the asker's case, so that it is written as a pointer into the question.
+fn as_asked(name: Name, record: &Record) -> Record {
+    Record::from_rdata(name, record.ttl, record.data.clone())
 }

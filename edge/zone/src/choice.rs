@@ -3,9 +3,14 @@
 //! Decided from hashes of the client's prefix, so that every name server says the same. An edge outside a name's
 //! regions is not in its pool, so that no failure and no load can bring it into an answer.
 
+use std::net::IpAddr;
+
+use hickory_proto::rr::{RData, RecordType};
+use hickory_proto::serialize::binary::BinEncodable as _;
+
 use crate::chart::Client;
 use crate::config::{Config, Second, Service};
-use crate::{Standing, State, mix, records};
+use crate::{Standing, State, mix};
 
 /// Addresses told when every edge is down.
 const MOST: usize = 8;
@@ -22,8 +27,8 @@ pub(crate) struct Pool {
 struct Member {
     edge: usize,
     region: usize,
-    kind: u16,
-    address: Vec<u8>,
+    kind: RecordType,
+    address: IpAddr,
     /// Of the name and the edge.
     salt: u64,
 }
@@ -37,17 +42,18 @@ struct Candidate<'a> {
     reach: u8,
     state: State,
     sheds: bool,
-    address: &'a [u8],
+    address: &'a IpAddr,
 }
 
 impl Pool {
     pub(crate) fn new(service: &Service, config: &Config) -> Self {
-        let mut members = Vec::new();
+        let (name, mut members) = (service.name.name().to_bytes().unwrap_or_default(), Vec::new());
         for (edge, (region, of, one)) in config.edges().enumerate() {
             if service.regions.as_ref().is_none_or(|bound| bound.contains(&of.name)) {
-                let names = service.name.bytes().iter().chain(one.name.as_str().as_bytes());
+                let names = name.iter().chain(one.name.as_str().as_bytes());
                 let salt = names.fold(0, |salt, byte| mix(salt ^ u64::from(*byte)));
-                let addresses = one.addresses.iter().copied().map(records::address);
+                let addresses =
+                    one.addresses.iter().map(|&address| (RData::from(address).record_type(), address));
                 members.extend(addresses.map(|(kind, address)| Member { edge, region, kind, address, salt }));
             }
         }
@@ -66,13 +72,16 @@ impl Pool {
     /// Addresses for records of `kind`, the best first. None when only edges of the other family are well.
     pub(crate) fn choose(
         &self,
-        kind: u16,
+        kind: RecordType,
         client: &Client<'_>,
         edges: &[Standing],
-    ) -> impl Iterator<Item = &[u8]> {
+    ) -> impl Iterator<Item = IpAddr> {
         let best = self.standings(edges).map(|standing| standing.state).min().unwrap_or(State::Down);
-        let all =
-            self.members.iter().filter(|one| one.kind == kind).filter_map(|one| one.seen_by(client, edges));
+        let mut seen = Vec::with_capacity(self.members.len());
+        seen.extend(
+            self.members.iter().filter(|one| one.kind == kind).filter_map(|one| one.seen_by(client, edges)),
+        );
+        let all = seen.iter();
         let mut chosen = [None; MOST];
         if best == State::Down {
             let mut last = None;
@@ -85,16 +94,16 @@ impl Pool {
             chosen[0] = first(usable.clone());
             chosen[1] = chosen[0].and_then(|first| self.second(first, usable));
         }
-        chosen.into_iter().flatten().map(|one| one.address)
+        chosen.map(|one| Some(one?.address)).into_iter().flatten().copied()
     }
 
     /// One known to be well comes before one of another region, and that before one with room.
-    fn second<'a>(
+    fn second<'a, 'b>(
         &self,
-        first: Candidate<'a>,
-        usable: impl Iterator<Item = Candidate<'a>>,
-    ) -> Option<Candidate<'a>> {
-        let is_wanted = |one: &Candidate<'a>| match self.service.second {
+        first: &'a Candidate<'b>,
+        usable: impl Iterator<Item = &'a Candidate<'b>>,
+    ) -> Option<&'a Candidate<'b>> {
+        let is_wanted = |one: &Candidate<'_>| match self.service.second {
             Second::Always => true,
             Second::Near => one.rank <= first.reach && !one.sheds,
             Second::Never => false,
@@ -125,7 +134,7 @@ impl Member {
 }
 
 /// The nearest, unless it sheds this client and one about as near does not.
-fn first<'a>(usable: impl Iterator<Item = Candidate<'a>> + Clone) -> Option<Candidate<'a>> {
+fn first<'a, 'b>(usable: impl Iterator<Item = &'a Candidate<'b>> + Clone) -> Option<&'a Candidate<'b>> {
     let nearest = usable.clone().min()?;
     if !nearest.sheds {
         return Some(nearest);

@@ -2,8 +2,7 @@
 //!
 //! A [`Zone`] turns the bytes of a query into those of its answer, from a [`Chart`] (which regions are nearest to each
 //! address) and the [`Standing`] of each edge, which [`Health`] decides from what edges say of themselves. [`Limiter`]
-//! says who is answered at all. Nothing here does I/O, reads a clock or draws a random number, and an answer allocates
-//! nothing.
+//! says who is answered at all. Nothing here does I/O, reads a clock or draws a random number.
 
 mod answer;
 mod chart;

@@ -1,145 +1,104 @@
-//! What the bytes of a query ask (RFC 1035), with its extensions (RFC 6891) and its client subnet (RFC 7871).
+//! What a query asks, with its extensions (RFC 6891) and its client subnet (RFC 7871).
 //!
-//! Read in one pass that follows no pointer, so that the work is bounded by the length.
+//! hickory reads it part by part and not as one `Message`, so that a faulty query is answered with what could be read,
+//! and options are held to their standards. The contents of other records are never looked at.
 
 use std::net::IpAddr;
 
-use crate::domain::{LONGEST, LONGEST_LABEL};
-use crate::records::OPT;
+use hickory_proto::op::{Edns, Header, HeaderCounts, MessageType, Metadata, Query as Question};
+use hickory_proto::rr::rdata::opt::{ClientSubnet, EdnsCode, EdnsOption};
+use hickory_proto::rr::{DNSClass, Name, Record, RecordType};
+use hickory_proto::serialize::binary::{BinDecodable as _, BinDecoder};
 
-/// The option of a client subnet.
-pub(crate) const SUBNET: u16 = 8;
+/// Records of a query at most; three have a use. The name of each may be a long chain of pointers.
+const RECORDS: u32 = 8;
 
-/// The flag of a response.
-pub(crate) const RESPONSE: u16 = 0x8000;
+/// A client subnet of no family and no address, as some releases of dig send it.
+const NO_FAMILY: [u8; 4] = [0; 4];
 
 /// A query, as far as it could be read.
-#[derive(Debug, Default)]
-pub(crate) struct Query<'a> {
-    pub(crate) id: u16,
-    pub(crate) flags: u16,
-    pub(crate) question: Option<Question<'a>>,
-    pub(crate) extensions: Option<Extensions>,
-    pub(crate) subnet: Option<Subnet<'a>>,
+#[derive(Debug)]
+pub(crate) struct Query {
+    pub(crate) metadata: Metadata,
+    /// In the asker's own case, which resolvers check.
+    pub(crate) question: Option<Question>,
+    /// Without their options.
+    pub(crate) extensions: Option<Edns>,
+    pub(crate) subnet: Option<EdnsOption>,
     /// Whether all of it is well-formed.
     pub(crate) is_sound: bool,
 }
 
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct Question<'a> {
-    /// In the asker's own case, which resolvers check.
-    pub(crate) name: &'a [u8],
-    pub(crate) kind: u16,
-    pub(crate) class: u16,
-}
-
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct Extensions {
-    /// Bytes of a datagram that the asker takes.
-    pub(crate) room: u16,
-    pub(crate) version: u8,
-    pub(crate) flags: u16,
-}
-
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct Subnet<'a> {
-    pub(crate) family: u16,
-    pub(crate) bits: u8,
-    pub(crate) bytes: &'a [u8],
-    /// `None` when the client wants none told.
-    pub(crate) address: Option<IpAddr>,
-}
-
-impl<'a> Query<'a> {
+impl Query {
     /// `None` for what must get no answer: less than a header, or itself an answer.
-    pub(crate) fn read(bytes: &'a [u8]) -> Option<Self> {
-        let mut rest = Cursor(bytes);
-        let mut query = Self { id: rest.word()?, flags: rest.word()?, ..Self::default() };
-        let counts = [rest.word()?, rest.word()?, rest.word()?, rest.word()?];
-        query.is_sound = query.sections(counts, rest).is_some();
-        (query.flags & RESPONSE == 0).then_some(query)
+    pub(crate) fn read(bytes: &[u8]) -> Option<Self> {
+        let mut rest = BinDecoder::new(bytes);
+        let Header { metadata, counts } = Header::read(&mut rest).ok()?;
+        require(metadata.message_type == MessageType::Query)?;
+        let mut query = Self { metadata, question: None, extensions: None, subnet: None, is_sound: false };
+        query.is_sound = query.sections(counts, &mut rest).is_some();
+        Some(query)
     }
 
-    fn sections(&mut self, counts: [u16; 4], mut rest: Cursor<'a>) -> Option<()> {
-        let [1, answers, authorities, additions] = counts.map(u32::from) else { return None };
-        let (name, is_whole) = rest.name()?;
-        require(is_whole)?;
-        self.question = Some(Question { name, kind: rest.word()?, class: rest.word()? });
-        for at in 0..answers + authorities + additions {
-            let (owner, kind, room) = (rest.name()?.0, rest.word()?, rest.word()?);
-            let (_code, version, flags, options) =
-                (rest.byte()?, rest.byte()?, rest.word()?, rest.counted()?);
-            if kind == OPT {
-                let earlier = self.extensions.replace(Extensions { room, version, flags });
-                require(earlier.is_none() && owner == [0] && at >= answers + authorities)?;
-                if version == 0 {
-                    self.options(Cursor(options))?;
-                }
+    /// The client's address, unless it wants none told.
+    pub(crate) fn client(&self) -> Option<IpAddr> {
+        let Some(EdnsOption::Subnet(subnet)) = self.subnet else { return None };
+        (subnet.source_prefix() > 0).then(|| subnet.addr())
+    }
+
+    fn sections(&mut self, counts: HeaderCounts, rest: &mut BinDecoder<'_>) -> Option<()> {
+        require(counts.queries == 1)?;
+        self.question = Some(question(rest)?);
+        let before = u32::from(counts.answers) + u32::from(counts.authorities);
+        let all = before + u32::from(counts.additionals);
+        require(all <= RECORDS)?;
+        for at in 0..all {
+            let (owner, kind) = (Name::read(rest).ok()?, RecordType::read(rest).ok()?);
+            let (class, ttl, contents) = (u16::read(rest).ok()?, u32::read(rest).ok()?, counted(rest)?);
+            if kind == RecordType::OPT {
+                let mut record = Record::update0(owner, ttl, kind);
+                record.dns_class = DNSClass::for_opt(class);
+                let earlier = self.extensions.replace(Edns::from(&record));
+                require(earlier.is_none() && record.name.is_root() && at >= before)?;
+                self.options(&mut BinDecoder::new(contents))?;
             }
         }
-        require(rest.0.is_empty())
+        require(rest.is_empty())
     }
 
-    fn options(&mut self, mut rest: Cursor<'a>) -> Option<()> {
-        while !rest.0.is_empty() {
-            if let (SUBNET, option) = (rest.word()?, rest.counted()?) {
-                require(self.subnet.replace(Subnet::read(Cursor(option))?).is_none())?;
+    /// Those of an unknown version are left unread.
+    fn options(&mut self, rest: &mut BinDecoder<'_>) -> Option<()> {
+        while self.extensions.as_ref()?.version() == 0 && !rest.is_empty() {
+            if let (EdnsCode::Subnet, option) = (u16::read(rest).ok()?.into(), counted(rest)?) {
+                require(self.subnet.replace(subnet(option)?).is_none())?;
             }
         }
         Some(())
     }
 }
 
-impl<'a> Subnet<'a> {
-    /// RFC 7871, 6: no scope, no more bytes than the length needs, no bits beyond it.
-    fn read(mut rest: Cursor<'a>) -> Option<Self> {
-        let (family, bits, scope, bytes) = (rest.word()?, rest.byte()?, rest.byte()?, rest.0);
-        require(scope == 0 && bytes.len() == usize::from(bits.div_ceil(8)))?;
-        let mut whole = [0; 16];
-        whole.get_mut(..bytes.len())?.copy_from_slice(bytes);
-        require(u128::from_be_bytes(whole).unbounded_shl(bits.into()) == 0)?;
-        let address = match (family, bits) {
-            // Some releases of dig name no family with no address.
-            (0..=2, 0) => None,
-            (1, ..=32) => Some(IpAddr::from(*whole.first_chunk::<4>()?)),
-            (2, _) => Some(IpAddr::from(whole)),
-            _ => return None,
-        };
-        Some(Self { family, bits, bytes, address })
-    }
+/// Its name may not point into the header: the echo would be longer than the query.
+fn question(rest: &mut BinDecoder<'_>) -> Option<Question> {
+    let (start, question) = (rest.index(), Question::read(rest).ok()?);
+    let name = question.name.iter().map(|label| 1 + label.len()).sum::<usize>() + 1;
+    (rest.index() - start == name + size_of::<[u16; 2]>()).then_some(question)
 }
 
-/// What is left to read.
-pub(crate) struct Cursor<'a>(pub(crate) &'a [u8]);
-
-impl<'a> Cursor<'a> {
-    pub(crate) fn byte(&mut self) -> Option<u8> {
-        self.0.split_off_first().copied()
+/// RFC 7871, 6: no scope, no more bytes than the length needs, no bits beyond it.
+fn subnet(option: &[u8]) -> Option<EdnsOption> {
+    if option == NO_FAMILY {
+        return Some(EdnsOption::Unknown(EdnsCode::Subnet.into(), option.to_vec()));
     }
+    let subnet = ClientSubnet::try_from(option).ok()?;
+    require(subnet.scope_prefix() == 0 && usize::from(subnet.len()) == option.len())?;
+    let last_bits = subnet.source_prefix() % 8;
+    (last_bits == 0 || option.last()? << last_bits == 0).then_some(EdnsOption::Subnet(subnet))
+}
 
-    pub(crate) fn word(&mut self) -> Option<u16> {
-        Some(u16::from_be_bytes([self.byte()?, self.byte()?]))
-    }
-
-    /// Bytes after their count.
-    pub(crate) fn counted(&mut self) -> Option<&'a [u8]> {
-        let len = usize::from(self.word()?);
-        self.0.split_off(..len)
-    }
-
-    /// A name, and whether it ends in the root and not in a pointer.
-    pub(crate) fn name(&mut self) -> Option<(&'a [u8], bool)> {
-        let mut at = 0;
-        while at < LONGEST {
-            match *self.0.get(at)? {
-                0 => return Some((self.0.split_off(..=at)?, true)),
-                len @ 1..=LONGEST_LABEL => at += usize::from(len) + 1,
-                0xc0.. => return Some((self.0.split_off(..at + 2)?, false)),
-                _ => return None,
-            }
-        }
-        None
-    }
+/// Bytes after their count.
+fn counted<'a>(rest: &mut BinDecoder<'a>) -> Option<&'a [u8]> {
+    let len = u16::read(rest).ok()?;
+    Some(rest.read_slice(len.into()).ok()?.unverified())
 }
 
 fn require(holds: bool) -> Option<()> {

@@ -1,23 +1,12 @@
-//! Types of records, and the bytes of those that are the same for everybody. Lifetimes are in seconds.
+//! What the zone's records say. Lifetimes are in seconds.
 
 use std::net::IpAddr;
 
-use crate::config::{Config, Fixed};
+use hickory_proto::rr::rdata::svcb::{Alpn, IpHint, SvcParamKey, SvcParamValue};
+use hickory_proto::rr::rdata::{CAA, HINFO, HTTPS, NS, SOA, SVCB, TXT};
+use hickory_proto::rr::{Name, RData, Record};
 
-pub(crate) const INTERNET: u16 = 1;
-
-pub(crate) const A: u16 = 1;
-pub(crate) const NS: u16 = 2;
-pub(crate) const SOA: u16 = 6;
-pub(crate) const HINFO: u16 = 13;
-pub(crate) const TXT: u16 = 16;
-pub(crate) const AAAA: u16 = 28;
-pub(crate) const OPT: u16 = 41;
-pub(crate) const HTTPS: u16 = 65;
-pub(crate) const IXFR: u16 = 251;
-pub(crate) const AXFR: u16 = 252;
-pub(crate) const ANY: u16 = 255;
-pub(crate) const CAA: u16 = 257;
+use crate::config::{Config, Fixed, Service};
 
 /// Of what seldom changes.
 pub(crate) const LONG_TTL: u32 = 3_600;
@@ -26,48 +15,53 @@ pub(crate) const LONG_TTL: u32 = 3_600;
 const NEGATIVE_TTL: u32 = 30;
 
 /// Refresh, retry and expiry, within the ranges of RFC 1912, 2.2. No secondary server reads them.
-const TIMERS: [u32; 3] = [7_200, 3_600, 1_209_600];
-
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct Record {
-    pub(crate) kind: u16,
-    pub(crate) ttl: u32,
-    pub(crate) bytes: Vec<u8>,
-}
+const TIMERS: [i32; 3] = [7_200, 3_600, 1_209_600];
 
 pub(crate) fn start_of_authority(config: &Config) -> Record {
-    let primary = config.name_servers.first().unwrap_or(&config.zone);
-    let mut bytes = [primary.bytes(), config.hostmaster.bytes()].concat();
-    bytes.extend([config.serial].into_iter().chain(TIMERS).chain([NEGATIVE_TTL]).flat_map(u32::to_be_bytes));
-    Record { kind: SOA, ttl: NEGATIVE_TTL, bytes }
+    let primary = config.name_servers.first().unwrap_or(&config.zone).name().clone();
+    let (mailbox, [refresh, retry, expiry]) = (config.hostmaster.name().clone(), TIMERS);
+    let soa = SOA::new(primary, mailbox, config.serial, refresh, retry, expiry, NEGATIVE_TTL);
+    Record::from_rdata(config.zone.name().clone(), NEGATIVE_TTL, RData::SOA(soa))
 }
 
 pub(crate) fn name_servers(config: &Config) -> impl Iterator<Item = Record> {
-    config.name_servers.iter().map(|server| Record {
-        kind: NS,
-        ttl: LONG_TTL,
-        bytes: server.bytes().to_vec(),
-    })
+    let servers = config.name_servers.iter().map(|server| RData::NS(NS(server.name().clone())));
+    servers.map(|server| Record::from_rdata(config.zone.name().clone(), LONG_TTL, server))
 }
 
 pub(crate) fn fixed(fixed: &Fixed) -> impl Iterator<Item = Record> {
-    let addresses = fixed.addresses.iter().copied().map(address);
-    let texts = fixed.txt.iter().map(|text| (TXT, strings(text)));
-    let issuers =
-        fixed.caa.iter().map(|(tag, value)| (CAA, [&[0], &*strings(tag), value.as_bytes()].concat()));
-    addresses.chain(texts).chain(issuers).map(|(kind, bytes)| Record { kind, ttl: fixed.ttl_s, bytes })
+    let addresses = fixed.addresses.iter().copied().map(RData::from);
+    let pieces = fixed.txt.iter().map(|text| text.as_bytes().chunks(u8::MAX.into()));
+    let texts = pieces.flat_map(TXT::try_new).map(RData::TXT);
+    let all = addresses.chain(texts).chain(fixed.caa.iter().cloned().map(issuer));
+    all.map(|one| Record::from_rdata(fixed.name.name().clone(), fixed.ttl_s, one))
 }
 
-/// The type and the bytes of an address's record.
-pub(crate) fn address(address: IpAddr) -> (u16, Vec<u8>) {
-    match address {
-        IpAddr::V4(address) => (A, address.octets().into()),
-        IpAddr::V6(address) => (AAAA, address.octets().into()),
-    }
+/// What is told in place of all records of a name (RFC 8482, 4.2).
+pub(crate) fn instead_of_all(name: Name) -> Record {
+    Record::from_rdata(name, LONG_TTL, RData::HINFO(HINFO::new("RFC8482".to_owned(), String::new())))
 }
 
-/// A text in pieces of at most 255 bytes, each after its length.
-fn strings(text: &str) -> Vec<u8> {
-    let piece = |bytes: &[u8]| [&[u8::try_from(bytes.len()).unwrap_or(u8::MAX)], bytes].concat();
-    text.as_bytes().chunks(u8::MAX.into()).flat_map(piece).collect()
+/// An HTTPS record of priority 1 for the name itself, with `addresses` for hints.
+pub(crate) fn binding(service: &Service, addresses: impl Iterator<Item = IpAddr>) -> RData {
+    let (mut four, mut six) = (Vec::new(), Vec::new());
+    addresses.for_each(|address| match address {
+        IpAddr::V4(address) => four.push(address.into()),
+        IpAddr::V6(address) => six.push(address.into()),
+    });
+    let protocols = service.http3.then_some("h3").into_iter().chain(["h2"]).map(str::to_owned);
+    let parameters = [
+        Some((SvcParamKey::Alpn, SvcParamValue::Alpn(Alpn(protocols.collect())))),
+        Some((SvcParamKey::Port, SvcParamValue::Port(service.port))),
+        (!four.is_empty()).then_some((SvcParamKey::Ipv4Hint, SvcParamValue::Ipv4Hint(IpHint(four)))),
+        (!six.is_empty()).then_some((SvcParamKey::Ipv6Hint, SvcParamValue::Ipv6Hint(IpHint(six)))),
+    ];
+    RData::HTTPS(HTTPS(SVCB::new(1, Name::root(), parameters.into_iter().flatten().collect())))
+}
+
+/// The value goes out as the operator wrote it.
+fn issuer((tag, value): (String, String)) -> RData {
+    let mut issuer = CAA::new_issue(false, None, Vec::new());
+    (issuer.tag, issuer.value) = (tag, value.into_bytes());
+    RData::CAA(issuer)
 }

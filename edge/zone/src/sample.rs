@@ -4,11 +4,13 @@
 
 use std::net::IpAddr;
 
+use hickory_proto::op::{Edns, Message, MessageType, OpCode, Query};
+use hickory_proto::rr::RecordType;
+use hickory_proto::rr::rdata::opt::{ClientSubnet, EdnsCode, EdnsOption};
+use hickory_proto::serialize::binary::{BinDecodable as _, BinDecoder, BinEncodable as _};
+
 use crate::Domain;
 use crate::config::{self, Config};
-use crate::query::{Cursor, SUBNET};
-use crate::records::{self, A, AAAA, INTERNET, OPT};
-use crate::reply::{counted, keyed, words};
 
 /// The zone `mesh.test`, with an edge in each of three regions.
 pub const ZONE: &str = r#"
@@ -54,20 +56,18 @@ pub fn config(more: &str) -> Config {
 /// When the name or the address is none.
 #[must_use]
 pub fn query(name: &str, kind: u16, client: &str) -> Vec<u8> {
-    let (family, address) = records::address(client.parse().unwrap());
-    let (head, len) = if family == A { ([0, 1, 24, 0], 3) } else { ([0, 2, 56, 0], 7) };
-    with_subnet(name, kind, &head.into_iter().chain(address.into_iter().take(len)).collect::<Vec<_>>())
+    let client: IpAddr = client.parse().unwrap();
+    let subnet = ClientSubnet::new(client, if client.is_ipv4() { 24 } else { 56 }, 0);
+    with_subnet(name, kind.into(), &subnet.to_bytes().unwrap())
 }
 
-pub(crate) fn with_subnet(name: &str, kind: u16, option: &[u8]) -> Vec<u8> {
-    let mut out = Vec::new();
-    words(&mut out, [7, 0, 1, 0, 0, 1]);
-    out.extend(Domain::new(name).unwrap().bytes());
-    words(&mut out, [kind, INTERNET]);
-    out.push(0);
-    words(&mut out, [OPT, 4_096, 0, 0]);
-    counted(&mut out, |out| keyed(out, SUBNET, |out| out.extend(option)));
-    out
+pub(crate) fn with_subnet(name: &str, kind: RecordType, option: &[u8]) -> Vec<u8> {
+    let (mut query, mut extensions) = (Message::new(7, MessageType::Query, OpCode::Query), Edns::new());
+    let option = EdnsOption::Unknown(EdnsCode::Subnet.into(), option.to_vec());
+    extensions.set_max_payload(4_096).options_mut().insert(option);
+    query.add_query(Query::query(Domain::new(name).unwrap().name().clone(), kind)).set_edns(extensions);
+    // Without the room to spare that hickory leaves.
+    query.to_vec().unwrap().as_slice().into()
 }
 
 /// An answer taken apart.
@@ -76,7 +76,7 @@ pub struct Told {
     /// Of the header, with the response code.
     pub flags: u16,
     /// Type, lifetime and bytes of each record.
-    pub records: Vec<(u16, u32, Vec<u8>)>,
+    pub records: Vec<(RecordType, u32, Vec<u8>)>,
     /// The addresses among them.
     pub addresses: Vec<String>,
     /// Of the client subnet.
@@ -87,23 +87,16 @@ impl Told {
     /// `None` unless `answer` is one well-formed message.
     #[must_use]
     pub fn read(answer: &[u8]) -> Option<Self> {
-        let mut rest = Cursor(answer.get(2..)?);
-        let mut told = Self { flags: rest.word()?, ..Self::default() };
-        let (questions, records) = (rest.word()?, rest.word()? + rest.word()? + rest.word()?);
-        for _ in 0..questions {
-            let _question = (rest.name()?, rest.word()?, rest.word()?);
+        let mut rest = BinDecoder::new(answer);
+        let message = Message::read(&mut rest).ok()?;
+        let mut told = Self { flags: u16::from_bytes(answer.get(2..)?).ok()?, ..Self::default() };
+        for record in message.all_sections() {
+            told.addresses.extend(record.data.ip_addr().map(|address| address.to_string()));
+            told.records.push((record.record_type(), record.ttl, record.data.to_bytes().ok()?));
         }
-        for _ in 0..records {
-            let (_owner, kind, _class) = (rest.name()?, rest.word()?, rest.word()?);
-            let (ttl, bytes) = ((u32::from(rest.word()?) << 16) | u32::from(rest.word()?), rest.counted()?);
-            match kind {
-                A => told.addresses.push(IpAddr::from(*bytes.first_chunk::<4>()?).to_string()),
-                AAAA => told.addresses.push(IpAddr::from(*bytes.first_chunk::<16>()?).to_string()),
-                OPT => told.scope = bytes.get(7).copied(),
-                _ => {}
-            }
-            told.records.push((kind, ttl, bytes.to_vec()));
+        if let Some(EdnsOption::Subnet(subnet)) = message.edns.unwrap_or_default().option(EdnsCode::Subnet) {
+            told.scope = Some(subnet.scope_prefix());
         }
-        rest.0.is_empty().then_some(told)
+        rest.is_empty().then_some(told)
     }
 }

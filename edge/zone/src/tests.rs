@@ -1,10 +1,10 @@
 use geo::Atlas;
 use geo::sample::{asn, city, country, database};
+use hickory_proto::rr::RecordType::{self, A, AAAA, ANY, AXFR, CAA, HINFO, HTTPS, NS, SOA, TXT};
 use proptest::prelude::*;
 
 use super::*;
-use crate::records::{A, AAAA, ANY, AXFR, CAA, HINFO, HTTPS, NS, SOA, TXT};
-use crate::sample::{Told, ZONE, query, with_subnet};
+use crate::sample::{Told, ZONE, with_subnet};
 
 const API: &str = "api.mesh.test";
 const EU: &str = "192.0.2.1";
@@ -47,10 +47,13 @@ fn a_private_or_withheld_subnet_is_where_its_resolver_is() {
     assert_eq!(world.a("10.0.0.0"), [EU, US], "who is nowhere gets the first regions");
     world.asker.address = "::ffff:13.0.0.1".parse().unwrap();
     assert_eq!(world.a("10.0.0.0"), [AP, EU]);
-    for family in 0..=2 {
+    for family in 1..=2 {
         let told = world.told(&with_subnet(API, A, &[0, family, 0, 0]));
         assert_eq!((told.addresses[0].as_str(), told.scope), (AP, Some(0)));
     }
+    // hickory cannot read the echo of no family, which is all that differs.
+    let [none, four] = [0, 1].map(|family| world.send(&with_subnet(API, A, &[0, family, 0, 0])).1);
+    assert_eq!(none, [&four[..four.len() - 4], &[0; 4]].concat());
 }
 
 #[test]
@@ -232,6 +235,34 @@ fn any_damaged_byte_gets_a_sound_answer_or_none_and_a_slip_never_amplifies() {
     }
 }
 
+#[test]
+fn what_hickory_would_let_pass_is_malformed() {
+    let (world, whole) = (World::new("", ""), query(API, A, BERLIN));
+    let into_header = b"\x01a\0\0\0\x01\0\0\0\0\0\0\xc0\0\0\x01\0\x01".to_vec();
+    let surplus = [&whole[..], &[0]].concat();
+    let cut_option = [&whole[..45], &[8], &whole[46..]].concat();
+    let two_subnets = [&whole[..41], &[22], &whole[42..], &whole[42..]].concat();
+    let with_records = |more: u8| {
+        let records = b"\xc0\x0c\0\x01\0\x01\0\0\0\0\0\x04addr".repeat(more.into());
+        [&whole[..11], &[1 + more], &whole[12..], &records].concat()
+    };
+    assert_eq!(world.send(&with_records(7)).0, Outcome::Answered);
+    for query in [into_header, surplus, cut_option, two_subnets, with_records(8)] {
+        assert_eq!(world.send(&query).0, Outcome::Malformed, "{query:?}");
+    }
+}
+
+#[test]
+fn the_longest_name_is_answered_and_a_longer_one_is_none() {
+    let name = |last| format!("{0}.{0}.{0}.{1}.mesh.test", "x".repeat(63), "x".repeat(last));
+    assert_eq!(World::new("", "").ask(&name(51), A, BERLIN).flags, 0x8403);
+    assert_eq!([name(52), "x".repeat(64), ".".to_owned()].map(|name| Domain::new(&name)), [None, None, None]);
+}
+
+fn query(name: &str, kind: RecordType, client: &str) -> Vec<u8> {
+    sample::query(name, kind.into(), client)
+}
+
 struct World {
     zone: Zone,
     chart: Chart,
@@ -269,7 +300,7 @@ impl World {
         Told::read(&self.send(query).1).unwrap()
     }
 
-    fn ask(&self, name: &str, kind: u16, client: &str) -> Told {
+    fn ask(&self, name: &str, kind: RecordType, client: &str) -> Told {
         self.told(&query(name, kind, client))
     }
 

@@ -67,7 +67,7 @@ fn agree(fields: &mut Fields<'_, '_>, config: &Config) {
     distinct(fields, "regions", config.edges().flat_map(|(_, _, edge)| &edge.addresses));
     distinct(fields, "names", config.names.iter().map(|service| &service.name));
     distinct(fields, "records", config.records.iter().map(|fixed| &fixed.name));
-    for server in config.name_servers.iter().filter(|server| config.zone.holds(server.bytes())) {
+    for server in config.name_servers.iter().filter(|server| config.zone.holds(server.name())) {
         if !config.records.iter().any(|fixed| fixed.name == *server && !fixed.addresses.is_empty()) {
             let mend = "add [[dns.records]] with its `name` and `addresses`";
             fields.at_fault("name_servers", format!("{server} is in the zone and has no address; {mend}"));
@@ -122,7 +122,7 @@ fn fixed(fields: &mut Fields<'_, '_>, zone: Option<&Domain>, services: Option<&[
 
 fn name_in(fields: &mut Fields<'_, '_>, zone: Option<&Domain>) -> Option<Domain> {
     let name = fields.required("name", domain)?;
-    if let Some(zone) = zone.filter(|zone| !zone.holds(name.bytes())) {
+    if let Some(zone) = zone.filter(|zone| !zone.holds(name.name())) {
         fields.at_fault("name", format!("is outside the zone; write the whole name, ending in {zone}"));
     }
     Some(name)
