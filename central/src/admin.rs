@@ -12,6 +12,7 @@ mod explained;
 mod members;
 mod reads;
 mod refused;
+mod regions;
 mod taken;
 mod usage;
 
@@ -34,6 +35,7 @@ use tokio_rustls::TlsAcceptor;
 
 use crate::consensus::Consensus;
 use crate::metrics::Metrics;
+use crate::regions::Regions;
 use crate::seal::SealKeys;
 use crate::status::Overview;
 use crate::usage::Usage;
@@ -63,6 +65,7 @@ pub(crate) struct Door {
     pub(crate) keys: Option<Arc<SealKeys>>,
     pub(crate) metrics: Arc<Metrics>,
     pub(crate) usage: Usage,
+    pub(crate) regions: Arc<Regions>,
 }
 
 /// Who asks, as the certificate names them.
@@ -95,6 +98,16 @@ fn routes(door: Arc<Door>) -> Router {
         .route("/v1/members", get(members::list).post(members::add))
         .route("/v1/members/{id}", delete(members::remove))
         .route("/v1/members/transfer", post(members::transfer))
+        .route("/v1/regions", get(regions::list))
+        .route("/v1/regions/plan", get(regions::plan))
+        .route("/v1/regions/{site}/drain", post(regions::drain))
+        .route("/v1/regions/{site}/shift", post(regions::shift))
+        .route("/v1/regions/{site}/latch", post(regions::latch))
+        .route("/v1/regions/{site}/return", post(regions::give_back))
+        .route("/v1/placement", get(regions::placement))
+        .route("/v1/placement/plan", post(regions::propose))
+        .route("/v1/placement/apply", post(regions::apply))
+        .route("/v1/placement/auto", post(regions::auto))
         .route("/metrics", get(reads::metrics))
         .fallback(refused::no_such_path)
         .method_not_allowed_fallback(refused::no_such_method)

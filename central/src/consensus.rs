@@ -247,6 +247,12 @@ impl Consensus {
         read(&self.shared.current.lock().state)
     }
 
+    /// The time that entries get: the middle of the members' wall clocks.
+    #[must_use]
+    pub fn wall(&self) -> base::WallMs {
+        self.shared.walls.lock().at(self.host().now(), self.host().wall())
+    }
+
     /// How far this node's state is.
     #[must_use]
     pub fn applied(&self) -> channel::Receiver<Revision> {

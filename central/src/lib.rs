@@ -13,6 +13,7 @@ mod explain;
 mod metrics;
 pub mod node;
 mod publish;
+mod regions;
 mod relay;
 pub mod seal;
 mod sessions;

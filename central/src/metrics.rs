@@ -12,7 +12,7 @@ use egress::{Egress, KeyModelState, KeyState};
 use mesh::Links;
 use prometheus_client::metrics::counter::Counter;
 use seam::{Host, Lock, Stop};
-use telemetry::metrics::{BudgetLevels, CentralMetrics, Exposition, KeyLevels, KeyMetrics};
+use telemetry::metrics::{BudgetLevels, CentralMetrics, Exposition, KeyLevels, KeyMetrics, PlanMetrics};
 use tokio::sync::watch;
 use wire::ledger::Grants;
 
@@ -57,6 +57,10 @@ impl Metrics {
     /// Counts spans that the collector was too slow for.
     pub(crate) fn spans_dropped(&self) -> Counter {
         self.counted.spans_dropped.clone()
+    }
+
+    pub(crate) fn plan(&self) -> PlanMetrics {
+        self.counted.plan.clone()
     }
 
     /// Counts providers' keys.

@@ -86,6 +86,10 @@ fn upstreams(catalog: &Catalog, open: impl Fn(&KeyOf) -> Option<Credential>) -> 
             origin: origin.clone(),
             keys: keys.clone(),
             terms: Terms::default(),
+            region: provider.region.clone(),
+            // A probe would cost money that no budget holds.
+            probe: None,
+            serving: Arc::default(),
         }));
     }
     upstreams

@@ -95,6 +95,17 @@ pub(crate) struct Edge {
     pub(crate) draining: Stop,
 }
 
+impl Edge {
+    /// Who calls with `key` over a connection.
+    pub(crate) fn caller(
+        &self,
+        key: Result<KeyHash, identity::Unknown>,
+        via: &Via,
+    ) -> Result<identity::Caller, identity::Unknown> {
+        identity::identify(key, &self.snapshots, self.host.now())?.calling_from(via.whence, &self.region)
+    }
+}
+
 /// Handles one request, a call or a page. Whatever becomes of it, the answer names the request.
 pub(crate) async fn handle(edge: Arc<Edge>, request: Request<Upload>, via: Arc<Via>) -> Response<Answer> {
     let id = RequestId::new(edge.host.wall(), edge.dice.draw_wide());
@@ -214,7 +225,7 @@ pub(crate) async fn call(
 ) -> Result<Response<Answer>, Rejection> {
     let host = &edge.host;
     // Who calls: before anything of the body is read, so that nobody unknown sends much.
-    let caller = match identity::identify(arrival.key, &edge.snapshots, host.now()) {
+    let caller = match edge.caller(arrival.key, &arrival.via) {
         Ok(caller) => caller,
         Err(unknown) => return Err(refused(edge, &arrival, None, &Known::default(), unknown.into())),
     };

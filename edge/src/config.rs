@@ -4,6 +4,7 @@
 //! reported, so that every mistake shows at once, each with its place and how to mend it; an unknown key is a mistake.
 //! Who the node is stands in its certificate, never here; what the mesh serves comes from central.
 
+pub mod placement;
 mod read;
 
 use std::net::SocketAddr;
@@ -55,6 +56,8 @@ pub struct Config {
     pub geo: Option<Vec<PathBuf>>,
     /// The zone that it is a name server of; only with `geo`.
     pub dns: Option<zone::config::Config>,
+    /// The region's GPUs and their driver; one edge of a region has them at most.
+    pub placement: Option<placement::Placement>,
 }
 
 /// This node's end of the mesh.

@@ -7,6 +7,7 @@
 
 mod foreign;
 mod media;
+mod probe;
 mod tensors;
 mod write;
 
@@ -40,6 +41,7 @@ use crate::rejection::Rejection;
 use crate::translate::Telling;
 use foreign::Foreign;
 use media::Files;
+pub(crate) use probe::probe;
 use tensors::Tensors;
 use write::Written;
 
@@ -47,6 +49,8 @@ use write::Written;
 /// count tokens with tiktoken").
 const MESSAGE: u64 = 4;
 const REPLY: u64 = 3;
+/// Bytes of a body below which its input is read too fast to wait for a cache.
+const CACHED: usize = 2_048;
 
 /// A body that is no call, or none for some model.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -232,6 +236,13 @@ impl Call {
         self.ask.stream
     }
 
+    /// A hash of how its conversation began, where that is long enough for a cache to matter.
+    pub(crate) fn opening(&self) -> Option<u64> {
+        let opening = (self.operation == Operation::Chat && self.body.len() >= CACHED)
+            .then(|| openai::chat_opening(&self.body))?;
+        Some(opening.iter().fold(0, |hash, text| crc32c::crc32c_append(hash, text.as_bytes())).into())
+    }
+
     /// What its answer repeats of it.
     pub(crate) fn echo(&self) -> Echo {
         let repeated = self.foreign.as_ref().filter(|_foreign| self.form.api == Api::Responses);
@@ -387,6 +398,8 @@ pub(crate) struct Trying {
     pub(crate) elapsed: Duration,
     /// How long the call may wait for a place there.
     pub(crate) place: Duration,
+    /// A hash of the call's tenant and conversation.
+    pub(crate) session: Option<u64>,
 }
 
 /// The call for one target.
@@ -401,7 +414,7 @@ pub(crate) fn outbound(
     trying: Trying,
 ) -> Result<Outbound, Unsent> {
     let (attempt, bound) = target;
-    let Trying { number, trace, elapsed, place } = trying;
+    let Trying { number, trace, elapsed, place, session } = trying;
     let model = &attempt.candidate.model;
     let mut timeouts = left(model.timeouts, elapsed).ok_or(Unsent::TooLate)?;
     if call.operation == Operation::Realtime {
@@ -439,6 +452,9 @@ pub(crate) fn outbound(
         priority: principal.priority.max(arrival.behalf.priority),
         weight: principal.weight,
         dialect: model.dialect,
+        residency: caller.residency().clone(),
+        input: bound.likely,
+        session,
     };
     Ok(Outbound { head, body, losses, telling })
 }

@@ -13,7 +13,7 @@ use wire::catalog::Operation;
 use crate::admission;
 use crate::call::{self, Edge};
 use crate::convert::Call;
-use crate::identity::{self, Caller};
+use crate::identity::Caller;
 use crate::ingress::{Answer, Arrival, Upload};
 use crate::record::Known;
 use crate::rejection::Rejection;
@@ -32,7 +32,7 @@ pub(crate) async fn answer(
     body: Upload,
 ) -> Result<Response<Answer>, Rejection> {
     let mut known = Known::default();
-    let caller = match identity::identify(arrival.key, &edge.snapshots, edge.host.now()) {
+    let caller = match edge.caller(arrival.key, &arrival.via) {
         Ok(caller) => caller,
         Err(unknown) => return Err(call::refused(edge, &arrival, None, &known, unknown.into())),
     };

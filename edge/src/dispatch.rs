@@ -6,6 +6,7 @@
 //! Dropping it cancels the attempt in progress, at every hop.
 
 mod begin;
+mod race;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,11 +17,12 @@ use edge_core::plan::{Attempt, Culprit, Link, Links, Path};
 use edge_core::retry::{Again, Budget, Failed as Tried, IN_LINE, Next, Tries};
 use egress::{Egress, Exchange, Failed, Payload};
 use seam::{Host, Lock};
-use wire::call::{CallHead, Failure, Tail};
-use wire::ledger::Outcome;
+use telemetry::metrics::SteeringMetrics;
+use wire::call::CallHead;
 
 use crate::convert::{self, Call, Outbound, Trying, Unsent};
 use crate::passes::Limited;
+use crate::regions::{Course, Leg, Regions};
 use crate::rejection::{self, Rejection};
 use crate::routing::{Route, View};
 use crate::settle::Account;
@@ -33,13 +35,31 @@ pub(crate) struct Dispatcher {
     egress: Egress,
     links: mesh::Links,
     view: View,
+    regions: Arc<Regions>,
     retries: Lock<Budget>,
 }
 
 impl Dispatcher {
-    pub(crate) fn new(host: &Host, egress: Egress, links: mesh::Links, view: View) -> Self {
+    pub(crate) fn new(
+        host: &Host,
+        egress: Egress,
+        links: mesh::Links,
+        view: View,
+        metrics: SteeringMetrics,
+    ) -> Self {
+        let regions = Arc::new(Regions::new(host, links.endpoint().identity().region, metrics));
         let retries = Lock::new(Budget::new(host.now()));
-        Self { host: host.clone(), egress, links, view, retries }
+        Self { host: host.clone(), egress, links, view, regions, retries }
+    }
+
+    /// What this edge knows of regions.
+    pub(crate) const fn regions(&self) -> &Arc<Regions> {
+        &self.regions
+    }
+
+    /// What talks to this region's replicas.
+    pub(crate) const fn egress(&self) -> &Egress {
+        &self.egress
     }
 
     /// The links as last seen.
@@ -92,43 +112,36 @@ impl Dispatcher {
     ) -> Result<Begun, Rejection> {
         self.retries.lock().call();
         let mut tries = Tries::default();
-        let mut next = route.next(&self.view.load()).map(|attempt| (attempt, Duration::ZERO));
+        let mut next = self.next(route);
         let (mut last, mut over, mut unfit) = (None, None, None);
         // The first target that had no place: the one to wait at.
         let mut full = None;
-        while let Some((attempt, place)) = next {
+        while let Some((mut leg, place)) = next {
+            let attempt = &leg.attempt;
             let bound = *route.bound(&attempt.candidate).ok_or_else(nothing_left)?;
             let limited = account.enter(route, &attempt.candidate).err();
-            if limited.is_some() || !account.cover(&attempt).await {
+            if limited.is_some() || !account.cover(attempt).await {
                 over = limited.or(over);
                 route.leave_out_models(&[attempt.candidate.index]);
-                next = route.next(&self.view.load()).map(|attempt| (attempt, Duration::ZERO));
+                next = self.next(route);
                 continue;
             }
-            let Outbound { head, body, losses, telling } =
-                match self.outbound(account, call, (&attempt, &bound), place) {
-                    Ok(outbound) => outbound,
-                    Err(Unsent::TooLate) => return Err(too_late()),
-                    Err(Unsent::Unfit(why)) => {
-                        unfit.get_or_insert(why);
-                        route.leave_out_models(&[attempt.candidate.index]);
-                        next = route.next(&self.view.load()).map(|attempt| (attempt, Duration::ZERO));
-                        continue;
-                    }
-                };
-            account.attempt(&attempt, bound, losses);
-            let begun = match self.send(&attempt.path, (head, body), account).await {
-                Ok(mut reply) => {
-                    account.note(std::mem::take(&mut reply.notes));
-                    account.keyed(reply.provider_key.take());
-                    begin::begin(reply, call.flows(), telling.as_ref(), self.egress.answers()).await
+            let outbound = match self.outbound(account, (call, route), (attempt, &bound), place) {
+                Ok(outbound) => outbound,
+                Err(Unsent::TooLate) => return Err(too_late()),
+                Err(Unsent::Unfit(why)) => {
+                    unfit.get_or_insert(why);
+                    route.leave_out_models(&[attempt.candidate.index]);
+                    next = self.next(route);
+                    continue;
                 }
-                Err(failed) => Err(failed),
             };
-            let failed = match begun {
+            let is_told = outbound.telling.is_some();
+            let failed = match self.attempt(&mut leg, (outbound, bound), call, route, account).await {
                 Ok(begun) => {
                     if base::mutant!(AskedBehindAnswer)
-                        && let Ok(again) = self.outbound(account, call, (&attempt, &bound), place)
+                        && let Ok(again) =
+                            self.outbound(account, (call, route), (&leg.attempt, &bound), place)
                     {
                         self.ask_again(again);
                     }
@@ -139,36 +152,79 @@ impl Dispatcher {
             account.failed(&failed);
             let mut failed = *failed;
             // Its body is in the target's API, and no error of the caller's.
-            failed.failure.body.take_if(|_| telling.is_some());
-            route.failed(&attempt, culprit(failed.failure.code));
+            failed.failure.body.take_if(|_| is_told);
+            route.failed(&leg.attempt, culprit(failed.failure.code));
             let again = self.again(&mut tries, &failed);
             last = Some(failed.failure);
             next = match again {
                 None => None,
                 Some(again) => {
                     if again == Some(Again::InLine) {
-                        full.get_or_insert_with(|| attempt.clone());
+                        full.get_or_insert_with(|| leg.clone());
                     }
                     match self.after_failure(route) {
                         Some(other) => Some((other, Duration::ZERO)),
-                        None => self.once_more(attempt, again, full.take(), &mut tries).await,
+                        None => self.once_more(leg, again, full.take(), &mut tries).await,
                     }
                 }
             };
         }
         let over = over.map(|limited: Box<Limited>| rejection::over(&limited, self.host.now()));
         let unfit = unfit.map(Rejection::from);
-        Err(last.map(Rejection::from).or(unfit).or(over).unwrap_or_else(nothing_left))
+        Err(explained(
+            last.map(Rejection::from).or(unfit).or(over).unwrap_or_else(nothing_left),
+            route.course(),
+        ))
+    }
+
+    fn next(&self, route: &mut Route) -> Option<(Leg, Duration)> {
+        route.next(&self.view.load(), &self.regions).map(|leg| (leg, Duration::ZERO))
+    }
+
+    /// One attempt, until its answer has begun. Where a second copy of it answers first, `leg` becomes that one's.
+    async fn attempt(
+        &self,
+        leg: &mut Leg,
+        (outbound, bound): (Outbound, Bound),
+        call: &Call,
+        route: &mut Route,
+        account: &mut Account,
+    ) -> Result<Begun, Box<Failed>> {
+        let Outbound { head, body, losses, telling } = outbound;
+        account.attempt(&leg.attempt, bound, losses);
+        let mut flight = self.regions.begin(leg, &head);
+        let sent = if leg.may_move() {
+            // Boxed, so that calls with nowhere else to go do not carry its state.
+            Box::pin(self.race((leg, &mut flight), (head, body), route, account)).await
+        } else {
+            self.send(&leg.attempt.path, (head, body), Some(account)).await
+        };
+        let begun = match sent {
+            Ok(mut reply) => {
+                account.note(std::mem::take(&mut reply.notes));
+                account.keyed(reply.provider_key.take());
+                begin::begin(reply, call.flows(), telling.as_ref(), self.egress.answers()).await
+            }
+            Err(failed) => Err(failed),
+        };
+        match (&mut flight, &begun) {
+            (Some(flight), Ok(Begun { rest: Rest::Ended(tail), .. })) => flight.answered(tail.usage.as_ref()),
+            (Some(flight), Ok(_flowing)) => flight.answered(None),
+            (Some(flight), Err(failed)) => flight.failed(failed),
+            (None, _) => {}
+        }
+        account.flies(flight.filter(|_| begun.is_ok()));
+        begun
     }
 
     /// The next attempt of a call that has lost time already: it waits for a dial only when no link that stands leads on.
-    fn after_failure(&self, route: &Route) -> Option<Attempt> {
+    fn after_failure(&self, route: &mut Route) -> Option<Leg> {
         let links = self.view.load();
         let stands = |link: &Link| self.links.live(&link.node).is_some();
-        let best = route.next(&links)?;
-        match &best.path {
+        let best = route.next(&links, &self.regions)?;
+        match &best.attempt.path {
             Path::Peer(link) | Path::Central(link) if !stands(link) => {
-                route.next(&links.only(stands)).or(Some(best))
+                route.next(&links.only(stands), &self.regions).or(Some(best))
             }
             Path::Peer(_) | Path::Central(_) | Path::Local => Some(best),
         }
@@ -186,21 +242,27 @@ impl Dispatcher {
     fn outbound(
         &self,
         account: &Account,
-        call: &Call,
+        (call, route): (&Call, &Route),
         target: (&Attempt, &Bound),
         place: Duration,
     ) -> Result<Outbound, Unsent> {
         let open = account.view().ok_or(Unsent::TooLate)?;
         let number = open.attempts + 1;
         let elapsed = self.host.now().since(open.arrival.started);
-        let attempt = Trying { number, trace: open.span_of(number), elapsed, place };
+        let attempt =
+            Trying { number, trace: open.span_of(number), elapsed, place, session: route.course().session };
         convert::outbound(&open.arrival, &open.caller, call, target, attempt)
     }
 
-    /// One attempt.
-    async fn send(&self, path: &Path, (head, body): (CallHead, Payload), account: &mut Account) -> Exchange {
+    /// One copy of an attempt; a second one has no account to leave word in.
+    async fn send(
+        &self,
+        path: &Path,
+        (head, body): (CallHead, Payload),
+        account: Option<&mut Account>,
+    ) -> Exchange {
         match path {
-            Path::Local => self.egress.serve(head, body, account.left()).await,
+            Path::Local => self.egress.serve(head, body, account.and_then(Account::left)).await,
             Path::Peer(link) | Path::Central(link) => self.forward(link, (head, body), account).await,
         }
     }
@@ -209,7 +271,7 @@ impl Dispatcher {
         &self,
         link: &Link,
         (head, body): (CallHead, Payload),
-        account: &mut Account,
+        mut account: Option<&mut Account>,
     ) -> Exchange {
         let connection = match self.links.live(&link.node) {
             Some(connection) => connection,
@@ -220,14 +282,16 @@ impl Dispatcher {
                     Ok(Ok(connection)) => connection,
                     Ok(Err(error)) => {
                         tracing::debug!(node = %link.node, %error, "a link does not stand");
-                        return Err(unreachable());
+                        return Err(unreachable(false));
                     }
-                    Err(_late) => return Err(unreachable()),
+                    Err(_late) => return Err(unreachable(false)),
                 }
             }
         };
-        account.linked(self.host.now());
-        self.egress.forward(&connection, head, body, account.left()).await
+        if let Some(account) = &mut account {
+            account.linked(self.host.now());
+        }
+        self.egress.forward(&connection, head, body, account.and_then(Account::left)).await
     }
 
     /// Whether another attempt may follow: `None` if not, else how the same target may be tried again.
@@ -250,11 +314,11 @@ impl Dispatcher {
     /// again after the wait that may help.
     async fn once_more(
         &self,
-        attempt: Attempt,
+        attempt: Leg,
         again: Option<Again>,
-        full: Option<Attempt>,
+        full: Option<Leg>,
         tries: &mut Tries,
-    ) -> Option<(Attempt, Duration)> {
+    ) -> Option<(Leg, Duration)> {
         if let Some(full) = full {
             tries.wait_in_line();
             return Some((full, IN_LINE));
@@ -286,23 +350,29 @@ fn too_late() -> Rejection {
     Rejection::new(Code::DeadlineExceeded, "The call's time was over before a model answered.")
 }
 
-fn unreachable() -> Box<Failed> {
-    let code = Code::MeshUnreachable;
-    Box::new(Failed {
-        failure: Failure {
-            code,
-            message: "The region that serves the model cannot be reached at the moment.".to_owned(),
-            upstream_status: None,
-            body: None,
-            retry_after_ms: None,
-        },
-        tail: Tail {
-            outcome: Outcome::Failed,
-            code: Some(code),
-            usage: None,
-            reached_upstream: false,
-            hops: Vec::new(),
-        },
-        notes: Vec::new(),
-    })
+fn unreachable(reached: bool) -> Box<Failed> {
+    Failed::given_up(
+        Code::MeshUnreachable,
+        "The region that serves the model cannot be reached at the moment.",
+        reached,
+    )
+}
+
+/// Where nothing could be reached, the caller is told what kept the call from places that work.
+fn explained(rejection: Rejection, course: &Course) -> Rejection {
+    let residency = &course.residency;
+    match (rejection.code(), course.held_back) {
+        (Code::NoTarget | Code::UpstreamUnreachable | Code::MeshUnreachable, _)
+            if residency.regions().is_some() =>
+        {
+            let message = format!(
+                "No server of this model is available within your data residency ({residency}), and the call was sent nowhere else. Send it again in a moment."
+            );
+            Rejection::new(Code::ResidencyUnavailable, message).retry_after(Duration::from_secs(1))
+        }
+        (Code::NoTarget, Some(why)) => {
+            Rejection::new(Code::NoTarget, why).retry_after(Duration::from_secs(5))
+        }
+        (_, _) => rejection,
+    }
 }

@@ -1,6 +1,6 @@
 //! The edge's part in GeoDNS: every edge tells who asks how it is, and one that is a name server asks all of its zone.
 //!
-//! Word goes over the links between edges, and never by way of central.
+//! Word goes over the links between edges; central's verdicts and operators' orders can only take edges out.
 
 use std::sync::{Arc, Weak};
 
@@ -31,6 +31,9 @@ pub(crate) fn start(service: Option<Service>, edge: &Arc<Edge>, links: &Links, s
     let Some(service) = service else { return };
     let mut hearing = Vec::new();
     if let Some(board) = service.board() {
+        hearing.push(
+            edge.host.spawn("dns-verdicts", follow_verdicts(Arc::clone(edge), Arc::clone(&board))).bound(),
+        );
         for (number, (name, region)) in board.edges().iter().cloned().enumerate() {
             let ear = Ear { board: Arc::clone(&board), number, name, region };
             hearing.push(edge.host.spawn("dns-ear", ear.listen(Arc::clone(edge), links.clone())).bound());
@@ -41,6 +44,14 @@ pub(crate) fn start(service: Option<Service>, edge: &Arc<Edge>, links: &Links, s
         serving.await;
         drop(hearing);
     }));
+}
+
+/// Keeps regions that are down, drained or shifted out of the answers.
+async fn follow_verdicts(edge: Arc<Edge>, board: Arc<Board>) {
+    loop {
+        board.rule_out(edge.dispatcher.regions().ruled_out());
+        edge.host.sleep(BEAT).await;
+    }
 }
 
 /// Tells a name server how this edge is, for as long as both are there.
@@ -124,7 +135,7 @@ fn vitals(edge: &Edge) -> Vitals {
     let load =
         uses.into_iter().filter_map(|(used, bound)| used.saturating_mul(1_000).checked_div(bound?)).max();
     Vitals {
-        ready: pages::ready(edge).status().is_success(),
+        ready: pages::ready(edge).status().is_success() && !edge.dispatcher.regions().suspects_itself(),
         load_per_mille: u16::try_from(load.unwrap_or(0)).unwrap_or(u16::MAX),
     }
 }

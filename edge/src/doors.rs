@@ -19,7 +19,7 @@ use http::request::Parts;
 use http::{Method, Response};
 
 use crate::call::{self, Edge};
-use crate::identity::{self, Caller, Unknown};
+use crate::identity::{Caller, Unknown};
 use crate::ingress::{self, Answer, Arrival, Asks, Entrance, NoCall, Upload, Via};
 use crate::rejection::Rejection;
 use crate::{idempotency, kept};
@@ -72,7 +72,7 @@ impl Door {
 
     /// Who calls, by the configuration in force now.
     pub(crate) fn caller(&self) -> Result<Caller, Rejection> {
-        Ok(identity::identify(self.key, &self.edge.snapshots, self.edge.host.now())?)
+        Ok(self.edge.caller(self.key, &self.via)?)
     }
 
     /// One idempotency key cannot stand for many calls.

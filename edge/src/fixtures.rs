@@ -26,6 +26,7 @@ pub(crate) fn catalog() -> Catalog {
             idempotency_fallback: wire::idempotency::Fallback::Refuse,
             weight: 1,
             priority: Priority::Interactive,
+            steering: std::sync::Arc::default(),
         },
     );
     let app = App { tenant: tenant.clone(), name: "web".parse().unwrap(), limits };
@@ -82,6 +83,7 @@ pub(crate) fn model(name: &str, url: &str) -> Model {
         provider: None,
         timeouts: Timeouts::default(),
         limits: Limits::default(),
+        serving: std::sync::Arc::default(),
     }
 }
 

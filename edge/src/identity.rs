@@ -7,12 +7,14 @@
 use std::borrow::Cow;
 use std::sync::Arc;
 
-use base::{KeyHash, Mono};
+use base::{KeyHash, Mono, RegionName};
 use http::HeaderMap;
 use http::header::{AUTHORIZATION, SEC_WEBSOCKET_PROTOCOL};
 use percent_encoding::percent_decode_str;
 use ring::digest;
+use wire::catalog::{Residency, UNKNOWN_COUNTRY};
 
+use crate::ingress::Whence;
 use crate::snapshot::{Principal, Snapshot, Snapshots};
 
 const SCHEME: &str = "bearer ";
@@ -50,6 +52,9 @@ pub(crate) enum Unknown {
     /// The configuration is older than the tenant allows.
     #[error("the configuration is stale")]
     Stale,
+    /// The tenant's calls may not be in this region, or not those from the caller's country.
+    #[error("the call may not be in this region")]
+    Abroad,
 }
 
 /// Who calls, and the configuration that says so; the whole call is judged by it.
@@ -57,9 +62,27 @@ pub(crate) enum Unknown {
 pub(crate) struct Caller {
     principal: Arc<Principal>,
     snapshot: Arc<Snapshot>,
+    residency: Residency,
 }
 
 impl Caller {
+    /// The regions that its call never leaves; this edge's is one of them.
+    pub(crate) const fn residency(&self) -> &Residency {
+        &self.residency
+    }
+
+    /// The same caller, bound by where it calls from (GEO-3).
+    pub(crate) fn calling_from(self, whence: Whence, home: &RegionName) -> Result<Self, Unknown> {
+        let steering = &self.principal.steering;
+        let residency = match whence {
+            Whence::Country(country) => steering.of_country(country.as_str()),
+            Whence::Unknown => steering.of_country(UNKNOWN_COUNTRY),
+            Whence::Kept => steering.of_work_in(home),
+        };
+        let residency = if base::mutant!(ResidencyForgotten) { Residency::default() } else { residency };
+        if residency.allows(home) { Ok(Self { residency, ..self }) } else { Err(Unknown::Abroad) }
+    }
+
     pub(crate) const fn principal(&self) -> &Arc<Principal> {
         &self.principal
     }
@@ -87,7 +110,10 @@ pub(crate) fn identify(
         None => Err(Unknown::NoSuchKey),
         Some(principal) if principal.revoked => Err(Unknown::Revoked),
         Some(principal) if age > principal.max_stale => Err(Unknown::Stale),
-        Some(principal) => Ok(Caller { principal, snapshot }),
+        Some(principal) if !principal.steering.residency.allows(snapshots.home()) => Err(Unknown::Abroad),
+        Some(principal) => {
+            Ok(Caller { residency: principal.steering.residency.clone(), principal, snapshot })
+        }
     }
 }
 
@@ -208,6 +234,32 @@ mod tests {
         assert_eq!(identify(bearer("Bearer sk-test"), &empty, at(1)).unwrap_err(), Unknown::NoConfiguration);
         let snapshots = snapshots();
         assert_eq!(identify(bearer("Bearer sk-test"), &snapshots, at(3_700)).unwrap_err(), Unknown::Stale);
+    }
+
+    /// REQ GEO-3
+    #[test]
+    fn a_country_narrows_the_residency_and_kept_work_is_bound_as_any_caller_who_may_have_left_it() {
+        let regions = |names: &str| names.split(' ').map(|name| name.parse().unwrap()).collect::<Residency>();
+        let countries = [("CH", "here a c"), ("DE", "here b"), ("US", "a")]
+            .map(|(country, names)| (country.to_owned(), regions(names)));
+        let steering = Arc::new(wire::catalog::Steering {
+            residency: regions("here a b"),
+            countries: countries.into(),
+            second_worth: None,
+        });
+        let (snapshots, mut catalog) = (snapshots(), fixtures::catalog());
+        catalog.tenants.values_mut().for_each(|tenant| tenant.steering = Arc::clone(&steering));
+        snapshots.install(snapshots.load().stamp(), catalog, at(0));
+        let of = |whence| {
+            identify(bearer("Bearer sk-test"), &snapshots, at(1))?
+                .calling_from(whence, snapshots.home())
+                .map(|caller| caller.residency)
+        };
+        let from = |code| of(Whence::Country(geo::Country::new(code).unwrap()));
+        assert_eq!(
+            [from("CH"), from("FR"), from("US"), of(Whence::Kept)],
+            [Ok(regions("here a")), Ok(regions("here a b")), Err(Unknown::Abroad), Ok(regions("here"))]
+        );
     }
 
     fn snapshots() -> Snapshots {

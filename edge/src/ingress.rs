@@ -42,7 +42,7 @@ pub(crate) type Handler = Arc<dyn Fn(Request<Upload>, &Arc<Via>) -> Handling + S
 pub(crate) type Handling = Pin<Box<dyn Future<Output = Response<Answer>> + Send>>;
 
 /// How a request came in.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(crate) struct Via {
     /// HTTP version, as records and metrics name it.
     pub(crate) http: &'static str,
@@ -52,4 +52,15 @@ pub(crate) struct Via {
     pub(crate) metrics: bool,
     /// Connections of this version.
     pub(crate) connections: Gauge,
+    /// Where its caller is.
+    pub(crate) whence: Whence,
+}
+
+/// Where a caller is, by the address of its connection.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Whence {
+    Country(geo::Country),
+    Unknown,
+    /// It is gone, and left the work at this edge.
+    Kept,
 }

@@ -18,6 +18,7 @@ use mesh::{MeshError, Receiver, Sender};
 use seam::Host;
 use serde_json::Value;
 use wire::call::Failure;
+use wire::catalog::Residency;
 use wire::control::{NodeAddr, Opening};
 use wire::frame::Kind;
 use wire::kept::{Ask, Question};
@@ -76,12 +77,12 @@ pub(crate) fn keeper(id: &str) -> &str {
     id.trim_start_matches(files::PREFIX).split_once('-').map_or("", |(_number, edge)| edge)
 }
 
-/// Every edge of the mesh.
-pub(crate) fn edges(edge: &Edge) -> BTreeSet<Name> {
+/// Every edge at which a caller with this residency may keep something.
+pub(crate) fn edges(edge: &Edge, residency: &Residency) -> BTreeSet<Name> {
     edge.snapshots
         .nodes()
         .iter()
-        .filter(|node| node.role == Role::Edge)
+        .filter(|node| node.role == Role::Edge && residency.allows(&node.region))
         .map(|node| node.name.clone())
         .chain([edge.node.clone()])
         .collect()
@@ -89,13 +90,17 @@ pub(crate) fn edges(edge: &Edge) -> BTreeSet<Name> {
 
 /// Asks the edge `keeper` in a caller's name.
 pub(crate) async fn ask(door: &Door, keeper: &str, ask: Ask) -> Result<Answer, Rejection> {
+    // Nothing is brought to a region where it may not be.
+    let caller = door.caller()?;
     let (edge, question) = (&door.edge, Question { api_key: door.key?, ask });
     let nodes = edge.snapshots.nodes();
     // What names no other edge is not found here.
     let other = nodes
         .iter()
         .find(|node| node.role == Role::Edge && node.name.as_str() == keeper && node.name != edge.node);
-    let Some(other) = other else { return answer(edge, question).await };
+    let Some(other) = other.filter(|other| caller.residency().allows(&other.region)) else {
+        return answer(edge, question).await;
+    };
     let asked = edge.host.timeout(PATIENCE.1, ask_other(edge, other, &question)).await.ok().flatten();
     let mut receiver = asked.ok_or_else(|| {
         Rejection::new(

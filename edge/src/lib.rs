@@ -8,7 +8,7 @@
 //! and `metrics` (what is seen of a call), `pages` (what is no call), `peers` (calls of other nodes), [`node`] (all of it,
 //! started and stopped). Protocols other than one request and its answer come in by `doors`, which make calls of them; `multipart`
 //! and `scratch` take uploads, and `kept` has what outlives a request.
-//! `dns` is how callers find the node.
+//! `dns` is how callers find the node, `regions` what it knows of the others, `placement` how it starts and stops model servers.
 
 mod admission;
 mod call;
@@ -36,9 +36,11 @@ mod pages;
 mod passes;
 mod payers;
 mod peers;
+mod placement;
 pub mod purse;
 mod record;
 mod refusals;
+mod regions;
 mod rejection;
 mod relay;
 mod routing;

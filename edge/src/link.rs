@@ -6,7 +6,7 @@
 //! with [`LinkError::Superseded`].
 
 mod pump;
-mod saved;
+pub(crate) mod saved;
 mod session;
 
 use std::net::SocketAddr;

@@ -1,7 +1,7 @@
 //! An edge: built in the order its parts need one another, its addresses bound before anything else, run until it is
 //! told to stop, and drained: nothing new is taken, every call in progress ends, what was granted goes back.
 
-mod upstreams;
+pub(crate) mod upstreams;
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -38,6 +38,7 @@ use crate::refusals::Refusals;
 use crate::routing::View;
 use crate::scenarios::Scenarios;
 use crate::snapshot::Snapshots;
+use crate::{placement, regions};
 
 /// How long links and pools may take to stand before the node calls itself ready without them.
 const WARM: Duration = Duration::from_secs(2);
@@ -74,6 +75,9 @@ pub enum NodeError {
     /// Authorities for model servers cannot be used.
     #[error("the authorities for model servers cannot be used: {0}")]
     Authorities(String),
+    /// A file that the driver of placement needs.
+    #[error("replicas cannot be placed: {0}")]
+    Placement(String),
     /// Traces cannot be sent.
     #[error("traces cannot be sent")]
     Traces(#[from] TraceError),
@@ -200,8 +204,9 @@ impl Node {
         let egress = Egress::new(&host, Options { tracer: tracer.clone(), ..serving });
         let (links, counting) = (mesh::Links::new(endpoint.clone()), Counting::new());
         let link = Link::open(&host, links.clone(), options, (&snapshots, &purse, &counting)).await;
-        let (view, flows, calls) = (View::default(), Flows::default(), Calls::new());
+        let (view, calls) = (View::default(), Calls::new());
         let remote = Remote::new(&host, &links, &snapshots, &purse);
+        let steering = metrics.steering.clone();
         let edge = Arc::new(Edge {
             host: host.clone(),
             node: identity.node.clone(),
@@ -214,7 +219,7 @@ impl Node {
             bodies,
             counting,
             purse,
-            dispatcher: Dispatcher::new(&host, egress.clone(), links.clone(), view.clone()),
+            dispatcher: Dispatcher::new(&host, egress.clone(), links.clone(), view.clone(), steering),
             metrics: Counters::new(metrics),
             recorder,
             refusals: Refusals::default(),
@@ -225,16 +230,13 @@ impl Node {
             tracer,
             traced_per_mille: config.traces.as_ref().map_or(0, |traces| traces.sample_per_mille),
             dice: Dice::new(&host),
-            flows: flows.clone(),
+            flows: Flows::default(),
             left: Calls::new(),
             warm: AtomicBool::new(false),
             leaving: AtomicBool::new(false),
             draining: drain.clone(),
         });
-        drop(host.spawn("kept", kept::keep(Arc::clone(&edge))));
-        dns::start(geo, &edge, &links, rest);
-        keep_tokenizers(&edge, config.tokenizers.clone(), rest.clone());
-        drop(host.spawn("flows", flows.watch(host.clone(), config.guard.stall_time, rest.clone())));
+        attend(&edge, &config, geo, rest).await?;
         let follow = view.clone().follow(host.clone(), identity.node, snapshots, links, rest.clone());
         let serving = Serving { edge: Arc::clone(&edge), egress: egress.clone(), calls: calls.clone() };
         watch(&host, credentials, rest.clone());
@@ -260,6 +262,23 @@ impl Node {
             closing,
         })
     }
+}
+
+/// Starts what works beside calls.
+async fn attend(
+    edge: &Arc<Edge>,
+    config: &Config,
+    geo: Option<geodns::Service>,
+    rest: &Stop,
+) -> Result<(), NodeError> {
+    let host = &edge.host;
+    placement::start(edge, config).await.map_err(NodeError::Placement)?;
+    regions::start(edge, &config.data, rest.clone()).await;
+    drop(host.spawn("kept", kept::keep(Arc::clone(edge))));
+    dns::start(geo, edge, edge.dispatcher.mesh(), rest);
+    keep_tokenizers(edge, config.tokenizers.clone(), rest.clone());
+    drop(host.spawn("flows", edge.flows.clone().watch(host.clone(), config.guard.stall_time, rest.clone())));
+    Ok(())
 }
 
 /// Follows the node's certificates.
@@ -322,19 +341,22 @@ async fn listen(listeners: Listeners, edge: Arc<Edge>, drain: Stop) {
 /// Puts each configuration in force in the parts that hold something of it.
 async fn apply(edge: Arc<Edge>, egress: Egress, stop: Stop) {
     let mut changes = edge.snapshots.watch();
+    let mut guidance = edge.dispatcher.regions().guidance.subscribe();
     let mut last = None;
     while !stop.is_wanted() {
         let snapshot = edge.snapshots.load();
-        if last != Some(snapshot.stamp()) {
-            last = Some(snapshot.stamp());
+        let now = (snapshot.stamp(), guidance.borrow_and_update().notice.latches.clone());
+        if last.as_ref() != Some(&now) {
+            let (_, latches) = last.insert(now);
             edge.metrics.resolve(snapshot.catalog());
-            egress.install(upstreams::of(snapshot.catalog(), &edge.region));
+            egress.install(upstreams::of(snapshot.catalog(), &edge.region, latches));
             edge.hall.serve();
         }
         tokio::select! {
             biased;
             () = stop.wanted() => return,
             () = changes.next() => {}
+            Ok(()) = guidance.changed() => {}
         }
     }
 }

@@ -68,6 +68,8 @@ impl Calls {
 }
 
 async fn connected(host: Host, connection: Connection, serving: Serving) {
+    let (regions, link) = (Arc::clone(serving.edge.dispatcher.regions()), connection.clone());
+    let _listening = host.spawn("beacons", async move { regions.listen(&link).await }).bound();
     while let Ok((opening, sender, receiver)) = connection.accept_stream().await {
         match opening {
             Opening::Call => {
@@ -119,7 +121,12 @@ async fn connected(host: Host, connection: Connection, serving: Serving) {
                 drop(host.spawn("vitals", telling));
             }
             // Dropping both directions resets the stream.
-            Opening::Control | Opening::Rpc | Opening::Status | Opening::Usage | Opening::Claims => {
+            Opening::Control
+            | Opening::Rpc
+            | Opening::Status
+            | Opening::Usage
+            | Opening::Claims
+            | Opening::Regions => {
                 tracing::warn!(peer = %connection.peer(), "an edge answers calls only");
             }
         }

@@ -68,7 +68,7 @@ impl Rejection {
         Self { rates: (!told.is_empty()).then(|| Box::new(told)), ..self }
     }
 
-    fn retry_after(self, wait: Duration) -> Self {
+    pub(crate) fn retry_after(self, wait: Duration) -> Self {
         Self { retry_after: Some(wait), ..self }
     }
 

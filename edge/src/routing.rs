@@ -11,12 +11,13 @@ use base::{Amount, BudgetId, ModelName, Name, RegionName, Tokens, WallMs};
 use edge_core::bound::{Bound, Lacks, Size};
 use edge_core::plan::{Attempt, Candidate, Culprit, Links, Offer, Plan};
 use seam::{Host, Stop};
-use wire::catalog::{Budget, Operation};
+use wire::catalog::{Budget, Operation, Residency};
 
 use crate::convert::Call;
 use crate::identity::Caller;
 use crate::ingress::Behalf;
 use crate::payers::{Payer, payers};
+use crate::regions::{Course, Leg, Regions};
 use crate::snapshot::Snapshots;
 use crate::thresholds::Economy;
 
@@ -32,6 +33,9 @@ pub(crate) enum NoRoute {
     /// The key may not ask for it.
     #[error("the key may not ask for the model")]
     Forbidden,
+    /// None of its models is served where the call may go.
+    #[error("the model is not served in {0}")]
+    Abroad(Residency),
     /// None of its models offers the operation.
     #[error("the model does not offer {}", .0.as_str())]
     Unsupported(Operation),
@@ -52,7 +56,7 @@ impl NoRoute {
     pub(crate) const fn budget(&self) -> Option<&Name> {
         match self {
             Self::Unbounded { budget, .. } => Some(budget),
-            Self::Unknown | Self::Forbidden | Self::Unsupported(_) => None,
+            Self::Unknown | Self::Forbidden | Self::Abroad(_) | Self::Unsupported(_) => None,
         }
     }
 }
@@ -61,6 +65,7 @@ impl NoRoute {
 #[derive(Debug)]
 pub(crate) struct Route {
     plan: Plan,
+    course: Course,
     /// Models that may be used, and their bounds.
     bounds: Vec<(usize, Bound)>,
     /// What pays for it.
@@ -92,6 +97,14 @@ pub(crate) fn route(
     if offered().next().is_none() {
         return Err(NoRoute::Unsupported(operation));
     }
+    let residency = caller.residency().clone();
+    let offered =
+        || offered().filter(|candidate| residency.regions().is_none() || candidate.is_within(&residency));
+    if offered().next().is_none() {
+        return Err(NoRoute::Abroad(residency));
+    }
+    let is_timed = offered().any(|candidate| candidate.model.serving.speed.is_some());
+    let session = is_timed.then(|| behalf.session.or_else(|| call.opening())).flatten();
     let of_models = caller.snapshot().model_budgets();
     let payers = payers(caller.principal(), behalf, offered().map(AsRef::as_ref), of_models);
     let bound = |candidate: &Candidate| {
@@ -106,9 +119,10 @@ pub(crate) fn route(
         |(candidate, bound): &(&Arc<Candidate>, Bound)| unpayable(candidate.index, bound, &payers).is_none();
     let bounds = offered.into_iter().filter(payable);
     let bounds = bounds.map(|(candidate, bound)| (candidate.index, bound)).collect();
-    let plan = Plan::new(Arc::clone(offer), operation, drawn);
+    let plan = Plan::new(Arc::clone(offer), operation, drawn).within(residency.clone());
+    let course = Course::new(caller, behalf.priority, session);
     let offer = Arc::clone(offer);
-    Ok(Route { plan, bounds, payers, offer, stream: call.stream(), region: home.clone(), at })
+    Ok(Route { plan, course, bounds, payers, offer, stream: call.stream(), region: home.clone(), at })
 }
 
 /// A budget that has no bound to hold.
@@ -215,8 +229,23 @@ impl Route {
     }
 
     /// The next attempt; `None` when nothing is left to try.
-    pub(crate) fn next(&self, links: &Links) -> Option<Attempt> {
-        self.plan.next(links, |candidate| self.may_use(candidate))
+    pub(crate) fn next(&mut self, links: &Links, regions: &Regions) -> Option<Leg> {
+        let Self { plan, course, bounds, .. } = self;
+        let bound = |candidate: &Candidate| {
+            bounds.iter().find(|(index, _)| *index == candidate.index).map(|(_, bound)| bound)
+        };
+        plan.choose(
+            links,
+            |candidate| bound(candidate).is_some(),
+            |candidate, paths, last_resort| {
+                regions.pick(course, (candidate, bound(candidate)?), paths, last_resort)
+            },
+        )
+    }
+
+    /// What steers it among regions.
+    pub(crate) const fn course(&self) -> &Course {
+        &self.course
     }
 
     fn may_use(&self, candidate: &Candidate) -> bool {

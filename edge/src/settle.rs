@@ -36,6 +36,7 @@ use crate::ingress::Arrival;
 use crate::passes::Limited;
 use crate::payers::Payer;
 use crate::record;
+use crate::regions::Flight;
 use crate::routing::Route;
 use crate::spans;
 use crate::thresholds;
@@ -65,6 +66,8 @@ pub(crate) struct Open {
     pub(crate) attempt: Option<(Attempt, Bound)>,
     /// While it is in progress.
     trying: Option<Trying>,
+    /// What its region's router counts until it ends.
+    flight: Option<Flight>,
     /// How far it came, should the caller leave now.
     left: Left,
     pub(crate) attempts: u16,
@@ -136,6 +139,7 @@ impl Account {
             times,
             attempt: None,
             trying: None,
+            flight: None,
             left: Left::untouched(),
             attempts: 0,
             losses: Api::Openai.losses(),
@@ -220,6 +224,13 @@ impl Account {
             if let Some((attempt, _)) = &open.attempt {
                 open.edge.metrics.failed(&attempt.path, failed);
             }
+        }
+    }
+
+    /// The attempt that answers weighs on its site until the account is closed.
+    pub(crate) fn flies(&mut self, flight: Option<Flight>) {
+        if let Some(open) = &mut self.0 {
+            open.flight = flight;
         }
     }
 

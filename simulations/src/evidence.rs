@@ -70,6 +70,10 @@ pub struct Facts {
     pub broken: BTreeSet<String>,
     /// Within which the healed mesh must be whole.
     pub converge_within: Duration,
+    /// The region of each machine.
+    pub regions: BTreeMap<String, String>,
+    /// Models whose late calls get a second copy.
+    pub hedged: BTreeSet<String>,
     /// The region of each edge.
     pub edges: BTreeMap<String, String>,
     /// The models that each model server serves.

@@ -50,6 +50,8 @@ pub struct Figures {
     pub hung_write: Vec<u64>,
     /// From the last heal until the mesh is whole, in milliseconds.
     pub whole_again: Vec<u64>,
+    /// From the first fault to each line that the scenario expects in a log.
+    pub noticed: BTreeMap<String, Vec<u64>>,
     /// The most that a budget was above its limit, in nano-dollars.
     pub overspent: u64,
     /// What was settled beside what edges recorded, in nano-dollars, where no edge died.
@@ -73,6 +75,18 @@ impl Figures {
             next_write: next_writes(evidence),
             hung_write: hung_writes(evidence),
             whole_again: evidence.converged.iter().map(|took| millis(*took)).collect(),
+            noticed: evidence
+                .facts
+                .expect
+                .logged
+                .iter()
+                .filter_map(|logged| {
+                    Some((
+                        logged.says.clone(),
+                        vec![millis(crate::invariants::said_after(evidence, logged)?)],
+                    ))
+                })
+                .collect(),
             overspent: overspent(evidence),
             ledger_error: crate::invariants::ledger_error(evidence),
             faults: faults(evidence),
@@ -99,7 +113,8 @@ impl Figures {
         let regions = self.recovered.iter().map(|(region, times)| {
             (format!("{region} lost → last call that began and was not served"), times.as_slice())
         });
-        named.chain(regions).filter(|(_, times)| !times.is_empty()).collect()
+        let noticed = self.noticed.iter().map(|(says, times)| (format!("fault → {says}"), times.as_slice()));
+        named.chain(regions).chain(noticed).filter(|(_, times)| !times.is_empty()).collect()
     }
 
     /// Calls that ended well, and that did not, by whose they were.
@@ -129,6 +144,9 @@ impl Figures {
         self.served_elsewhere.extend(&other.served_elsewhere);
         for (region, times) in &other.recovered {
             self.recovered.entry(region.clone()).or_default().extend(times);
+        }
+        for (says, times) in &other.noticed {
+            self.noticed.entry(says.clone()).or_default().extend(times);
         }
         self.led_again.extend(&other.led_again);
         self.next_write.extend(&other.next_write);

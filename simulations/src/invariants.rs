@@ -29,15 +29,18 @@ mod overrun;
 mod places;
 mod priced;
 mod receipts;
+mod resident;
 mod rested;
 mod shares;
 mod stale;
+mod steered;
 mod terms;
 mod upstream;
 mod waited;
 mod yields;
 
 pub(crate) use billed::ledger_error;
+pub(crate) use steered::said_after;
 
 use base::Mono;
 use serde::Serialize;
@@ -91,6 +94,8 @@ pub const ALL: &[(&str, Judge)] = &[
     ("shares", shares::judge),
     ("idempotent", idempotent::judge),
     ("ended", ended::judge),
+    ("resident", resident::judge),
+    ("steered", steered::judge),
     ("expect", expect::judge),
 ];
 

@@ -38,6 +38,9 @@ pub const fn scenarios(mutant: Mutant) -> &'static [&'static str] {
         Mutant::HoldLeaked | Mutant::ChargeDropped | Mutant::CancelNotForwarded | Mutant::BreakerStuck => {
             &["callers-leave"]
         }
+        Mutant::ResidencyForgotten => &["region-residency-down"],
+        Mutant::SilenceUnheard => &["region-black-hole"],
+        Mutant::ReturnUnramped => &["region-returns-cold"],
         Mutant::SupersededGoesOn => &[TWINS],
         Mutant::AskedBehindAnswer | Mutant::CutAsFinished => &["model-instance-dies"],
         Mutant::AgeForgotten => &["edge-out-of-date"],

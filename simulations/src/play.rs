@@ -80,7 +80,13 @@ pub enum PlayError {
 #[must_use]
 pub fn play(scenario: &Arc<Scenario>, schedule: &Arc<Schedule>, how: &How) -> Outcome {
     let scenario = &Arc::new(schedule.fit(scenario));
-    let options = Options { log: how.log.clone(), capture: how.capture, ..Options::seed(schedule.seed) };
+    let usual = Options::seed(schedule.seed);
+    let options = Options {
+        log: how.log.clone(),
+        capture: how.capture,
+        limit: usual.limit + Duration::from_millis(schedule.chaos),
+        ..usual
+    };
     #[cfg(feature = "mutants")]
     let mutant = how.mutant;
     let act = {

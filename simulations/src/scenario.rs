@@ -9,6 +9,7 @@ mod levels;
 mod load;
 mod range;
 mod rtt;
+mod steered;
 mod topology;
 
 use std::collections::BTreeMap;
@@ -26,6 +27,7 @@ pub use levels::{AccountKey, Level, Of, SCENARIO, Step, Unit};
 pub use load::{HangUps, Load};
 pub use range::{Chance, Counts, Times};
 pub use rtt::RoundTrips;
+pub use steered::{Logged, Share};
 pub use topology::{Behaviour, BudgetWindow, LinkSpec, ServerSpec, Topology};
 
 /// One scenario.
@@ -106,6 +108,14 @@ pub struct Expect {
     pub written_within: Option<Times>,
     /// The healed mesh is whole again within this.
     pub converge_within: Times,
+    /// Every call of a sustained region gets the first byte of an answer within this.
+    pub answered_within: Option<Times>,
+    /// Codes that some call must be refused with.
+    pub refused: Vec<String>,
+    /// What nodes must say, or must not.
+    pub logged: Vec<Logged>,
+    /// Where calls must go.
+    pub share: Vec<Share>,
 }
 
 impl Default for Expect {
@@ -117,6 +127,10 @@ impl Default for Expect {
             first_byte_within: None,
             recover_within: None,
             written_within: None,
+            answered_within: None,
+            refused: Vec::new(),
+            logged: Vec::new(),
+            share: Vec::new(),
             converge_within: Times::exactly(Duration::from_secs(20)),
         }
     }

@@ -127,6 +127,13 @@ await logged 1 "new places"
 await swedes_get 127.0.0.11
 echo "PASS taken: a database of countries"
 
+"$portolan" shift ap --mesh "$data/mesh" >/dev/null
+ruled=$(date +%s%3N)
+await swedes_get 127.0.0.12
+echo "PASS a region that central rules out left the answers after $(($(date +%s%3N) - ruled)) ms"
+"$portolan" return ap --mesh "$data/mesh" >/dev/null
+await swedes_get 127.0.0.11
+
 kill -KILL "$(edge ap pid)"
 killed=$(date +%s%3N)
 await swedes_get 127.0.0.12

@@ -164,6 +164,7 @@ for region in eu us ap; do
 done
 PORTOLAN=$portolan bash tests/real/clickhouse.sh || failed=1
 PORTOLAN=$portolan bash tests/real/geodns.sh || failed=1
+PORTOLAN=$portolan bash tests/real/placement.sh || failed=1
 # The matrix starts its own servers, on the same ports.
 stop
 trap - EXIT

@@ -214,6 +214,14 @@ impl Mesh {
         self.restarted.push(child);
     }
 
+    /// Starts a region's edge anew with a changed configuration.
+    pub fn reconfigure(&mut self, region: &str, change: impl Fn(String) -> String) {
+        let edge = self.edge(region).clone();
+        kill(edge.pid);
+        rewrite(&edge.config, &change(text(&edge.config)));
+        self.restart(&edge.name);
+    }
+
     /// The exit code of a node that was started again, once it ended by itself, and its log.
     pub fn ended(&mut self, name: &str) -> Option<(i32, String)> {
         let node = self.node(name);

@@ -19,7 +19,7 @@ const CONNECTIONS: usize = 8;
 #[tokio::test]
 async fn answers_follow_the_edges() {
     let mut mesh = Mesh::start(env!("CARGO_BIN_EXE_node"));
-    reconfigure(&mut mesh, "us", |text| {
+    mesh.reconfigure("us", |text| {
         format!("lame_duck_ms = 600000\n{text}\n[guard]\nconnections = {CONNECTIONS}\n")
     });
     let port = name_server(&mut mesh, ZONE).await;
@@ -28,6 +28,11 @@ async fn answers_follow_the_edges() {
     }
     answers(port, "api.mesh.test", &[US, EU]).await;
     shows(&mesh, "portolan_geo_connections_total{country=\"unknown\"}").await;
+    mesh.operate(&["shift", "us"]).unwrap();
+    answers(port, "api.mesh.test", &[EU, AP]).await;
+    mesh.operate(&["return", "us"]).unwrap();
+    answers(port, "api.mesh.test", &[US, EU]).await;
+
     mesh.facts.nodes.iter().filter(|node| node.role == "central").for_each(|node| mesh::kill(node.pid));
 
     let mut crowd = Vec::new();
@@ -59,7 +64,7 @@ async fn an_edge_of_the_own_region_is_heard_and_one_in_the_wrong_region_is_not_t
         &out,
     ];
     assert!(mesh.portolan(&issue).status.success());
-    reconfigure(&mut mesh, "ap", |text| text.replace("edge-ap", "edge-eu2"));
+    mesh.reconfigure("ap", |text| text.replace("edge-ap", "edge-eu2"));
     let zone = ZONE.replace("\"us\"", "\"ca\"").replace("\"edge-eu\"", "\"edge-eu2\"");
     let port = name_server(&mut mesh, &zone).await;
     shows(&mesh, "portolan_dns_edge_up{edge=\"edge-eu2\"} 1").await;
@@ -71,20 +76,13 @@ async fn name_server(mesh: &mut Mesh, zone: &str) -> u16 {
     let file = mesh.dir().join("places.mmdb");
     let places = database(&[("12.0.0.0/8", country("US"))]);
     seam::write_atomic(&**Host::real().disk(), &file, places.into()).await.unwrap();
-    reconfigure(mesh, "eu", |text| format!("{text}\n[geo]\ndatabases = [{file:?}]\n{zone}"));
+    mesh.reconfigure("eu", |text| format!("{text}\n[geo]\ndatabases = [{file:?}]\n{zone}"));
     until("the name server's port", async || {
         let log = mesh::text_so_far(&mesh.edge("eu").log);
         let line = log.lines().find(|line| line.contains("answers DNS queries"))?;
         line.split_once("127.0.0.1:")?.1.split(|c: char| !c.is_ascii_digit()).next()?.parse().ok()
     })
     .await
-}
-
-fn reconfigure(mesh: &mut Mesh, region: &str, change: impl Fn(String) -> String) {
-    let edge = mesh.edge(region).clone();
-    mesh::kill(edge.pid);
-    mesh::rewrite(&edge.config, &change(mesh::text(&edge.config)));
-    mesh.restart(&edge.name);
 }
 
 /// Waits until a client in the United States is told these addresses.

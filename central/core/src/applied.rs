@@ -90,6 +90,9 @@ pub enum Refusal {
         /// How far they were taken or are on their way.
         now: u64,
     },
+    /// An order or a placement does not fit what is.
+    #[error("{0}")]
+    Unsteered(String),
 }
 
 /// What nodes must do because of an entry.

@@ -3,15 +3,16 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
-use base::{Epoch, Name, NodeId, RegionName, WallMs};
+use base::{Epoch, ModelName, Name, NodeId, RegionName, WallMs};
 use serde::{Deserialize, Serialize};
-use wire::catalog::{Change, DEFAULT_KEY};
+use wire::catalog::{Change, DEFAULT_KEY, Replica};
 use wire::control::{Hello, NodeAddr};
 use wire::idempotency::Ask;
 use wire::ledger::{FinalReport, ReceiptBatch, Report};
 
 use crate::Shipment;
 use crate::ledger::Decision;
+use crate::regions::Steer;
 
 /// A command as the log holds it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -91,6 +92,10 @@ pub enum Command {
         /// What it asks.
         ask: Ask,
     },
+    /// The leader or an operator steers calls or replicas.
+    Steer(Steer),
+    /// These are the placed replicas of a region that are ready, each with its model.
+    Placed(RegionName, Vec<(ModelName, Replica)>),
 }
 
 /// Who registers.

@@ -15,6 +15,7 @@ mod presets;
 mod prices;
 mod principals;
 mod schemas;
+mod serving;
 mod values;
 mod zones;
 

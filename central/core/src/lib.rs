@@ -12,6 +12,7 @@ pub mod files;
 mod history;
 pub mod ledger;
 pub mod plan;
+pub mod regions;
 mod registry;
 mod shipping;
 mod state;

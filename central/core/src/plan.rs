@@ -99,6 +99,7 @@ pub fn resolve(current: &Catalog, parsed: Parsed, prune: bool, known: &Known) ->
         next.apply(Change::Put(object.clone()));
     }
     keep_budget_numbers(current, &mut next);
+    next.keep_placed(current);
     let sealed = |of: &KeyOf| {
         // What is sealed cannot be checked against another scheme, and was not meant for another token endpoint.
         let [before, after] =

@@ -15,6 +15,7 @@ use wire::control::NodeAddr;
 
 use crate::claims::Claims;
 use crate::ledger::Ledger;
+use crate::regions::Regions;
 use crate::{
     Applied, Command, Effect, Entry, History, KeyOf, LogMs, Refusal, Registry, Reply, Sealed, Shipment, Usage,
 };
@@ -42,6 +43,7 @@ pub struct State {
     revoked: BTreeSet<KeyHash>,
     shipment: Shipment,
     claims: Claims,
+    regions: Arc<Regions>,
 }
 
 /// Numbers given to budgets. A budget that was removed and comes back with the same meaning gets its number again, and
@@ -81,7 +83,15 @@ impl State {
     fn one(&mut self, now: Moment, command: &Command, effects: &mut Vec<Effect>) -> Reply {
         match command {
             Command::Batch(_nested) => Reply::Refused(Refusal::Nested),
-            Command::Register(who) => self.register(now, who, effects),
+            Command::Register(who) => {
+                let reply = self.register(now, who, effects);
+                self.renumber(now);
+                reply
+            }
+            Command::Steer(steer) => Arc::make_mut(&mut self.regions)
+                .steer(steer, &self.catalog, now.at, now.stamp)
+                .map_or_else(|why| Reply::Refused(Refusal::Unsteered(why)), |()| Reply::Done),
+            Command::Placed(region, ready) => self.list_placed(now, region, ready, effects),
             Command::Reports(reports) => self.reports(now, reports, effects),
             Command::Receipts { edge, batch } => self.receipts(now, edge, batch, effects),
             Command::Final { edge, report } => self.close(now, edge, report, effects),
@@ -113,6 +123,21 @@ impl State {
             effects.push(Effect::LevelRaised(asked));
         }
         Reply::Done
+    }
+
+    fn renumber(&mut self, now: Moment) {
+        let mut legend = self.regions.legend.clone();
+        legend.renew(&self.catalog, self.registry.edges.values().map(|edge| &edge.region));
+        let is_void = |latch| !crate::regions::is_served(&self.catalog, latch);
+        if legend != self.regions.legend || self.regions.latches.iter().any(is_void) {
+            Arc::make_mut(&mut self.regions).renumber(legend, &self.catalog, now.at, now.stamp);
+        }
+    }
+
+    /// The plan, orders and placement.
+    #[must_use]
+    pub fn regions(&self) -> Arc<Regions> {
+        Arc::clone(&self.regions)
     }
 
     /// The log's clock, as of the last entry that told it.

@@ -57,6 +57,7 @@ fn tenant(name: &str) -> Object {
         idempotency_fallback: wire::idempotency::Fallback::Refuse,
         weight: 1,
         priority: Priority::Interactive,
+        steering: std::sync::Arc::default(),
     })
 }
 
@@ -244,6 +245,7 @@ fn a_credential_lives_as_long_as_an_epoch_mentions_its_provider() {
         request: Overrides::default(),
         base_url: "https://p.example".into(),
         keys: Vec::new(),
+        region: None,
     };
     let of = KeyOf { provider: name.clone(), key: "default".parse().unwrap() };
     let sealed = Sealed { key: 1, nonce: [0; 12], ciphertext: vec![1, 2, 3] };
@@ -290,6 +292,7 @@ fn a_key_that_goes_takes_its_credential_along_and_none_comes_without() {
             request: Overrides::default(),
             base_url: "https://p.example".into(),
             keys: keys.iter().map(|one| key(one)).collect(),
+            region: None,
         }))
     };
     let of = |key: &str| KeyOf { provider: name.clone(), key: key.parse().unwrap() };

@@ -4,8 +4,6 @@
 //! A [`Monitor`] turns reports into [`Conditions`]; a [`Planner`] turns those into a [`Plan`]. The plan is what goes into
 //! the log: followers never solve. [`Forecast`] and [`placement`] work on hours rather than seconds. The words *site*,
 //! *pool*, *class* and *work* are those of [`wire::regions`]. Nothing here does I/O, reads a clock or draws a number.
-//!
-//! Running nodes do not use this package yet; the planet simulation does (`docs/planet.md`).
 
 mod conditions;
 mod flow;

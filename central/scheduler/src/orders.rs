@@ -45,6 +45,11 @@ impl Orders {
         }
     }
 
+    /// Forgets those of sites that are no more.
+    pub fn retain(&mut self, exists: impl Fn(Site) -> bool) {
+        self.0.retain(|site, _| exists(*site));
+    }
+
     /// Those that still have an effect.
     #[must_use]
     pub fn in_force(&self, at: WallMs) -> BTreeMap<Site, Order> {

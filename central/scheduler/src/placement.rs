@@ -85,10 +85,7 @@ impl Model {
     /// GPUs that a replica takes in a region: a power of two, as tensor parallelism asks. `None` if no node has as many.
     #[must_use]
     pub fn gpus(&self, region: &Region) -> Option<u8> {
-        let memory = u64::from(self.weights_gb) + u64::from(self.cache_gb);
-        let gpus = (0..8)
-            .map(|power| 1u8 << power)
-            .find(|gpus| u64::from(*gpus) * u64::from(region.gpu_gb) >= memory)?;
+        let gpus = wire::regions::gpus_for(self.weights_gb, self.cache_gb, region.gpu_gb)?;
         region.nodes.iter().any(|node| *node >= gpus).then_some(gpus)
     }
 }

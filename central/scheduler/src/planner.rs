@@ -136,6 +136,14 @@ impl Planner {
     }
 }
 
+impl Pool {
+    /// What it has to spare without the sites that are down or ordered away.
+    #[must_use]
+    pub fn headroom(&self, down: Sites, orders: &Orders, at: WallMs) -> Headroom {
+        Headroom::of(&available(self, down, orders, at))
+    }
+}
+
 /// The pool without what is down or ordered away.
 fn available(pool: &Pool, down: Sites, orders: &Orders, at: WallMs) -> Pool {
     let mut pool = pool.clone();

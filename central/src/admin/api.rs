@@ -2,12 +2,17 @@
 
 mod credit;
 mod refusal;
+mod regions;
 mod usage;
 
 pub use credit::{
     Action, BudgetAccount, BudgetHolder, Budgets, Correction, Decided, DecidedRow, Decisions, Lost,
 };
 pub use refusal::{Refusal, RefusalBudget, RefusalSaid};
+pub use regions::{
+    Auto, FlowRow, Placement, PoolRow, Proposal, Regions, SiteLatch, SiteOrder, SiteReturn, SiteRow,
+    SupplyRow, TrafficPlan,
+};
 pub use usage::{ChargeRow, ReceiptRow, Receipts, UsageGroup, UsageReport, UsageRow};
 
 use std::net::SocketAddr;

@@ -60,7 +60,7 @@ pub(super) async fn transfer(
     Ok(list(State(door)).await)
 }
 
-fn audit(by: &Operator, action: &str, what: &str, done: &Result<(), Refused>) {
+pub(super) fn audit(by: &Operator, action: &str, what: &str, done: &Result<(), Refused>) {
     let by = &by.0;
     match done {
         Ok(()) => tracing::info!(target: "audit", by, action, what, "done"),

@@ -120,7 +120,7 @@ impl From<ProposeError> for Refused {
 impl From<Refusal> for Refused {
     fn from(refusal: Refusal) -> Self {
         match refusal {
-            Refusal::Conflict { .. } => Self::conflict(refusal.to_string()),
+            Refusal::Conflict { .. } | Refusal::Unsteered(_) => Self::conflict(refusal.to_string()),
             Refusal::Invalid(_) => Self::invalid(refusal.to_string(), Vec::new()),
             Refusal::NoSuchEpoch { .. } => Self::not_found(refusal.to_string()),
             Refusal::Level { .. } => Self::invalid(refusal.to_string(), Vec::new()),

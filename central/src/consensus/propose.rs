@@ -3,11 +3,13 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use central_core::regions::Steer;
 use openraft::error::ClientWriteError;
 use openraft::impls::ProgressResponder;
 use seam::{Host, Late, Lock};
 use serde::{Deserialize, Serialize};
 use tokio::sync::{mpsc, oneshot, watch};
+use wire::regions::OrderKind;
 
 use central_core::{Command, Entry, Refusal, Reply};
 
@@ -242,7 +244,16 @@ const fn is_idempotent(command: &Command) -> bool {
         | Command::Joined(_)
         | Command::Claims { .. }
         | Command::Decide(_)
+        | Command::Placed(..)
         | Command::Ship(_) => true,
+        // The second of two equal drains is a shift, the second of two rollouts a conflict.
+        Command::Steer(steer) => matches!(
+            steer,
+            Steer::Order { kind: OrderKind::Shift, .. }
+                | Steer::Return(_, None)
+                | Steer::Latch(_)
+                | Steer::Auto(_)
+        ),
         // The second of two equal changes is a conflict, the second of two rollbacks another epoch.
         Command::Batch(_) | Command::ChangeCatalog(_) | Command::Rollback { .. } => false,
     }

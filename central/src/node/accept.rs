@@ -10,6 +10,7 @@ use wire::control::Opening;
 
 use crate::claims;
 use crate::consensus::Consensus;
+use crate::regions::Regions;
 use crate::relay::Relay;
 use crate::sessions::Sessions;
 use crate::status::Overview;
@@ -61,6 +62,7 @@ pub(super) struct Acceptor {
     pub(super) relay: Relay,
     pub(super) overview: Overview,
     pub(super) usage: Usage,
+    pub(super) regions: Arc<Regions>,
     pub(super) calls: Calls,
     /// From here on no new call is relayed.
     pub(super) draining: Stop,
@@ -103,6 +105,7 @@ impl Acceptor {
             Opening::Claims if peer.role == Role::Edge => {
                 claims::answer(&self.consensus, &self.sessions, &peer.node, sender, receiver).await
             }
+            Opening::Regions if peer.role == Role::Edge => self.regions.serve(peer, sender, receiver).await,
             Opening::Rpc => self.consensus.answer(connection, sender, receiver).await,
             Opening::Status => self.overview.answer(connection, sender).await,
             Opening::Usage => self.usage.answer(&self.consensus, connection, sender, receiver).await,
@@ -112,7 +115,8 @@ impl Acceptor {
             | Opening::Claims
             | Opening::Replay
             | Opening::Kept
-            | Opening::Vitals => {
+            | Opening::Vitals
+            | Opening::Regions => {
                 tracing::warn!(%peer, ?opening, "a node opened a stream that it may not open here");
                 Ok(())
             }

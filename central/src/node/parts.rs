@@ -13,6 +13,7 @@ use super::{Node, probes};
 use crate::admin::{self, Door};
 use crate::metrics::Watched;
 use crate::publish::{self, Publisher};
+use crate::regions::Regions;
 use crate::sessions::Sessions;
 use crate::status::Overview;
 use crate::usage::clickhouse::Shipper;
@@ -33,26 +34,11 @@ pub(super) struct Parts {
 impl Parts {
     /// Starts them all; most end at `stop`, the rest when this is dropped.
     pub(super) fn start(node: Node, stop: &Stop) -> Self {
-        let Node {
-            host,
-            endpoint,
-            credentials,
-            consensus,
-            events,
-            relay,
-            keys,
-            admin,
-            probes,
-            metrics,
-            usage,
-            sink,
-            writing,
-            sending,
-            ..
-        } = node;
+        let Node { host, endpoint, credentials, consensus, relay, metrics, usage, sending, .. } = node;
         let links = Links::new(endpoint.clone());
         let egress = relay.egress().clone();
         let sessions = Sessions::new(&host, &consensus, stop.clone());
+        let regions = Regions::new(&host, &consensus, &sessions, metrics.plan());
         let overview = Overview {
             host: host.clone(),
             consensus: consensus.clone(),
@@ -78,6 +64,7 @@ impl Parts {
             relay,
             overview: overview.clone(),
             usage: usage.clone(),
+            regions: Arc::clone(&regions),
             calls: calls.clone(),
             draining: stop.clone(),
         };
@@ -87,31 +74,33 @@ impl Parts {
             host: host.clone(),
             consensus: consensus.clone(),
             overview: overview.clone(),
-            keys,
+            keys: node.keys,
             metrics: Arc::clone(&metrics),
             usage: usage.clone(),
+            regions: Arc::clone(&regions),
         };
         let mut others = vec![
-            host.spawn("publish", carrying.run(events, publisher)).bound(),
+            host.spawn("publish", carrying.run(node.events, publisher)).bound(),
             host.spawn("mesh-accept", acceptor.run()).bound(),
             host.spawn("pulse", pulse).bound(),
             host.spawn("links", keep_links(overview, stop.clone())).bound(),
-            writing,
+            node.writing,
         ];
+        others.extend(regions.tasks(&node.config.data));
         others.extend(usage.tasks(&consensus, &links));
-        if let Some(listener) = probes {
+        if let Some(listener) = node.probes {
             let probing =
                 probes::serve(host.clone(), listener, sessions.clone(), Arc::clone(&metrics), stop.clone());
             others.push(host.spawn("probes", probing).bound());
         }
-        let shipping = sink.map(|sink| Shipper::start(&host, (&consensus, &usage), sink, stop));
+        let shipping = node.sink.map(|sink| Shipper::start(&host, (&consensus, &usage), sink, stop));
         let (shipping, shipped) = shipping.unzip();
         others.extend(shipping);
         let watched = Watched { consensus, sessions, links, usage, egress, shipped };
         others.push(host.spawn("metrics", metrics.watch(host.clone(), watched, stop.clone())).bound());
         let (rotating, until, closed) = (credentials.clone(), stop.clone(), stop.clone());
         others.push(host.spawn("credentials", async move { rotating.watch(until).await }).bound());
-        let serving = async move { admin::serve(Arc::new(door), admin, &credentials, closed).await };
+        let serving = async move { admin::serve(Arc::new(door), node.admin, &credentials, closed).await };
         Self { admin: host.spawn("admin", serving), calls, level, sending, _others: others }
     }
 

@@ -2,6 +2,7 @@
 
 mod bills;
 mod models;
+pub(crate) mod regions;
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -41,13 +42,16 @@ pub(crate) enum Command {
     Demo(Demo),
     /// Show nodes, links, leader, epochs, models and budgets
     Status(Report),
-    /// Show what files would change, and why they cannot be applied
+    /// Show where central plans calls to go; with -f, what files would change and why they cannot be applied
+    #[command(mut_arg("files", |files| files.required(false)), mut_arg("json", |json| json.conflicts_with("files")))]
     Plan {
         #[command(flatten)]
         files: Files,
         #[command(flatten)]
-        reach: Reach,
+        report: Report,
     },
+    #[command(flatten)]
+    Regions(regions::Command),
     /// Make the configuration say what files say, all or nothing, as a new epoch
     Apply {
         #[command(flatten)]
@@ -345,7 +349,7 @@ pub(crate) struct Files {
     #[arg(short = 'f', long = "file", required = true)]
     pub(crate) files: Vec<PathBuf>,
     /// Remove what no file mentions
-    #[arg(long)]
+    #[arg(long, requires = "files")]
     pub(crate) prune: bool,
 }
 

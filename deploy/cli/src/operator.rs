@@ -7,8 +7,10 @@ mod decisions;
 mod leases;
 mod ledger;
 mod members;
+mod placement;
 mod receipts;
 mod refusal;
+pub(crate) mod regions;
 pub(crate) mod status;
 mod usage;
 

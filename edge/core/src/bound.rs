@@ -382,6 +382,7 @@ mod tests {
             provider: None,
             timeouts: Timeouts::default(),
             limits: Limits::default(),
+            serving: std::sync::Arc::default(),
         }
     }
 }

@@ -14,7 +14,7 @@ mod offers;
 use std::sync::Arc;
 
 use base::{Name, RegionName};
-use wire::catalog::Operation;
+use wire::catalog::{Operation, Residency};
 
 pub use links::{Link, Links};
 pub use offers::{Candidate, Offer, Offers};
@@ -88,30 +88,44 @@ pub struct Plan {
     operation: Operation,
     drawn: u64,
     avoided: Vec<Avoided>,
+    residency: Residency,
 }
 
 impl Plan {
     /// A plan for one call. `drawn` is a random number: it alone decides among weighted targets.
     #[must_use]
-    pub const fn new(offer: Arc<Offer>, operation: Operation, drawn: u64) -> Self {
-        Self { offer, operation, drawn, avoided: Vec::new() }
+    pub fn new(offer: Arc<Offer>, operation: Operation, drawn: u64) -> Self {
+        Self { offer, operation, drawn, avoided: Vec::new(), residency: Residency::default() }
+    }
+
+    /// The same for a call that is bound: no path leads out of `residency`, whatever fails.
+    #[must_use]
+    pub fn within(self, residency: Residency) -> Self {
+        Self { residency, ..self }
     }
 
     /// The best attempt that has not failed; `None` when there is no other. `usable` says which models the call may
     /// use at all (those whose cost has a bound, under a strict budget).
     #[must_use]
     pub fn next(&self, links: &Links, usable: impl Fn(&Candidate) -> bool) -> Option<Attempt> {
-        let operation = self.operation;
-        let best = |doubtful: bool| {
+        self.choose(links, usable, |candidate, paths, _last_resort| {
+            Some(Attempt { candidate: Arc::clone(candidate), path: paths.into_iter().next()? })
+        })
+    }
+
+    /// Offers `pick` each model in turn with its paths, nearest first, until it takes one; then all again as a last resort.
+    pub fn choose<T>(
+        &self,
+        links: &Links,
+        usable: impl Fn(&Candidate) -> bool,
+        mut pick: impl FnMut(&Arc<Candidate>, Vec<Path>, bool) -> Option<T>,
+    ) -> Option<T> {
+        [false, true].into_iter().find_map(|doubtful| {
             self.offer
                 .in_order(self.drawn)
-                .filter(|candidate| candidate.model.operations.contains(&operation) && usable(candidate))
-                .find_map(|candidate| {
-                    let path = self.path(candidate, links, doubtful)?;
-                    Some(Attempt { candidate: Arc::clone(candidate), path })
-                })
-        };
-        best(false).or_else(|| best(true))
+                .filter(|candidate| candidate.model.operations.contains(&self.operation) && usable(candidate))
+                .find_map(|candidate| pick(candidate, self.paths(candidate, links, doubtful), doubtful))
+        })
     }
 
     /// Takes note that an attempt failed, so that [`Plan::next`] skips what would fail the same way.
@@ -126,24 +140,24 @@ impl Plan {
     }
 
     /// How to reach a candidate; nodes of places that seem cut off count only when `doubtful`.
-    fn path(&self, candidate: &Candidate, links: &Links, doubtful: bool) -> Option<Path> {
-        if candidate.local && !self.avoids(&Avoided::Local(candidate.index)) {
-            return Some(Path::Local);
-        }
-        let peers = || links.edges().iter();
-        let cut_off = |link: &Link| self.is_cut_off(peers().filter(|other| other.region == link.region));
-        let peer = peers().find(|link| self.may_ask(candidate, link) && (doubtful || !cut_off(link)));
-        if let Some(peer) = peer {
-            return Some(Path::Peer(Arc::clone(peer)));
-        }
-        if !candidate.relayed
-            || self.avoids(&Avoided::Provider(candidate.index))
-            || (!doubtful && self.is_cut_off(links.central().iter()))
-        {
-            return None;
-        }
-        let central = links.central().iter().find(|link| self.may_use(link))?;
-        Some(Path::Central(Arc::clone(central)))
+    fn paths(&self, candidate: &Candidate, links: &Links, doubtful: bool) -> Vec<Path> {
+        let local =
+            (candidate.local && !self.avoids(&Avoided::Local(candidate.index))).then_some(Path::Local);
+        let cut_off =
+            |link: &Link| self.is_cut_off(links.edges().iter().filter(|other| other.region == link.region));
+        let peers = links.edges().iter().filter(|link| {
+            self.may_ask(candidate, link) && (doubtful || self.avoided.is_empty() || !cut_off(link))
+        });
+        let is_relayed = candidate.relayed
+            && self.residency.allows(&candidate.provider_region)
+            && !self.avoids(&Avoided::Provider(candidate.index))
+            && (doubtful || !self.is_cut_off(links.central().iter()));
+        let central = links.central().iter().filter(|link| is_relayed && self.may_use(link));
+        let others = peers.cloned().map(Path::Peer).chain(central.cloned().map(Path::Central));
+        local
+            .into_iter()
+            .chain(others.filter(|path| self.residency.allows(path.node().map(|link| &link.region))))
+            .collect()
     }
 
     fn is_cut_off<'a>(&self, place: impl Iterator<Item = &'a Arc<Link>>) -> bool {

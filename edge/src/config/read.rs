@@ -73,6 +73,7 @@ fn root(fields: &mut Fields<'_, '_>) -> Option<Config> {
     if geo == Some(None) && dns != Some(None) {
         fields.at_fault("dns", "needs places; add a table [geo] with `databases = [\"city.mmdb\"]`");
     }
+    let placement = fields.mapping("placement", super::placement::read);
     let data = data?;
     Some(Config {
         tokenizers: tokenizers?.unwrap_or_else(|| data.join("tokenizers")),
@@ -90,6 +91,7 @@ fn root(fields: &mut Fields<'_, '_>) -> Option<Config> {
         debug: debug?,
         geo: geo?,
         dns: dns?,
+        placement: placement?,
     })
 }
 

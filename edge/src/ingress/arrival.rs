@@ -58,6 +58,8 @@ pub(crate) struct Behalf {
     pub(crate) user: u64,
     /// How pressing it is at most.
     pub(crate) priority: Priority,
+    /// The conversation that it belongs to, by a hash.
+    pub(crate) session: Option<u64>,
 }
 
 impl Behalf {
@@ -72,7 +74,12 @@ impl Behalf {
 /// # Errors
 /// [`BadHeader`] when a header is malformed.
 pub(crate) fn behalf(headers: &HeaderMap) -> Result<Behalf, BadHeader> {
-    Ok(Behalf { scenario: scenario(headers)?, user: user(headers)?, priority: priority(headers)? })
+    Ok(Behalf {
+        scenario: scenario(headers)?,
+        user: user(headers)?,
+        priority: priority(headers)?,
+        session: headers.get(SESSION).map(|name| crc32c::crc32c(name.as_bytes()).into()),
+    })
 }
 
 /// The end user, known by 63 bits of a hash.
@@ -121,6 +128,9 @@ pub(crate) fn asks_debug(headers: &HeaderMap, uri: &Uri) -> bool {
     let by_header = headers.get("x-portolan-debug").is_some_and(|value| value.as_bytes() == b"true");
     by_header || query(uri).any(|pair| pair == "debug=true")
 }
+
+/// Names the conversation, so that its calls meet a warm cache.
+const SESSION: &str = "x-portolan-session";
 
 /// Names the scenario.
 pub(crate) const SCENARIO: &str = "x-portolan-scenario";

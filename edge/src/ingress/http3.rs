@@ -89,8 +89,8 @@ pub(super) async fn serve(
 ) {
     let Ok(connecting) = incoming.accept() else { return };
     let Some(connection) = begun(&door, &stop, async { Ok(connecting.await?) }).await else { return };
+    let door = door.of(connection.remote_address());
     let _open = Open::new(&door.http3.connections);
-    door.count(connection.remote_address());
     let signals = Signals::default();
     let quic = quic::Connection::new(connection.clone(), signals.clone());
     let mut builder = h3::server::builder();

@@ -15,7 +15,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio_rustls::TlsAcceptor;
 
 use super::certificate::{Certificate, TlsError};
-use super::{Handler, Via, http, http3};
+use super::{Handler, Via, Whence, http, http3};
 use crate::config::{Guard, Ingress, Tls};
 
 /// Ports tried when a free one must be free for TCP and for UDP.
@@ -57,6 +57,7 @@ pub enum BindError {
 }
 
 /// What every connection of one listener shares.
+#[derive(Clone)]
 pub(super) struct Door {
     pub(super) host: Host,
     pub(super) guard: Guard,
@@ -68,11 +69,15 @@ pub(super) struct Door {
 }
 
 impl Door {
-    /// Counts a connection by its country, once its address is proven.
-    pub(super) fn count(&self, peer: SocketAddr) {
-        if let Some((places, metrics)) = &self.geo {
-            metrics.connected(places.of(peer.ip()).country.as_ref().map(|country| country.as_str()));
-        }
+    /// The door as a connection from `peer` has it, which is counted by its country.
+    pub(super) fn of(self: &Arc<Self>, peer: SocketAddr) -> Arc<Self> {
+        let Some((places, metrics)) = &self.geo else { return Arc::clone(self) };
+        let country = places.of(peer.ip()).country;
+        metrics.connected(country.as_ref().map(|country| country.as_str()));
+        let whence = country.map_or(Whence::Unknown, Whence::Country);
+        let [http1, http2, http3] =
+            [&self.http1, &self.http2, &self.http3].map(|via| Arc::new(Via { whence, ..Via::clone(via) }));
+        Arc::new(Self { http1, http2, http3, ..Self::clone(self) })
     }
 }
 
@@ -203,7 +208,13 @@ impl Bound {
         let advertised = self.udp.as_ref().map(|_| format!("h3=\":{}\"; ma=86400", self.public_port));
         let alt_svc = advertised.and_then(|text| HeaderValue::try_from(text).ok());
         let via = |http, alt_svc| {
-            Arc::new(Via { http, alt_svc, metrics: self.metrics, connections: metrics.connections(http) })
+            Arc::new(Via {
+                http,
+                alt_svc,
+                metrics: self.metrics,
+                connections: metrics.connections(http),
+                whence: Whence::Unknown,
+            })
         };
         Door {
             host: host.clone(),
@@ -228,8 +239,8 @@ async fn accept_tcp(bound: Bound, door: Arc<Door>, places: Arc<Semaphore>, stop:
         match accepted {
             Ok((stream, peer)) => {
                 let Some(place) = place(&places) else { continue };
-                door.count(peer);
-                let serving = http::serve(stream, tls.clone(), Arc::clone(&door), stop.clone(), place);
+
+                let serving = http::serve(stream, tls.clone(), door.of(peer), stop.clone(), place);
                 drop(door.host.spawn("connection", serving));
             }
             Err(error) => {

@@ -276,7 +276,13 @@ mod tests {
     use super::*;
 
     fn ask(method: &Method, target: &str) -> Result<Wanted, NoCall> {
-        let via = Via { http: "1.1", alt_svc: None, metrics: false, connections: Gauge::default() };
+        let via = Via {
+            http: "1.1",
+            alt_svc: None,
+            metrics: false,
+            connections: Gauge::default(),
+            whence: crate::ingress::Whence::Unknown,
+        };
         let uri = uri(target);
         wanted(method, &uri, form(&uri, &HeaderMap::new()), &via)
     }

@@ -23,7 +23,7 @@ use super::lines::{self, Input, Line};
 use super::store::{Entry, Store, Thing};
 use crate::call::Edge;
 use crate::doors::Door;
-use crate::ingress::{PRIORITY, Via};
+use crate::ingress::{PRIORITY, Via, Whence};
 use crate::rejection::Rejection;
 
 /// Calls of one batch at once; half as many after each refusal, one more after each answer.
@@ -337,6 +337,12 @@ fn door(edge: &Arc<Edge>, batch: &Batch) -> Door {
     };
     head.headers.extend(batch.behalf.iter().filter_map(header));
     head.headers.insert(PRIORITY, HeaderValue::from_static("batch"));
-    let via = Arc::new(Via { http: "batch", alt_svc: None, metrics: false, connections: Gauge::default() });
+    let via = Arc::new(Via {
+        http: "batch",
+        alt_svc: None,
+        metrics: false,
+        connections: Gauge::default(),
+        whence: Whence::Kept,
+    });
     Door { edge: Arc::clone(edge), request: RequestId::default(), key: Ok(batch.api_key), via, head }
 }

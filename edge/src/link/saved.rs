@@ -43,7 +43,7 @@ pub(super) async fn restore(host: &Host, path: &Path, snapshots: &Snapshots, pur
             return;
         }
     };
-    let Some(saved) = parse(&bytes) else {
+    let Some(saved) = parse::<Saved>(&bytes) else {
         tracing::warn!(path = %path.display(), "the last snapshot is damaged; waiting for central");
         return;
     };
@@ -95,14 +95,19 @@ async fn write(host: &Host, path: &Path, snapshots: &Snapshots) -> std::io::Resu
         objects: snapshot.catalog().objects().collect(),
         nodes: snapshots.nodes().to_vec(),
     };
-    let bytes = format(&saved).map_err(std::io::Error::other)?;
+    store(host, path, &saved).await
+}
+
+/// Writes a file of this format, whole or not at all.
+pub(crate) async fn store(host: &Host, path: &Path, saved: &(impl Serialize + Sync)) -> std::io::Result<()> {
+    let bytes = format(saved).map_err(std::io::Error::other)?;
     if let Some(dir) = path.parent() {
         host.disk().create_dir_all(dir).await?;
     }
     seam::write_atomic(host.disk().as_ref(), path, bytes).await
 }
 
-fn format(saved: &Saved) -> Result<Bytes, codec::CodecError> {
+fn format(saved: &impl Serialize) -> Result<Bytes, codec::CodecError> {
     let payload = codec::encode(saved)?;
     let mut bytes = BytesMut::with_capacity(HEADER + payload.len());
     bytes.put_slice(MAGIC);
@@ -112,7 +117,7 @@ fn format(saved: &Saved) -> Result<Bytes, codec::CodecError> {
     Ok(bytes.freeze())
 }
 
-fn parse(bytes: &[u8]) -> Option<Saved> {
+pub(crate) fn parse<T: serde::de::DeserializeOwned>(bytes: &[u8]) -> Option<T> {
     let (header, payload) = bytes.split_at_checked(HEADER)?;
     let mut good = BytesMut::with_capacity(HEADER);
     good.put_slice(MAGIC);
@@ -135,12 +140,12 @@ mod tests {
             nodes: Vec::new(),
         };
         let good = format(&saved).unwrap();
-        assert_eq!(parse(&good), Some(saved));
+        assert_eq!(parse::<Saved>(&good), Some(saved));
         for at in 0..good.len() {
             let mut bad = good.to_vec();
             bad[at] ^= 1;
-            assert_eq!(parse(&bad), None, "byte {at}");
-            assert_eq!(parse(&good[..at]), None, "cut at {at}");
+            assert_eq!(parse::<Saved>(&bad), None, "byte {at}");
+            assert_eq!(parse::<Saved>(&good[..at]), None, "cut at {at}");
         }
     }
 }

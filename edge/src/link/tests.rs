@@ -126,6 +126,7 @@ impl Central {
                 idempotency_fallback: wire::idempotency::Fallback::Refuse,
                 weight: 1,
                 priority: Priority::Interactive,
+                steering: std::sync::Arc::default(),
             }),
             Object::Budget(Budget {
                 id: BudgetId(0),

@@ -104,6 +104,10 @@ impl From<Unknown> for Rejection {
                 "This node has no configuration yet. Send the call again in a moment.",
             )
             .retry_after(SOON),
+            Unknown::Abroad => Self::new(
+                Code::ResidencyDenied,
+                "Your tenant's data residency does not let this region take the call, or none from where you are. Call the address that your operator gave you for your regions.",
+            ),
             Unknown::Stale => Self::new(
                 Code::ConfigStale,
                 "This node could not refresh its configuration for longer than your tenant allows.",
@@ -198,7 +202,8 @@ impl From<NoRoute> for Rejection {
                 "There is no model, alias, route or group of that name. GET /v1/models lists what can be asked for.",
             )
             .about("model"),
-            NoRoute::Forbidden => Self::new(
+            NoRoute::Abroad(residency) => Self::new(Code::ResidencyDenied, format!("The model is not served within your data residency ({residency}). Ask for another model.")).about("model"),
+NoRoute::Forbidden => Self::new(
                 Code::Forbidden,
                 "The API key may not use this model. GET /v1/models lists what it may use.",
             )

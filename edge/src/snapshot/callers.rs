@@ -8,7 +8,7 @@ use std::time::Duration;
 use base::{KeyHash, ModelName, Mono, Name, Priority, TenantName};
 use edge_core::limits::Gate;
 use seam::Lock;
-use wire::catalog::{Budget, Catalog, Key, Limits, Scope};
+use wire::catalog::{Budget, Catalog, Key, Limits, Scope, Steering};
 use wire::idempotency::Fallback;
 
 /// A gate that calls of many connections pass. Locked for a few instructions, never across an await.
@@ -35,6 +35,8 @@ pub struct Principal {
     pub weight: u32,
     /// How pressing its calls are at most.
     pub priority: Priority,
+    /// Where its calls may go.
+    pub steering: Arc<Steering>,
     /// Limits of the tenant's calls.
     pub tenant_gate: SharedGate,
     /// Limits of the application's calls.
@@ -108,6 +110,7 @@ impl Callers {
                     max_stale: Duration::from_secs(max_stale),
                     idempotency_fallback: tenant.idempotency_fallback,
                     weight: tenant.weight,
+                    steering: Arc::clone(&tenant.steering),
                     priority: tenant.priority.max(key.priority),
                     tenant_gate: Arc::clone(tenant_gates.get(&key.tenant)?),
                     app_gate: Arc::clone(app_gates.get(&(key.tenant.clone(), key.app.clone()))?),

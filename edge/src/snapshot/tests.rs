@@ -76,6 +76,7 @@ fn catalog() -> Catalog {
             idempotency_fallback: wire::idempotency::Fallback::Refuse,
             weight: 1,
             priority: Priority::Interactive,
+            steering: Arc::default(),
         },
     );
     let key: Name = "k1".parse().unwrap();

@@ -221,6 +221,7 @@ fn config(dir: &Path) -> Config {
         lame_duck: Duration::ZERO,
         geo: None,
         dns: None,
+        placement: None,
         debug: true,
     }
 }

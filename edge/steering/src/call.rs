@@ -83,6 +83,22 @@ pub enum Reason {
     Affinity,
     /// Nothing was learned of it for a while.
     Exploration,
+    /// It is the nearest that takes the call.
+    Nearest,
+}
+
+impl Reason {
+    /// As metrics spell it.
+    #[must_use]
+    pub const fn as_str(self) -> &'static str {
+        match self {
+            Self::Drawn => "plan",
+            Self::Challenger => "challenger",
+            Self::Affinity => "affinity",
+            Self::Exploration => "exploration",
+            Self::Nearest => "nearest",
+        }
+    }
 }
 
 /// Why a call goes nowhere.

@@ -73,6 +73,27 @@ impl Router {
         Ok(best.decision)
     }
 
+    /// The first of `sites` that takes a call: for a pool whose speed is not known, so that nothing can be predicted.
+    ///
+    /// # Errors
+    /// [`Refusal`] says why it may go nowhere.
+    pub fn first_of(
+        &self,
+        mut sites: impl Iterator<Item = Site>,
+        call: &Call,
+        schedule: &Schedule,
+        now: Mono,
+        drawn: u128,
+    ) -> Result<Decision, Refusal> {
+        let [gate, ..] = fractions(drawn);
+        let open = self.open(call, self.fit(call)?, schedule, gate, now)?;
+        let target = sites
+            .find(|site| open.contains(*site))
+            .and_then(|site| self.target(site))
+            .ok_or(Refusal::Down)?;
+        Ok(target.bid(call, Tokens(0), Reason::Nearest, now).decision)
+    }
+
     /// The hard filters. All that follows only takes sites away from these.
     fn fit(&self, call: &Call) -> Result<Sites, Refusal> {
         self.among(call.allowed).next().ok_or(Refusal::NotAllowed)?;

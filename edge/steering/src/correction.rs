@@ -58,6 +58,9 @@ impl Correction {
 
     pub(crate) fn answered(&mut self, observed: Duration, decision: &Decision, now: Mono) {
         self.count(0.0, now);
+        if observed.is_zero() || decision.prefill.is_zero() {
+            return;
+        }
         let by =
             |span: Duration| observed.div_duration_f64(span.max(Duration::from_millis(1))).clamp(0.2, 30.0);
         let factor = self.factor(now);

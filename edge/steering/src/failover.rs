@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use base::Mono;
 use upstream::{Backoff, Outcome, Trip, Window};
+use wire::regions::Status;
 
 /// How long a site stays down before it is probed.
 const HOLD: Backoff = Backoff { first: Duration::from_secs(5), cap: Duration::from_secs(300) };
@@ -27,23 +28,6 @@ const REGAIN: Duration = Duration::from_secs(5);
 
 /// Caches are cold after a return.
 const RAMP: Duration = Duration::from_secs(60);
-
-/// What an edge thinks of a site.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Status {
-    /// It gets all its calls.
-    Up,
-    /// It gets a quarter, and a probe every 200 ms until it has answered five in a row.
-    Suspect,
-    /// It gets none.
-    Down,
-    /// It gets a probe a second; five answers in a row bring it back, unless it flaps.
-    Probing,
-    /// It gets a tenth, and all within a minute; doubt sets it back to a quarter.
-    Ramping,
-    /// It gets none until a human says so (RES-7).
-    Latched,
-}
 
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Event {
@@ -107,6 +91,7 @@ impl Failover {
             Status::Up if now >= self.until => 1.0,
             Status::Up => now.since(self.since).div_duration_f64(REGAIN).max(SUSPECT_SHARE),
             Status::Suspect => SUSPECT_SHARE,
+            Status::Ramping if base::mutant!(ReturnUnramped) => 1.0,
             Status::Ramping => (1.0 - self.until.since(now).div_duration_f64(RAMP)).max(0.1),
             Status::Down | Status::Probing | Status::Latched => 0.0,
         }
@@ -129,7 +114,7 @@ impl Failover {
     pub(crate) fn handle(&mut self, event: Event, now: Mono, draw: u64) {
         match event {
             Event::Latch => self.enter(Status::Latched, Duration::ZERO, now),
-            Event::Release if self.status == Status::Latched => {
+            Event::Release if self.share(now) <= 0.0 => {
                 (self.falls, self.round) = ([None; 3], 0);
                 self.enter(Status::Probing, Duration::ZERO, now);
             }

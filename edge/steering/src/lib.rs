@@ -3,8 +3,6 @@
 //! An edge keeps one [`Schedule`], central's plan as it ages, and one [`Router`] for each pool. The router is told load
 //! reports and outcomes, and decides from them and the schedule alone. The words *site*, *pool*, *class* and *work* are
 //! those of [`wire::regions`]. Nothing here does I/O, reads a clock, draws a number or holds a lock.
-//!
-//! Running edges do not use this package yet; the planet simulation does (`docs/planet.md`).
 
 mod call;
 mod choice;
@@ -17,11 +15,11 @@ mod schedule;
 mod target;
 
 pub use call::{Call, Decision, Preferences, Reason, Refusal};
-pub use failover::Status;
 pub use load::report;
 pub use router::{Actions, Attempt, Options, Router};
 pub use schedule::{Freshness, Schedule};
 pub use target::Profile;
+pub use wire::regions::Status;
 
 #[cfg(test)]
 mod tests;

@@ -91,6 +91,10 @@ impl Estimate {
         self.sent.push_back((now, 1, prefill));
     }
 
+    pub(crate) fn is_accepting(&self) -> bool {
+        self.last.is_none_or(|(load, _)| load.replicas > 0)
+    }
+
     pub(crate) const fn end(&mut self) {
         self.own_calls = self.own_calls.saturating_sub(1);
     }

@@ -41,7 +41,7 @@ impl Default for Options {
         Self {
             report_period: Duration::from_millis(250),
             slow: BreakerOptions::default().slow,
-            output_weight: 10,
+            output_weight: wire::regions::OUTPUT_WEIGHT,
             sessions: 4_096,
         }
     }
@@ -71,10 +71,17 @@ pub struct Attempt {
     is_waiting: bool,
 }
 
+impl Attempt {
+    /// How long it lasts says nothing of its site: its answer comes whole, or it was refused.
+    pub const fn ignore_time(&mut self) {
+        self.is_waiting = false;
+    }
+}
+
 /// What the edge is to do now.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Actions {
-    /// Send each an inference of one token, and tell [`Router::probed`].
+    /// Find out whether each answers, and tell [`Router::probed`].
     pub probe: Sites,
     /// These were just lost: move the calls that have no first byte from them.
     pub evacuate: Sites,
@@ -142,10 +149,13 @@ impl Router {
         let site = attempt.decision.site;
         let Some(target) = self.target_mut(site) else { return };
         target.record(outcome, attempt.began, now, draw);
+        let was_timed = attempt.is_waiting;
         attempt.is_waiting &= outcome == Outcome::TimedOut;
         let Outcome::Answered(after) = outcome else { return target.correction.failed(now) };
         target.correction.answered(after.saturating_sub(target.profile.rtt), &attempt.decision, now);
-        self.hedges.answered(after);
+        if was_timed {
+            self.hedges.answered(after);
+        }
         if let Some((key, input)) = attempt.session {
             self.sessions.insert(key, site, input, now);
         }
@@ -168,6 +178,24 @@ impl Router {
         }
     }
 
+    /// No link to a site works.
+    pub fn cut_off(&mut self, site: Site, now: Mono, draw: u64) {
+        if let Some(target) = self.target_mut(site) {
+            target.failover.handle(Event::Condemned, now, draw);
+        }
+    }
+
+    /// Whether a site's last report, if there was one, had a replica that takes calls.
+    #[must_use]
+    pub fn is_accepting(&self, site: Site) -> bool {
+        self.target(site).is_none_or(|target| target.load.is_accepting())
+    }
+
+    /// What the edge thinks of each site.
+    pub fn statuses(&self) -> impl Iterator<Item = (Site, Status)> {
+        self.targets.iter().map(|target| (target.site, target.failover.status()))
+    }
+
     /// A site asked to `wait` (429), which is no failure. Meanwhile it gets only calls that have no other.
     pub fn pace(&mut self, site: Site, wait: Duration, now: Mono) {
         if let Some(target) = self.target_mut(site) {
@@ -175,7 +203,7 @@ impl Router {
         }
     }
 
-    /// A human latches a site, or releases it.
+    /// A human latches a site, or releases it from its latch and its flap guard.
     pub fn set_latched(&mut self, site: Site, latched: bool, now: Mono) {
         if let Some(target) = self.target_mut(site) {
             target.failover.handle(if latched { Event::Latch } else { Event::Release }, now, 0);

@@ -71,11 +71,20 @@ impl Schedule {
     }
 
     /// The share of its calls that operators leave a site, 0 to 1.
-    pub(crate) fn share(&self, site: Site, now: Mono) -> f64 {
+    #[must_use]
+    pub fn share(&self, site: Site, now: Mono) -> f64 {
         self.table.orders.get(&site).map_or(1.0, |order| order.share(self.table.at.plus(self.age(now))))
     }
 
-    fn age(&self, now: Mono) -> Duration {
+    /// Whether an order keeps calls from a site, or has begun to.
+    #[must_use]
+    pub fn is_ordered_away(&self, site: Site, now: Mono) -> bool {
+        self.table.orders.get(&site).is_some_and(|order| self.table.at.plus(self.age(now)) < order.end())
+    }
+
+    /// How long ago the table was made.
+    #[must_use]
+    pub fn age(&self, now: Mono) -> Duration {
         now.since(self.received).saturating_add(self.age_then)
     }
 }

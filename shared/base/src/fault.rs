@@ -158,6 +158,10 @@ codes! {
     IdempotencyUnavailable = "idempotency_unavailable", 503, Mesh, No;
     /// A recording is damaged, or in a format that the model does not take; the message has the command that mends it.
     InvalidAudio = "invalid_audio_format", 400, Caller, No;
+    /// The tenant's calls may not be taken in this region or from this country, or the model is served nowhere they may go.
+    ResidencyDenied = "residency_denied", 403, Caller, No;
+    /// Nothing can serve the call within the regions that its tenant is bound to; it was sent nowhere else.
+    ResidencyUnavailable = "residency_unavailable", 503, Upstream, Yes;
 }
 
 #[cfg(test)]

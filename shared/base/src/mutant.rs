@@ -72,6 +72,12 @@ mutants! {
     CancelNotForwarded,
     /// A probe that tells nothing keeps an instance out for ever.
     BreakerStuck,
+    /// An edge takes a bound tenant's call for one that may go anywhere.
+    ResidencyForgotten,
+    /// An edge does not notice that another has fallen silent.
+    SilenceUnheard,
+    /// A region that was down gets all its calls back at once.
+    ReturnUnramped,
     /// A snapshot on disk counts as proved current when it was written down.
     AgeForgotten,
     /// A hold covers the model that comes first, and not the dearest that may serve.

@@ -34,5 +34,5 @@ pub use reshape::{is_stream, stream_of_whole, whole_of_stream};
 
 pub use sound::Sounds;
 pub use stream::{Meter, StreamFault, is_last};
-pub use texts::{Content, Texts, chat_texts, input_texts};
+pub use texts::{Content, Texts, chat_opening, chat_texts, input_texts};
 pub use written::written;

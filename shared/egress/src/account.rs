@@ -209,7 +209,12 @@ impl KeyLease {
                 tracing::warn!(%provider, %key, %model, "the provider refuses a model to a key; it is suspended for that");
             }
             Health::Limited(wait) => tracing::debug!(%provider, %key, ?wait, "a key was limited"),
-            Health::Good | Health::Unknown | Health::Failed | Health::Broken | Health::Paced(_) => {}
+            Health::Good
+            | Health::Unknown
+            | Health::Failed
+            | Health::TimedOut
+            | Health::Broken
+            | Health::Paced(_) => {}
         }
     }
 }
@@ -220,7 +225,7 @@ const fn result(health: Health) -> KeyResult {
         Health::Limited(_) => KeyResult::Limited,
         Health::Refused => KeyResult::Refused,
         Health::Forbidden | Health::Missing => KeyResult::ModelRefused,
-        Health::Failed | Health::Broken | Health::Paced(_) => KeyResult::Failed,
+        Health::Failed | Health::TimedOut | Health::Broken | Health::Paced(_) => KeyResult::Failed,
         Health::Unknown => KeyResult::Other,
     }
 }

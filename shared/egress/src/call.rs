@@ -217,7 +217,7 @@ impl Attempt<'_> {
             }
         };
         let (mut parts, feed) = response.into_parts();
-        lease.learn(&parts.headers);
+        lease.learn(&mut parts.headers);
         // One limit covers the head and what follows it: a head alone is no answer.
         let (limits, keeping) = (self.limits, self.shared.keeping);
         let source = Source::new(Opened { feed, lease, timer, limits, keeping, sent });

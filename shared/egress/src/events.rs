@@ -64,7 +64,7 @@ impl Events {
                 return Poll::Ready(Err(verdict));
             }
             if self.meter.started() {
-                if let Some(source) = &self.source {
+                if let Some(source) = &mut self.source {
                     source.lease.answered(source.now());
                 }
                 return Poll::Ready(Ok(()));

@@ -69,6 +69,10 @@ impl Egress {
         body: Payload,
         left: Option<&mut Left>,
     ) -> Exchange {
+        // By its certificate, whatever routing thought of it.
+        if !call.residency.allows(&connection.peer().region) {
+            return Err(unreachable(false));
+        }
         let host = &self.shared.host;
         let mut ongoing = Ongoing { host, waits: call.place_ms > 0, sent: false, streams: None, left };
         let limits = Limits::new(&call.timeouts, host.now());
@@ -86,7 +90,7 @@ impl Egress {
         };
         match begun {
             Err(seam::Late) => {
-                Err(failed(Code::DeadlineExceeded, "the call's time limit passed", ongoing.sent))
+                Err(Failed::given_up(Code::DeadlineExceeded, "the call's time limit passed", ongoing.sent))
             }
             Ok(Err(error)) => {
                 tracing::debug!(peer = %connection.peer(), %error, "a forwarded call failed");
@@ -316,24 +320,28 @@ fn headers(head: &ReplyHead) -> HeaderMap {
     headers
 }
 
-fn unreachable(reached: bool) -> Box<Failed> {
-    failed(Code::MeshUnreachable, "the node that serves the model could not be reached", reached)
+impl Failed {
+    /// An attempt that was given up for `code`; `reached`: an upstream may have begun to work.
+    #[must_use]
+    pub fn given_up(code: Code, message: &str, reached: bool) -> Box<Self> {
+        let failure = Failure {
+            code,
+            message: message.to_owned(),
+            upstream_status: None,
+            body: None,
+            retry_after_ms: None,
+        };
+        let tail = Tail {
+            outcome: Outcome::Failed,
+            code: Some(code),
+            usage: None,
+            reached_upstream: reached,
+            hops: Vec::new(),
+        };
+        Box::new(Self { failure, tail, notes: Vec::new() })
+    }
 }
 
-fn failed(code: Code, message: &str, reached: bool) -> Box<Failed> {
-    let failure = Failure {
-        code,
-        message: message.to_owned(),
-        upstream_status: None,
-        body: None,
-        retry_after_ms: None,
-    };
-    let tail = Tail {
-        outcome: Outcome::Failed,
-        code: Some(code),
-        usage: None,
-        reached_upstream: reached,
-        hops: Vec::new(),
-    };
-    Box::new(Failed { failure, tail, notes: Vec::new() })
+fn unreachable(reached: bool) -> Box<Failed> {
+    Failed::given_up(Code::MeshUnreachable, "the node that serves the model could not be reached", reached)
 }

@@ -8,13 +8,16 @@ use base::{Mono, Name, Usage};
 use http::HeaderMap;
 use schema::Validator;
 use seam::{ByteStream, Host, Lock};
-use upstream::{Barred, Fault, Health, KeysOffer, Offer, Quota, Ticket};
+use upstream::{
+    Barred, Fault, Gauges, Health, KeysOffer, Offer, Outcome, Quota, Replicas, Seat, Speed, Ticket, Trip,
+};
 use wire::catalog::Transport;
 
 use crate::account::{Account, KeyLease};
 use crate::connection::Connection;
 use crate::places::{Places, Wanted};
 use crate::pool::Shared;
+use crate::watch::Watching;
 use crate::{Credential, Origin, Tls, Upstream};
 
 /// After a failed dial ahead of need, the next waits this long.
@@ -53,6 +56,10 @@ impl Validators {
 struct Run {
     state: Lock<upstream::Instance>,
     kept: Lock<Kept>,
+    replicas: Arc<Lock<Replicas>>,
+    /// Its number among those.
+    index: usize,
+    watching: Lock<Watching>,
 }
 
 /// Connections at rest, the one used last at the end.
@@ -81,13 +88,18 @@ pub(crate) struct Keeping {
 }
 
 impl Instance {
-    pub(crate) fn new(spec: Upstream, account: Option<Arc<Account>>) -> Self {
+    pub(crate) fn new(
+        spec: Upstream,
+        account: Option<Arc<Account>>,
+        replicas: Arc<Lock<Replicas>>,
+        index: usize,
+    ) -> Self {
         let state = Lock::new(upstream::Instance::new(&spec.terms));
         Self {
             validators: Validators::of(&spec),
             spec,
             account,
-            run: Arc::new(Run { state, kept: Lock::default() }),
+            run: Arc::new(Run { state, kept: Lock::default(), replicas, index, watching: Lock::default() }),
         }
     }
 
@@ -112,8 +124,8 @@ impl Instance {
     /// # Errors
     /// [`Barred`]: its provider keeps every key away.
     pub(crate) fn offer(&self, wanted: Wanted<'_>, now: Mono) -> Result<Option<Offer>, Barred> {
-        let offer = self.run.state.lock().offer(wanted.tokens, now);
-        let (Some(account), Offer::Free { .. } | Offer::Probe) = (&self.account, offer) else {
+        let offer = self.run.state.lock().offer(wanted.call.tokens, now);
+        let (Some(account), Offer::Free) = (&self.account, offer) else {
             return Ok(Some(offer));
         };
         match account.offer(wanted.of_key(), wanted.tried.keys_of(&self.spec.name), now) {
@@ -125,7 +137,43 @@ impl Instance {
     }
 
     pub(crate) fn is_in(&self) -> bool {
-        self.run.state.lock().is_in()
+        self.run
+            .replicas
+            .lock()
+            .breaker(self.index())
+            .is_some_and(|breaker| breaker.tripped().is_none() && !breaker.is_latched())
+    }
+
+    pub(crate) fn index(&self) -> usize {
+        self.run.index
+    }
+
+    pub(crate) fn watching(&self) -> &Lock<Watching> {
+        &self.run.watching
+    }
+
+    pub(crate) fn tell(&self, gauges: Gauges, now: Mono) {
+        self.run.replicas.lock().tell(self.index(), gauges, now);
+    }
+
+    /// It is configured no more.
+    pub(crate) fn retire(&self) {
+        self.run.replicas.lock().remove(self.index());
+        let ended = std::mem::take(&mut *self.run.watching.lock());
+        drop(ended);
+    }
+
+    /// What its limits and keys give a call.
+    fn admit(&self, wanted: Wanted<'_>, now: Mono) -> Option<(Ticket, Option<KeyLease>)> {
+        let mut ticket = self.run.state.lock().take(wanted.call.tokens, now)?;
+        let Some(account) = &self.account else { return Some((ticket, None)) };
+        let key = account.take(wanted.of_key(), wanted.tried.keys_of(&self.spec.name), now, draw(now));
+        if key.is_none() {
+            let mut state = self.run.state.lock();
+            state.settle(&mut ticket, 0);
+            state.end(Health::Unknown, now);
+        }
+        Some((ticket, Some(key?)))
     }
 
     pub(crate) fn outstanding(&self) -> u32 {
@@ -242,35 +290,92 @@ pub(crate) struct Lease {
     ticket: Ticket,
     key: Option<KeyLease>,
     health: Health,
+    /// Until it is dropped.
+    seat: Option<Seat>,
+    began: Mono,
+    is_prompt: bool,
+    is_probe: bool,
+    /// Whether its breaker has heard of an answer.
+    is_answered: bool,
+    /// When the first token of a whole answer was written, as far as that can be told.
+    first_token: Duration,
 }
 
 impl Lease {
     /// Takes a place; `None` when the offer changed since it was made.
     pub(crate) fn take(
         instance: &Arc<Instance>,
+        (replicas, mut seat): (&mut Replicas, Seat),
         line: &Arc<Places>,
         (shared, now): (&Arc<Shared>, Mono),
         wanted: Wanted<'_>,
     ) -> Option<Self> {
-        let (tokens, draw) = (wanted.tokens, draw(now));
-        let ticket = instance.run.state.lock().take(tokens, now, draw)?;
-        let key = match &instance.account {
-            None => None,
-            Some(account) => {
-                match account.take(wanted.of_key(), wanted.tried.keys_of(&instance.spec.name), now, draw) {
-                    Some(key) => Some(key),
-                    None => {
-                        let mut state = instance.run.state.lock();
-                        let mut ticket = ticket;
-                        state.settle(&mut ticket, 0);
-                        state.end(&ticket, Health::Unknown, now, draw);
-                        return None;
-                    }
-                }
-            }
+        let Some((ticket, key)) = instance.admit(wanted, now) else {
+            replicas.end(seat);
+            return None;
         };
+        let is_prompt = wanted.call.is_prompt();
+        if !is_prompt {
+            replicas.lose_sight(&mut seat, now);
+        }
         let (instance, line, shared) = (Arc::clone(instance), Arc::clone(line), Arc::clone(shared));
-        Some(Self { instance, line, shared, ticket, key, health: Health::Unknown })
+        Some(Self {
+            instance,
+            line,
+            shared,
+            ticket,
+            key,
+            health: Health::Unknown,
+            seat: Some(seat),
+            began: now,
+            is_prompt,
+            is_probe: false,
+            is_answered: false,
+            first_token: Duration::ZERO,
+        })
+    }
+
+    /// The call is our own. A server that finds fault with it is alive all the same.
+    pub(crate) const fn probes(&mut self) {
+        self.is_probe = true;
+    }
+
+    fn answer(&self, now: Mono) -> Outcome {
+        Outcome::Answered(match (self.is_probe, self.is_prompt) {
+            (true, _) => Duration::ZERO,
+            (false, true) => now.since(self.began),
+            (false, false) => self.first_token,
+        })
+    }
+
+    fn outcome(&self, health: Health, now: Mono) -> Option<Outcome> {
+        match health {
+            Health::Good => (!self.is_answered).then(|| self.answer(now)),
+            Health::Paced(_) | Health::Limited(Some(_)) => Some(Outcome::Answered(Duration::ZERO)),
+            Health::Unknown | Health::Missing | Health::Limited(None) => {
+                self.is_probe.then(|| self.answer(now))
+            }
+            Health::TimedOut => Some(Outcome::TimedOut),
+            Health::Failed | Health::Refused | Health::Forbidden | Health::Broken => Some(Outcome::Failed),
+        }
+    }
+
+    /// Tells the breaker how the call ended, and gives the seat back.
+    fn leave_seat(&mut self, health: Health, now: Mono) -> Option<()> {
+        let (mut seat, outcome) = (self.seat.take()?, self.outcome(health, now));
+        let mut replicas = self.instance.run.replicas.lock();
+        let breaker = replicas.breaker(seat.replica())?;
+        let was_in = breaker.tripped().is_none();
+        match outcome {
+            Some(_) if health == Health::Broken && was_in => breaker.open(Trip::Broken, now, draw(now)),
+            Some(outcome) => replicas.record(&mut seat, outcome, now, draw(now)),
+            None => breaker.abandon(seat.pass(), now),
+        }
+        replicas.end(seat);
+        let why = replicas.breaker(self.instance.index())?.tripped().filter(|_| was_in)?.as_str();
+        drop(replicas);
+        tracing::warn!(upstream = %self.instance.spec.name, model = %self.instance.spec.model, why, "instance is out");
+        Some(())
     }
 
     pub(crate) const fn instance(&self) -> &Arc<Instance> {
@@ -287,8 +392,11 @@ impl Lease {
         self.key.as_ref().map(KeyLease::credential)
     }
 
-    /// The head of an answer is here: its headers may tell what is left of the key's limits.
-    pub(crate) fn learn(&self, headers: &HeaderMap) {
+    /// The head of an answer is here: its headers may tell the server's load, and what is left of the key's limits.
+    pub(crate) fn learn(&self, headers: &mut HeaderMap) {
+        if let Some(load) = headers.remove("endpoint-load-metrics") {
+            self.instance.tell(Gauges::of_orca(load.to_str().unwrap_or_default()), self.shared.host.now());
+        }
         if let Some(key) = &self.key {
             let text = |name| headers.get(name).and_then(|value| value.to_str().ok());
             let host = &self.shared.host;
@@ -297,8 +405,12 @@ impl Lease {
     }
 
     /// An answer begins: the instance is healthy, whatever becomes of the answer's rest.
-    pub(crate) fn answered(&self, now: Mono) {
-        self.instance.run.state.lock().answered(&self.ticket, now);
+    pub(crate) fn answered(&mut self, now: Mono) {
+        let outcome = self.answer(now);
+        if let Some(seat) = &mut self.seat {
+            self.instance.run.replicas.lock().record(seat, outcome, now, draw(now));
+        }
+        self.is_answered = true;
         if let Some(key) = &self.key {
             key.answered();
         }
@@ -306,6 +418,8 @@ impl Lease {
 
     /// What the call used, where that is known: what it was thought to use at most counts until then.
     pub(crate) fn settle(&mut self, usage: Option<Usage>) {
+        let whole = self.shared.host.now().since(self.began);
+        self.first_token = Speed::of(self.instance.spec.serving.speed).first_token_of(whole, usage.as_ref());
         if let Some(usage) = usage {
             let tokens = usage.input.saturating_add(usage.output);
             self.instance.run.state.lock().settle(&mut self.ticket, tokens.0);
@@ -325,11 +439,9 @@ impl Drop for Lease {
     fn drop(&mut self) {
         let now = self.shared.host.now();
         let of_key = self.key.is_some() && self.health.is_of_key();
-        let mut state = self.instance.run.state.lock();
-        let before = state.is_in();
-        state.end(&self.ticket, if of_key { Health::Unknown } else { self.health }, now, draw(now));
-        let after = state.is_in();
-        drop(state);
+        let health = if of_key { Health::Unknown } else { self.health };
+        self.leave_seat(health, now);
+        self.instance.run.state.lock().end(health, now);
         match &self.key {
             None => self.shared.serve_line(&self.line),
             Some(key) => {
@@ -337,15 +449,11 @@ impl Drop for Lease {
                 key.account().lines().iter().for_each(|line| self.shared.serve_line(line));
             }
         }
-        let spec = &self.instance.spec;
-        if before && !after {
-            tracing::warn!(upstream = %spec.name, model = %spec.model, "instance is out");
-        }
     }
 }
 
 /// A number to spread waits with; the low digits of a nanosecond clock serve (splitmix64).
-const fn draw(now: Mono) -> u64 {
+pub(crate) const fn draw(now: Mono) -> u64 {
     let mixed = now.as_nanos().wrapping_add(0x9E37_79B9_7F4A_7C15);
     let mixed = (mixed ^ (mixed >> 30)).wrapping_mul(0xBF58_476D_1CE4_E5B9);
     let mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94D0_49BB_1331_11EB);

@@ -1,7 +1,7 @@
 //! What talks to a model. [`Egress::serve`] is the one function that local dispatch, a peer edge and central's relay all
 //! call; [`Egress::forward`] and [`answer()`] are the two ends of a call that crosses the mesh.
 //!
-//! Decided here: which instance of a model serves (least outstanding, `upstream`'s rules), whether what it answered is
+//! Decided here: which instance of a model serves (`upstream`'s rules), whether what it answered is
 //! an answer, whether another instance of the same set is tried (at most [`Options::attempts`] in all, each instance
 //! once, never after the first event or byte of an answer was handed on), how connections are kept and replaced, and
 //! every time limit of an attempt. A provider's keys are shared by its models; a call that a key was refused or limited for is
@@ -22,6 +22,7 @@ mod events;
 mod exchange;
 mod fetch;
 mod forward;
+mod group;
 mod grpc;
 pub mod headers;
 mod instance;
@@ -39,6 +40,7 @@ mod serve;
 mod source;
 mod spans;
 mod tls;
+mod watch;
 pub mod websocket;
 mod words;
 
@@ -59,6 +61,7 @@ pub use pool::{Egress, Options, Upstream};
 pub use room::{Full, Gathering, Room};
 pub use tls::{BadAuthority, Tls};
 pub use upstream::{Bounds, Crowded, KeyTerms, Lack, Terms, Waiter};
+pub use watch::{PoolLoad, Probe};
 
 #[cfg(test)]
 mod tests;

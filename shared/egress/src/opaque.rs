@@ -70,7 +70,7 @@ impl Reading {
 
 impl Opaque {
     pub(crate) fn new(
-        reading: Reading,
+        mut reading: Reading,
         first: Option<Bytes>,
         usage: Option<Usage>,
         uplink: Option<Uplink>,

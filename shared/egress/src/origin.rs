@@ -79,6 +79,18 @@ impl Origin {
         &self.host_header
     }
 
+    /// The root of the same host over HTTP, at another port if one is given.
+    pub(crate) fn root(&self, port: Option<u16>) -> Option<Self> {
+        format!(
+            "{}://{}:{}",
+            if self.tls { "https" } else { "http" },
+            self.authority.host(),
+            port.unwrap_or(self.port)
+        )
+        .parse()
+        .ok()
+    }
+
     /// The request target of `path`: with scheme and host where HTTP/2 wants them.
     pub(crate) fn target(&self, path: &str, absolute: bool) -> Option<Uri> {
         let target = format!("{}{path}", self.prefix);

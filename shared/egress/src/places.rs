@@ -3,10 +3,9 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use base::{ModelName, Mono, Name};
+use base::{Mono, Name};
 use upstream::{Crowded, KeyCall, Lack, Waiter};
-use wire::call::{CallHead, ServeAt};
-use wire::catalog::Dialect;
+use wire::call::CallHead;
 
 use crate::instance::Instance;
 use crate::line::{Line, NotYet, Waited};
@@ -18,11 +17,7 @@ pub(crate) type Places = Line<Waiting, Place>;
 /// What a call wants of a model's instances.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Wanted<'a> {
-    pub(crate) model: &'a ModelName,
-    pub(crate) at: ServeAt,
-    pub(crate) dialect: Dialect,
-    /// The most tokens that it can be.
-    pub(crate) tokens: u64,
+    pub(crate) call: &'a CallHead,
     pub(crate) tried: &'a Tried,
 }
 
@@ -37,22 +32,25 @@ pub(crate) struct Tried {
 /// The same, while it waits.
 #[derive(Debug)]
 pub(crate) struct Waiting {
-    model: ModelName,
-    at: ServeAt,
-    dialect: Dialect,
-    tokens: u64,
+    call: CallHead,
     tried: Tried,
 }
 
 impl<'a> Wanted<'a> {
     pub(crate) const fn by(call: &'a CallHead, tried: &'a Tried) -> Self {
-        let CallHead { model, serve_at, dialect, tokens, .. } = call;
-        Self { model, at: *serve_at, dialect: *dialect, tokens: *tokens, tried }
+        Self { call, tried }
+    }
+
+    pub(crate) fn may_use(self, instance: &Arc<Instance>) -> bool {
+        let (spec, call) = (&instance.spec, self.call);
+        (spec.at, spec.dialect) == (call.serve_at, call.dialect)
+            && call.residency.allows(&spec.region)
+            && !self.tried.has(instance)
     }
 
     /// What it wants of a key.
     pub(crate) const fn of_key(self) -> KeyCall<'a> {
-        KeyCall { model: self.model, tokens: self.tokens }
+        KeyCall { model: &self.call.model, tokens: self.call.tokens }
     }
 }
 
@@ -69,8 +67,7 @@ impl Tried {
 
 impl Waiting {
     fn wanted(&self) -> Wanted<'_> {
-        let Self { model, at, dialect, tokens, tried } = self;
-        Wanted { model, at: *at, dialect: *dialect, tokens: *tokens, tried }
+        Wanted::by(&self.call, &self.tried)
     }
 }
 
@@ -85,9 +82,7 @@ impl Shared {
         let Some(line) = self.line(&call.model) else { return Place::None };
         let (tenant, weight, priority) = (call.tenant.clone(), call.weight, call.priority);
         let waiter = Waiter { tenant, weight, priority, until, lack: Lack::default() };
-        let CallHead { model, serve_at, dialect, tokens, .. } = call;
-        let (at, dialect, tokens) = (*serve_at, *dialect, *tokens);
-        let waiting = Waiting { model: model.clone(), at, dialect, tokens, tried: tried.clone() };
+        let waiting = Waiting { call: call.clone(), tried: tried.clone() };
         match line.wait(waiter, waiting, || self.serve_line(&line)).await {
             Waited::Served(place) => place,
             Waited::Late => Place::Full { until: None },
@@ -97,7 +92,7 @@ impl Shared {
 
     /// Hands places that are free to the calls whose turn it is, and again when rates let the first of the others pass.
     pub(crate) fn serve_line(self: &Arc<Self>, line: &Arc<Places>) {
-        let again = line.serve(|waiting, now| match self.place_in_turn(waiting.wanted(), line, now) {
+        let again = line.serve(|waiting, now| match self.place_in_turn(waiting.wanted(), now) {
             // All wait for the same model.
             Place::Full { until } => Err(NotYet { again: until, lack: Lack::default() }),
             decided => Ok(decided),

@@ -1,25 +1,26 @@
 //! The upstreams a node has: which models they serve, in which instances.
 
 use std::collections::BTreeMap;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
-use base::{ModelName, Mono, Name};
+use base::{ModelName, Mono, Name, RegionName};
 use dialect::Adapter;
 use seam::{Bound, Host, Lock};
 use telemetry::metrics::{KeyMetrics, QueueMetrics};
 use telemetry::trace::Tracer;
-use upstream::{Barred, Bounds, Choice, Terms, choose};
+use upstream::{Barred, Bounds, Terms};
 use wire::call::{CallHead, ServeAt};
 use wire::catalog::mapping::Encoding;
-use wire::catalog::{Dialect, Mapping, Operation, Overrides, Schema};
+use wire::catalog::{Dialect, Mapping, Operation, Overrides, Schema, Serving};
 
 use crate::account::{Account, Key, KeyState};
+use crate::group::Group;
 use crate::instance::{Instance, Keeping, Lease};
 use crate::places::{Places, Tried, Wanted};
-use crate::{InstanceStatus, Origin, Room, Tls};
+use crate::{InstanceStatus, Origin, Probe, Room, Tls};
 
 /// How often kept connections are looked at.
 const SWEEP: Duration = Duration::from_millis(500);
@@ -113,6 +114,12 @@ pub struct Upstream {
     pub keys: Vec<Key>,
     /// What it takes, whichever key a call is made with.
     pub terms: Terms,
+    /// Where it is; `None`: anywhere, so it gets no calls that are bound.
+    pub region: Option<RegionName>,
+    /// How it is chosen and watched, the same for every server of one model.
+    pub serving: Arc<Serving>,
+    /// What it is asked when it is idle or out.
+    pub probe: Option<Probe>,
 }
 
 impl Upstream {
@@ -146,9 +153,11 @@ pub(crate) struct Shared {
     pub(crate) host: Host,
     pub(crate) options: Options,
     pub(crate) keeping: Keeping,
-    groups: ArcSwap<Groups>,
+    pub(crate) groups: ArcSwap<Groups>,
+    /// Instances that are gone and may still have calls.
+    pub(crate) retired: Lock<Vec<Arc<Instance>>>,
     accounts: ArcSwap<Accounts>,
-    turn: AtomicUsize,
+    turn: AtomicU32,
     sweeper: Lock<Option<Bound<()>>>,
 }
 
@@ -156,13 +165,6 @@ type Groups = BTreeMap<ModelName, Group>;
 
 /// The accounts of upstreams that have keys.
 type Accounts = BTreeMap<(ServeAt, Name), Arc<Account>>;
-
-/// A model's instances, and who waits for them.
-#[derive(Debug)]
-struct Group {
-    instances: Vec<Arc<Instance>>,
-    line: Arc<Places>,
-}
 
 impl Egress {
     /// Room for answers that are no event streams.
@@ -180,8 +182,9 @@ impl Egress {
             options,
             keeping,
             groups: ArcSwap::default(),
+            retired: Lock::default(),
             accounts: ArcSwap::default(),
-            turn: AtomicUsize::new(0),
+            turn: AtomicU32::new(0),
             sweeper: Lock::new(None),
         });
         let sweeper = host.spawn("egress-sweep", sweep(host.clone(), Arc::downgrade(&shared))).bound();
@@ -200,17 +203,14 @@ impl Egress {
             let before = was.and_then(|group| {
                 group.instances.iter().find(|one| one.spec.name == spec.name && one.spec.at == spec.at)
             });
-            let group = groups.entry(spec.model.clone()).or_insert_with(|| {
-                let fresh = || Arc::new(self.shared.no_line());
-                let line = was.map_or_else(fresh, |group| Arc::clone(&group.line));
-                Group { instances: Vec::new(), line }
-            });
+            let group = groups
+                .entry(spec.model.clone())
+                .or_insert_with(|| Group::new(was, &spec.serving, || self.shared.no_line()));
             let account = accounts.get(&(spec.at, spec.name.clone())).cloned();
             let instance = match before {
                 Some(same) if same.is_same(&spec) || base::mutant!(UpstreamKept) => Arc::clone(same),
                 Some(moved) if moved.is_at(&spec.origin) => Arc::new(moved.renewed(spec, account, now)),
-                Some(_elsewhere) => Arc::new(Instance::new(spec, account)),
-                None => Arc::new(Instance::new(spec, account)),
+                Some(_) | None => Arc::new(group.enrol(spec, account, was.is_some(), now)),
             };
             group.instances.push(instance);
         }
@@ -220,7 +220,16 @@ impl Egress {
             };
             account.serves(groups.values().filter(has).map(|group| Arc::clone(&group.line)).collect());
         }
+        let stays = |one: &Instance| {
+            groups
+                .get(&one.spec.model)
+                .is_some_and(|group| group.instances.iter().any(|new| new.index() == one.index()))
+        };
+        let gone: Vec<_> =
+            old.values().flat_map(|group| &group.instances).filter(|one| !stays(one)).collect();
+        self.shared.retired.lock().extend(gone.iter().copied().cloned());
         self.shared.groups.store(Arc::new(groups));
+        gone.into_iter().for_each(|one| one.retire());
         self.shared.accounts.store(Arc::new(accounts));
         // Also those who wait for what is gone now.
         old.values().for_each(|group| self.shared.serve_line(&group.line));
@@ -279,6 +288,7 @@ impl Egress {
 
 /// A call's place, or why there is none.
 #[derive(Debug)]
+#[expect(clippy::large_enum_variant, reason = "the large one is the usual one, on the path of every call")]
 pub(crate) enum Place {
     Taken(Lease),
     /// Every instance is full.
@@ -302,7 +312,7 @@ impl Shared {
     pub(crate) fn place(self: &Arc<Self>, call: &CallHead, tried: &Tried, now: Mono) -> Place {
         match self.line(&call.model) {
             Some(line) if !line.is_empty() => Place::Full { until: None },
-            Some(line) => self.place_in_turn(Wanted::by(call, tried), &line, now),
+            Some(_empty) => self.place_in_turn(Wanted::by(call, tried), now),
             None => Place::None,
         }
     }
@@ -312,44 +322,21 @@ impl Shared {
         self.groups.load().get(model).map(|group| Arc::clone(&group.line))
     }
 
-    fn no_line(&self) -> Places {
+    pub(crate) fn no_line(&self) -> Places {
         Places::new(self.host.clone(), self.options.waiting, self.options.queue.clone())
     }
 
     /// A place for a call whose turn it is.
-    pub(crate) fn place_in_turn(
-        self: &Arc<Self>,
-        wanted: Wanted<'_>,
-        line: &Arc<Places>,
-        now: Mono,
-    ) -> Place {
-        let groups = self.groups.load();
-        let Some(group) = groups.get(wanted.model) else { return Place::None };
+    pub(crate) fn place_in_turn(self: &Arc<Self>, wanted: Wanted<'_>, now: Mono) -> Place {
         let turn = self.turn.fetch_add(1, Ordering::Relaxed);
-        // An offer may be gone by the time it is taken; by then the others' offers tell the truth.
+        // A key or an instance may be gone by the time it is taken; by then the others' offers tell the truth.
         for _race in 0..4 {
-            let mut barred: Option<Barred> = None;
-            let offer = |one: &Arc<Instance>| {
-                let serves = (one.spec.at, one.spec.dialect) == (wanted.at, wanted.dialect);
-                let open = serves && !wanted.tried.has(one);
-                let offer = if open { one.offer(wanted, now) } else { Ok(None) };
-                offer.unwrap_or_else(|bar| {
-                    barred = Some(barred.map_or(bar, |first| first.min(bar)));
-                    None
-                })
-            };
-            let offers: Vec<_> = group.instances.iter().map(offer).collect();
-            match choose(&offers, turn) {
-                Choice::Take(index) => {
-                    let lease = group.instances.get(index);
-                    let lease = lease.and_then(|one| Lease::take(one, line, (self, now), wanted));
-                    if let Some(lease) = lease {
-                        return Place::Taken(lease);
-                    }
-                }
-                Choice::Full { until } => return Place::Full { until },
-                Choice::Out { until } => return Place::Out(until),
-                Choice::None => return barred.map_or(Place::None, Place::Barred),
+            let groups = self.groups.load();
+            let Some(group) = groups.get(&wanted.call.model) else { return Place::None };
+            match group.place(self, wanted, turn, now) {
+                Some(Place::Out(_)) if !Arc::ptr_eq(&groups, &self.groups.load()) => {}
+                Some(place) => return place,
+                None => {}
             }
         }
         Place::Full { until: None }
@@ -376,5 +363,6 @@ async fn sweep(host: Host, shared: Weak<Shared>) {
         host.sleep(SWEEP).await;
         let Some(shared) = shared.upgrade() else { return };
         shared.warm();
+        shared.watch();
     }
 }

@@ -5,7 +5,7 @@ use http::{HeaderMap, HeaderName, HeaderValue, Method, Request};
 use seam::Host;
 use telemetry::trace::Context;
 use wire::call::CallHead;
-use wire::catalog::{Operation, Transport};
+use wire::catalog::{Balance, Operation, Transport};
 
 use crate::credential::Proof;
 use crate::{Upstream, api, headers};
@@ -43,6 +43,9 @@ pub(crate) fn build(
         );
     }
     api::demand(call.dialect, headers);
+    if upstream.serving.speed.is_some() || upstream.serving.balance == Balance::Headroom {
+        headers.insert("endpoint-load-metrics-format", HeaderValue::from_static("text"));
+    }
     for (name, value) in &upstream.request.headers {
         headers.insert(name.parse::<HeaderName>().ok()?, value.parse().ok()?);
     }

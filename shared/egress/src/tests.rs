@@ -90,6 +90,9 @@ fn call(stream: bool) -> CallHead {
         priority: Priority::Interactive,
         weight: 1,
         dialect: Dialect::Openai,
+        residency: wire::catalog::Residency::default(),
+        input: base::Tokens(1),
+        session: None,
     }
 }
 
@@ -119,6 +122,9 @@ fn upstream(name: &str, fake: &Fake) -> Upstream {
         origin: fake.url().parse().unwrap(),
         keys: vec![key("sk-ours", 1)],
         terms: Terms::default(),
+        region: None,
+        serving: Arc::default(),
+        probe: None,
     }
 }
 

@@ -99,6 +99,28 @@ impl Connection {
         self.shared.quinn.rtt()
     }
 
+    /// UDP datagrams that have come from the peer, acknowledgements among them: it stands still when the peer is silent.
+    #[must_use]
+    pub fn received(&self) -> u64 {
+        self.shared.quinn.stats().udp_rx.datagrams
+    }
+
+    /// Sends a message that fits one packet, once (RFC 9221). It may be lost, as it is when the connection has ended.
+    pub fn send_datagram(&self, message: &impl serde::Serialize) {
+        if let Ok(bytes) = wire::codec::encode(message) {
+            drop(self.shared.quinn.send_datagram(bytes.into()));
+        }
+    }
+
+    /// The peer's next datagram that is a `T`; `None` when the connection has ended. Cancel safe.
+    pub async fn datagram<T: serde::de::DeserializeOwned>(&self) -> Option<T> {
+        loop {
+            if let Ok(message) = wire::codec::decode(&self.shared.quinn.read_datagram().await.ok()?) {
+                return Some(message);
+            }
+        }
+    }
+
     /// Whether the connection has not ended.
     #[must_use]
     pub fn is_open(&self) -> bool {

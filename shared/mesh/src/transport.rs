@@ -38,6 +38,8 @@ pub(crate) const IN_EARNEST: u32 = FIRST_STREAMS / 2;
 const CONSENSUS_STREAMS: u32 = 128;
 /// Sent and not yet acknowledged, over all streams of a connection: 100 ms at 2 Gbit/s.
 const SEND_WINDOW: u64 = 24 * 1024 * 1024;
+/// Bytes of datagrams that may wait each way; the oldest give way.
+const DATAGRAMS: usize = 64 * 1024;
 /// Length of our connection identifiers.
 const CID_LEN: usize = 12;
 
@@ -89,6 +91,8 @@ pub(crate) fn transport(purpose: Purpose) -> Arc<TransportConfig> {
         // Stalled streams must not hold up the others, so that the connection's window is the sum of theirs.
         .receive_window(VarInt::from_u64(window).unwrap_or(VarInt::MAX))
         .send_window(SEND_WINDOW)
+        .datagram_send_buffer_size(DATAGRAMS)
+        .datagram_receive_buffer_size(Some(DATAGRAMS))
         .congestion_controller_factory(Arc::new(CubicConfig::default()))
         .initial_rtt(Duration::from_millis(100));
     Arc::new(config)

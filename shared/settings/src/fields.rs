@@ -389,3 +389,11 @@ pub fn number(value: &Value) -> Result<String, String> {
         }
     }
 }
+
+/// A whole number of which nothing would be left if it were zero.
+///
+/// # Errors
+/// What is wrong, in words.
+pub fn positive<T: FromStr + Default + PartialOrd>(value: &Value) -> Result<T, String> {
+    Some(whole(value)?).filter(|number| *number > T::default()).ok_or_else(|| "must be at least 1".to_owned())
+}

@@ -9,6 +9,7 @@ mod geo;
 mod keys;
 mod queue;
 mod recalls;
+mod regions;
 mod runtime;
 
 pub use central::{BudgetLevels, CentralMetrics};
@@ -17,6 +18,7 @@ pub use geo::GeoMetrics;
 pub use keys::{KeyAway, KeyLevels, KeyMetrics, KeyResult};
 pub use queue::{QueueMetrics, Waits};
 pub use recalls::RecallMetrics;
+pub use regions::{PlanMetrics, SteeringMetrics};
 
 use std::fmt;
 use std::sync::Arc;

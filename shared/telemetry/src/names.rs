@@ -60,6 +60,11 @@ metrics! {
     CONFIG_AGE_SECONDS = "portolan_config_age_seconds", "Time since central last confirmed the configuration, in seconds";
     LINK_RTT_SECONDS = "portolan_link_rtt_seconds", "Round trip to another node, in seconds, by node";
     GEO_CONNECTIONS = "portolan_geo_connections", "Connections that callers opened, by country, at an edge with databases of places";
+    SITE_ATTEMPTS = "portolan_site_attempts", "Attempts for models with several sites, by site and why it was chosen (nearest, plan, challenger, affinity, exploration)";
+    SITE_MODELS = "portolan_site_models", "Models at a site, by what this edge thinks of them there (up, suspect, down, probing, ramping, latched)";
+    MOVES = "portolan_moves", "Calls without a first byte that were sent elsewhere, by why (evacuated, hedged, overdue), and second copies that answered first (won)";
+    REGION_DOWN = "portolan_region_down", "Whether central's verdict is that a site is down, by site";
+    HEADROOM = "portolan_headroom_tokens_per_second", "Work that a model can take on, by model and case (now, or after the loss of any one site); below 0 a deficit";
     GEO_REFUSED = "portolan_geo_files_refused", "1 while a database of places or the file of round trips is refused and earlier ones are in force, 0 otherwise";
     DNS_QUERIES = "portolan_dns_queries", "DNS queries, by outcome (answered, nodata, nxdomain, refused, formerr, notimp, badvers, truncated, dropped)";
     DNS_LIMITED = "portolan_dns_limited", "DNS queries beyond their network's rate, which were sent to TCP or dropped";

@@ -7,13 +7,14 @@ use std::time::Duration;
 
 use base::Mono;
 
-use crate::instance::OUT;
-use crate::{Outcome, Trip, Window};
+use crate::{Backoff, Outcome, Trip, Window};
 
-/// Between probes while closed (RES-5).
+/// How long an instance is out. Short at first: a restarted model server is back within seconds.
+const OUT: Backoff = Backoff { first: Duration::from_secs(1), cap: Duration::from_secs(30) };
+/// After this long without an answer a closed one is probed (RES-5).
 const PROBE_CLOSED: Duration = Duration::from_secs(15);
 
-/// Between probes while half-open.
+/// Between probes while half-open, and after a failure.
 const PROBE_HALF_OPEN: Duration = Duration::from_secs(1);
 
 /// Shares of calls after a return, two seconds each (RES-5: a tenth, doubling).
@@ -110,7 +111,24 @@ impl Breaker {
         Pass(self.generation)
     }
 
-    /// Whether a probe, a real inference of one token, is to be made now.
+    /// When the next probe is due.
+    #[must_use]
+    pub const fn next_probe(&self) -> Mono {
+        self.next_probe
+    }
+
+    /// A call ended without an outcome. If it was a probe, the next is due at once.
+    pub fn abandon(&mut self, pass: Pass, now: Mono) {
+        if pass == self.pass() && self.tripped().is_some() {
+            self.next_probe = if base::mutant!(BreakerStuck) { Mono::FAR } else { now };
+        }
+    }
+
+    pub(crate) fn configure(&mut self, options: BreakerOptions) {
+        (self.latch_after, self.window) = (options.latch_after, Window::new(options.slow));
+    }
+
+    /// Whether a probe is to be made now: an inference of one token, or a caller's call.
     pub fn take_probe(&mut self, now: Mono) -> bool {
         let due = now >= self.next_probe && !self.is_latched();
         if due {
@@ -121,12 +139,22 @@ impl Breaker {
 
     /// Takes the outcome of a call or a probe. `draw` is any random number.
     pub fn record(&mut self, pass: Pass, outcome: Outcome, now: Mono, draw: u64) {
+        self.judge(pass, outcome, true, now, draw);
+    }
+
+    /// Without a stand-in, an instance that answers most of its calls is better than none.
+    pub(crate) fn judge(&mut self, pass: Pass, outcome: Outcome, has_stand_in: bool, now: Mono, draw: u64) {
         if pass != self.pass() {
             return;
         }
         match self.state {
             State::Closed { .. } => {
-                if let Some(trip) = self.window.record(outcome, now) {
+                let trip = self.window.record(outcome, now);
+                self.next_probe =
+                    now + if self.window.in_a_row() == 0 { PROBE_CLOSED } else { PROBE_HALF_OPEN };
+                if let Some(trip) =
+                    trip.filter(|trip| has_stand_in || !matches!(trip, Trip::Burst | Trip::Timeouts))
+                {
                     self.open(trip, now, draw);
                 }
             }

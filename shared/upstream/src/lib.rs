@@ -1,18 +1,15 @@
 //! Which instance of a model serves a call, and what a call's end says about the instance that served it.
 //!
-//! Decided here: the choice among instances ([`choose`]) and
-//! among the keys of a provider ([`Keys`]), what an answer says to be left of a key's limits ([`Quota`]), when one is out and how it comes back ([`Instance`]), whose
+//! Decided here: the choice among instances ([`Replicas`]) and
+//! among the keys of a provider ([`Keys`]), what an answer says to be left of a key's limits ([`Quota`]), when one is out and how it comes back ([`Breaker`]), whose
 //! fault an answer or a broken connection is ([`of_status`], [`of_fault`]), how long to wait ([`Backoff`],
 //! [`retry_after`]), and in which order calls are served that wait ([`Queue`]). From: offers, outcomes, the time and drawn numbers, all handed in. Nothing here does I/O, reads a
 //! clock or draws.
-//!
-//! [`Replicas`] and [`Breaker`] are the second tier of scheduling across regions (`docs/planet.md`). Running nodes do not
-//! use them yet.
 
 mod affinity;
 mod backoff;
 mod breaker;
-mod choice;
+mod gauges;
 mod instance;
 mod keys;
 mod queue;
@@ -26,7 +23,7 @@ mod window;
 pub use affinity::Affinity;
 pub use backoff::{Backoff, retry_after};
 pub use breaker::{Breaker, BreakerOptions, Pass};
-pub use choice::{Choice, choose};
+pub use gauges::Gauges;
 pub use instance::{Health, Instance, Offer, Ticket};
 pub use keys::{
     Away, Barred, Barrier, KeyCall, KeyModelStatus, KeyStatus, KeyTerms, KeyTicket, Keys, KeysOffer,

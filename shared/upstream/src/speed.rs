@@ -2,7 +2,9 @@
 
 use std::time::Duration;
 
-use base::Tokens;
+use base::{Tokens, Usage};
+use wire::catalog::Measured;
+use wire::regions::OUTPUT_WEIGHT;
 
 /// A replica reads one input at a time (prefill) and writes many outputs at once (decode).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -22,6 +24,47 @@ pub struct Speed {
 }
 
 impl Speed {
+    /// As it was measured. What was not takes no time and is never full.
+    #[must_use]
+    pub fn of(measured: Option<Measured>) -> Self {
+        let unknown =
+            Self { prefill_us: 0, token_ns: 0, square_ps: 0, decode_us: 0, slots: u32::MAX, call_ms: 0 };
+        let Some(measured) = measured else { return unknown };
+        let speed = Self {
+            prefill_us: measured.first_token_ms.saturating_mul(1_000),
+            token_ns: 1_000_000_000 / measured.prefill_tokens_per_s.max(1),
+            decode_us: 1_000_000 / measured.decode_tokens_per_s.max(1),
+            slots: measured.slots,
+            ..unknown
+        };
+        let call = speed.prefill(Tokens(measured.input_tokens.into()), Tokens(0))
+            + speed.decode(Tokens(measured.output_tokens.into()));
+        Self { call_ms: u32::try_from(call.as_millis()).unwrap_or(u32::MAX), ..speed }
+    }
+
+    /// Tokens of work that a replica does in a second: it reads one input at a time, and has so many slots.
+    #[must_use]
+    pub fn peak(measured: Measured) -> u32 {
+        let (speed, input) = (Self::of(Some(measured)), u64::from(measured.input_tokens));
+        let each = speed
+            .prefill(Tokens(input), Tokens(0))
+            .max(Duration::from_millis(speed.call_ms.into()) / speed.slots.max(1));
+        let work = u128::from(input + u64::from(measured.output_tokens) * OUTPUT_WEIGHT);
+        u32::try_from(work * 1_000_000 / each.as_micros().max(1)).unwrap_or(u32::MAX).max(1)
+    }
+
+    /// The part of a whole answer's time that would have passed until its first token; zero where that cannot be told.
+    #[must_use]
+    pub fn first_token_of(&self, whole: Duration, usage: Option<&Usage>) -> Duration {
+        let Some(usage) = usage.filter(|_| self.prefill_us > 0) else { return Duration::ZERO };
+        let prefill = self.prefill(usage.input, Tokens(0));
+        whole.mul_f64(prefill.div_duration_f64(prefill + self.decode(usage.output)))
+    }
+
+    fn decode(&self, output: Tokens) -> Duration {
+        Duration::from_micros(output.0.saturating_mul(self.decode_us.into()))
+    }
+
     /// The prefill of an `input` whose first tokens are `cached`. Saturates.
     #[inline]
     #[must_use]

@@ -83,7 +83,7 @@ pub fn of_status(status: u16, meaning: Option<Code>, wait: Option<Duration>) -> 
 pub const fn of_fault(fault: Fault) -> Verdict {
     let (code, health) = match fault {
         Fault::Connect | Fault::Closed => (Code::UpstreamUnreachable, Health::Failed),
-        Fault::FirstByte | Fault::Idle => (Code::UpstreamTimeout, Health::Failed),
+        Fault::FirstByte | Fault::Idle => (Code::UpstreamTimeout, Health::TimedOut),
         Fault::Cut => (Code::UpstreamCut, Health::Failed),
         Fault::Malformed | Fault::Empty => (Code::UpstreamInvalid, Health::Failed),
         Fault::Aborted => (Code::UpstreamCut, Health::Unknown),

@@ -12,7 +12,7 @@ const BUCKET_NS: u64 = 500_000_000;
 /// How an attempt went. What is the caller's fault has no outcome.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Outcome {
-    /// Its first byte came after this long.
+    /// Its first byte came after this long; zero where that tells nothing of its speed.
     Answered(Duration),
     /// An error of the server's (5xx).
     Failed,
@@ -39,6 +39,22 @@ pub enum Trip {
     Outlier,
     /// One failure that is enough, such as a GPU out of memory.
     Broken,
+}
+
+impl Trip {
+    /// In words, for operators.
+    #[must_use]
+    pub const fn as_str(self) -> &'static str {
+        match self {
+            Self::Consecutive => "three failures in a row",
+            Self::FailureShare => "most calls failed",
+            Self::Burst => "three errors in a second",
+            Self::Timeouts => "timeouts",
+            Self::Slow => "first bytes over `slow_ms`",
+            Self::Outlier => "far slower than its peers",
+            Self::Broken => "out of GPU memory",
+        }
+    }
 }
 
 /// Outcomes in a span of time.

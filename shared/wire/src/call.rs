@@ -5,10 +5,10 @@
 //! A call travels in the target's dialect. The serving side sends whole events in each data frame of an event stream,
 //! so that the forwarding edge need not parse them.
 
-use base::{Code, ModelName, Name, Priority, RequestId, TenantName};
+use base::{Code, ModelName, Name, Priority, RequestId, TenantName, Tokens};
 use serde::{Deserialize, Serialize};
 
-use crate::catalog::{Dialect, Operation, Timeouts};
+use crate::catalog::{Dialect, Operation, Residency, Timeouts};
 use crate::ledger::{Outcome, Usage};
 
 /// Who of the receiver's upstreams shall serve.
@@ -58,6 +58,21 @@ pub struct CallHead {
     /// The API that the body is in. Only upstreams that speak it are asked, so that a node whose configuration says
     /// another one asks none.
     pub dialect: Dialect,
+    /// The regions that it never leaves; the serving side checks them again.
+    pub residency: Residency,
+    /// Its input, estimated.
+    pub input: Tokens,
+    /// A hash of its tenant and of its session or prefix.
+    pub session: Option<u64>,
+}
+
+impl CallHead {
+    /// Whether its answer begins as soon as its input is read, rather than when all output is written.
+    #[must_use]
+    pub const fn is_prompt(&self) -> bool {
+        self.stream
+            || matches!(self.operation, Operation::Embeddings | Operation::Rerank | Operation::Moderations)
+    }
 }
 
 /// The upstream's answer begins.

@@ -22,6 +22,8 @@ pub mod mapping;
 mod operation;
 mod overrides;
 pub mod schema;
+mod serving;
+mod steering;
 mod thresholds;
 mod transport;
 
@@ -31,6 +33,8 @@ pub use mapping::Mapping;
 pub use operation::Operation;
 pub use overrides::Overrides;
 pub use schema::Schema;
+pub use serving::{Balance, Measured, PLACED, Resources, Serving};
+pub use steering::{Residency, Steering, UNKNOWN_COUNTRY};
 pub use thresholds::{Action, Feature, Threshold};
 pub use transport::Transport;
 
@@ -66,6 +70,8 @@ pub struct Tenant {
     pub priority: Priority,
     /// What becomes of its calls with an idempotency key while central cannot be asked.
     pub idempotency_fallback: Fallback,
+    /// Where its calls may go.
+    pub steering: Arc<Steering>,
 }
 
 /// One of a tenant's applications.
@@ -117,6 +123,8 @@ pub struct Provider {
     pub auth: Auth,
     /// Where its requests differ from its dialect's.
     pub request: Overrides,
+    /// Where it processes calls; `None`: anywhere, so it gets none that are bound.
+    pub region: Option<RegionName>,
 }
 
 impl Provider {
@@ -224,6 +232,8 @@ pub struct Model {
     pub mapping: Option<Arc<Mapping>>,
     /// What it takes and gives.
     pub schema: Arc<Schema>,
+    /// How its servers are used.
+    pub serving: Arc<Serving>,
 }
 
 impl Model {

@@ -31,6 +31,8 @@ pub enum Opening {
     Kept,
     /// An edge that is a name server asks another to keep saying how it is.
     Vitals,
+    /// An edge tells a central node what it sees of regions, and hears the plan.
+    Regions,
 }
 
 /// What an edge sends.

@@ -3,9 +3,11 @@
 //! A *site* is a region or a provider. A *pool* is what serves one model, at all sites. A *class* is the calls for one
 //! pool that may go to the same sites. Central gives each its number. *Work* is counted in tokens: the input's, and the
 //! output's times a weight of the pool. All numbers are integers, so no message holds a NaN.
-//!
-//! No session carries these types yet, and they may change until one does.
 
+mod beacon;
+mod fleet;
+mod legend;
+mod reports;
 mod sites;
 mod table;
 
@@ -13,8 +15,15 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
+pub use beacon::{Beacon, Signal, replica_key};
+pub use fleet::{Fleet, Placed, Stage, gpus_for};
+pub use legend::{Legend, SiteName};
+pub use reports::{Bulletin, Digest, Latch, Notice, Outage, PoolDigest, Status, Update};
 pub use sites::{Site, Sites};
 pub use table::{Delta, Order, OrderKind, Row, Table, WHOLE, Weights};
+
+/// Tokens of input that are as much work as one of output.
+pub const OUTPUT_WEIGHT: u64 = 10;
 
 /// A pool's number.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]

@@ -36,6 +36,37 @@ fn missing_tokenizers() {
 }
 
 #[test]
+fn regions() {
+    use wire::regions::{
+        Beacon, Bulletin, Digest, Fleet, Load, Notice, PoolDigest, PoolId, Signal, Table, Update, replica_key,
+    };
+
+    let load = Load { sequence: 1, age_ms: 2, replicas: 3, calls: 4, waits_ms: [5, 6, 7, 8] };
+    let replica = replica_key(&"m".parse().unwrap(), &"r".parse().unwrap());
+    let beacon = Beacon {
+        sequence: 9,
+        is_deaf: true,
+        signals: vec![Signal::Load(PoolId(1), load), Signal::InFlight { replica, calls: 1, prefill_us: 2 }],
+    };
+    let digest = Digest {
+        pools: [(PoolId(1), PoolDigest { load: Some(load), ..PoolDigest::default() })].into(),
+        fleet: Some(Fleet::default()),
+        ..Digest::default()
+    };
+    let mut notice = Notice::default();
+    notice.legend.renew(&wire::catalog::Catalog::default(), ["eu".parse().unwrap()].iter());
+    golden(
+        "regions",
+        &(
+            Opening::Regions,
+            beacon,
+            digest,
+            Bulletin { notice: Some(notice), update: Update::Whole(Table::default()), age_ms: 3 },
+        ),
+    );
+}
+
+#[test]
 fn dialects() {
     golden("dialects", &Dialect::ALL);
 }
@@ -322,6 +353,9 @@ fn call_head() -> CallHead {
         priority: Priority::Batch,
         weight: 3,
         dialect: Dialect::Gemini,
+        residency: wire::catalog::Residency::default(),
+        input: Tokens(1),
+        session: None,
     }
 }
 
@@ -376,6 +410,7 @@ fn provider() -> Provider {
             requests_per_min: Some(500),
             tokens_per_min: Some(200_000),
         }],
+        region: None,
     }
 }
 
@@ -407,6 +442,7 @@ fn model() -> Model {
         provider: Some("p".parse().unwrap()),
         timeouts: Timeouts::default(),
         limits: Limits { tokens_per_min: Some(90_000), ..Limits::default() },
+        serving: std::sync::Arc::default(),
     }
 }
 
@@ -441,6 +477,7 @@ fn all_objects() -> Vec<Object> {
             idempotency_fallback: wire::idempotency::Fallback::Refuse,
             weight: 3,
             priority: Priority::Interactive,
+            steering: std::sync::Arc::default(),
         }),
         Object::App(App {
             tenant: "acme".parse().unwrap(),

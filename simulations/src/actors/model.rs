@@ -32,6 +32,8 @@ use account::Account;
 use entry::Entry;
 use reply::{Ask, Reply};
 
+/// Requests that warm a cache.
+const COLD: u64 = 20;
 /// Longer than any run.
 const FOR_EVER: Duration = Duration::from_secs(3_600);
 
@@ -48,6 +50,8 @@ struct Inner {
     asked: Lock<BTreeMap<Option<u64>, u64>>,
     /// What it knows of its keys, where there are several.
     account: Lock<Account>,
+    /// Requests until its cache is warm.
+    cold: Lock<u64>,
 }
 
 /// The server breaks a connection off.
@@ -94,12 +98,20 @@ impl ModelServer {
     #[must_use]
     pub fn new(ground: &Arc<dyn Ground>, spec: ServerSpec, recorder: Recorder) -> Self {
         let ground = Arc::clone(ground);
-        Self(Arc::new(Inner { spec, ground, recorder, asked: Lock::default(), account: Lock::default() }))
+        Self(Arc::new(Inner {
+            spec,
+            ground,
+            recorder,
+            asked: Lock::default(),
+            account: Lock::default(),
+            cold: Lock::default(),
+        }))
     }
 
     /// Starts its process, after killing the one that runs.
     pub fn start(&self) {
         let Some(host) = self.0.ground.boot(&self.0.spec.name) else { return };
+        *self.0.cold.lock() = COLD;
         let (server, serving) = (self.clone(), host.clone());
         drop(host.spawn("model server", async move {
             if let Ok(listener) = serving.listen(([0, 0, 0, 0], MODELS).into()).await {
@@ -160,7 +172,7 @@ impl ModelServer {
         let mood = Mood::draw(&does, &mut random);
         let tokens = does.tokens.draw(&mut random).min(ask.most).max(1);
         let entry = Entry::new(&self.0.recorder, &self.0.spec.name, (by, key), &ask);
-        host.sleep(mood.first_token).await;
+        host.sleep(mood.first_token + self.warm()).await;
         if let Some(refusal) = mood.refusal {
             return Ok(refusal.response(&entry));
         }
@@ -171,6 +183,12 @@ impl ModelServer {
             whole(host, &reply, mood, entry).await?
         };
         response.headers_mut().extend(told);
+        if does.claims_idle {
+            response.headers_mut().insert(
+                "endpoint-load-metrics",
+                HeaderValue::from_static("TEXT named_metrics.num_requests_waiting=0"),
+            );
+        }
         Ok(response)
     }
 
@@ -199,6 +217,13 @@ impl ModelServer {
                 Err(response)
             }
         })
+    }
+
+    /// What a cold cache adds to a request, which warms it.
+    fn warm(&self) -> Duration {
+        let mut cold = self.0.cold.lock();
+        *cold = cold.saturating_sub(1);
+        Duration::from_millis(self.0.spec.does.cold_ms * *cold / COLD)
     }
 
     fn random(&self, call: Option<u64>) -> Random {

@@ -11,6 +11,8 @@ use super::{Violation, violation};
 use crate::evidence::Evidence;
 use crate::history::{Call, Served, ServedEnd, Struck};
 
+/// A hedge that left before the first byte has arrived after this long.
+const UNDER_WAY: Duration = Duration::from_secs(1);
 /// A link without a packet lives 3 s from the last keep-alive, which come each second.
 const LINKS_LIVE: Duration = Duration::from_secs(4);
 /// A node that stood still for longer knows that its links are gone: 3 s, and 250 ms between its looks at the clock.
@@ -25,7 +27,8 @@ pub(super) fn judge(evidence: &Evidence) -> Vec<Violation> {
         let asked = evidence.history.served.iter().filter(|served| served.call == Some(call.id));
         let asked: Vec<_> = asked.collect();
         if let Some(first_byte) = call.first_byte.filter(|_| call.status == Some(200)) {
-            let late = asked.iter().filter(|served| served.asked > first_byte);
+            let copies = u32::from(call.stream && evidence.facts.hedged.contains(&call.model));
+            let late = asked.iter().filter(|served| served.asked > first_byte + UNDER_WAY * copies);
             for late in late.filter(|served| !could_not_know(evidence, call, served)) {
                 let what = format!("{} was asked after the first byte of {call:?}", late.server);
                 found.push(violation("upstream", Some(late.asked), what));
@@ -33,7 +36,11 @@ pub(super) fn judge(evidence: &Evidence) -> Vec<Violation> {
             let whole = asked.iter().filter(|served| served.end == ServedEnd::Complete).count();
             let streamed_by =
                 asked.iter().filter(|served| served.first_token.is_some_and(|first| first <= first_byte));
-            if call.stream && whole > 1 && streamed_by.count() > 1 && !is_struck(evidence, call) {
+            if call.stream
+                && whole > 1 + copies as usize
+                && streamed_by.count() > 1
+                && !is_struck(evidence, call)
+            {
                 found.push(violation("upstream", call.ended, format!("{whole} whole answers to {call:?}")));
             }
         }

@@ -245,6 +245,19 @@ impl Stage {
             broken: broken.flat_map(|struck| struck.machines.clone()).collect(),
             converge_within: scenario.expect.converge_within.most,
             edges: self.edge_regions(),
+            regions: self
+                .field
+                .places()
+                .iter()
+                .map(|(name, place)| (name.clone(), place.region.clone()))
+                .collect(),
+            hedged: scenario
+                .topology
+                .serving
+                .iter()
+                .filter(|(_, serving)| serving.get("speed").is_some())
+                .map(|(model, _)| model.clone())
+                .collect(),
             servers: servers.map(|server| (server.name.clone(), server.serves.clone())).collect(),
             expect: scenario.expect.clone(),
         }

@@ -322,6 +322,7 @@ fn catalog(topology: &Topology, ground: &dyn Ground) -> String {
             let replicas: Vec<String> = replicas.iter().map(replica).collect();
             let _infallible = write!(text, ", replicas: [{}]", replicas.join(", "));
         }
+        text.extend(topology.serving.get(&model).map(|serving| format!(", serving: {serving}")));
         if let Some(limits) = topology.limits.get(&model) {
             let _infallible = write!(text, ", limits: {}", limits.text());
         }

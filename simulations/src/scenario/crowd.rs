@@ -27,6 +27,9 @@ pub struct Crowd {
     /// Its key's.
     #[serde(default)]
     pub key_limits: Limits,
+    /// The regions that its calls are bound to.
+    #[serde(default)]
+    pub residency: Option<Vec<String>>,
     /// Callers per region with edges.
     #[serde(default = "single")]
     pub callers: Counts,
@@ -93,8 +96,10 @@ impl Crowd {
         let Self { tenant, weight, .. } = self;
         let [limits, app, key] = [self.limits, self.app_limits, self.key_limits].map(Limits::text);
         let secret = self.secret();
+        let bound =
+            self.residency.as_ref().map(|regions| format!(", residency: {regions:?}")).unwrap_or_default();
         format!(
-            "tenants: [{{name: {tenant}, weight: {weight}, limits: {limits}}}]\n\
+            "tenants: [{{name: {tenant}, weight: {weight}, limits: {limits}{bound}}}]\n\
              apps: [{{tenant: {tenant}, name: web, limits: {app}}}]\n\
              keys: [{{name: {tenant}-key, tenant: {tenant}, app: web, secret: {secret}, limits: {key}}}]\n"
         )

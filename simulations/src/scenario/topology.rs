@@ -49,6 +49,9 @@ pub struct Topology {
     /// Limits of models at one edge.
     #[serde(default)]
     pub limits: BTreeMap<String, Limits>,
+    /// What the configuration says under `serving`, by model.
+    #[serde(default)]
+    pub serving: BTreeMap<String, serde_json::Value>,
     /// How old the configuration may be that tenants' calls are served from, in seconds; absent: a day.
     #[serde(default)]
     pub max_stale_s: Option<u64>,
@@ -145,6 +148,10 @@ pub struct Behaviour {
     pub no_usage: Chance,
     /// It tells a usage that is not true, but below any bound.
     pub lying_usage: Chance,
+    /// Its answers say in an ORCA header that it is idle.
+    pub claims_idle: bool,
+    /// Milliseconds more until the first token while its cache is cold: in full after a start, not at all after 20 requests.
+    pub cold_ms: u64,
 }
 
 impl Default for Behaviour {
@@ -162,6 +169,8 @@ impl Default for Behaviour {
             reset: Chance(0),
             no_usage: Chance(0),
             lying_usage: Chance(0),
+            claims_idle: false,
+            cold_ms: 0,
         }
     }
 }

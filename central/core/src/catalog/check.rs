@@ -213,7 +213,7 @@ impl Report<'_> {
 
     fn model(&mut self, model: &Model) {
         let id = ObjectId::Model(model.name.clone());
-        if model.replicas.is_empty() && model.provider.is_none() {
+        if model.replicas.is_empty() && model.provider.is_none() && model.serving.placement.is_none() {
             self.add(&id, "replicas", "nothing serves this model; give it replicas, a provider, or both");
         }
         if let Some(provider) = &model.provider {

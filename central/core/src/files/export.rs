@@ -11,7 +11,7 @@ use wire::catalog::{
     Route, Scope, Strategy, Tenant, Threshold, Window,
 };
 
-use super::{accounts, auth, mapping, overrides, prices};
+use super::{accounts, auth, mapping, overrides, prices, serving};
 
 /// The whole configuration, as one file.
 #[must_use]
@@ -67,6 +67,9 @@ fn tenant_form(tenant: &Tenant) -> Value {
         "weight": tenant.weight,
         "priority": tenant.priority.as_str(),
         "idempotency_fallback": tenant.idempotency_fallback.as_str(),
+        "residency": tenant.steering.residency,
+        "callers": serving::callers_form(&tenant.steering),
+        "second_worth": tenant.steering.second_worth.map(decimal::text),
     })
 }
 
@@ -112,6 +115,7 @@ fn provider_form(provider: &Provider) -> Value {
         "name": provider.name,
         "dialect": provider.dialect.as_str(),
         "base_url": provider.base_url,
+        "region": provider.region,
         "auth": auth::form(&provider.auth),
         "request": overrides::form(&provider.request),
         "keys": (!provider.keys.is_empty()).then(|| provider.keys.iter().map(provider_key_form).collect::<Vec<_>>()),
@@ -156,7 +160,8 @@ fn model_form(model: &Model) -> Value {
             "most_tokens": audio.most_tokens,
         })),
         "file_tokens": model.file_tokens,
-        "replicas": model.replicas.iter().map(replica_form).collect::<Vec<_>>(),
+        "serving": serving::form(&model.serving),
+        "replicas": model.replicas.iter().filter(|replica| !replica.is_placed()).map(replica_form).collect::<Vec<_>>(),
         "provider": model.provider,
         "timeouts": {
             "connect_ms": model.timeouts.connect_ms,

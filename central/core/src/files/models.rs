@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use base::{Name, Tokens};
-use settings::{Fields, Kind, Value, text, whole, word};
+use settings::{Fields, Kind, Value, positive, text, whole, word};
 use tokens::Reference;
 use wire::catalog::{
     Audio, Auth, DEFAULT_KEY, Dialect, Group, Model, Object, Operation, Provider, ProviderKey, Replica,
@@ -11,13 +11,14 @@ use wire::catalog::{
 };
 
 use super::principals::limits;
-use super::{Credential, Extra, accounts, auth, mapping, overrides, prices, schemas};
+use super::{Credential, Extra, accounts, auth, mapping, overrides, prices, schemas, serving};
 use crate::KeyOf;
 
 pub(super) fn provider(fields: &mut Fields<'_, '_>, extra: &mut Extra<'_>) -> Option<Object> {
     let name: Option<Name> = fields.required("name", word);
     let dialect = fields.or("dialect", dialect, Dialect::Openai);
     let base_url = fields.required("base_url", text);
+    let region = fields.optional("region", word);
     let (auth, request) = (auth::read(fields), overrides::read(fields));
     let credential = credential(fields, auth.as_ref());
     let keys = fields.mappings("keys", |key| provider_key(key, auth.as_ref()));
@@ -45,6 +46,7 @@ pub(super) fn provider(fields: &mut Fields<'_, '_>, extra: &mut Extra<'_>) -> Op
         keys,
         auth: auth?,
         request: request?,
+        region: region?,
     }))
 }
 
@@ -93,6 +95,7 @@ pub(super) fn model(fields: &mut Fields<'_, '_>, _extra: &mut Extra<'_>) -> Opti
     let (request, mapping) =
         (overrides::read(fields), fields.mapping("mapping", |of| mapping::read(of, mapped)));
     let schema = fields.mapping("schema", schemas::read);
+    let serving = fields.mapping("serving", serving::read);
     Some(Object::Model(Model {
         name: name?,
         upstream_model: upstream_model?,
@@ -112,6 +115,7 @@ pub(super) fn model(fields: &mut Fields<'_, '_>, _extra: &mut Extra<'_>) -> Opti
         request: Box::new(request?),
         mapping: mapping?.map(Arc::new),
         schema: Arc::new(schema?.unwrap_or_default()),
+        serving: Arc::new(serving?.unwrap_or_default()),
     }))
 }
 
@@ -131,16 +135,8 @@ fn audio(fields: &mut Fields<'_, '_>) -> Option<Audio> {
     None
 }
 
-/// A number of which nothing would be left if it were zero.
-fn positive(value: &Value) -> Result<u32, String> {
-    match whole(value)? {
-        0 => Err("must be at least 1".to_owned()),
-        given => Ok(given),
-    }
-}
-
 fn replica(fields: &mut Fields<'_, '_>) -> Option<Replica> {
-    let name = fields.required("name", word);
+    let name = fields.required("name", serving::replica_name);
     let region = fields.required("region", word);
     let url = fields.required("url", text);
     let concurrency = fields.optional("concurrency", whole);

@@ -20,6 +20,7 @@ pub(super) fn tenant(fields: &mut Fields<'_, '_>, _extra: &mut Extra<'_>) -> Opt
     let weight = fields.or("weight", whole, 1);
     let priority = fields.or("priority", priority, Priority::Interactive);
     let idempotency_fallback = fields.or("idempotency_fallback", fallback, Fallback::Refuse);
+    let steering = super::serving::steering(fields);
     Some(Object::Tenant(Tenant {
         name: name?,
         limits: limits?,
@@ -27,6 +28,7 @@ pub(super) fn tenant(fields: &mut Fields<'_, '_>, _extra: &mut Extra<'_>) -> Opt
         weight: weight?,
         priority: priority?,
         idempotency_fallback: idempotency_fallback?,
+        steering: steering?.into(),
     }))
 }
 

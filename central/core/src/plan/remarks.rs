@@ -17,12 +17,24 @@ pub(super) fn of(object: &Object, next: &Catalog, regions: &BTreeSet<RegionName>
             told.chain(priced_late(model)).chain(uncounted(model)).collect()
         }
         Object::Budget(budget) => models_of(budget, next).into_iter().collect(),
-        Object::Tenant(_)
-        | Object::App(_)
-        | Object::Key(_)
-        | Object::Provider(_)
-        | Object::Group(_)
-        | Object::Route(_) => Vec::new(),
+        Object::Tenant(tenant) => {
+            let steering = &tenant.steering;
+            let named: BTreeSet<_> = steering
+                .countries
+                .values()
+                .chain([&steering.residency])
+                .filter_map(|rule| rule.regions())
+                .flatten()
+                .collect();
+            named
+                .into_iter()
+                .filter(|region| !regions.contains(*region))
+                .map(|region| format!("its residency names {region}, where no edge runs"))
+                .collect()
+        }
+        Object::App(_) | Object::Key(_) | Object::Provider(_) | Object::Group(_) | Object::Route(_) => {
+            Vec::new()
+        }
     }
 }
 

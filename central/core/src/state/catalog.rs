@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use base::Epoch;
-use wire::catalog::Catalog;
+use base::{Epoch, ModelName, RegionName};
+use wire::catalog::{Catalog, Replica};
 
 use super::{Moment, State};
 use crate::catalog::{changes, check, unsealed};
@@ -28,6 +28,7 @@ impl State {
         }
         let mut next = Catalog::clone(&self.catalog);
         change.changes.iter().cloned().for_each(|one| next.apply(one));
+        next.keep_placed(&self.catalog);
         let faults = self.faults(&next, &change.credentials);
         if !faults.is_empty() {
             return Reply::Refused(Refusal::Invalid(faults));
@@ -57,6 +58,7 @@ impl State {
                 newest: self.catalog.epoch,
             });
         };
+        old.keep_placed(&self.catalog);
         let revoked = self.revoked();
         for key in old.keys.values_mut().filter(|key| revoked.contains(&key.hash)) {
             key.revoked = true;
@@ -67,6 +69,38 @@ impl State {
         }
         let cause = Cause { by: by.to_owned(), note: format!("rollback to epoch {to}") };
         self.publish(now, old, cause, effects)
+    }
+
+    /// Makes `ready` the placed replicas of a region.
+    pub(super) fn list_placed(
+        &mut self,
+        now: Moment,
+        region: &RegionName,
+        ready: &[(ModelName, Replica)],
+        effects: &mut Vec<Effect>,
+    ) -> Reply {
+        let mut next = Catalog::clone(&self.catalog);
+        for model in next.models.values_mut().filter(|model| model.serving.placement.is_some()) {
+            let is_meant = |replica: &Replica| replica.is_placed() && replica.region == *region;
+            let mut ready: Vec<_> = ready
+                .iter()
+                .filter(|(of, replica)| *of == model.name && is_meant(replica))
+                .map(|(_, replica)| replica)
+                .collect();
+            model.replicas.retain(|replica| !is_meant(replica) || ready.contains(&replica));
+            ready.retain(|replica| !model.replicas.contains(replica));
+            model.replicas.extend(ready.into_iter().cloned());
+        }
+        let faults = self.faults(&next, &[]);
+        if !faults.is_empty() {
+            return Reply::Refused(Refusal::Invalid(faults));
+        }
+        self.publish(
+            now,
+            next,
+            Cause { by: "placement".to_owned(), note: format!("replicas in {region}") },
+            effects,
+        )
     }
 
     fn faults(&self, next: &Catalog, credentials: &[(KeyOf, crate::Sealed)]) -> Vec<String> {
@@ -106,6 +140,7 @@ impl State {
         let old = std::mem::replace(&mut self.catalog, Arc::new(next));
         self.settle_budgets(&old);
         self.catalog_stamp = now.stamp;
+        self.renumber(now);
         self.forget_credentials(effects);
         effects.push(Effect::Published { stamp: now.stamp, from, epoch, changes: forward });
         Reply::Changed(epoch)

@@ -31,7 +31,7 @@ pub struct Proposal {
 }
 
 /// What a placement comes to.
-#[derive(Clone, Copy, Debug, Default, PartialEq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, serde::Serialize, serde::Deserialize)]
 pub struct Effect {
     /// All in all, in token-microseconds a second.
     pub cost: f64,

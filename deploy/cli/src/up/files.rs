@@ -149,6 +149,9 @@ fn central_config(layout: &Layout, central: &Central, traces: Option<&str>) -> S
     text
 }
 
+/// As the demo servers answer.
+const DEMO_SPEED: &str = "serving: {speed: {first_token_ms: 80, prefill_tokens_per_s: 100000, decode_tokens_per_s: 60, slots: 64, input_tokens: 20, output_tokens: 30}}, ";
+
 fn catalog(layout: &Layout, key: &str, provider_key: &str, upstream: Option<&Upstream>) -> String {
     let (behind, regional): (Vec<_>, Vec<_>) = layout.demos.iter().partition(|demo| demo.region == PROVIDER);
     let provider = behind.first().map(|demo| format!("http://{}", demo.listen)).unwrap_or_default();
@@ -164,6 +167,8 @@ fn catalog(layout: &Layout, key: &str, provider_key: &str, upstream: Option<&Ups
     if let Some(upstream) = upstream {
         text.push_str(&upstream.provider());
     }
+    // Where every region has a replica, there is something to schedule.
+    let serving = if regional.len() == layout.edges.len() { DEMO_SPEED } else { "" };
     let replica = |Demo { name, region, listen }: &Demo| {
         format!("{{name: {name}, region: \"{region}\", url: \"http://{listen}\"}}")
     };
@@ -173,7 +178,7 @@ fn catalog(layout: &Layout, key: &str, provider_key: &str, upstream: Option<&Ups
     let _infallible = write!(
         text,
         "models:\n\
-         \x20 - {{name: demo-small, price: {{input: 0.10, output: 0.40}}, context: {context}, output_cap: 1024, {replicas}}}\n\
+         \x20 - {{name: demo-small, price: {{input: 0.10, output: 0.40}}, context: {context}, output_cap: 1024, {serving}{replicas}}}\n\
          \x20 - {{name: demo-large, price: {{input: 2.50, output: 10}}, context: {context}, output_cap: 1024, provider: demo}}\n\
          \x20 - {{name: demo-embedding, operations: [embeddings], price: {{input: 0.02}}, {replicas}}}\n"
     );

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use base::{ModelName, RegionName};
-use wire::catalog::{Catalog, Model, Route, Strategy};
+use wire::catalog::{Catalog, Model, Residency, Resources, Route, Strategy};
 
 /// A model as this region sees it.
 #[derive(Debug)]
@@ -19,17 +19,32 @@ pub struct Candidate {
     pub regions: Vec<RegionName>,
     /// Whether a provider serves it through central.
     pub relayed: bool,
+    /// Where that provider processes calls, if that is known.
+    pub provider_region: Option<RegionName>,
 }
 
 impl Candidate {
-    fn new(index: usize, model: Model, home: &RegionName) -> Self {
+    /// Whether it is served, or may be placed, within a residency that has this region.
+    #[must_use]
+    pub fn is_within(&self, residency: &Residency) -> bool {
+        let may_be_placed =
+            |needs: &Resources| needs.regions.and(residency).regions().is_none_or(|both| !both.is_empty());
+        self.local
+            || self.regions.iter().any(|region| residency.allows(region))
+            || (self.relayed && residency.allows(&self.provider_region))
+            || self.model.serving.placement.as_ref().is_some_and(may_be_placed)
+    }
+
+    fn new(index: usize, model: Model, catalog: &Catalog, home: &RegionName) -> Self {
+        let provider_region =
+            model.provider.as_ref().and_then(|name| catalog.providers.get(name)?.region.clone());
         let mut regions: Vec<_> = model.replicas.iter().map(|replica| replica.region.clone()).collect();
         regions.sort_unstable();
         regions.dedup();
         let everywhere = regions.len();
         regions.retain(|region| region != home);
         let local = regions.len() < everywhere;
-        Self { index, local, regions, relayed: model.provider.is_some(), model }
+        Self { index, local, regions, relayed: model.provider.is_some(), provider_region, model }
     }
 }
 
@@ -124,7 +139,9 @@ impl Offers {
     pub fn compile(catalog: &Catalog, home: &RegionName) -> Self {
         let models: BTreeMap<_, _> = (0..)
             .zip(catalog.models.values())
-            .map(|(index, model)| (&model.name, Arc::new(Candidate::new(index, model.clone(), home))))
+            .map(|(index, model)| {
+                (&model.name, Arc::new(Candidate::new(index, model.clone(), catalog, home)))
+            })
             .collect();
         let expand = |name: &ModelName| -> Vec<Arc<Candidate>> {
             let group = catalog.groups.get(name).map(|group| group.models.as_slice());

@@ -188,5 +188,6 @@ fn model(title: &str, regions: &[&str], provider: bool) -> Model {
         provider: provider.then(|| "acme".parse().unwrap()),
         timeouts: Timeouts::default(),
         limits: Limits::default(),
+        serving: Arc::default(),
     }
 }

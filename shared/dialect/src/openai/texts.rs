@@ -123,6 +123,14 @@ fn said(raw: &RawValue) -> Option<Content<'_>> {
     Some(Content { text, raw: raw.get() })
 }
 
+/// The contents of a chat up to its user's first, as JSON: what all turns of one conversation begin with, and others do not.
+#[must_use]
+pub fn chat_opening(body: &[u8]) -> Vec<&str> {
+    let messages = serde_json::from_slice::<Chat<'_>>(body).map(|chat| chat.messages).unwrap_or_default();
+    let first = messages.iter().position(|message| message.role.as_deref() == Some("user")).unwrap_or(0);
+    messages.iter().take(first + 1).filter_map(|message| message.content.map(RawValue::get)).collect()
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -71,11 +71,12 @@ async fn its_pause_over_one_call_finds_out_and_the_others_go_elsewhere() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_answer_brings_it_back_at_once() {
+async fn an_answer_brings_it_back_and_its_share_follows() {
     let pair = Pair::start().await;
     *pair.does.lock() = vec![ok(ANSWER)];
     pair.pause(1).await;
     assert_eq!((pair.calls(1).await, pair.asked(), pair.serving()), (1, 4, true));
+    pair.pause(8).await;
     assert_eq!(pair.calls(8).await, 8);
     assert!(pair.asked() > 6, "it takes its share again: {}", pair.asked());
 }

@@ -91,6 +91,9 @@ async fn ask_twice(server: &Secured, host: &Host, trusted: &str) -> Result<usize
         origin,
         keys: vec![key("sk-ours", 1)],
         terms: Terms::default(),
+        region: None,
+        serving: Arc::default(),
+        probe: None,
     }]);
     for _call in 0..2 {
         let reply = ask(&egress, false).await.map_err(|failed| failed.failure.code)?;

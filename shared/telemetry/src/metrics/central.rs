@@ -13,7 +13,7 @@ use prometheus_client::registry::Registry;
 
 use super::edge::signed;
 use super::runtime::Tasks;
-use super::{Exposition, KeyMetrics, RecallMetrics, SECONDS, register};
+use super::{Exposition, KeyMetrics, PlanMetrics, RecallMetrics, SECONDS, register};
 use crate::names;
 
 type Labels = [(&'static str, String); 1];
@@ -31,6 +31,8 @@ pub struct CentralMetrics {
     proposal: Histogram,
     /// What is counted of credit that central asks back.
     pub recalls: RecallMetrics,
+    /// The plan for regions.
+    pub plan: PlanMetrics,
     /// What is counted of providers' keys.
     pub keys: KeyMetrics,
     /// Raft term.
@@ -91,6 +93,7 @@ impl CentralMetrics {
             budget_stranded: Family::default(),
             proposal: SECONDS(),
             recalls: RecallMetrics::default(),
+            plan: PlanMetrics::default(),
             keys: KeyMetrics::default(),
             term: Gauge::default(),
             is_leader: Gauge::default(),
@@ -119,6 +122,7 @@ impl CentralMetrics {
         register(&mut registry, names::BUDGET_DEBT, &metrics.budget_debt);
         register(&mut registry, names::BUDGET_STRANDED, &metrics.budget_stranded);
         metrics.recalls.register(&mut registry);
+        metrics.plan.register(&mut registry);
         metrics.keys.register(&mut registry);
         register(&mut registry, names::PROPOSAL_SECONDS, &metrics.proposal);
         register(&mut registry, names::RAFT_TERM, &metrics.term);

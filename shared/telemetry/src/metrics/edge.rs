@@ -13,7 +13,7 @@ use wire::catalog::Operation;
 use wire::ledger::{Outcome, Usage};
 
 use super::runtime::Tasks;
-use super::{Exposition, GeoMetrics, QueueMetrics, RecallMetrics, SECONDS, register};
+use super::{Exposition, GeoMetrics, QueueMetrics, RecallMetrics, SECONDS, SteeringMetrics, register};
 use crate::names;
 
 type Labels<const N: usize> = [(&'static str, String); N];
@@ -89,6 +89,8 @@ pub struct EdgeMetrics {
     pub recalls: RecallMetrics,
     /// What is counted of places and of DNS.
     pub geo: GeoMetrics,
+    /// The choice of regions.
+    pub steering: SteeringMetrics,
     /// Calls in progress.
     pub in_flight: Gauge,
     /// Streamed calls in progress.
@@ -154,6 +156,7 @@ impl EdgeMetrics {
             queue_wait: Family::new_with_constructor(SECONDS),
             recalls: RecallMetrics::default(),
             geo: GeoMetrics::default(),
+            steering: SteeringMetrics::default(),
             in_flight: Gauge::default(),
             streams: Gauge::default(),
             unsettled_drops: Counter::default(),
@@ -196,6 +199,7 @@ impl EdgeMetrics {
         register(registry, names::LEASE_HELD, &self.lease_held);
         self.recalls.register(registry);
         self.geo.register(registry);
+        self.steering.register(registry);
         register(registry, names::LINK_RTT_SECONDS, &self.link_rtt);
         register(registry, names::CONNECTIONS, &self.connections);
         register(registry, names::QUEUE_DEPTH, &self.queue_depth);

@@ -52,6 +52,28 @@ fn two_minutes_of_failure_latch_it_until_a_human_resets_it() {
     assert!(breaker.share(at(900_000)) > 0.0);
 }
 
+/// Case B099: a probe that was cancelled, got a 400, or hangs holds nothing up.
+#[test]
+fn b099_a_probe_without_a_verdict_frees_its_slot() {
+    let mut breaker = Breaker::new(BreakerOptions::default(), at(0));
+    breaker.open(Trip::Broken, at(0), 0);
+    assert_eq!([499, 500, 501].map(|ms| breaker.take_probe(at(ms))), [false, true, false]);
+    breaker.abandon(breaker.pass(), at(600));
+    assert_eq!([600, 1_599, 1_600].map(|ms| breaker.take_probe(at(ms))), [true, false, true]);
+}
+
+#[test]
+fn a_burst_of_errors_takes_out_only_what_has_a_stand_in() {
+    let tripped = |has_stand_in| {
+        let mut breaker = Breaker::new(BreakerOptions::default(), at(0));
+        for outcome in [GOOD, Failed].repeat(3) {
+            breaker.judge(breaker.pass(), outcome, has_stand_in, at(0), 0);
+        }
+        breaker.tripped()
+    };
+    assert_eq!([true, false].map(tripped), [Some(Trip::Burst), None]);
+}
+
 proptest! {
     /// Whatever was lost or came late before, and however many probes overtake the one that is answered.
     #[test]

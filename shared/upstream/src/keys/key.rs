@@ -217,7 +217,7 @@ impl Known {
                 of_model = Health::Unknown;
                 health
             }
-            Health::Unknown | Health::Failed | Health::Broken | Health::Paced(_) => health,
+            Health::Unknown | Health::Failed | Health::TimedOut | Health::Broken | Health::Paced(_) => health,
         };
         self.state = self.state.after(ticket.serial, of_key, now, draw);
         if of_model == Health::Refused

@@ -50,6 +50,7 @@ impl State {
                 Health::Refused => suspended(round.saturating_add(1)),
                 Health::Unknown
                 | Health::Failed
+                | Health::TimedOut
                 | Health::Broken
                 | Health::Forbidden
                 | Health::Missing

@@ -25,7 +25,8 @@ pub(super) fn find(members: &[Replica], now: Mono) -> Option<(usize, Trip)> {
     // Peers that are much alike must not make an outlier of a small difference.
     let deviation = variance.sqrt().max(mean / 2.0);
     let window = worst.breaker.window();
-    if worst.slowdown > mean + 3.0 * deviation && window.counts(Window::SPAN, now).calls >= ENOUGH {
+    if worst.slowdown > (mean + 3.0 * deviation).max(1.5) && window.counts(Window::SPAN, now).calls >= ENOUGH
+    {
         return Some((index, Trip::Outlier));
     }
     let late_peers =

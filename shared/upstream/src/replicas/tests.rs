@@ -50,6 +50,38 @@ fn one_slow_replica_is_removed_but_overload_removes_none() {
     assert_eq!(trips(2_000, [4_000, 5_000, 6_000]), [None; 3]);
 }
 
+/// REQ RTE-7
+#[test]
+fn each_strategy_prefers_its_own_replica() {
+    let chosen = |balance| {
+        let mut all = replicas(3);
+        all.configure(replicas(0), balance, BreakerOptions::default());
+        all.set_foreign(
+            [(5, 1), (1, 2), (9, 3)].map(|(calls, seconds)| (calls, Duration::from_secs(seconds))),
+        );
+        for (index, percent) in [80, 60, 20].into_iter().enumerate() {
+            all.tell(index, Gauges { calls: Some(0), memory_percent: Some(percent) }, NOW);
+        }
+        take(&mut all, 100, None).replica()
+    };
+    assert_eq!(Balance::ALL.map(chosen), [0, 1, 2]);
+}
+
+#[test]
+fn a_whole_answer_that_takes_long_is_no_queue_and_keeps_its_index_taken() {
+    let mut replicas = replicas(1);
+    let mut seat = take(&mut replicas, 500, None);
+    replicas.lose_sight(&mut seat, NOW);
+    assert_eq!(
+        [0, 30].map(|seconds| replicas.occupancy(NOW + Duration::from_secs(seconds)).waits[0].as_millis()),
+        [500, 0]
+    );
+    replicas.remove(0);
+    assert_eq!(replicas.push(BreakerOptions::default(), NOW), 1);
+    replicas.end(seat);
+    assert_eq!(replicas.push(BreakerOptions::default(), NOW), 0);
+}
+
 fn take(replicas: &mut Replicas, input: u64, session: Option<u64>) -> Seat {
     replicas.take(Tokens(input), session, |_| true, NOW, 0).unwrap()
 }
@@ -65,6 +97,8 @@ fn replicas(count: usize) -> Replicas {
         call_ms: 1_000,
     };
     let mut replicas = Replicas::new(speed, Duration::from_millis(750), 16);
-    (0..count).for_each(|_| replicas.push(BreakerOptions::default(), NOW));
+    for _ in 0..count {
+        replicas.push(BreakerOptions::default(), NOW);
+    }
     replicas
 }

@@ -118,7 +118,9 @@ impl Order {
         at >= self.end().plus(RETURN)
     }
 
-    fn end(&self) -> WallMs {
+    /// When calls begin to return.
+    #[must_use]
+    pub fn end(&self) -> WallMs {
         self.until.min(self.from.plus(Self::LONGEST))
     }
 }

@@ -162,7 +162,11 @@ impl<'a> World<'a> {
 
     pub(super) fn tick_region(&mut self, region: usize) {
         if !self.fault.is_lost(region) {
-            for seat in self.regions[region].replicas.tick(self.now, self.rng.u64(..)) {
+            self.regions[region].replicas.tick(self.now, self.rng.u64(..));
+            for replica in 0..self.planet.replicas[region] {
+                let Some(seat) = self.regions[region].replicas.probe(replica, Tokens(1), self.now) else {
+                    continue;
+                };
                 self.enqueue(region, Job { flight: None, call: &PROBE, seat, arrived: self.now });
             }
         }

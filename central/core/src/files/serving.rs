@@ -1,0 +1,151 @@
+//! What files say of regions: a tenant's residency, and how a model's servers are used and placed.
+
+use std::collections::BTreeMap;
+
+use base::Name;
+use serde_json::json;
+use settings::{Fields, Value, dollars, flag, positive, text, whole, word};
+use wire::catalog::{Balance, Measured, PLACED, Residency, Resources, Serving, Steering, UNKNOWN_COUNTRY};
+
+pub(super) fn steering(fields: &mut Fields<'_, '_>) -> Option<Steering> {
+    let residency = regions(fields, "residency");
+    let second_worth = fields.optional("second_worth", dollars);
+    let rules = fields.mappings("callers", |rule| {
+        let (from, residency) = (rule.list("from", country), rule.list("residency", word));
+        let both = from?.zip(residency?);
+        if both.is_none() {
+            rule.missing(
+                "from",
+                "a rule needs `from`, its countries, and `residency`, their regions ([] refuses them)",
+            );
+        }
+        both
+    });
+    let mut countries = BTreeMap::new();
+    for (from, regions) in rules? {
+        let residency = Residency::from_iter(regions);
+        if let Some(twice) =
+            from.iter().find(|country| countries.insert((*country).clone(), residency.clone()).is_some())
+        {
+            fields.at_fault("callers", format!("{twice} is named twice; keep one"));
+        }
+    }
+    Some(Steering { residency: residency?, countries, second_worth: second_worth? })
+}
+
+fn regions(fields: &mut Fields<'_, '_>, name: &'static str) -> Option<Residency> {
+    let regions = fields.list(name, word)?;
+    if regions.as_ref().is_some_and(Vec::is_empty) {
+        fields.at_fault(name, "an empty list allows no region; leave it out to allow all");
+    }
+    Some(regions.map(Residency::from_iter).unwrap_or_default())
+}
+
+fn country(value: &Value) -> Result<String, String> {
+    match text(value)? {
+        code if code == UNKNOWN_COUNTRY
+            || (code.len() == 2 && code.bytes().all(|byte| byte.is_ascii_uppercase())) =>
+        {
+            Ok(code)
+        }
+        other => Err(format!(
+            "{other:?} is no country; write two capital letters (ISO 3166-1), or {UNKNOWN_COUNTRY}"
+        )),
+    }
+}
+
+pub(super) fn callers_form(steering: &Steering) -> Option<Vec<serde_json::Value>> {
+    let mut rules: BTreeMap<_, Vec<_>> = BTreeMap::new();
+    steering
+        .countries
+        .iter()
+        .for_each(|(country, residency)| rules.entry(residency).or_default().push(country));
+    (!rules.is_empty()).then(|| {
+        rules.iter().map(|(residency, from)| json!({ "from": from, "residency": residency })).collect()
+    })
+}
+
+pub(super) fn read(fields: &mut Fields<'_, '_>) -> Option<Serving> {
+    let usual = Serving::default();
+    let (speed, placement) = (fields.mapping("speed", speed), fields.mapping("placement", resources));
+    let balance = fields.or("balance", balance, usual.balance);
+    let slow_ms = fields.or("slow_ms", positive, usual.slow_ms);
+    let (hedge, probe) = (fields.or("hedge", flag, usual.hedge), fields.or("probe", flag, usual.probe));
+    let latch_after_s = fields.optional("latch_after_s", positive);
+    let (metrics_path, metrics_port) =
+        (fields.optional("metrics_path", path), fields.optional("metrics_port", whole));
+    if matches!((&speed, &placement), (Some(None), Some(Some(_)))) {
+        fields.missing("speed", "is required with `placement`: it tells how much a replica serves");
+    }
+    if matches!((&metrics_path, metrics_port), (Some(None), Some(Some(_)))) {
+        fields.missing("metrics_path", "is required with `metrics_port`");
+    }
+    Some(Serving {
+        speed: speed?,
+        balance: balance?,
+        slow_ms: slow_ms?,
+        hedge: hedge?,
+        probe: probe?,
+        latch_after_s: latch_after_s?,
+        metrics_path: metrics_path?,
+        metrics_port: metrics_port?,
+        placement: placement?,
+    })
+}
+
+pub(super) fn form(serving: &Serving) -> Option<serde_json::Value> {
+    let mut form = (*serving != Serving::default()).then(|| json!(serving))?;
+    *form.get_mut("balance")? = serving.balance.as_str().into();
+    Some(form)
+}
+
+fn speed(fields: &mut Fields<'_, '_>) -> Option<Measured> {
+    let [first_token, prefill, decode, slots] =
+        ["first_token_ms", "prefill_tokens_per_s", "decode_tokens_per_s", "slots"]
+            .map(|name| fields.required(name, positive));
+    let (input, output) =
+        (fields.or("input_tokens", positive, 1_000), fields.or("output_tokens", whole, 200));
+    Some(Measured {
+        first_token_ms: first_token?,
+        prefill_tokens_per_s: prefill?,
+        decode_tokens_per_s: decode?,
+        slots: slots?,
+        input_tokens: input?,
+        output_tokens: output?,
+    })
+}
+
+fn resources(fields: &mut Fields<'_, '_>) -> Option<Resources> {
+    let (weights_gb, cache_gb) = (fields.required("weights_gb", positive), fields.or("cache_gb", whole, 0));
+    let (load_s, critical) = (fields.or("load_s", positive, 60), fields.or("critical", flag, false));
+    let (regions, version) = (regions(fields, "regions"), fields.or("version", word, "v1".parse().ok()?));
+    if load_s.is_some_and(|seconds| seconds > 1_800) {
+        fields.at_fault("load_s", "must be at most 1800: replicas are placed for an hour");
+    }
+    Some(Resources {
+        weights_gb: weights_gb?,
+        cache_gb: cache_gb?,
+        load_s: load_s?,
+        critical: critical?,
+        regions: regions?,
+        version: version?,
+    })
+}
+
+fn balance(value: &Value) -> Result<Balance, String> {
+    let given = text(value)?;
+    let known = Balance::ALL.into_iter().find(|balance| balance.as_str() == given);
+    known.ok_or_else(|| {
+        format!("{given:?} is no way to balance; known are {}", Balance::ALL.map(Balance::as_str).join(", "))
+    })
+}
+
+fn path(value: &Value) -> Result<String, String> {
+    let is_path = |path: &String| path.starts_with('/') && path.bytes().all(|byte| byte.is_ascii_graphic());
+    Some(text(value)?).filter(is_path).ok_or_else(|| "must be a path, such as /metrics".to_owned())
+}
+
+pub(super) fn replica_name(value: &Value) -> Result<Name, String> {
+    let name = Some(word::<Name>(value)?).filter(|name| !name.as_str().starts_with(PLACED));
+    name.ok_or_else(|| format!("only replicas that placement starts are called {PLACED}…; take another name"))
+}

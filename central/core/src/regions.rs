@@ -1,0 +1,277 @@
+//! What central agrees on about regions: the leader's plan, operators' orders and latches, and where replicas are to run.
+//!
+//! Solving is `scheduler`'s, on the leader alone; entries hold its results. A result names what it was made from, so that one of a
+//! former leader replaces nothing newer.
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::sync::Arc;
+use std::time::Duration;
+
+use base::{ModelName, Name, RegionName, Stamp, WallMs};
+use scheduler::{Orders, Plan};
+use serde::{Deserialize, Serialize};
+use wire::catalog::Catalog;
+use wire::regions::{Latch, Legend, Notice, OrderKind, Site, SiteName, Sites, Table};
+
+/// The state.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Regions {
+    /// Of its last change.
+    pub stamp: Stamp,
+    /// When that was.
+    pub at: WallMs,
+    /// What numbers stand for.
+    pub legend: Legend,
+    /// Weights and verdicts.
+    pub plan: Arc<Plan>,
+    /// Drains and shifts.
+    pub orders: Orders,
+    /// What waits for a human.
+    pub latches: BTreeSet<Latch>,
+    returns: BTreeMap<Site, Stamp>,
+    /// Where replicas are to run.
+    pub placement: Placement,
+}
+
+/// Where replicas are to run.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Placement {
+    /// Rises with each change of the goals.
+    pub revision: u64,
+    /// Whether the leader applies what is worthwhile.
+    pub auto: bool,
+    /// What drivers work towards now.
+    pub goals: BTreeMap<RegionName, Goal>,
+    /// Those that the last rollout is for.
+    pub regions: BTreeSet<RegionName>,
+    /// What follows, each wave when the goals are met.
+    pub waves: VecDeque<Vec<Move>>,
+}
+
+/// What one region is to run.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Goal {
+    /// The edge whose driver does it.
+    pub edge: Name,
+    /// Of each model that has any.
+    pub replicas: BTreeMap<ModelName, u16>,
+}
+
+/// One replica more or less.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Move {
+    /// Whether it starts, rather than stops.
+    pub starts: bool,
+    /// Of which model.
+    pub model: ModelName,
+    /// Where.
+    pub region: RegionName,
+}
+
+/// A way from what runs to a placement.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Rollout {
+    /// The [`Placement::revision`] that it was made at.
+    pub base: u64,
+    /// What ran then, in the regions that it is for.
+    pub from: BTreeMap<RegionName, Goal>,
+    /// In order.
+    pub waves: Vec<Vec<Move>>,
+}
+
+/// What may be asked. It grows at its end only.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Steer {
+    /// The plan that follows the state of a stamp.
+    Plan(Stamp, Arc<Plan>),
+    /// Keep calls from a site.
+    Order {
+        /// Which.
+        site: SiteName,
+        /// How they leave.
+        kind: OrderKind,
+        /// For how long; an hour unless said.
+        span: Option<Duration>,
+        /// Even if some then have nowhere to go.
+        force: bool,
+    },
+    /// End a site's order and latches, or only the latches of one model there.
+    Return(SiteName, Option<ModelName>),
+    /// Keep calls away until a return.
+    Latch(Latch),
+    /// Begin a rollout, in place of one under way.
+    Place(Rollout),
+    /// The goals of this revision are met.
+    NextWave(u64),
+    /// Turn automatic placement on or off.
+    Auto(bool),
+}
+
+impl Regions {
+    /// The plan for the edges of a region.
+    #[must_use]
+    pub fn table(&self, region: &RegionName) -> Table {
+        let rows = self
+            .legend
+            .region(region)
+            .and_then(|site| self.plan.rows.get(&site))
+            .cloned()
+            .unwrap_or_default();
+        Table {
+            stamp: self.stamp,
+            at: self.at,
+            rows,
+            down: self.plan.down,
+            orders: self.orders.in_force(self.at),
+        }
+    }
+
+    /// What an edge gets with its plan.
+    #[must_use]
+    pub fn notice(&self, edge: &Name, region: &RegionName) -> Notice {
+        let goal = self.placement.goals.get(region).filter(|goal| goal.edge == *edge);
+        Notice {
+            legend: self.legend.clone(),
+            latches: self.latches.clone(),
+            returns: self.returns.clone(),
+            wanted: goal.map(|goal| goal.replicas.clone()).unwrap_or_default(),
+        }
+    }
+
+    /// Some calls, in words, for which `site` is the last place that is neither down nor ordered away.
+    fn stranded(&self, catalog: &Catalog, site: Site, at: WallMs) -> Option<String> {
+        let ordered: Sites = self
+            .orders
+            .in_force(at)
+            .iter()
+            .filter(|(_, order)| at < order.end())
+            .map(|(site, _)| *site)
+            .collect();
+        let residencies = catalog.residencies();
+        let (model, residency) = catalog
+            .models
+            .values()
+            .flat_map(|model| residencies.iter().map(move |residency| (model, residency)))
+            .find(|(model, residency)| {
+                let regions = model
+                    .replicas
+                    .iter()
+                    .filter(|replica| residency.allows(&replica.region))
+                    .filter_map(|replica| self.legend.region(&replica.region));
+                let provider = model
+                    .provider
+                    .as_ref()
+                    .and_then(|name| catalog.providers.get(name))
+                    .filter(|provider| residency.allows(&provider.region));
+                regions
+                    .chain(provider.and_then(|provider| self.legend.provider(&provider.name)))
+                    .collect::<Sites>()
+                    - ordered
+                    - self.plan.down
+                    == Sites::only(site)
+            })?;
+        let bound =
+            residency.regions().map(|_| format!(" that are bound to {residency}")).unwrap_or_default();
+        Some(format!("calls for {}{bound}", model.name))
+    }
+
+    fn site(&self, name: &SiteName) -> Result<Site, String> {
+        self.legend.site(name).ok_or_else(|| {
+            let known: Vec<_> = self.legend.sites().map(|(name, _)| name.to_string()).collect();
+            format!("there is no {name}; known are {}", known.join(", "))
+        })
+    }
+
+    pub(crate) fn renumber(&mut self, legend: Legend, catalog: &Catalog, at: WallMs, stamp: Stamp) {
+        self.orders.retain(|site| legend.name(site).is_some());
+        self.latches.retain(|latch| is_served(catalog, latch));
+        (self.legend, self.at, self.stamp) = (legend, at, stamp);
+    }
+
+    pub(crate) fn steer(
+        &mut self,
+        steer: &Steer,
+        catalog: &Catalog,
+        at: WallMs,
+        stamp: Stamp,
+    ) -> Result<(), String> {
+        match steer {
+            Steer::Plan(base, _) if *base != self.stamp => return Err("another change came first".to_owned()),
+            Steer::Plan(_, plan) => self.plan = Arc::clone(plan),
+            Steer::Order { site: name, kind, span, force } => {
+                let site = self.site(name)?;
+                if let Some(calls) = self.stranded(catalog, site, at).filter(|_| !force) {
+                    return Err(format!(
+                        "without {name}, {calls} would have nowhere to go; nothing was changed (--force does it all the same)"
+                    ));
+                }
+                self.orders.give(site, *kind, *span, at).map_err(|long| long.to_string())?;
+            }
+            Steer::Return(name, Some(model))
+                if !self.latches.iter().any(|latch| (&latch.site, &latch.model) == (name, model)) =>
+            {
+                return Err(format!("nothing of {model} is latched at {name}"));
+            }
+            Steer::Latch(latch) if !is_served(catalog, latch) => return Err(format!("there is no {latch}")),
+            Steer::Return(name, model) => {
+                let site = self.site(name)?;
+                self.latches.retain(|latch| {
+                    latch.site != *name || model.as_ref().is_some_and(|model| *model != latch.model)
+                });
+                self.returns.insert(site, stamp);
+                if model.is_none() {
+                    self.orders.lift(site, at);
+                }
+            }
+            Steer::Latch(latch) => drop(self.latches.insert(latch.clone())),
+            Steer::Place(Rollout { base, .. }) | Steer::NextWave(base)
+                if *base != self.placement.revision =>
+            {
+                return Err("the placement has changed since this was planned; plan again".to_owned());
+            }
+            Steer::Place(rollout) => {
+                let is_placed =
+                    |model| catalog.models.get(model).is_some_and(|model| model.serving.placement.is_some());
+                if let Some(Move { model, region, .. }) = rollout
+                    .waves
+                    .iter()
+                    .flatten()
+                    .find(|one| !is_placed(&one.model) || !rollout.from.contains_key(&one.region))
+                {
+                    return Err(format!("{model} is not placed, or {region} has no driver; plan again"));
+                }
+                self.placement.goals.extend(rollout.from.clone());
+                self.placement.regions = rollout.from.keys().cloned().collect();
+                self.placement.waves = rollout.waves.clone().into();
+                self.placement.advance();
+            }
+            Steer::NextWave(_) => self.placement.advance(),
+            Steer::Auto(auto) => self.placement.auto = *auto,
+        }
+        (self.at, self.stamp) = (at, stamp);
+        Ok(())
+    }
+}
+
+impl Placement {
+    fn advance(&mut self) {
+        self.revision += 1;
+        for Move { starts, model, region } in self.waves.pop_front().unwrap_or_default() {
+            let Some(goal) = self.goals.get_mut(&region) else { continue };
+            let count = goal.replicas.entry(model).or_default();
+            *count = count.saturating_add_signed(if starts { 1 } else { -1 });
+            goal.replicas.retain(|_, count| *count > 0);
+        }
+    }
+}
+
+/// Whether `catalog` has what a latch names.
+#[must_use]
+pub fn is_served(catalog: &Catalog, latch: &Latch) -> bool {
+    catalog.models.get(&latch.model).is_some_and(|model| match &latch.site {
+        SiteName::Provider(provider) => model.provider.as_ref() == Some(provider) && latch.replica.is_none(),
+        SiteName::Region(region) => model.replicas.iter().any(|replica| {
+            replica.region == *region && latch.replica.as_ref().is_none_or(|name| *name == replica.name)
+        }),
+    })
+}

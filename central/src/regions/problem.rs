@@ -1,0 +1,178 @@
+//! The mesh as a problem of placement: the GPUs that edges tell, what runs on them, and the demand of the coming hour (PLC-3, PLC-5).
+//!
+//! A region that is down or ordered away is no part of it: others take its demand, and what it runs is left for its return.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use base::{Mono, Name, RegionName, WallMs};
+use central_core::regions::{Goal, Regions as Agreed};
+use scheduler::Demand;
+use scheduler::placement::{HORIZON, Model, Problem, Region};
+use upstream::Speed;
+use wire::catalog::Catalog;
+use wire::regions::{ClassId, Fleet, PoolId, Site, Sites, Stage};
+
+use super::survey::Survey;
+
+/// A GPU is worth having where it spares as many microseconds to all the work it can do: a tenth of its capacity, 100 ms nearer.
+const GPU_US: u64 = 10_000;
+/// Calls that come at all count as this part of a replica's capacity at least, so that a model is never left without one.
+const LEAST: u32 = 10;
+
+impl Survey {
+    /// Each region's fleet, and the edge that has it: the one that had it before, should there be several.
+    pub(super) fn fleets(&self, agreed: &Agreed) -> BTreeMap<&RegionName, (&Name, &Fleet)> {
+        let mut fleets = BTreeMap::new();
+        for (edge, heard) in &self.edges {
+            let had_it = agreed.placement.goals.get(&heard.region).is_some_and(|goal| goal.edge == *edge);
+            if let Some(fleet) =
+                heard.digest.fleet.as_ref().filter(|_| had_it || !fleets.contains_key(&heard.region))
+            {
+                fleets.insert(&heard.region, (edge, fleet));
+            }
+        }
+        fleets
+    }
+
+    /// The problem, and what runs in its regions.
+    pub(super) fn problem(
+        &self,
+        catalog: &Catalog,
+        agreed: &Agreed,
+        now: Mono,
+        at: WallMs,
+    ) -> (Problem, BTreeMap<RegionName, Goal>) {
+        let orders = agreed.orders.in_force(at);
+        let is_open = |site: &Site| {
+            !agreed.plan.down.contains(*site) && orders.get(site).is_none_or(|order| at >= order.end())
+        };
+        let fleets: Vec<_> = self
+            .fleets(agreed)
+            .into_iter()
+            .filter_map(|(name, (edge, fleet))| {
+                Some((agreed.legend.region(name).filter(is_open)?, name, edge, fleet))
+            })
+            .collect();
+        let mut from: BTreeMap<_, _> = fleets
+            .iter()
+            .map(|(_, name, edge, _)| {
+                ((*name).clone(), Goal { edge: (*edge).clone(), replicas: BTreeMap::new() })
+            })
+            .collect();
+        let (mut conditions, mut models) = (self.conditions(now), Vec::new());
+        for (name, pool) in agreed.legend.pools() {
+            let Some((needs, speed)) = catalog
+                .models
+                .get(name)
+                .and_then(|model| model.serving.placement.as_ref().zip(model.serving.speed))
+            else {
+                continue;
+            };
+            let allowed: Sites = fleets
+                .iter()
+                .filter(|(_, region, ..)| needs.regions.allows(*region))
+                .map(|(site, ..)| *site)
+                .collect();
+            let mut model = Model {
+                pool,
+                weights_gb: needs.weights_gb,
+                cache_gb: needs.cache_gb,
+                peak: Speed::peak(speed),
+                load_time: Duration::from_secs(needs.load_s.into()),
+                critical: needs.critical,
+                ..Model::default()
+            };
+            for (site, region, _, fleet) in &fleets {
+                // One that replaces another version is no more than the goal has.
+                let most = agreed
+                    .placement
+                    .goals
+                    .get(*region)
+                    .and_then(|goal| goal.replicas.get(name))
+                    .copied()
+                    .unwrap_or(0);
+                for placed in fleet
+                    .replicas
+                    .iter()
+                    .filter(|one| one.model == *name && one.stage != Stage::Draining)
+                    .take(most.into())
+                {
+                    model.running.entry(*site).or_default().push(if allowed.contains(*site) {
+                        at.since(placed.since)
+                    } else {
+                        Duration::MAX
+                    });
+                    from.entry((*region).clone())
+                        .and_modify(|goal| *goal.replicas.entry(name.clone()).or_default() += 1);
+                }
+            }
+            let seen = conditions.pools.remove(&pool).unwrap_or_default().demands;
+            model.demands = self.demands(&model, self.rates(pool, &seen, model.load_time, at), allowed);
+            models.push(model);
+        }
+
+        (
+            Problem {
+                regions: fleets.iter().map(|(site, .., fleet)| priced(*site, fleet, &models)).collect(),
+                models,
+                rtts: conditions.rtts,
+            },
+            from,
+        )
+    }
+
+    /// What is asked now or foreseen, whichever is more.
+    fn rates(
+        &self,
+        pool: PoolId,
+        seen: &[Demand],
+        load_time: Duration,
+        at: WallMs,
+    ) -> BTreeMap<(Site, ClassId), u32> {
+        let mut rates: BTreeMap<_, _> =
+            seen.iter().map(|demand| ((demand.origin, demand.class), demand.rate)).collect();
+        for (of, forecast) in self
+            .forecasts
+            .iter()
+            .filter(|((_, class), _)| self.layout.classes.get(class).is_some_and(|(its, _)| *its == pool))
+        {
+            let rate = rates.entry(*of).or_default();
+            *rate = forecast.peak(at, HORIZON + load_time).max(*rate);
+        }
+        rates
+    }
+
+    fn demands(&self, model: &Model, rates: BTreeMap<(Site, ClassId), u32>, allowed: Sites) -> Vec<Demand> {
+        let least = model.peak.div_ceil(LEAST);
+        let demand = |(&(origin, class), &rate): (&(Site, ClassId), &u32)| {
+            let of_class = rates
+                .iter()
+                .filter(|((_, other), _)| *other == class)
+                .fold(0u32, |sum, (_, rate)| sum.saturating_add(*rate));
+            let rate = rate.saturating_mul(least.div_ceil(of_class.max(1)));
+            Some(Demand { origin, class, allowed: self.layout.classes.get(&class)?.1 & allowed, rate })
+                .filter(|_| rate > 0)
+        };
+        let mut demands: Vec<_> = rates.iter().filter_map(demand).collect();
+        if demands.iter().all(|demand| demand.allowed.is_empty()) {
+            demands.extend(model.running.keys().copied().chain(allowed.iter()).next().map(|origin| Demand {
+                origin,
+                class: ClassId::default(),
+                allowed,
+                rate: least,
+            }));
+        }
+        demands
+    }
+}
+
+fn priced(site: Site, fleet: &Fleet, models: &[Model]) -> Region {
+    let region =
+        Region { site, nodes: fleet.nodes.clone(), gpu_gb: fleet.gpu_gb, gpu_cost: 0, fetch_cost: 0 };
+    let work = models
+        .iter()
+        .filter_map(|model| Some(u64::from(model.peak) * GPU_US / u64::from(model.gpus(&region)?)))
+        .min();
+    Region { gpu_cost: work.unwrap_or(0) * u64::from(fleet.cost_percent) / 100, ..region }
+}

@@ -1,0 +1,144 @@
+//! The table `[placement]`: a region's GPUs, and what starts and stops model servers on them.
+//!
+//! Commands stand here and not in the mesh's configuration, so that whoever may change models cannot run programs on edges.
+
+use std::path::PathBuf;
+
+use base::template;
+use egress::Origin;
+use settings::{Fields, Value, path, positive, text};
+
+/// What templates may name.
+pub(crate) const PLACEHOLDERS: [&str; 8] =
+    ["model", "version", "replica", "region", "node", "gpus", "gpu_count", "port"];
+
+/// A region's pool.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Placement {
+    /// Each machine's name and its GPUs.
+    pub nodes: Vec<(String, u8)>,
+    /// Memory of each GPU, in GB.
+    pub gpu_gb: u32,
+    /// What a GPU costs here, in percent of the usual.
+    pub cost_percent: u16,
+    /// Replicas get the lowest port from here on that no other has.
+    pub first_port: u16,
+    /// What carries a placement out.
+    pub driver: Driver,
+}
+
+/// What starts and stops replicas (PLC-4).
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Driver {
+    /// Programs on this machine.
+    Process {
+        /// Starts a server, and ends without waiting for that to end.
+        start: Vec<String>,
+        /// Stops it; succeeds also when it does not run.
+        stop: Vec<String>,
+        /// Root of its API.
+        url: String,
+    },
+    /// Deployments of a cluster.
+    Kubernetes(Cluster),
+    /// Somebody else's service.
+    Webhook(Api),
+}
+
+/// Where replicas are pods.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Cluster {
+    /// Its API server.
+    pub api: Api,
+    /// Of the Deployments.
+    pub namespace: String,
+    /// Template of a Deployment's name.
+    pub deployment: String,
+    /// Where pods serve.
+    pub port: u16,
+}
+
+/// A service that speaks JSON over HTTP.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Api {
+    /// Its root.
+    pub url: Origin,
+    /// File of a bearer token; read for each request, since such tokens are rotated.
+    pub token_file: Option<PathBuf>,
+    /// PEM file of authorities to trust beside the public ones.
+    pub authorities: Option<PathBuf>,
+}
+
+pub(super) fn read(fields: &mut Fields<'_, '_>) -> Option<Placement> {
+    let nodes =
+        fields.mappings("nodes", |node| node.required("name", text).zip(node.required("gpus", positive)));
+    if nodes.as_ref().is_some_and(Vec::is_empty) {
+        fields.missing("nodes", r#"is required, such as [{ name = "gpu-1", gpus = 8 }]"#);
+    }
+    let (gpu_gb, cost_percent) =
+        (fields.required("gpu_gb", positive), fields.or("cost_percent", positive, 100));
+    let first_port = fields.or("first_port", positive, 18_000);
+    let drivers = [
+        fields.mapping("process", process),
+        fields.mapping("kubernetes", kubernetes),
+        fields.mapping("webhook", webhook),
+    ];
+    let given: Vec<_> = drivers.into_iter().collect::<Option<Vec<_>>>()?.into_iter().flatten().collect();
+    let Ok([driver]) = <[_; 1]>::try_from(given) else {
+        fields.missing(
+            "process",
+            "give one of [placement.process], [placement.kubernetes] and [placement.webhook]",
+        );
+        return None;
+    };
+    Some(Placement {
+        nodes: nodes?,
+        gpu_gb: gpu_gb?,
+        cost_percent: cost_percent?,
+        first_port: first_port?,
+        driver,
+    })
+}
+
+fn process(fields: &mut Fields<'_, '_>) -> Option<Driver> {
+    let [start, stop] = ["start", "stop"].map(|name| {
+        let words = fields.list(name, templated)?.filter(|words| !words.is_empty());
+        if words.is_none() {
+            fields.missing(name, "is required: a program and its arguments, as a list");
+        }
+        words
+    });
+    let url = fields.or("url", templated, "http://127.0.0.1:{{port}}".to_owned());
+    Some(Driver::Process { start: start?, stop: stop?, url: url? })
+}
+
+fn kubernetes(fields: &mut Fields<'_, '_>) -> Option<Driver> {
+    let (api, port) = (api(fields), fields.required("port", positive));
+    let namespace = fields.or("namespace", text, "default".to_owned());
+    let named = |value: &Value| {
+        text(value).and_then(|name| template::check(&name, &["model", "version", "region"]).map(|()| name))
+    };
+    let deployment = fields.or("deployment", named, "{{model}}-{{version}}".to_owned());
+    Some(Driver::Kubernetes(Cluster {
+        api: api?,
+        namespace: namespace?,
+        deployment: deployment?,
+        port: port?,
+    }))
+}
+
+fn webhook(fields: &mut Fields<'_, '_>) -> Option<Driver> {
+    api(fields).map(Driver::Webhook)
+}
+
+fn api(fields: &mut Fields<'_, '_>) -> Option<Api> {
+    let url = fields.required("url", |value| text(value)?.parse::<Origin>().map_err(|bad| bad.to_string()));
+    let (token_file, authorities) =
+        (fields.optional("token_file", path), fields.optional("authorities", path));
+    Some(Api { url: url?, token_file: token_file?, authorities: authorities? })
+}
+
+fn templated(value: &Value) -> Result<String, String> {
+    let text = text(value)?;
+    template::check(&text, &PLACEHOLDERS).map(|()| text)
+}

@@ -1,0 +1,112 @@
+//! The placed replicas of a region, the GPUs they hold, and which is to start or to go next. Pure.
+//!
+//! None is retired before all that stay are listed. A new version comes one replica at a time, each before the one it replaces.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use base::{ModelName, Name};
+use serde::{Deserialize, Serialize};
+use wire::catalog::{Catalog, Model};
+use wire::regions::{Placed, Stage};
+
+use crate::config::placement::Placement;
+
+/// Oldest first.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub(super) struct Roster(Vec<Entry>);
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(super) struct Entry {
+    pub(super) placed: Placed,
+    pub(super) node: String,
+    pub(super) gpus: Vec<u8>,
+    pub(super) port: u16,
+    /// In a cluster: its pod, and whether its Deployment is to have one for it.
+    pub(super) pod: Option<String>,
+    pub(super) is_scaled: bool,
+}
+
+impl Roster {
+    pub(super) fn entries(&self) -> impl Iterator<Item = &Entry> {
+        self.0.iter()
+    }
+
+    pub(super) fn get(&mut self, name: &Name) -> Option<&mut Entry> {
+        self.0.iter_mut().find(|entry| entry.placed.name == *name)
+    }
+
+    pub(super) fn remove(&mut self, name: &Name) {
+        self.0.retain(|entry| entry.placed.name != *name);
+    }
+
+    /// All, after a restart. Nobody knows how far a start came, so it is undone.
+    pub(super) fn resume(&mut self) -> Vec<Entry> {
+        for entry in self.0.iter_mut().filter(|entry| entry.placed.stage == Stage::Starting) {
+            entry.placed.stage = Stage::Draining;
+        }
+        self.0.clone()
+    }
+
+    pub(super) fn is_changing(&self, model: &ModelName) -> bool {
+        self.entries().any(|entry| entry.placed.model == *model && entry.placed.stage != Stage::Ready)
+    }
+
+    /// Gives a replica GPUs on the node that it fills best, and a port; `None` without room.
+    pub(super) fn add(&mut self, placed: Placed, gpus: u8, pool: &Placement) -> Option<Entry> {
+        let free = |node: &String, all: u8| -> Vec<_> {
+            (0..all)
+                .filter(|gpu| !self.entries().any(|entry| entry.node == *node && entry.gpus.contains(gpu)))
+                .collect()
+        };
+        let fitting = pool
+            .nodes
+            .iter()
+            .map(|(node, all)| (node, free(node, *all)))
+            .filter(|(_, free)| free.len() >= gpus.into());
+        let (node, mut free) = fitting.min_by_key(|(_, free)| free.len())?;
+        free.truncate(gpus.into());
+        let port =
+            (pool.first_port..=u16::MAX).find(|port| self.entries().all(|entry| entry.port != *port))?;
+        self.0.push(Entry { placed, node: node.clone(), gpus: free, port, pod: None, is_scaled: false });
+        self.0.last().cloned()
+    }
+
+    /// Retires one replica of each model that has too many, and names those that need one more.
+    pub(super) fn reconcile<'a>(
+        &mut self,
+        catalog: &'a Catalog,
+        wanted: &BTreeMap<ModelName, u16>,
+    ) -> Vec<&'a Model> {
+        let names: BTreeSet<_> =
+            self.entries().map(|entry| &entry.placed.model).chain(wanted.keys()).cloned().collect();
+        let mut lacking = Vec::new();
+        for name in names {
+            let (model, is_changing) = (catalog.models.get(&name), self.is_changing(&name));
+            let version =
+                model.and_then(|model| model.serving.placement.as_ref()).map(|needs| &needs.version);
+            let wanted = usize::from(version.and_then(|_| wanted.get(&name)).copied().unwrap_or(0));
+            let mut live: Vec<_> = self
+                .0
+                .iter_mut()
+                .map(|entry| &mut entry.placed)
+                .filter(|one| one.model == name && one.stage != Stage::Draining)
+                .collect();
+            let is_current = |one: &Placed| Some(&one.version) == version;
+            let is_listed = |one: &Placed| {
+                model.is_some_and(|model| model.replicas.iter().any(|replica| replica.name == one.name))
+            };
+            if live.len() < wanted
+                || (live.len() == wanted && !is_changing && !live.iter().all(|one| is_current(one)))
+            {
+                lacking.extend(model);
+            } else if live.len() > wanted
+                && (wanted == 0 || live.iter().all(|one| is_listed(one)))
+                && let Some(one) =
+                    live.iter_mut().filter(|one| one.stage == Stage::Ready).min_by_key(|one| is_current(one))
+            {
+                one.stage = Stage::Draining;
+            }
+        }
+        lacking
+    }
+}

@@ -1,0 +1,107 @@
+//! What a model server says of its own load: on its page of Prometheus metrics, or in an ORCA header of an answer.
+//!
+//! The names are those in the metrics references of vLLM, `SGLang`, llama.cpp and Triton. Nonsense counts as not said.
+
+const CALLS: [&str; 7] = [
+    "num_requests_running",
+    "num_requests_waiting",
+    "num_running_reqs",
+    "num_queue_reqs",
+    "requests_processing",
+    "requests_deferred",
+    "nv_inference_pending_request_count",
+];
+const MEMORY: [&str; 6] = [
+    "kv_cache_usage_perc",
+    "gpu_cache_usage_perc",
+    "token_usage",
+    "kv_cache_usage_ratio",
+    "kv_cache_utilization",
+    "mem_utilization",
+];
+
+/// A server's word on its load.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Gauges {
+    /// Calls that run or wait there, whoever sent them.
+    pub calls: Option<u32>,
+    /// Percent in use of its KV cache, or else of its GPUs' memory.
+    pub memory_percent: Option<u8>,
+}
+
+impl Gauges {
+    /// From a page in Prometheus's text format. Of Triton's models only `model` counts.
+    #[must_use]
+    pub fn of_page(page: &str, model: &str) -> Self {
+        Self::of(page.lines().filter_map(|line| {
+            let (name, rest) = line.split_once(['{', ' '])?;
+            let (labels, value) = rest.rsplit_once('}').unwrap_or(("", rest));
+            let named = labels.split(',').find_map(|label| label.strip_prefix("model="));
+            named
+                .is_none_or(|named| named.trim_matches('"') == model)
+                .then_some((name, value.split_whitespace().next()?))
+        }))
+    }
+
+    /// From the header `endpoint-load-metrics`, in its format `TEXT` or `JSON`.
+    #[must_use]
+    pub fn of_orca(header: &str) -> Self {
+        let fields = header.split_once(' ').map_or("", |(_format, fields)| fields);
+        Self::of(fields.split([',', '{', '}']).filter_map(|field| field.rsplit_once(['=', ':'])))
+    }
+
+    #[expect(
+        clippy::cast_possible_truncation,
+        clippy::cast_sign_loss,
+        reason = "not negative, and meant to saturate"
+    )]
+    fn of<'a>(samples: impl Iterator<Item = (&'a str, &'a str)>) -> Self {
+        let (mut calls, mut cache, mut used, mut total) = (None, None, 0.0, 0.0);
+        for (name, value) in samples {
+            let Some(value) =
+                value.trim().parse::<f64>().ok().filter(|value| value.is_finite() && *value >= 0.0)
+            else {
+                continue;
+            };
+            match name.trim_matches([' ', '"']).rsplit([':', '.']).next().unwrap_or_default() {
+                name if CALLS.contains(&name) => *calls.get_or_insert(0.0) += value,
+                name if MEMORY.contains(&name) => cache = Some(value.max(cache.unwrap_or(0.0))),
+                "nv_gpu_memory_used_bytes" => used += value,
+                "nv_gpu_memory_total_bytes" => total += value,
+                _other => {}
+            }
+        }
+        let memory = cache.or_else(|| (total > 0.0).then(|| used / total));
+        Self {
+            calls: calls.map(|calls| calls as u32),
+            memory_percent: memory.map(|share| (share.min(1.0) * 100.0).round() as u8),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_server_is_understood_and_nonsense_is_not() {
+        let pages = [
+            "# TYPE vllm:num_requests_running gauge\nvllm:num_requests_running{model_name=\"a b\"} 3.0\nvllm:num_requests_waiting{engine=\"0\"} 2\nvllm:kv_cache_usage_perc{engine=\"0\"} 0.25",
+            "llamacpp:requests_processing 4 1700000000\nllamacpp:requests_deferred 1\nllamacpp:kv_cache_usage_ratio 0.25",
+            "nv_inference_pending_request_count{model=\"m\",version=\"1\"} 5\nnv_inference_pending_request_count{model=\"other\"} 9\nnv_gpu_memory_used_bytes{gpu_uuid=\"x\"} 1e9\nnv_gpu_memory_total_bytes{gpu_uuid=\"x\"} 4e9",
+        ];
+        let headers = [
+            "TEXT named_metrics.kv_cache_usage_perc=0.25, named_metrics.num_requests_waiting=5",
+            r#"JSON {"mem_utilization": 0.25, "named_metrics": {"num_requests_waiting": 5.0}}"#,
+        ];
+        for gauges in
+            pages.map(|page| Gauges::of_page(page, "m")).into_iter().chain(headers.map(Gauges::of_orca))
+        {
+            assert_eq!(gauges, Gauges { calls: Some(5), memory_percent: Some(25) });
+        }
+        assert_eq!(
+            Gauges::of_orca("TEXT mem_utilization=NaN, num_requests_waiting=-1, ="),
+            Gauges::default()
+        );
+    }
+}

@@ -1,0 +1,62 @@
+//! The datagram that every edge sends to every other four times a second. The latest wins, and none is sent again.
+
+use base::{ModelName, Name};
+use serde::{Deserialize, Serialize};
+
+use super::{Load, PoolId};
+
+/// One datagram. What does not fit into one is sent in several of the same sequence.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Beacon {
+    /// Rises with each round on a connection.
+    pub sequence: u64,
+    /// Its sender hears nothing of its receiver: the link is cut one way.
+    pub is_deaf: bool,
+    /// At most [`Beacon::SIGNALS`].
+    pub signals: Vec<Signal>,
+}
+
+impl Beacon {
+    /// So many fit into the smallest packet that QUIC allows (RFC 9000, section 14).
+    pub const SIGNALS: usize = 22;
+}
+
+/// What an edge says of its region's servers.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Signal {
+    /// To other regions: how busy a pool is.
+    Load(PoolId, Load),
+    /// Within the region: what this edge has at a replica that it uses, or still has calls at.
+    InFlight {
+        /// Its [`replica_key`].
+        replica: u64,
+        /// Calls.
+        calls: u32,
+        /// Microseconds that it takes to read their uncached input.
+        prefill_us: u32,
+    },
+}
+
+/// A replica's short name (FNV-1a).
+#[must_use]
+pub fn replica_key(model: &ModelName, replica: &Name) -> u64 {
+    let bytes = model.as_str().bytes().chain([0]).chain(replica.as_str().bytes());
+    bytes.fold(0xcbf2_9ce4_8422_2325, |hash, byte| (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_largest_beacon_fits_one_packet() {
+        let most = u32::MAX;
+        let load =
+            Load { sequence: u64::MAX, age_ms: most, replicas: most, calls: most, waits_ms: [most; 4] };
+        let signals = vec![Signal::Load(PoolId(u16::MAX), load); Beacon::SIGNALS];
+        assert!(
+            crate::codec::encode(&Beacon { sequence: u64::MAX, is_deaf: true, signals }).unwrap().len()
+                <= 1_100
+        );
+    }
+}

@@ -1,0 +1,189 @@
+//! Which number stands for which site, pool and class.
+//!
+//! What stays keeps its number, and a number that came free is given again as late as possible, so nodes whose legends
+//! differ for a moment do not mistake each other. What finds no number is served without a plan, nearest first.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
+use std::str::FromStr;
+
+use base::{IdError, ModelName, Name, RegionName};
+use serde::{Deserialize, Serialize};
+
+use super::{ClassId, PoolId, Site};
+use crate::catalog::{Catalog, Residency};
+
+/// A site as operators write it: `eu`, or `provider:acme`.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(try_from = "String", into = "String")]
+pub enum SiteName {
+    /// A region of the mesh.
+    Region(RegionName),
+    /// A provider.
+    Provider(Name),
+}
+
+impl fmt::Display for SiteName {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Region(region) => write!(f, "{region}"),
+            Self::Provider(provider) => write!(f, "provider:{provider}"),
+        }
+    }
+}
+
+impl FromStr for SiteName {
+    type Err = IdError;
+
+    fn from_str(text: &str) -> Result<Self, IdError> {
+        text.strip_prefix("provider:")
+            .map_or_else(|| text.parse().map(Self::Region), |name| name.parse().map(Self::Provider))
+    }
+}
+
+impl TryFrom<String> for SiteName {
+    type Error = IdError;
+
+    fn try_from(text: String) -> Result<Self, IdError> {
+        text.parse()
+    }
+}
+
+impl From<SiteName> for String {
+    fn from(name: SiteName) -> Self {
+        name.to_string()
+    }
+}
+
+/// The numbers in force.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Legend {
+    sites: Numbers<SiteName>,
+    pools: Numbers<ModelName>,
+    classes: Numbers<(PoolId, Residency)>,
+}
+
+impl Legend {
+    /// Numbers what `catalog` has, and the regions of `edges`.
+    pub fn renew<'a>(&mut self, catalog: &'a Catalog, edges: impl Iterator<Item = &'a RegionName>) {
+        let models = || {
+            catalog
+                .models
+                .values()
+                .filter(|model| !model.replicas.is_empty() || model.serving.placement.is_some())
+        };
+        let regions = edges.chain(models().flat_map(|model| &model.replicas).map(|replica| &replica.region));
+        let providers = catalog.providers.keys().cloned().map(SiteName::Provider);
+        self.sites.renew(regions.cloned().map(SiteName::Region).chain(providers).collect(), Site::COUNT);
+        self.pools.renew(models().map(|model| model.name.clone()).collect(), u16::MAX.into());
+
+        let bound = catalog.residencies();
+        let mut classes = BTreeSet::new();
+        for (model, pool) in models().filter_map(|model| Some((model, self.pool(&model.name)?))) {
+            let planned = bound.iter().filter(|_| model.serving.speed.is_some()).cloned();
+            classes.extend(planned.chain([Residency::default()]).map(|residency| (pool, residency)));
+        }
+        self.classes.renew(classes, u16::MAX.into());
+    }
+
+    /// A site's number.
+    #[must_use]
+    pub fn site(&self, name: &SiteName) -> Option<Site> {
+        Site::new((*self.sites.given.get(name)?).into())
+    }
+
+    /// A region's number.
+    #[must_use]
+    pub fn region(&self, name: &RegionName) -> Option<Site> {
+        self.site(&SiteName::Region(name.clone()))
+    }
+
+    /// A provider's number.
+    #[must_use]
+    pub fn provider(&self, name: &Name) -> Option<Site> {
+        self.site(&SiteName::Provider(name.clone()))
+    }
+
+    /// A site's name.
+    #[must_use]
+    pub fn name(&self, site: Site) -> Option<&SiteName> {
+        self.sites().find_map(|(name, other)| (other == site).then_some(name))
+    }
+
+    /// Every site, regions first.
+    pub fn sites(&self) -> impl Iterator<Item = (&SiteName, Site)> {
+        self.sites.given.iter().filter_map(|(name, number)| Some((name, Site::new((*number).into())?)))
+    }
+
+    /// Every region.
+    pub fn regions(&self) -> impl Iterator<Item = (&RegionName, Site)> {
+        self.sites().filter_map(|(name, site)| match name {
+            SiteName::Region(region) => Some((region, site)),
+            SiteName::Provider(_) => None,
+        })
+    }
+
+    /// The pool of a model that has replicas, or is to have some.
+    #[must_use]
+    pub fn pool(&self, model: &ModelName) -> Option<PoolId> {
+        self.pools.given.get(model).copied().map(PoolId)
+    }
+
+    /// Every pool.
+    pub fn pools(&self) -> impl Iterator<Item = (&ModelName, PoolId)> {
+        self.pools.given.iter().map(|(model, number)| (model, PoolId(*number)))
+    }
+
+    /// The class of a pool's calls with a residency; one that no plan has, if there is none.
+    #[must_use]
+    pub fn class(&self, pool: PoolId, residency: &Residency) -> ClassId {
+        ClassId(self.classes.given.get(&(pool, residency.clone())).copied().unwrap_or(u16::MAX))
+    }
+
+    /// The classes of a pool.
+    pub fn classes(&self, pool: PoolId) -> impl Iterator<Item = (&Residency, ClassId)> {
+        let from = self.classes.given.range((pool, Residency::default())..);
+        from.take_while(move |((of, _), _)| *of == pool)
+            .map(|((_, residency), number)| (residency, ClassId(*number)))
+    }
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+struct Numbers<K: Ord> {
+    given: BTreeMap<K, u16>,
+    next: u16,
+}
+
+impl<K: Ord> Default for Numbers<K> {
+    fn default() -> Self {
+        Self { given: BTreeMap::new(), next: 0 }
+    }
+}
+
+impl<K: Ord> Numbers<K> {
+    fn renew(&mut self, mut wanted: BTreeSet<K>, count: usize) {
+        let taken: BTreeSet<_> = self.given.values().copied().collect();
+        self.given.retain(|key, _| wanted.remove(key));
+        let ahead = (self.next..u16::MAX).take_while(|number| usize::from(*number) < count);
+        let free = ahead.chain(0..self.next).filter(|number| !taken.contains(number));
+        for (key, number) in wanted.into_iter().zip(free) {
+            self.given.insert(key, number);
+            self.next = number + 1;
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn numbers_stay_and_free_ones_are_given_last() {
+        let mut numbers = Numbers::default();
+        let mut renew = |keys: &str| {
+            numbers.renew(keys.chars().collect(), 3);
+            numbers.given.iter().map(|(key, number)| format!("{key}{number}")).collect::<String>()
+        };
+        assert_eq!(["bc", "c", "ac", "acde"].map(&mut renew), ["b0c1", "c1", "a2c1", "a2c1d0"]);
+    }
+}

@@ -1,0 +1,140 @@
+//! What is said on the stream that every edge keeps to every central node: a [`Digest`] up each second, a [`Bulletin`] down
+//! when there is news. So a new leader needs no time to learn, and any node can tell operators how regions are.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use base::{Epoch, ModelName, Name, Stamp};
+use serde::{Deserialize, Serialize};
+
+use super::{Delta, EdgeReport, Fleet, Legend, Load, PoolId, Site, SiteName, Sites, Table};
+
+/// What one edge sees.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Digest {
+    /// Its configuration.
+    pub epoch: Epoch,
+    /// Its plan.
+    pub plan: Stamp,
+    /// Round trips that QUIC measured, in microseconds; to a provider, that to the nearest relay.
+    pub rtts_us: BTreeMap<Site, u32>,
+    /// Regions of which no edge answers.
+    pub silent: Sites,
+    /// By pool.
+    pub pools: BTreeMap<PoolId, PoolDigest>,
+    /// Replicas of its region that it gives no calls.
+    pub outages: Vec<Outage>,
+    /// Its region's GPUs, if it has their driver.
+    pub fleet: Option<Fleet>,
+}
+
+/// What one edge sees of one pool.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PoolDigest {
+    /// Demand and outcomes.
+    pub report: EdgeReport,
+    /// Of its own region's replicas.
+    pub load: Option<Load>,
+    /// Percent of GPU memory in use at the fullest of those that tell it.
+    pub memory_percent: Option<u8>,
+    /// Sites that are not simply up.
+    pub doubts: BTreeMap<Site, Status>,
+}
+
+/// What an edge thinks of a site.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Status {
+    /// It gets all its calls.
+    Up,
+    /// It gets a quarter, and a probe every 200 ms until it has answered five in a row.
+    Suspect,
+    /// It gets none.
+    Down,
+    /// It gets a probe a second; five answers in a row bring it back, unless it flaps.
+    Probing,
+    /// It gets a tenth, and all within a minute; doubt sets it back to a quarter.
+    Ramping,
+    /// It gets none until a human says so (RES-7).
+    Latched,
+}
+
+impl Status {
+    /// As metrics and tables spell it.
+    #[must_use]
+    pub const fn as_str(self) -> &'static str {
+        match self {
+            Self::Up => "up",
+            Self::Suspect => "suspect",
+            Self::Down => "down",
+            Self::Probing => "probing",
+            Self::Ramping => "ramping",
+            Self::Latched => "latched",
+        }
+    }
+}
+
+/// A replica whose breaker is not closed.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct Outage {
+    /// Of which model.
+    pub model: ModelName,
+    /// Which.
+    pub replica: Name,
+    /// The rule that took it out; `None`: it failed for so long that it is to be latched.
+    pub why: Option<String>,
+}
+
+/// What gets no calls until an operator returns it (RES-7).
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct Latch {
+    /// Where.
+    pub site: SiteName,
+    /// Of which model.
+    pub model: ModelName,
+    /// `None`: all that serves it there.
+    pub replica: Option<Name>,
+}
+
+impl std::fmt::Display for Latch {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        if let Some(replica) = &self.replica {
+            write!(f, "replica {replica} of ")?;
+        }
+        write!(f, "{} at {}", self.model, self.site)
+    }
+}
+
+/// Central's news for one edge.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Bulletin {
+    /// `None`: as before on this stream.
+    pub notice: Option<Notice>,
+    /// The plan.
+    pub update: Update,
+    /// Milliseconds since the plan was made.
+    pub age_ms: u64,
+}
+
+/// The plan, given the one before it on the stream.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Update {
+    /// The first.
+    Whole(Table),
+    /// The next.
+    Delta(Delta),
+    /// A majority still stands by it.
+    Current,
+}
+
+/// What comes with the plan and seldom changes.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Notice {
+    /// What its numbers stand for.
+    pub legend: Legend,
+    /// What is latched.
+    pub latches: BTreeSet<Latch>,
+    /// When operators last returned each site: edges then forget that it flapped.
+    pub returns: BTreeMap<Site, Stamp>,
+    /// Replicas that this edge's driver is to run.
+    pub wanted: BTreeMap<ModelName, u16>,
+}

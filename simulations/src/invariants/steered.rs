@@ -1,0 +1,106 @@
+//! What a scenario expects of regions: that their loss is noticed in time, that calls go where they should, and that none fails or
+//! waits long for its first byte (PLC-6).
+
+use std::time::Duration;
+
+use base::Mono;
+
+use super::{Violation, violation};
+use crate::evidence::Evidence;
+use crate::figures::sustained_calls;
+use crate::history::{Call, CallOutcome, ServedEnd};
+use crate::scenario::{Logged, Share};
+
+pub(super) fn judge(evidence: &Evidence) -> Vec<Violation> {
+    let expect = &evidence.facts.expect;
+    let Some(struck) = evidence.history.struck.first().map(|struck| struck.at) else { return Vec::new() };
+    let is_late = |call: &&Call| {
+        expect.answered_within.is_some_and(|limit| {
+            call.outcome != CallOutcome::HungUp
+                && (call.status != Some(200)
+                    || call.first_byte.is_none_or(|at| at > call.started + limit.most))
+        })
+    };
+    let late = sustained_calls(evidence)
+        .filter(is_late)
+        .map(|call| format!("a call was not answered in time: {call:?}"));
+    let unseen = expect
+        .refused
+        .iter()
+        .filter(|code| !evidence.history.calls.iter().any(|call| call.code.as_ref() == Some(code)));
+    let logged = expect.logged.iter().filter_map(|logged| {
+        let (said, Logged { by, says, within }) = (said_after(evidence, logged), logged);
+        let fits =
+            within.map_or_else(|| said.is_none(), |limit| said.is_some_and(|after| after <= limit.most));
+        (!fits).then(|| format!("{by} said {says:?} after {said:?}; expected: {within:?}"))
+    });
+    let shares = expect.share.iter().filter_map(|share| missed(evidence, share, struck));
+    late.chain(unseen.map(|code| format!("no call was refused with {code}")))
+        .chain(logged)
+        .chain(shares)
+        .map(|what| violation("steered", None, what))
+        .collect()
+}
+
+/// How long after the first fault a line was first logged.
+pub(crate) fn said_after(evidence: &Evidence, logged: &Logged) -> Option<Duration> {
+    let struck = evidence.history.struck.first()?.at;
+    let lines = evidence.log.iter().filter(|line| {
+        line.at >= struck && line.machine.starts_with(&logged.by) && line.text.starts_with(&logged.says)
+    });
+    lines.map(|line| line.at.since(struck)).min()
+}
+
+fn missed(evidence: &Evidence, share: &Share, struck: Mono) -> Option<String> {
+    let (history, span) = (&evidence.history, struck + share.during.least..struck + share.during.most);
+    let is_meant = |id| {
+        history
+            .calls
+            .iter()
+            .any(|call| Some(call.id) == id && call.region == share.from && span.contains(&call.started))
+    };
+    let answers: Vec<_> = history
+        .served
+        .iter()
+        .filter(|served| served.end == ServedEnd::Complete && is_meant(served.call))
+        .collect();
+    let there =
+        answers.iter().filter(|served| evidence.facts.regions.get(&served.server) == Some(&share.to)).count();
+    let [least, most] = share.between.map(|chance| chance.0 as usize);
+    let fits =
+        (there * 1_000_000).checked_div(answers.len()).is_some_and(|part| (least..=most).contains(&part));
+    (!fits).then(|| format!("{there} of {} calls, against {share:?}", answers.len()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::invariants::samples;
+
+    #[test]
+    fn each_expectation_that_is_missed_is_told() {
+        let mut evidence = samples::evidence();
+        evidence.history.struck.push(samples::struck("crash", "model-us", 0));
+        evidence.facts.regions.insert(samples::served().server, "eu".into());
+        let mut missed = |text: &str| {
+            evidence.facts.expect = toml::from_str(&format!("sustained = ['eu']\n{text}")).unwrap();
+            judge(&evidence).len()
+        };
+        let share =
+            |to| format!("share = [{{from = 'eu', to = '{to}', during = '0s..99s', between = [0.9, 1.0]}}]");
+        assert_eq!(
+            [&share("eu"), "answered_within = '9s'", "logged = [{by = 'e', says = 'x'}]"].map(&mut missed),
+            [0; 3]
+        );
+        assert_eq!(
+            [
+                &share("us"),
+                "answered_within = '1ms'",
+                "logged = [{by = 'e', says = 'x', within = '1s'}]",
+                "refused = ['x']"
+            ]
+            .map(&mut missed),
+            [1; 4]
+        );
+    }
+}

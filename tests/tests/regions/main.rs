@@ -1,0 +1,75 @@
+//! Regions among real processes: orders, residency, signals, and placement by each driver.
+
+#![expect(clippy::unwrap_used, clippy::indexing_slicing, reason = "a helper's failure is the test's failure")]
+
+mod placement;
+mod server;
+mod steering;
+
+use serde_json::{Value, json};
+use tests::client::{Answer, post};
+use tests::configure::Story;
+use tests::mesh::{self, Mesh};
+use tests::until::until;
+
+const SPEED: &str =
+    "speed: {first_token_ms: 20, prefill_tokens_per_s: 20000, decode_tokens_per_s: 100, slots: 16}";
+
+/// A mesh with the tenant `t`.
+fn start() -> Mesh {
+    let mesh = Mesh::start(env!("CARGO_BIN_EXE_node"));
+    Story::new("t").apply(&mesh);
+    mesh
+}
+
+/// Applies a file, and waits until every edge has it.
+async fn apply(mesh: &Mesh, yaml: &str) {
+    let file = mesh.dir().join("regions.yaml");
+    mesh::rewrite(&file, yaml);
+    mesh.operate(&["apply", "-f", file.to_str().unwrap()]).unwrap();
+    let epoch = shown(mesh, "epochs", |_| true).await[0]["epoch"].as_u64().unwrap();
+    shown(mesh, "status", |status| {
+        status["edges"].as_array().unwrap().iter().all(|edge| edge["epoch"].as_u64() >= Some(epoch))
+    })
+    .await;
+}
+
+fn operate(mesh: &Mesh, command: &str) -> Result<String, String> {
+    mesh.operate(&command.split(' ').collect::<Vec<_>>())
+}
+
+/// Waits until a command shows what is `wanted`.
+async fn shown(mesh: &Mesh, command: &str, wanted: impl Fn(&Value) -> bool) -> Value {
+    until(command, async || {
+        serde_json::from_str(&operate(mesh, &format!("{command} --json")).ok()?).ok().filter(&wanted)
+    })
+    .await
+}
+
+async fn ask(mesh: &Mesh, region: &str, text: &str, stream: bool) -> Option<Answer> {
+    let body = json!({"model": "m", "messages": [{"role": "user", "content": text}], "stream": stream, "max_tokens": 1});
+    mesh.client()
+        .ask(&mesh.plain(region), post("/v1/chat/completions", &Story::new("t").key(), body.to_string()))
+        .await
+        .ok()
+}
+
+/// Who answers a call for the model `m`, or the code of its refusal.
+async fn outcome(mesh: &Mesh, region: &str) -> String {
+    said(ask(mesh, region, "secret", false).await)
+}
+
+fn said(answer: Option<Answer>) -> String {
+    answer
+        .map(|answer| {
+            answer.json()["choices"][0]["message"]["content"]
+                .as_str()
+                .map_or_else(|| answer.code(), str::to_owned)
+        })
+        .unwrap_or_default()
+}
+
+async fn comes(mesh: &Mesh, region: &str, wanted: &str) {
+    until(&format!("{wanted} in {region}"), async || (outcome(mesh, region).await == wanted).then_some(()))
+        .await;
+}

@@ -1,0 +1,232 @@
+//! Replicas are started, moved, swapped and stopped by each driver, while no call fails (REQ PLC-3, PLC-4, PLC-7).
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use http::request::Parts;
+use tokio::sync::Mutex;
+
+use super::server::{Model, Mood, Server};
+use super::*;
+
+fn equip(mesh: &mut Mesh, region: &str, driver: &str) {
+    mesh.reconfigure(region, |text| format!("{text}\n[placement]\ngpu_gb = 40\nnodes = [{{name = 'big', gpus = 8}}, {{name = 'small', gpus = 2}}]\n{driver}\n"));
+}
+
+async fn profile(mesh: &Mesh, more: &str) {
+    apply(mesh, &format!("models: [{{name: m, serving: {{{SPEED}, placement: {{weights_gb: 50, cache_gb: 10, load_s: 1, {more}}}}}}}]")).await;
+}
+
+async fn drivers(mesh: &Mesh, count: usize) {
+    shown(mesh, "placement status", |now| now["fleets"].as_object().unwrap().len() == count).await;
+}
+
+/// Calls at every edge, none of which may fail, until the replicas are these: `region version stage`.
+async fn served_until(mesh: &Mesh, wanted: &[&str]) {
+    until(&format!("{wanted:?}"), async || {
+        for region in ["eu", "us", "ap"] {
+            let answer = ask(mesh, region, "", false).await.unwrap();
+            assert_eq!(answer.status, 200, "{answer:?}");
+        }
+        let (now, mut all) = (shown(mesh, "placement status", |_| true).await, Vec::new());
+        for (region, fleet) in now["fleets"].as_object()? {
+            all.extend(
+                fleet["replicas"]
+                    .as_array()?
+                    .iter()
+                    .map(|one| format!("{region} {} {}", one["version"], one["stage"]).replace('"', "")),
+            );
+        }
+        (all == wanted).then_some(())
+    })
+    .await;
+}
+
+async fn everywhere(mesh: &Mesh, wanted: &str) {
+    for region in ["eu", "us", "ap"] {
+        comes(mesh, region, wanted).await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_webhook_moves_and_swaps_a_model_and_stops_nothing_that_has_a_call() {
+    let running = Arc::<Mutex<BTreeMap<String, Model>>>::default();
+    let fleet = Arc::clone(&running);
+    let hook = Server::start("127.0.0.1:0", move |head, asked| {
+        let fleet = Arc::clone(&fleet);
+        async move {
+            if head.uri == "/hook/stop" {
+                fleet.lock().await.remove(&asked["replica"].to_string());
+                return (204, String::new());
+            }
+            let model = Model::start(
+                &["region", "version", "node", "gpus"].map(|fact| asked[fact].as_str().unwrap()).join(" "),
+            )
+            .await;
+            let answer = json!({"url": format!("http://{}", model.server.at)}).to_string();
+            model.mood.send_replace(Mood::Holding);
+            fleet.lock().await.insert(asked["replica"].to_string(), model);
+            (200, answer)
+        }
+    })
+    .await;
+    let mut mesh = start();
+    for region in ["eu", "us"] {
+        equip(&mut mesh, region, &format!("webhook.url = 'http://{}/hook'", hook.at));
+    }
+    drivers(&mesh, 2).await;
+    profile(&mesh, "regions: [eu]").await;
+    let stale = mesh.dir().join("plan.json");
+    mesh::rewrite(&stale, &operate(&mesh, "placement plan --json").unwrap());
+    assert!(operate(&mesh, "placement apply").unwrap().contains("wave 1: start m in eu"));
+    assert!(
+        operate(&mesh, &format!("placement apply -f {}", stale.display()))
+            .unwrap_err()
+            .contains("plan again")
+    );
+    mesh.reconfigure("eu", |same| same);
+    everywhere(&mesh, "eu v1 small 0,1").await;
+    drivers(&mesh, 2).await;
+
+    let (long, ()) = tokio::join!(ask(&mesh, "eu", "wait", false), async {
+        until("the long call", async || {
+            running.lock().await.values().any(|model| model.heard("wait") > 0).then_some(())
+        })
+        .await;
+        profile(&mesh, "regions: [us]").await;
+        assert!(
+            operate(&mesh, "placement apply --no-wait")
+                .unwrap()
+                .contains("wave 1: start m in us\nwave 2: stop m in eu")
+        );
+        served_until(&mesh, &["eu v1 draining", "us v1 ready"]).await;
+        profile(&mesh, "regions: [us], version: v2").await;
+        served_until(&mesh, &["eu v1 draining", "us v2 ready"]).await;
+        for model in running.lock().await.values() {
+            model.mood.send_replace(Mood::Well);
+        }
+    });
+    assert_eq!(said(long), "eu v1 small 0,1");
+    served_until(&mesh, &["us v2 ready"]).await;
+    assert_eq!((outcome(&mesh, "eu").await.as_str(), running.lock().await.len()), ("us v2 big 0,1", 1));
+    assert!(!operate(&mesh, "get models").unwrap().contains("placed-"));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn commands_keep_a_critical_model_in_two_regions_by_themselves_and_their_failure_is_told() {
+    let (mut mesh, model) = (start(), Model::start("it").await);
+    let log = mesh.dir().join("commands");
+    let command = |verb| {
+        format!(
+            "process.{verb} = ['sh', '-c', 'echo {verb} {{{{region}}}} {{{{version}}}} {{{{port}}}} >> {}; [ {verb}{{{{version}}}} != startbad ]']",
+            log.display()
+        )
+    };
+    for region in ["eu", "us"] {
+        equip(
+            &mut mesh,
+            region,
+            &format!("{}\n{}\nprocess.url = 'http://{}'", command("start"), command("stop"), model.server.at),
+        );
+    }
+    drivers(&mesh, 2).await;
+    profile(&mesh, "critical: true").await;
+    operate(&mesh, "placement auto on").unwrap();
+    everywhere(&mesh, "it").await;
+    served_until(&mesh, &["eu v1 ready", "us v1 ready"]).await;
+    assert!(model.heard("Hi") >= 6, "each was warmed");
+
+    operate(&mesh, "placement auto off").unwrap();
+    profile(&mesh, "critical: true, version: bad").await;
+    assert!(
+        operate(&mesh, "placement apply")
+            .unwrap_err()
+            .contains("m: a replica did not start: the command failed (exit status: 1)")
+    );
+    served_until(&mesh, &["eu v1 ready", "us v1 ready"]).await;
+    assert!(mesh::text(&log).contains("stop eu bad 18001") && !mesh::text(&log).contains("stop eu v1"));
+}
+
+/// As much of an API server as one Deployment needs. A pod is ready when it is listed for the second time.
+struct Cluster {
+    port: u16,
+    made: u8,
+    pods: Vec<(Value, Model)>,
+}
+
+impl Cluster {
+    async fn answer(&mut self, head: Parts, body: Value) -> (u16, Value) {
+        let has = |name, value| head.headers.get(name).is_some_and(|given| given == value);
+        match (head.method.as_str(), head.uri.to_string().as_str()) {
+            _ if !has("authorization", "Bearer token") => (401, Value::Null),
+            ("PATCH", _) if !has("content-type", "application/merge-patch+json") => (415, Value::Null),
+            ("PATCH", "/apis/apps/v1/namespaces/ml/deployments/m/scale") => {
+                let wanted = usize::try_from(body["spec"]["replicas"].as_u64().unwrap()).unwrap();
+                // The cheapest to delete go first, and of equals the newest.
+                self.pods.sort_by_key(|(pod, _)| {
+                    pod["metadata"]["annotations"]["controller.kubernetes.io/pod-deletion-cost"].is_string()
+                });
+                self.pods.truncate(wanted);
+                while self.pods.len() < wanted {
+                    self.made += 1;
+                    let (name, ip) = (format!("pod-{}", self.made), format!("127.0.7.{}", self.made));
+                    let model = Model::start_at(&format!("{ip}:{}", self.port), &name).await;
+                    self.pods.push((json!({"metadata": {"name": name}, "status": {"podIP": ip, "conditions": [{"type": "Ready", "status": "False"}]}}), model));
+                }
+                (200, json!({"status": {"selector": "app=m"}}))
+            }
+            ("GET", "/api/v1/namespaces/ml/pods?labelSelector=app%3Dm") => {
+                let list = json!({"items": self.pods.iter().map(|(pod, _)| pod).collect::<Vec<_>>()});
+                self.pods
+                    .iter_mut()
+                    .for_each(|(pod, _)| pod["status"]["conditions"][0]["status"] = "True".into());
+                (200, list)
+            }
+            (_, path) => {
+                let name = path.trim_start_matches("/api/v1/namespaces/ml/pods/");
+                let Some((pod, _)) = self.pods.iter_mut().find(|(pod, _)| pod["metadata"]["name"] == name)
+                else {
+                    return (404, Value::Null);
+                };
+                pod["metadata"]["annotations"] = body["metadata"]["annotations"].clone();
+                (200, pod.clone())
+            }
+        }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_deployment_grows_and_loses_the_very_pod_that_was_drained() {
+    let (mut mesh, reserved) = (start(), Model::start("").await);
+    let (port, token) = (reserved.server.at.port(), mesh.dir().join("token"));
+    let cluster = Arc::new(Mutex::new(Cluster { port, made: 0, pods: Vec::new() }));
+    let served = Arc::clone(&cluster);
+    let api = Server::start("127.0.0.1:0", move |head, body| {
+        let cluster = Arc::clone(&served);
+        async move {
+            let (status, answer) = cluster.lock().await.answer(head, body).await;
+            (status, answer.to_string())
+        }
+    })
+    .await;
+    mesh::rewrite(&token, "token\n");
+    equip(
+        &mut mesh,
+        "eu",
+        &format!(
+            "kubernetes = {{url = 'http://{}', token_file = {token:?}, namespace = 'ml', deployment = '{{{{model}}}}', port = {port}}}",
+            api.at
+        ),
+    );
+    drivers(&mesh, 1).await;
+    profile(&mesh, "version: v1").await;
+    operate(&mesh, "placement apply").unwrap();
+    everywhere(&mesh, "pod-1").await;
+    profile(&mesh, "version: v2").await;
+    served_until(&mesh, &["eu v2 ready"]).await;
+    assert_eq!((outcome(&mesh, "us").await.as_str(), cluster.lock().await.pods.len()), ("pod-2", 1));
+
+    apply(&mesh, &format!("models: [{{name: m, replicas: [{}]}}]", reserved.replica("eu"))).await;
+    served_until(&mesh, &[]).await;
+    assert!(cluster.lock().await.pods.is_empty());
+}

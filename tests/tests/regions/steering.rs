@@ -1,0 +1,204 @@
+//! Where calls go, by orders, residency and load.
+
+use super::server::{Model, Mood};
+use super::*;
+
+/// The model `m` in `eu` and in `us`.
+async fn pair(mesh: &Mesh, serving: &str) -> [Model; 2] {
+    let [eu, us] = [Model::start("eu").await, Model::start("us").await];
+    apply(
+        mesh,
+        &format!(
+            "models: [{{name: m, serving: {{{serving}}}, replicas: [{}, {}]}}]",
+            eu.replica("eu"),
+            us.replica("us")
+        ),
+    )
+    .await;
+    shown(mesh, "regions", |all| {
+        ["eu", "us"].iter().all(|region| all["models"]["m"]["regions"][region]["ready"] == 1)
+    })
+    .await;
+    [eu, us]
+}
+
+/// REQ PLC-6
+#[tokio::test(flavor = "multi_thread")]
+async fn orders_move_calls_expire_and_hold_at_an_edge_that_starts_without_central() {
+    let mut mesh = start();
+    let _models = pair(&mesh, "").await;
+    comes(&mesh, "eu", "eu").await;
+    for (command, why) in [
+        ("drain mars", "known are ap, eu, us"),
+        ("drain eu --for 73h", "72 hours"),
+        ("drain provider:demo", "nowhere to go"),
+        ("latch ap --model m", "no m at ap"),
+    ] {
+        assert!(operate(&mesh, command).unwrap_err().contains(why), "{command}");
+    }
+    operate(&mesh, "shift eu --for 2s").unwrap();
+    comes(&mesh, "eu", "us").await;
+    shown(&mesh, "regions", |all| all["sites"]["eu"]["state"] == "returning").await;
+    comes(&mesh, "eu", "eu").await;
+
+    operate(&mesh, "shift eu").unwrap();
+    operate(&mesh, "latch us --model m").unwrap();
+    comes(&mesh, "eu", "no_target_available").await;
+    let plan = mesh::text(&mesh.edge("eu").config)
+        .lines()
+        .find_map(|line| line.strip_prefix("data = "))
+        .unwrap()
+        .trim_matches('"')
+        .to_owned()
+        + "/plan";
+    until("the latch on disk", async || {
+        mesh::text_so_far(plan.as_ref()).contains("\u{2}us\u{1}m").then_some(())
+    })
+    .await;
+    mesh.facts.nodes.iter().filter(|node| node.role == "central").for_each(|node| mesh::kill(node.pid));
+    mesh.reconfigure("eu", |same| same);
+    let first = until("an answer", async || ask(&mesh, "eu", "", false).await).await;
+    assert!(first.json()["error"]["message"].to_string().contains("An operator"), "{first:?}");
+}
+
+/// REQ SEC-2, GEO-3
+#[tokio::test(flavor = "multi_thread")]
+async fn a_bound_call_leaves_its_regions_by_no_path() {
+    let mesh = start();
+    let [eu, us, vendor] = [Model::start("eu").await, Model::start("us").await, Model::start("vendor").await];
+    let provider =
+        |region| format!("providers: [{{name: v, base_url: 'http://{}'{region}}}]", vendor.server.at);
+    let model =
+        format!("models: [{{name: m, provider: v, replicas: [{}, {}]}}]", eu.replica("eu"), us.replica("us"));
+    apply(&mesh, &format!("tenants: [{{name: t, residency: [eu, ap]}}]\n{model}\n{}", provider(""))).await;
+    comes(&mesh, "ap", "eu").await;
+    assert_eq!(outcome(&mesh, "us").await, "residency_denied");
+    drop(eu);
+    for region in ["eu", "ap"].repeat(3) {
+        assert_eq!(outcome(&mesh, region).await, "residency_unavailable");
+    }
+    assert_eq!(vendor.heard("secret"), 0);
+    apply(&mesh, &provider(", region: eu")).await;
+    comes(&mesh, "ap", "vendor").await;
+
+    apply(
+        &mesh,
+        "tenants: [{name: t, callers: [{from: [DE], residency: []}, {from: [unknown], residency: [eu]}]}]",
+    )
+    .await;
+    assert_eq!(outcome(&mesh, "ap").await, "residency_denied");
+
+    comes(&mesh, "eu", "vendor").await;
+    assert_eq!(us.heard("secret"), 0);
+}
+
+/// REQ PLC-1, PLC-2
+#[tokio::test(flavor = "multi_thread")]
+async fn calls_are_planned_leave_a_busy_region_and_do_not_wait_for_one_that_hangs() {
+    let mesh = start();
+    let [eu, us] = pair(&mesh, &format!("{SPEED}, metrics_path: /metrics")).await;
+    comes(&mesh, "eu", "eu").await;
+    shown(&mesh, "plan", |plan| {
+        plan["rows"][0]["weights"] == json!({"eu": 1000})
+            && plan["rows"][0]["backups"]["eu"] == json!({"us": 1000})
+    })
+    .await;
+
+    eu.mood.send_replace(Mood::Busy);
+    shown(&mesh, "regions", |all| all["models"]["m"]["regions"]["eu"]["memory_percent"] == 90).await;
+    until("twenty in a row", async || {
+        for _ in 0..20 {
+            (outcome(&mesh, "eu").await == "us").then_some(())?;
+        }
+        Some(())
+    })
+    .await;
+
+    eu.mood.send_replace(Mood::Holding);
+    shown(&mesh, "regions", |all| all["models"]["m"]["regions"]["eu"]["wait_ms"] == 0).await;
+    until("a second copy", async || {
+        assert_eq!(ask(&mesh, "eu", "wait", true).await?.status, 200);
+        (eu.heard("wait") > 0).then_some(())
+    })
+    .await;
+    shown(&mesh, "regions", |all| all["models"]["m"]["regions"]["eu"]["calls"] == 0).await;
+    assert!(us.heard("wait") > 0 && operate(&mesh, "regions").unwrap().contains("N-1 HEADROOM"));
+}
+
+/// REQ RES-5, RES-7
+#[tokio::test(flavor = "multi_thread")]
+async fn a_replica_that_keeps_failing_its_probes_waits_for_an_operator() {
+    let mesh = start();
+    let [eu, _us] = pair(&mesh, "latch_after_s: 1").await;
+    eu.mood.send_replace(Mood::Failing);
+    until("one failure", async || {
+        assert_eq!(outcome(&mesh, "eu").await, "us");
+        (eu.heard("secret") > 0).then_some(())
+    })
+    .await;
+    shown(&mesh, "regions", |all| {
+        all["latches"][0]["model"] == "m" && all["sites"]["eu"]["outages"] == json!([])
+    })
+    .await;
+    assert!(eu.heard("Hi") >= 3);
+    eu.mood.send_replace(Mood::Well);
+    assert_eq!(outcome(&mesh, "eu").await, "us");
+    operate(&mesh, "return eu --model m").unwrap();
+    comes(&mesh, "eu", "eu").await;
+}
+
+/// REQ RTE-7
+#[tokio::test(flavor = "multi_thread")]
+async fn a_conversation_keeps_its_replica_and_edges_of_a_region_know_each_others_calls() {
+    let mut mesh = start();
+    let [a, b] = [Model::start("a").await, Model::start("b").await];
+    apply(
+        &mesh,
+        &format!(
+            "models: [{{name: m, serving: {{{SPEED}}}, replicas: [{}, {}]}}]",
+            a.replica("eu"),
+            b.replica("eu")
+        ),
+    )
+    .await;
+    comes(&mesh, "us", "a").await;
+    let long = "word ".repeat(1_000);
+    for _ in 0..6 {
+        ask(&mesh, "us", &long, false).await;
+    }
+    assert_eq!(a.heard(&long).abs_diff(b.heard(&long)), 6);
+
+    let [pki, out] =
+        ["pki", "credentials/edge-eu2"].map(|dir| format!("{}/mesh/{dir}", mesh.dir().display()));
+    assert!(
+        mesh.portolan(&[
+            "pki", "issue", "--role", "edge", "--region", "eu", "--node", "edge-eu2", "--dir", &pki, "--out",
+            &out
+        ])
+        .status
+        .success()
+    );
+    mesh.reconfigure("ap", |text| text.replace("edge-ap", "edge-eu2"));
+    comes(&mesh, "ap", "a").await;
+    for model in [&a, &b] {
+        model.mood.send_replace(Mood::Holding);
+    }
+    tokio::join!(ask(&mesh, "ap", "wait", false), async {
+        let idle = until("the long call", async || match (a.heard("wait"), b.heard("wait")) {
+            (0, 0) => None,
+            (0, _) => Some("a"),
+            _ => Some("b"),
+        })
+        .await;
+        until("ten in a row", async || {
+            for _ in 0..10 {
+                (outcome(&mesh, "eu").await == idle).then_some(())?;
+            }
+            Some(())
+        })
+        .await;
+        for model in [&a, &b] {
+            model.mood.send_replace(Mood::Well);
+        }
+    });
+}
