@@ -86,7 +86,10 @@ impl Real {
             seed,
             builds,
             host: host.clone(),
-            began: host.wall(),
+            // When the history's clock stood at zero, which was before the machines were set up.
+            began: WallMs::from_millis(
+                host.wall().as_millis().saturating_sub(host.now().as_nanos() / 1_000_000),
+            ),
             clock: Arc::clone(&host.parts().clock),
             directory: Arc::clone(directory),
             places: directory.keys().cloned().zip(0..).collect(),
