@@ -212,11 +212,13 @@ fn tell(event: Event, agreed: &Agreed) {
             .map(|(model, _)| tracing::field::display(model))
     };
     match event {
+        Event::Deficit(pool, spare) if spare.now < 0 => {
+            tracing::warn!(model = model(pool), tokens_per_s = -spare.now, "a model lacks capacity")
+        }
         Event::Deficit(pool, spare) => tracing::warn!(
             model = model(pool),
-            now = spare.now,
-            after_loss = spare.after_loss,
-            "a model lacks capacity"
+            tokens_per_s = -spare.after_loss,
+            "a model cannot spare a region"
         ),
         Event::Covered(pool) => tracing::info!(model = model(pool), "a model has enough capacity again"),
         Event::Greedy => tracing::warn!("the plan took too long, and part of it is greedy"),

@@ -167,9 +167,11 @@ impl Idempotency {
             tracing::warn!(peer = %connection.peer(), "a node that is no edge asked for a stored answer");
             return Ok(());
         }
-        let replay = receiver.expect(Kind::RPC_REQUEST).await?;
+        let replay: Replay = receiver.expect(Kind::RPC_REQUEST).await?;
         // The body follows in data frames, which share its bytes however many ask at once.
-        let mut head = self.stored(replay);
+        let mut head = self
+            .stored(replay)
+            .filter(|_| self.remote.snapshots.may_send(&replay.api_key, &connection.peer().region));
         let body = head.as_mut().map(|head| std::mem::take(&mut head.body));
         sender.send(Kind::RPC_REPLY, &head).await?;
         sender.send_data(body.unwrap_or_default()).await?;

@@ -18,7 +18,7 @@ use mesh::{MeshError, Receiver, Sender};
 use seam::Host;
 use serde_json::Value;
 use wire::call::Failure;
-use wire::catalog::Residency;
+
 use wire::control::{NodeAddr, Opening};
 use wire::frame::Kind;
 use wire::kept::{Ask, Question};
@@ -26,7 +26,7 @@ use wire::kept::{Ask, Question};
 use crate::call::Edge;
 use crate::config::{Config, Files};
 use crate::doors::Door;
-use crate::identity;
+use crate::identity::{self, Caller};
 use crate::ingress::{Answer, End};
 use crate::rejection::Rejection;
 use crate::scratch::Scratch;
@@ -77,15 +77,20 @@ pub(crate) fn keeper(id: &str) -> &str {
     id.trim_start_matches(files::PREFIX).split_once('-').map_or("", |(_number, edge)| edge)
 }
 
-/// Every edge at which a caller with this residency may keep something.
-pub(crate) fn edges(edge: &Edge, residency: &Residency) -> BTreeSet<Name> {
+/// Every edge from which a caller may fetch something.
+pub(crate) fn edges(edge: &Edge, caller: &Caller) -> BTreeSet<Name> {
     edge.snapshots
         .nodes()
         .iter()
-        .filter(|node| node.role == Role::Edge && residency.allows(&node.region))
+        .filter(|node| node.role == Role::Edge && may_fetch(edge, caller, node))
         .map(|node| node.name.clone())
         .chain([edge.node.clone()])
         .collect()
+}
+
+fn may_fetch(edge: &Edge, caller: &Caller, from: &NodeAddr) -> bool {
+    caller.residency().allows(&from.region)
+        && caller.principal().steering.of_work_in(&from.region).allows(&edge.region)
 }
 
 /// Asks the edge `keeper` in a caller's name.
@@ -98,7 +103,7 @@ pub(crate) async fn ask(door: &Door, keeper: &str, ask: Ask) -> Result<Answer, R
     let other = nodes
         .iter()
         .find(|node| node.role == Role::Edge && node.name.as_str() == keeper && node.name != edge.node);
-    let Some(other) = other.filter(|other| caller.residency().allows(&other.region)) else {
+    let Some(other) = other.filter(|other| may_fetch(edge, &caller, other)) else {
         return answer(edge, question).await;
     };
     let asked = edge.host.timeout(PATIENCE.1, ask_other(edge, other, &question)).await.ok().flatten();
@@ -119,17 +124,23 @@ pub(crate) async fn ask(door: &Door, keeper: &str, ask: Ask) -> Result<Answer, R
     }))
 }
 
-/// Answers a node of this `role`.
+/// Answers another edge.
 pub(crate) async fn serve(
     edge: &Arc<Edge>,
-    role: Role,
+    peer: &mesh::Identity,
     mut sender: Sender,
     mut receiver: Receiver,
 ) -> Result<(), MeshError> {
-    if role != Role::Edge {
+    if peer.role != Role::Edge {
         return Ok(());
     }
-    let answered = answer(edge, receiver.expect(Kind::RPC_REQUEST).await?).await.map_err(Rejection::failure);
+    let question: Question = receiver.expect(Kind::RPC_REQUEST).await?;
+    let answered = if edge.snapshots.may_send(&question.api_key, &peer.region) {
+        answer(edge, question).await
+    } else {
+        Err(identity::Unknown::Abroad.into())
+    };
+    let answered = answered.map_err(Rejection::failure);
     sender.send(Kind::RPC_REPLY, &answered.as_ref().map(|_body| ())).await?;
     if let Ok(mut body) = answered {
         while let Some(piece) = body.piece().await.map_err(|_broken| MeshError::Reset)? {

@@ -104,7 +104,7 @@ impl NodeError {
 /// # Errors
 /// [`NodeError`] when it cannot start, or when another process took over its identity.
 pub async fn run(host: Host, config: Config, stop: Stop) -> Result<(), NodeError> {
-    Node::bind(host, config).await?.run(stop).await
+    Box::pin(Node::bind(host, config).await?.run(stop)).await
 }
 
 /// An edge whose addresses are bound and not yet served.

@@ -102,10 +102,10 @@ async fn connected(host: Host, connection: Connection, serving: Serving) {
                 }));
             }
             Opening::Kept => {
-                let (edge, role, place) =
-                    (Arc::clone(&serving.edge), connection.peer().role, serving.calls.enter());
+                let (edge, peer, place) =
+                    (Arc::clone(&serving.edge), connection.peer().clone(), serving.calls.enter());
                 drop(host.spawn("kept", async move {
-                    if let Err(error) = kept::serve(&edge, role, sender, receiver).await {
+                    if let Err(error) = kept::serve(&edge, &peer, sender, receiver).await {
                         tracing::debug!(%error, "what is kept here was not wanted any more");
                     }
                     drop(place);

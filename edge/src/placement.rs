@@ -179,14 +179,13 @@ impl Agent {
         tracing::info!(%model, replica = %name, "a replica is stopped");
     }
 
-    /// Starts, verifies and warms a replica.
+    /// Starts, verifies and warms a replica, unless it is called off.
     async fn bring_up(&self, entry: &Entry) -> Result<(), String> {
         let (snapshot, host) = (self.edge.snapshots.load(), &self.edge.host);
         let model = snapshot.catalog().models.get(&entry.placed.model).ok_or("its model is gone")?;
-        let patience = PATIENCE
-            + 3 * Duration::from_secs(
-                model.serving.placement.as_ref().map_or(0, |needs| needs.load_s.into()),
-            );
+        let load_time =
+            Duration::from_secs(model.serving.placement.as_ref().map_or(0, |needs| needs.load_s.into()));
+        let (patience, mut overdue) = (PATIENCE + 3 * load_time, Some(host.now() + load_time + PATIENCE / 2));
         self.save().await?;
         let mut last =
             "its driver has not finished (a start command must end, and leave the server running)".to_owned();
@@ -198,16 +197,29 @@ impl Agent {
             last = "it does not answer".to_owned();
             for _ in 0..WARM_UP {
                 while let Err(why) = self.edge.dispatcher.egress().verify(upstream.clone()).await {
+                    if overdue.take_if(|at| host.now() >= *at).is_some() {
+                        self.trouble(&model.name, format!("a replica is long past its `load_s`: {why}"));
+                    }
                     last = why;
                     host.sleep(LOOK).await;
                 }
             }
             Ok::<_, String>(placed)
         };
-        let placed = host
-            .timeout(patience, Box::pin(starting))
-            .await
-            .map_err(|_late| format!("after {} s: {last}", patience.as_secs()))??;
+        let called_off = async {
+            while self.is(&entry.placed.name, Stage::Starting) {
+                host.sleep(LOOK).await;
+            }
+        };
+        let started = tokio::select! {
+            biased;
+            () = called_off => return Ok(()),
+            started = host.timeout(patience, Box::pin(starting)) => started,
+        };
+        if !self.is(&entry.placed.name, Stage::Starting) {
+            return Ok(());
+        }
+        let placed = started.map_err(|_late| format!("after {} s: {last}", patience.as_secs()))??;
         tracing::info!(model = %placed.model, replica = %placed.name, "a replica is ready");
         self.note(&entry.placed.name, |entry| entry.placed = placed).await
     }
@@ -216,7 +228,7 @@ impl Agent {
     async fn serve(&self, model: &ModelName, name: &Name) {
         let (host, digest) = (&self.edge.host, &self.edge.dispatcher.regions().digest);
         let mut alive = host.now();
-        while self.roster.lock().get(name).is_some_and(|entry| entry.placed.stage == Stage::Ready) {
+        while self.is(name, Stage::Ready) {
             if !digest.borrow().outages.iter().any(|outage| outage.replica == *name) {
                 alive = host.now();
             }
@@ -237,6 +249,10 @@ impl Agent {
         {
             self.edge.host.sleep(LOOK).await;
         }
+    }
+
+    fn is(&self, name: &Name, stage: Stage) -> bool {
+        self.roster.lock().get(name).is_some_and(|entry| entry.placed.stage == stage)
     }
 
     async fn note(&self, name: &Name, change: impl FnOnce(&mut Entry)) -> Result<(), String> {

@@ -130,6 +130,12 @@ impl Snapshots {
         self.0.current.load_full()
     }
 
+    /// Whether what the holder of a key left at this edge may be sent to a region. From which country it came is not known.
+    #[must_use]
+    pub fn may_send(&self, key: &KeyHash, to: &RegionName) -> bool {
+        self.load().principal(key).is_some_and(|holder| holder.steering.of_work_in(self.home()).allows(to))
+    }
+
     /// Where the nodes of the mesh are.
     #[must_use]
     pub fn nodes(&self) -> Arc<Vec<NodeAddr>> {

@@ -321,7 +321,8 @@ pub fn kill(pid: u32) {
 }
 
 /// Whether any thread of a process is more than a zombie (`proc_pid_stat(5)`).
-fn lives(pid: u32) -> bool {
+#[must_use]
+pub fn lives(pid: u32) -> bool {
     let threads = std::fs::read_dir(format!("/proc/{pid}/task")).into_iter().flatten().flatten();
     let mut states = threads.filter_map(|thread| std::fs::read_to_string(thread.path().join("stat")).ok());
     states.any(|stat| stat.rsplit_once(") ").is_some_and(|(_name, state)| !state.starts_with(['Z', 'X'])))

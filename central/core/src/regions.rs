@@ -28,7 +28,7 @@ pub struct Regions {
     pub orders: Orders,
     /// What waits for a human.
     pub latches: BTreeSet<Latch>,
-    returns: BTreeMap<Site, Stamp>,
+    pub(crate) returns: BTreeMap<Site, Stamp>,
     /// Where replicas are to run.
     pub placement: Placement,
 }
@@ -138,7 +138,7 @@ impl Regions {
         }
     }
 
-    /// Some calls, in words, for which `site` is the last place that is neither down nor ordered away.
+    /// Some calls, in words, for which `site` is the last place that is not down, latched or ordered away.
     fn stranded(&self, catalog: &Catalog, site: Site, at: WallMs) -> Option<String> {
         let ordered: Sites = self
             .orders
@@ -157,12 +157,22 @@ impl Regions {
                     .replicas
                     .iter()
                     .filter(|replica| residency.allows(&replica.region))
+                    .filter(|replica| {
+                        !self.is_latched(
+                            &model.name,
+                            &SiteName::Region(replica.region.clone()),
+                            Some(&replica.name),
+                        )
+                    })
                     .filter_map(|replica| self.legend.region(&replica.region));
                 let provider = model
                     .provider
                     .as_ref()
                     .and_then(|name| catalog.providers.get(name))
-                    .filter(|provider| residency.allows(&provider.region));
+                    .filter(|provider| residency.allows(&provider.region))
+                    .filter(|provider| {
+                        !self.is_latched(&model.name, &SiteName::Provider(provider.name.clone()), None)
+                    });
                 regions
                     .chain(provider.and_then(|provider| self.legend.provider(&provider.name)))
                     .collect::<Sites>()
@@ -182,10 +192,33 @@ impl Regions {
         })
     }
 
-    pub(crate) fn renumber(&mut self, legend: Legend, catalog: &Catalog, at: WallMs, stamp: Stamp) {
-        self.orders.retain(|site| legend.name(site).is_some());
-        self.latches.retain(|latch| is_served(catalog, latch));
-        (self.legend, self.at, self.stamp) = (legend, at, stamp);
+    /// The same with numbers for what is new, and without what is no more.
+    pub(crate) fn under<'a>(
+        &self,
+        catalog: &'a Catalog,
+        edges: impl Iterator<Item = &'a RegionName>,
+    ) -> Self {
+        let mut next = self.clone();
+        next.legend.renew(catalog, edges);
+        next.orders.retain(|site| next.legend.name(site).is_some());
+        // That of a whole site outlasts its replicas.
+        next.latches.retain(|latch| match latch.replica {
+            Some(_) => is_served(catalog, latch),
+            None => catalog.models.contains_key(&latch.model) && next.legend.site(&latch.site).is_some(),
+        });
+        next.placement
+            .goals
+            .values_mut()
+            .for_each(|goal| goal.replicas.retain(|model, _| catalog.is_placed(model)));
+        next.placement.waves.iter_mut().for_each(|wave| wave.retain(|one| catalog.is_placed(&one.model)));
+        next
+    }
+
+    fn is_latched(&self, model: &ModelName, site: &SiteName, replica: Option<&Name>) -> bool {
+        self.latches.iter().any(|latch| {
+            (&latch.model, &latch.site) == (model, site)
+                && (latch.replica.is_none() || latch.replica.as_ref() == replica)
+        })
     }
 
     pub(crate) fn steer(
@@ -230,13 +263,11 @@ impl Regions {
                 return Err("the placement has changed since this was planned; plan again".to_owned());
             }
             Steer::Place(rollout) => {
-                let is_placed =
-                    |model| catalog.models.get(model).is_some_and(|model| model.serving.placement.is_some());
                 if let Some(Move { model, region, .. }) = rollout
                     .waves
                     .iter()
                     .flatten()
-                    .find(|one| !is_placed(&one.model) || !rollout.from.contains_key(&one.region))
+                    .find(|one| !catalog.is_placed(&one.model) || !rollout.from.contains_key(&one.region))
                 {
                     return Err(format!("{model} is not placed, or {region} has no driver; plan again"));
                 }

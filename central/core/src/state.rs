@@ -126,11 +126,9 @@ impl State {
     }
 
     fn renumber(&mut self, now: Moment) {
-        let mut legend = self.regions.legend.clone();
-        legend.renew(&self.catalog, self.registry.edges.values().map(|edge| &edge.region));
-        let is_void = |latch| !crate::regions::is_served(&self.catalog, latch);
-        if legend != self.regions.legend || self.regions.latches.iter().any(is_void) {
-            Arc::make_mut(&mut self.regions).renumber(legend, &self.catalog, now.at, now.stamp);
+        let next = self.regions.under(&self.catalog, self.registry.edges.values().map(|edge| &edge.region));
+        if next != *self.regions {
+            self.regions = Arc::new(Regions { at: now.at, stamp: now.stamp, ..next });
         }
     }
 

@@ -10,7 +10,7 @@ use central_core::regions::{Goal, Move, Regions as Agreed, Rollout, Steer, is_se
 use central_core::{Command, State};
 use scheduler::placement::{self, Change, Problem, Search};
 use seam::{Gone, Host};
-use wire::catalog::Catalog;
+use wire::catalog::{Catalog, PLACED};
 use wire::regions::{Fleet, Latch, SiteName, Stage};
 
 use super::survey::Survey;
@@ -47,7 +47,7 @@ impl Regions {
             let (now, grounds) = (self.host.now(), (catalog.epoch, agreed.plan.down, agreed.orders.clone()));
             let is_short = || {
                 agreed.legend.pools().any(|(model, pool)| {
-                    is_placed(&catalog, model)
+                    catalog.is_placed(model)
                         && agreed.plan.headroom.get(&pool).is_some_and(|spare| spare.now < 0)
                 })
             };
@@ -80,7 +80,7 @@ impl Regions {
         let unplaced: Vec<_> = agreed
             .legend
             .pools()
-            .filter(|(model, pool)| is_placed(&catalog, model) && is_homeless(*pool))
+            .filter(|(model, pool)| catalog.is_placed(model) && is_homeless(*pool))
             .map(|(model, _)| model.clone())
             .collect();
         // A model with nowhere to go stays where it is.
@@ -136,7 +136,12 @@ impl Survey {
         let mut commands: Vec<_> =
             charged.filter_map(|(region, (_, fleet))| listing(catalog, region, fleet)).collect();
         for heard in self.edges.values().filter(|heard| heard.digest.plan >= agreed.stamp) {
-            let latches = heard.digest.outages.iter().filter(|outage| outage.why.is_none());
+            // A placed one is replaced instead.
+            let latches = heard
+                .digest
+                .outages
+                .iter()
+                .filter(|outage| outage.why.is_none() && !outage.replica.as_str().starts_with(PLACED));
             let latches = latches.map(|outage| Latch {
                 site: SiteName::Region(heard.region.clone()),
                 model: outage.model.clone(),
@@ -183,10 +188,6 @@ impl Survey {
     }
 }
 
-pub(super) fn is_placed(catalog: &Catalog, model: &base::ModelName) -> bool {
-    catalog.models.get(model).is_some_and(|model| model.serving.placement.is_some())
-}
-
 fn meets(fleet: &Fleet, goal: &Goal, catalog: &Catalog) -> bool {
     let version = |model| Some(&catalog.models.get(model)?.serving.placement.as_ref()?.version);
     let mut running: Vec<_> = fleet.replicas.iter().map(|one| &one.model).collect();
@@ -194,7 +195,7 @@ fn meets(fleet: &Fleet, goal: &Goal, catalog: &Catalog) -> bool {
     let wanted = goal
         .replicas
         .iter()
-        .filter(|(model, _)| is_placed(catalog, model))
+        .filter(|(model, _)| catalog.is_placed(model))
         .flat_map(|(model, count)| std::iter::repeat_n(model, (*count).into()));
     wanted.eq(running)
         && fleet
@@ -206,7 +207,7 @@ fn meets(fleet: &Fleet, goal: &Goal, catalog: &Catalog) -> bool {
 /// What makes the catalog list a region's ready replicas, unless it does.
 fn listing(catalog: &Catalog, region: &RegionName, fleet: &Fleet) -> Option<Command> {
     let ready =
-        || fleet.replicas.iter().filter(|one| one.stage == Stage::Ready && is_placed(catalog, &one.model));
+        || fleet.replicas.iter().filter(|one| one.stage == Stage::Ready && catalog.is_placed(&one.model));
     let listed = catalog
         .models
         .values()

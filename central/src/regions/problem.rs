@@ -11,7 +11,7 @@ use scheduler::Demand;
 use scheduler::placement::{HORIZON, Model, Problem, Region};
 use upstream::Speed;
 use wire::catalog::Catalog;
-use wire::regions::{ClassId, Fleet, PoolId, Site, Sites, Stage};
+use wire::regions::{ClassId, Fleet, Placed, PoolId, Site, Sites, Stage};
 
 use super::survey::Survey;
 
@@ -95,7 +95,7 @@ impl Survey {
                 for placed in fleet
                     .replicas
                     .iter()
-                    .filter(|one| one.model == *name && one.stage != Stage::Draining)
+                    .filter(|one| one.model == *name && serves(one, catalog))
                     .take(most.into())
                 {
                     model.running.entry(*site).or_default().push(if allowed.contains(*site) {
@@ -175,4 +175,13 @@ fn priced(site: Site, fleet: &Fleet, models: &[Model]) -> Region {
         .filter_map(|model| Some(u64::from(model.peak) * GPU_US / u64::from(model.gpus(&region)?)))
         .min();
     Region { gpu_cost: work.unwrap_or(0) * u64::from(fleet.cost_percent) / 100, ..region }
+}
+
+/// One that still starts is planned anew, so that no stop comes before it.
+fn serves(placed: &Placed, catalog: &Catalog) -> bool {
+    placed.stage == Stage::Ready
+        && catalog
+            .models
+            .get(&placed.model)
+            .is_some_and(|model| model.replicas.iter().any(|replica| replica.name == placed.name))
 }

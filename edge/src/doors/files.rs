@@ -85,9 +85,7 @@ async fn list(door: &Door, ask: Ask, usual_limit: usize) -> Handled {
         .filter(|limit| (1..=10_000).contains(limit));
     let limit = limit.ok_or_else(|| Unfit::new("limit", "must be from 1 to 10000"))?;
     let lists = join_all(
-        kept::edges(&door.edge, door.caller()?.residency())
-            .iter()
-            .map(|edge| listed(door, edge.as_str(), ask.clone())),
+        kept::edges(&door.edge, &door.caller()?).iter().map(|edge| listed(door, edge.as_str(), ask.clone())),
     )
     .await;
     let unreached = lists.iter().filter(|list| list.is_none()).count();

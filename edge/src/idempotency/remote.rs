@@ -32,7 +32,7 @@ const OUTBOX: usize = 65_536;
 pub(crate) struct Remote {
     host: Host,
     links: Links,
-    snapshots: Snapshots,
+    pub(super) snapshots: Snapshots,
     purse: Purse,
     places: Places,
     outbox: watch::Sender<VecDeque<Unreported>>,

@@ -95,7 +95,12 @@ impl Roster {
             let is_listed = |one: &Placed| {
                 model.is_some_and(|model| model.replicas.iter().any(|replica| replica.name == one.name))
             };
-            if live.len() < wanted
+            let is_surplus = live.iter().filter(|one| is_current(one)).count() > wanted;
+            if let Some(unwanted) =
+                live.iter_mut().rfind(|one| one.stage == Stage::Starting && (is_surplus || !is_current(one)))
+            {
+                unwanted.stage = Stage::Draining;
+            } else if live.len() < wanted
                 || (live.len() == wanted && !is_changing && !live.iter().all(|one| is_current(one)))
             {
                 lacking.extend(model);

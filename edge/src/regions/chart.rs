@@ -7,7 +7,7 @@ use std::time::Duration;
 use base::{ModelName, Mono, NanoUsd, Tokens, WallMs};
 use seam::Lock;
 use steering::{Options, Profile, Router, Schedule};
-use upstream::Speed;
+use upstream::{Speed, Witnesses};
 use wire::catalog::{Catalog, Model, Serving};
 use wire::regions::{Legend, Notice, PoolId, Site, Sites, Status};
 
@@ -30,6 +30,7 @@ pub(super) struct Pool {
     pub(super) id: PoolId,
     pub(super) serving: Arc<Serving>,
     pub(super) router: Lock<Router>,
+    pub(super) witnesses: Lock<Witnesses>,
 }
 
 impl Chart {
@@ -57,6 +58,7 @@ impl Chart {
                 Arc::new(Pool {
                     id,
                     serving: Arc::clone(&model.serving),
+                    witnesses: Lock::default(),
                     router: Lock::new(Router::new(options(&model.serving), now)),
                 })
             });

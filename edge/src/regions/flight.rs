@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use base::{Blame, Code, Mono, Usage};
+use base::{Blame, Code, Mono, TenantName, Usage};
 use egress::Failed;
 use upstream::{Outcome, Speed};
 use wire::call::CallHead;
@@ -21,6 +21,7 @@ struct Counted {
     regions: Arc<Regions>,
     pool: Arc<Pool>,
     site: Site,
+    tenant: TenantName,
     rtt: Duration,
     began: Mono,
     is_prompt: bool,
@@ -44,6 +45,7 @@ impl Regions {
             regions: Arc::clone(self),
             pool: Arc::clone(pool),
             site,
+            tenant: head.tenant.clone(),
             rtt,
             began,
             is_prompt,
@@ -56,6 +58,7 @@ impl Flight {
     /// Its answer has begun; `usage` is known of one that is whole.
     pub(crate) fn answered(&mut self, usage: Option<&Usage>) {
         let Counted { regions, pool, rtt, began, is_prompt, .. } = &*self.0;
+        pool.witnesses.lock().answered(&self.0.tenant, *began);
         let waited = regions.host.now().since(*began);
         let first_byte =
             match Speed::of(pool.serving.speed).first_token_of(waited.saturating_sub(*rtt), usage) {
@@ -81,7 +84,11 @@ impl Flight {
                 (code.blame() == Blame::Upstream || code == Code::UpstreamAuth).then_some(Outcome::Failed)
             }
         };
-        self.record(outcome);
+        let counts = |_: &Outcome| {
+            failed.failure.upstream_status.is_none()
+                || pool.witnesses.lock().accuses(site.index(), &self.0.tenant, regions.host.now())
+        };
+        self.record(outcome.filter(counts));
     }
 
     fn record(&mut self, outcome: Option<Outcome>) {

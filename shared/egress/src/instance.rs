@@ -4,7 +4,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use base::{Mono, Name, Usage};
+use base::{Mono, Name, TenantName, Usage};
 use http::HeaderMap;
 use schema::Validator;
 use seam::{ByteStream, Host, Lock};
@@ -295,6 +295,9 @@ pub(crate) struct Lease {
     began: Mono,
     is_prompt: bool,
     is_probe: bool,
+    tenant: TenantName,
+    /// Whether the server has said anything to it.
+    has_head: bool,
     /// Whether its breaker has heard of an answer.
     is_answered: bool,
     /// When the first token of a whole answer was written, as far as that can be told.
@@ -330,6 +333,8 @@ impl Lease {
             began: now,
             is_prompt,
             is_probe: false,
+            tenant: wanted.call.tenant.clone(),
+            has_head: false,
             is_answered: false,
             first_token: Duration::ZERO,
         })
@@ -360,10 +365,35 @@ impl Lease {
         }
     }
 
+    /// Where a probe can settle it, one is asked for: about errors that only one tenant gets, and about calls that were left waiting.
+    fn weigh(&self, outcome: Option<Outcome>, replicas: &mut Replicas, now: Mono) -> Option<Outcome> {
+        let (spec, index) = (&self.instance.spec, self.instance.index());
+        let was_left_waiting =
+            !self.is_answered && now >= self.began + Duration::from_millis(spec.serving.slow_ms.into());
+        match outcome {
+            _ if spec.probe.is_none() => {}
+            Some(Outcome::Failed) if self.has_head => {
+                if !replicas.witnesses.accuses(index, &self.tenant, now) && !self.is_probe {
+                    replicas.breaker(index)?.doubt(now);
+                    return None;
+                }
+            }
+            None if was_left_waiting => {
+                return replicas.breaker(index)?.doubt(now).then_some(Outcome::TimedOut);
+            }
+            _ if self.health == Health::Good && !self.is_probe => {
+                replicas.witnesses.answered(&self.tenant, now);
+            }
+            Some(_) | None => {}
+        }
+        outcome
+    }
+
     /// Tells the breaker how the call ended, and gives the seat back.
     fn leave_seat(&mut self, health: Health, now: Mono) -> Option<()> {
-        let (mut seat, outcome) = (self.seat.take()?, self.outcome(health, now));
+        let mut seat = self.seat.take()?;
         let mut replicas = self.instance.run.replicas.lock();
+        let outcome = self.weigh(self.outcome(health, now), &mut replicas, now);
         let breaker = replicas.breaker(seat.replica())?;
         let was_in = breaker.tripped().is_none();
         match outcome {
@@ -393,7 +423,8 @@ impl Lease {
     }
 
     /// The head of an answer is here: its headers may tell the server's load, and what is left of the key's limits.
-    pub(crate) fn learn(&self, headers: &mut HeaderMap) {
+    pub(crate) fn learn(&mut self, headers: &mut HeaderMap) {
+        self.has_head = true;
         if let Some(load) = headers.remove("endpoint-load-metrics") {
             self.instance.tell(Gauges::of_orca(load.to_str().unwrap_or_default()), self.shared.host.now());
         }

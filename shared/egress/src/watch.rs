@@ -161,7 +161,12 @@ impl Shared {
         let probe = one.spec.probe.as_ref()?;
         let mut replicas = group.replicas.lock();
         let seat = replicas.probe(one.index(), Tokens(1), now)?;
-        let (shared, call, body) = (Arc::clone(self), head(&one.spec, probe), probe.body.clone());
+        let (shared, mut call, body) = (Arc::clone(self), head(&one.spec, probe), probe.body.clone());
+        // An idle server may have to load its model first; at a busy one callers wait for the verdict.
+        if one.outstanding() > 0 {
+            call.timeouts.first_byte_ms =
+                call.timeouts.first_byte_ms.min(one.spec.serving.slow_ms.saturating_mul(3));
+        }
         let mut lease = Lease::take(
             one,
             (&mut replicas, seat),

@@ -3,21 +3,32 @@
 use std::io;
 use std::process::Stdio;
 
-/// Runs a program with its arguments, without a shell, to its end. What it writes goes to this process's standard error. Dropped,
-/// the program is killed. What it leaves running is in a process group of its own, and outlives this one.
+use tokio::io::AsyncWriteExt as _;
+use tokio::process::Command;
+
+/// Runs a program with its arguments, without a shell, to its end. What it writes goes to this process's standard error. When this is
+/// dropped before that, or this process dies, the program is killed with its process group. What it leaves running at its end lives on.
 ///
 /// # Errors
 /// It cannot be started, or its status is no success.
 pub async fn run_program(words: &[String]) -> io::Result<()> {
     let (program, arguments) = words.split_first().ok_or(io::ErrorKind::InvalidInput)?;
-    let mut command = tokio::process::Command::new(program);
-    let status = command
+    // It leads the group, and ends it unless it is told a line before its input closes.
+    let mut guard = Command::new("sh")
+        .args(["-c", "read -r done || kill -KILL 0"])
+        .stdin(Stdio::piped())
+        .process_group(0)
+        .spawn()?;
+    let (mut lifeline, group) = guard.stdin.take().zip(guard.id()).ok_or(io::ErrorKind::BrokenPipe)?;
+    let status = Command::new(program)
         .args(arguments)
         .stdin(Stdio::null())
         .stdout(io::stderr())
-        .process_group(0)
-        .kill_on_drop(true)
+        .process_group(group.cast_signed())
         .status()
         .await?;
+    // A program may have ended its whole group itself.
+    drop(lifeline.write_all(b"\n").await);
+    guard.wait().await?;
     if status.success() { Ok(()) } else { Err(io::Error::other(status.to_string())) }
 }

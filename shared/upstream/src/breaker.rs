@@ -52,6 +52,8 @@ pub struct Breaker {
     /// Since when and how often it opened without being forgiven.
     trouble: Option<(Mono, u32)>,
     next_probe: Mono,
+    /// Since its last answer a call has ended in a way that only a probe can judge.
+    is_doubted: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -74,6 +76,7 @@ impl Breaker {
             state: State::Closed { returned: None },
             generation: 0,
             trouble: None,
+            is_doubted: false,
             next_probe: now + PROBE_CLOSED,
         }
     }
@@ -124,6 +127,18 @@ impl Breaker {
         }
     }
 
+    /// Asks for a probe at once, however busy the instance is. Says whether something has failed since its last answer.
+    pub fn doubt(&mut self, now: Mono) -> bool {
+        if self.share(now) > 0.0 {
+            (self.is_doubted, self.next_probe) = (true, now);
+        }
+        self.window.in_a_row() > 0
+    }
+
+    pub(crate) const fn is_doubted(&self) -> bool {
+        self.is_doubted
+    }
+
     pub(crate) fn configure(&mut self, options: BreakerOptions) {
         (self.latch_after, self.window) = (options.latch_after, Window::new(options.slow));
     }
@@ -147,6 +162,7 @@ impl Breaker {
         if pass != self.pass() {
             return;
         }
+        self.is_doubted &= !matches!(outcome, Outcome::Answered(_));
         match self.state {
             State::Closed { .. } => {
                 let trip = self.window.record(outcome, now);

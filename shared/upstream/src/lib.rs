@@ -19,6 +19,7 @@ mod speed;
 mod terms;
 mod verdict;
 mod window;
+mod witnesses;
 
 pub use affinity::Affinity;
 pub use backoff::{Backoff, retry_after};
@@ -35,3 +36,4 @@ pub use speed::Speed;
 pub use terms::Terms;
 pub use verdict::{Fault, Verdict, of_fault, of_status};
 pub use window::{Counts, Outcome, Trip, Window};
+pub use witnesses::Witnesses;

@@ -11,7 +11,7 @@ use std::time::Duration;
 use base::{Mono, Tokens};
 use wire::catalog::Balance;
 
-use crate::{Affinity, Breaker, BreakerOptions, Gauges, Outcome, Pass, Speed};
+use crate::{Affinity, Breaker, BreakerOptions, Gauges, Outcome, Pass, Speed, Witnesses};
 
 /// How long a server's word on its load counts.
 const TOLD: Duration = Duration::from_secs(3);
@@ -30,6 +30,8 @@ pub struct Replicas {
     balance: Balance,
     /// Moving average of first bytes: what is expected of a model whose speed is not known.
     usual: Option<Duration>,
+    /// Whose errors count against them.
+    pub witnesses: Witnesses,
 }
 
 /// A call's place at a replica. Hand it back with [`Replicas::end`], whatever happened.
@@ -112,6 +114,7 @@ impl Replicas {
             sessions: Affinity::new(sessions),
             balance: Balance::default(),
             usual: None,
+            witnesses: Witnesses::default(),
         }
     }
 
@@ -175,10 +178,12 @@ impl Replicas {
         }
     }
 
-    /// Seats a probe at a replica, if one is due. One that is in and has calls is judged by those.
+    /// Seats a probe at a replica, if one is due. One that is in and has calls is judged by those, unless it is doubted.
     pub fn probe(&mut self, replica: usize, input: Tokens, now: Mono) -> Option<Seat> {
-        let member =
-            self.members.get_mut(replica).filter(|member| !member.is_in(now) || member.calls(now) == 0)?;
+        let member = self
+            .members
+            .get_mut(replica)
+            .filter(|member| !member.is_in(now) || member.calls(now) == 0 || member.breaker.is_doubted())?;
         member
             .breaker
             .take_probe(now)

@@ -54,6 +54,8 @@ pub fn of_status(status: u16, meaning: Option<Code>, wait: Option<Duration>) -> 
     let refused = |code| verdict(code, Health::Refused);
     Some(match (meaning, status) {
         (Some(code @ (Code::ContextTooLong | Code::ContentFiltered)), _) => stays(code),
+        // A refusal may quote the caller's words.
+        (Some(code @ Code::ModelGpuOom), 400..500) => stays(code),
         (Some(code @ Code::ModelGpuOom), _) => verdict(code, Health::Broken),
         (_, 429) => verdict(Code::UpstreamRateLimited, Health::Limited(wait)),
         // An account without credit, whatever the status: others behind the same key fare no better.
@@ -138,6 +140,7 @@ mod tests {
         }
         let context = Some(Code::ContextTooLong);
         assert_eq!(judged(500, context), (Code::ContextTooLong, Health::Unknown, Elsewhere::No));
+        assert_eq!(judged(400, Some(Code::ModelGpuOom)).1, Health::Unknown);
         assert_eq!(judged(200, Some(Code::ModelGpuOom)), (Code::ModelGpuOom, Health::Broken, Elsewhere::Yes));
         assert_eq!(of_status(204, None, None), None);
     }

@@ -230,3 +230,53 @@ async fn a_deployment_grows_and_loses_the_very_pod_that_was_drained() {
     served_until(&mesh, &[]).await;
     assert!(cluster.lock().await.pods.is_empty());
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_start_that_does_not_end_stops_nothing_dies_with_its_edge_and_can_be_called_off() {
+    let (mut mesh, model) = (start(), Model::start("it").await);
+    let pids = mesh.dir().join("pids");
+    for (region, start) in [
+        ("eu", "true".to_owned()),
+        ("us", format!("tail -f /dev/null & echo $! >> {}; wait", pids.display())),
+    ] {
+        equip(
+            &mut mesh,
+            region,
+            &format!(
+                "process = {{start = ['sh', '-c', '{start}'], stop = ['true'], url = 'http://{}'}}",
+                model.server.at
+            ),
+        );
+    }
+    let starts = async |alive: &[bool]| {
+        until("the starts", async || {
+            mesh::text_so_far(&pids)
+                .lines()
+                .map(|pid| mesh::lives(pid.parse().unwrap()))
+                .eq(alive.iter().copied())
+                .then_some(())
+        })
+        .await;
+    };
+    drivers(&mesh, 2).await;
+    profile(&mesh, "regions: [eu]").await;
+    operate(&mesh, "placement apply").unwrap();
+    everywhere(&mesh, "it").await;
+    profile(&mesh, "regions: [us]").await;
+    for _ in 0..2 {
+        assert!(operate(&mesh, "placement apply --no-wait").unwrap().contains("wave 2: stop m in eu"));
+        served_until(&mesh, &["eu v1 ready", "us v1 starting"]).await;
+    }
+    starts(&[true]).await;
+    mesh.reconfigure("us", |same| same);
+    starts(&[false, true]).await;
+    drivers(&mesh, 2).await;
+    profile(&mesh, "regions: [eu]").await;
+    operate(&mesh, "placement apply").unwrap();
+    starts(&[false, false]).await;
+
+    operate(&mesh, "latch eu --model m").unwrap();
+    apply(&mesh, &format!("models: [{{name: m, replicas: [{}]}}]", model.replica("us"))).await;
+    shown(&mesh, "placement status", |now| now["goals"]["eu"]["replicas"] == json!({})).await;
+    shown(&mesh, "regions", |all| all["latches"][0]["site"] == "eu").await;
+}

@@ -41,8 +41,10 @@ async fn orders_move_calls_expire_and_hold_at_an_edge_that_starts_without_centra
     shown(&mesh, "regions", |all| all["sites"]["eu"]["state"] == "returning").await;
     comes(&mesh, "eu", "eu").await;
 
-    operate(&mesh, "shift eu").unwrap();
     operate(&mesh, "latch us --model m").unwrap();
+    assert!(operate(&mesh, "shift eu").unwrap_err().contains("calls for m would"));
+    operate(&mesh, "shift eu --force").unwrap();
+    operate(&mesh, "latch provider:demo --model demo-large").unwrap();
     comes(&mesh, "eu", "no_target_available").await;
     let plan = mesh::text(&mesh.edge("eu").config)
         .lines()
@@ -51,8 +53,8 @@ async fn orders_move_calls_expire_and_hold_at_an_edge_that_starts_without_centra
         .trim_matches('"')
         .to_owned()
         + "/plan";
-    until("the latch on disk", async || {
-        mesh::text_so_far(plan.as_ref()).contains("\u{2}us\u{1}m").then_some(())
+    until("the last order on disk", async || {
+        mesh::text_so_far(plan.as_ref()).contains("demo-large").then_some(())
     })
     .await;
     mesh.facts.nodes.iter().filter(|node| node.role == "central").for_each(|node| mesh::kill(node.pid));
@@ -90,6 +92,21 @@ async fn a_bound_call_leaves_its_regions_by_no_path() {
 
     comes(&mesh, "eu", "vendor").await;
     assert_eq!(us.heard("secret"), 0);
+
+    apply(&mesh, "tenants: [{name: t, callers: [{from: [SE], residency: [eu]}]}]").await;
+    for (region, status) in [("eu", 200), ("eu", 200), ("us", 409)] {
+        let mut request = post(
+            "/v1/chat/completions",
+            &Story::new("t").key(),
+            r#"{"model": "m", "messages": [{"role": "user", "content": "a"}]}"#,
+        );
+        request.headers_mut().insert("idempotency-key", "once".parse().unwrap());
+        assert_eq!(
+            mesh.client().ask(&mesh.plain(region), request).await.unwrap().status,
+            status,
+            "a Swede may have asked in eu"
+        );
+    }
 }
 
 /// REQ PLC-1, PLC-2

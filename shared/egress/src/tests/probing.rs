@@ -102,3 +102,40 @@ async fn a_caller_that_leaves_while_it_finds_out_lets_the_next_find_out() {
     *pair.does.lock() = vec![ok(ANSWER)];
     assert_eq!((pair.calls(1).await, pair.asked(), pair.serving()), (1, 5, true));
 }
+
+/// One server that does what the test says, and is probed.
+async fn probed() -> (Host, Fake, Egress, Arc<Lock<Vec<Step>>>) {
+    let (net, does) = (network::Memory::new(), Arc::new(Lock::new(vec![ok(ANSWER)])));
+    let shown = Arc::clone(&does);
+    let fake = Fake::start(&net, move |_request| shown.lock().clone()).await;
+    let egress = egress(&net.host(), &[]);
+    let probe = crate::Probe { operation: Operation::Chat, body: "{}".into(), timeouts: Timeouts::default() };
+    egress.install(vec![Upstream { probe: Some(probe), ..upstream("a", &fake) }]);
+    (net.host(), fake, egress, does)
+}
+
+#[tokio::test(start_paused = true)]
+async fn one_tenants_errors_take_a_server_from_others_only_if_probes_fail_too() {
+    let (host, _fake, egress, does) = probed().await;
+    egress
+        .serve(CallHead { tenant: "other".parse().unwrap(), ..call(false) }, Bytes::new().into(), None)
+        .await
+        .unwrap();
+    *does.lock() = vec![with_status("500 Oops", "", "{}")];
+    for _ in 0..20 {
+        assert_eq!(ask(&egress, false).await.unwrap_err().failure.code, Code::UpstreamError);
+    }
+    host.sleep(Duration::from_secs(3)).await;
+    assert!(!egress.instances()[0].serving);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_server_that_hangs_is_out_although_its_callers_leave_before_any_timeout() {
+    let (host, _fake, egress, does) = probed().await;
+    *does.lock() = vec![Step::Hang];
+    for _ in 0..4 {
+        let head = CallHead { timeouts: Timeouts::default(), ..call(false) };
+        drop(host.timeout(Duration::from_millis(7_900), egress.serve(head, Bytes::new().into(), None)).await);
+    }
+    assert!(!egress.instances()[0].serving);
+}

@@ -1,6 +1,6 @@
 //! How a model's servers are chosen, watched and placed (RTE-7, RES-1, RES-5, RES-7, PLC-3).
 
-use base::{Name, Rates, WallMs};
+use base::{ModelName, Name, Rates, WallMs};
 use serde::{Deserialize, Serialize};
 
 use super::{Catalog, Model, Replica, Residency};
@@ -125,6 +125,12 @@ impl Replica {
 }
 
 impl Catalog {
+    /// Whether the mesh starts the replicas of a model.
+    #[must_use]
+    pub fn is_placed(&self, model: &ModelName) -> bool {
+        self.models.get(model).is_some_and(|model| model.serving.placement.is_some())
+    }
+
     /// Gives models the placed replicas that they have in `current`: no file and no old epoch knows what runs.
     pub fn keep_placed(&mut self, current: &Self) {
         for model in self.models.values_mut() {

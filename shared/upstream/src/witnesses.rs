@@ -1,0 +1,39 @@
+//! Whether an error speaks against a server, or only against what one tenant sends it.
+//!
+//! An input that makes a server answer 500 does so at every replica, and would take a model from all its tenants. So while others are
+//! being answered, one tenant's errors at a place count once until somebody else, or a probe, fails there too.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use base::{Mono, TenantName};
+
+const LATELY: Duration = Duration::from_secs(60);
+
+/// Who was answered by one model, and who failed last at each of its places.
+#[derive(Clone, Debug, Default)]
+pub struct Witnesses {
+    /// Two different tenants, the later first.
+    answered: [Option<(TenantName, Mono)>; 2],
+    failed: BTreeMap<usize, (TenantName, Mono)>,
+}
+
+impl Witnesses {
+    /// A tenant's call was answered.
+    pub fn answered(&mut self, tenant: &TenantName, now: Mono) {
+        match &mut self.answered[0] {
+            Some((last, at)) if last == tenant => *at = now,
+            last => self.answered[1] = last.replace((tenant.clone(), now)),
+        }
+    }
+
+    /// Notes an error at a place, and says whether it counts.
+    pub fn accuses(&mut self, place: usize, tenant: &TenantName, now: Mono) -> bool {
+        let is_repeated = self
+            .failed
+            .insert(place, (tenant.clone(), now))
+            .is_some_and(|(last, at)| last == *tenant && now < at + LATELY);
+        !is_repeated
+            || !self.answered.iter().flatten().any(|(other, at)| other != tenant && now < *at + LATELY)
+    }
+}
