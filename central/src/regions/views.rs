@@ -161,7 +161,10 @@ impl Survey {
             demand: planned.map(|planned| planned.demands.iter().map(|demand| u64::from(demand.rate)).sum()),
             headroom: headroom.map(|spare| spare.now),
             headroom_after_loss: headroom.map(|spare| spare.after_loss),
-            worst_loss: headroom.and_then(|spare| agreed.legend.name(spare.worst?)).cloned(),
+            worst_loss: headroom
+                .filter(|spare| spare.after_loss < spare.now)
+                .and_then(|spare| agreed.legend.name(spare.worst?))
+                .cloned(),
             regions: agreed.legend.regions().filter_map(supply).collect(),
         }
     }

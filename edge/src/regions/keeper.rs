@@ -19,6 +19,8 @@ use super::Regions;
 use crate::call::Edge;
 
 const TICK: Duration = Duration::from_millis(125);
+/// Ticks in which all links of a mesh that starts come to stand: 15 s.
+const STARTING: u64 = 120;
 
 /// Takes up the plan in `data`, and keeps what the edge knows of regions until `stop`.
 pub(crate) async fn start(edge: &Arc<Edge>, data: &Path, stop: Stop) {
@@ -126,8 +128,8 @@ impl Keeper {
             .filter(|(region, _)| **region != self.edge.region)
         {
             let mut its = edges.iter().filter(|edge| edge.region == *region).peekable();
-            // One that never had an edge is not lost.
-            if (its.peek().is_some() || self.rtts.contains_key(&site))
+            // One that was never heard may have no edge, or start together with this one.
+            if ((self.ticks > STARTING && its.peek().is_some()) || self.rtts.contains_key(&site))
                 && its.all(|edge| silent.contains(&edge.name))
             {
                 self.silent.insert(site);

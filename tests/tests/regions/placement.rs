@@ -262,6 +262,8 @@ async fn a_start_that_does_not_end_stops_nothing_dies_with_its_edge_and_can_be_c
     profile(&mesh, "regions: [eu]").await;
     operate(&mesh, "placement apply").unwrap();
     everywhere(&mesh, "it").await;
+    profile(&mesh, "regions: [ap]").await;
+    assert!(operate(&mesh, "placement apply").unwrap_err().contains("no room for m"));
     profile(&mesh, "regions: [us]").await;
     for _ in 0..2 {
         assert!(operate(&mesh, "placement apply --no-wait").unwrap().contains("wave 2: stop m in eu"));

@@ -42,7 +42,15 @@ pub(super) fn run(command: regions::Placement) -> Outcome {
                 out::line("");
             }
             let begun = admin.post("/v1/placement/apply", &proposal.rollout).await?;
-            status(&if no_wait { begun } else { wait(&admin).await? }, report.json)
+            status(&if no_wait { begun } else { wait(&admin).await? }, report.json)?;
+            if proposal.unplaced.is_empty() {
+                return Ok(());
+            }
+            Err(Failure::new(
+                Exit::Refused,
+                format!("no room for {}; what runs of it stays", list(&proposal.unplaced)),
+            )
+            .mend("add GPUs, or widen `serving.placement.regions`"))
         }),
         regions::Placement::Auto { state, report } => with(&report.reach, |admin| async move {
             status(&admin.post("/v1/placement/auto", &Auto { on: state == "on" }).await?, report.json)
@@ -96,8 +104,14 @@ fn show(Proposal { rollout, before, after, worthwhile, unplaced }: &Proposal) {
         return out::line("nothing to start or stop");
     }
     waves(&rollout.waves);
-    let mut table =
-        Table::new(&["", "GPUS", "UNSERVED TOKENS/S", "AT RISK (N-1)", "COST", "OF IT FOR MOVING"]);
+    let mut table = Table::new(&[
+        "",
+        "GPUS",
+        "UNPROVIDED TOKENS/S",
+        "CRITICAL, AT RISK",
+        "DELAY AND GPUS",
+        "OF IT FOR MOVING",
+    ]);
     let percent = |cost: f64| format!("{:.1}%", 100.0 * cost / before.cost.max(1.0));
     for (when, effect) in [("now", before), ("then", after)] {
         table.row(vec![

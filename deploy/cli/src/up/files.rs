@@ -70,7 +70,9 @@ pub(super) fn write(
         let config = edge_config(layout, edge, &tokenizers, traces);
         ::edge::config::Config::parse("--traces", &config)
             .map_err(|_error| Failure::failed("--traces is no collector's address").mend(COLLECTOR))?;
-        files::write(&layout.config(&edge.name), &config, Readers::All)?;
+        let before = files::read(&layout.config(&edge.name)).unwrap_or_default();
+        let added = before.split_once(YOURS).map_or("", |(_ours, added)| added);
+        files::write(&layout.config(&edge.name), &format!("{config}\n{YOURS}{added}"), Readers::All)?;
     }
     let catalog = catalog(layout, &key, &provider_key, upstream);
     files::write(&layout.path("demo.yaml"), &catalog, Readers::Owner)?;
@@ -148,6 +150,9 @@ fn central_config(layout: &Layout, central: &Central, traces: Option<&str>) -> S
     }
     text
 }
+
+/// Ends what is generated of an edge's file.
+const YOURS: &str = "# Each start writes all above anew. Tables below this line are kept.\n";
 
 /// As the demo servers answer.
 const DEMO_SPEED: &str = "serving: {speed: {first_token_ms: 80, prefill_tokens_per_s: 100000, decode_tokens_per_s: 60, slots: 64, input_tokens: 20, output_tokens: 30}}, ";
