@@ -213,7 +213,7 @@ fn tell(event: Event, agreed: &Agreed) {
     };
     match event {
         Event::Deficit(pool, spare) if spare.now < 0 => {
-            tracing::warn!(model = model(pool), tokens_per_s = -spare.now, "a model lacks capacity")
+            tracing::warn!(model = model(pool), tokens_per_s = -spare.now, "a model lacks capacity");
         }
         Event::Deficit(pool, spare) => tracing::warn!(
             model = model(pool),
