@@ -17,9 +17,10 @@ use seam::{Host, Late, Stop};
 use telemetry::record::{Recorder, Sampling};
 use telemetry::trace::{Context, Tracer};
 use wire::catalog::Operation;
-use wire::idempotency::{Claim, Key};
+use wire::idempotency::{Claim, Digest, Key};
 
 use crate::admission::{self, Denied, Level, Permit};
+use crate::answers::{Answers, Replayed};
 use crate::config::Guard;
 use crate::convert::{self, Call};
 use crate::count;
@@ -28,8 +29,9 @@ use crate::debug;
 use crate::dice::Dice;
 use crate::dispatch::{Begun, Dispatcher};
 use crate::doors::{self, Door};
+use crate::fallback::{self, Slot};
 use crate::hall::Hall;
-use crate::idempotency::{self, Entry, Idempotency, Replayed};
+use crate::idempotency::{self, Entry, Idempotency};
 use crate::identity;
 use crate::ingress::{self, Allowed, Answer, Arrival, Asks, Flows, Upload, Verb, Via, Wanted};
 use crate::kept::{self, Kept};
@@ -77,6 +79,8 @@ pub(crate) struct Edge {
     pub(crate) recorder: Recorder,
     pub(crate) refusals: Refusals,
     pub(crate) idempotency: Arc<Idempotency>,
+    /// Answers that are kept against an outage, by the hash of their call.
+    pub(crate) stale: Answers<Digest>,
     pub(crate) kept: Kept,
     /// The scenarios that receipts tell.
     pub(crate) scenarios: Scenarios,
@@ -119,32 +123,33 @@ pub(crate) async fn handle(edge: Arc<Edge>, request: Request<Upload>, via: Arc<V
     // Only Gemini's API has keys in its URLs.
     let query = ingress::query(&head.uri).filter(|_pair| form.api == Api::Gemini);
     let key = identity::sent(&head.headers, query);
-    let handled = match wanted {
-        Ok(Wanted::Call(asks)) => {
-            let (debug, verb) = (ingress::asks_debug(&head.headers, &head.uri), asks.verb);
-            let resumable = key.ok().filter(|_key| kept::is_resumable(&head.headers));
-            match arrive(&edge, (id, key), asks, &via, head.headers) {
-                Ok(arrival) if verb == Verb::Count => count::answer(&edge, arrival, body).await,
-                Ok(arrival) => {
-                    call(&edge, Arrival { debug, ..arrival }, body).await.map(|response| match resumable {
-                        Some(key) => kept::resumable(&edge, id, key, response),
-                        None => response,
-                    })
+    let handled =
+        match wanted {
+            Ok(Wanted::Call(asks)) => {
+                let (debug, verb) = (ingress::asks_debug(&head.headers, &head.uri), asks.verb);
+                let resumable = key.ok().filter(|_key| kept::is_resumable(&head.headers));
+                match arrive(&edge, (id, key), asks, &via, head.headers) {
+                    Ok(arrival) if verb == Verb::Count => count::answer(&edge, arrival, body).await,
+                    Ok(arrival) => call(&edge, Arrival { debug, sees_head: true, ..arrival }, body)
+                        .await
+                        .map(|response| match resumable {
+                            Some(key) => kept::resumable(&edge, id, key, response),
+                            None => response,
+                        }),
+                    Err(rejection) => Err(rejection),
                 }
-                Err(rejection) => Err(rejection),
             }
-        }
-        Ok(Wanted::Door(entrance)) => {
-            let door = Door { edge: Arc::clone(&edge), request: id, key, via: Arc::clone(&via), head };
-            Box::pin(door.enter(entrance, body)).await
-        }
-        Ok(Wanted::Models) => pages::models(&edge, key, form.api),
-        Ok(Wanted::Model(name)) => pages::model(&edge, key, form.api, &name),
-        Ok(Wanted::Health) => Ok(pages::health()),
-        Ok(Wanted::Ready) => Ok(pages::ready(&edge)),
-        Ok(Wanted::Metrics) => pages::metrics(&edge, &head.headers),
-        Err(no_call) => Err(no_call.into()),
-    };
+            Ok(Wanted::Door(entrance)) => {
+                let door = Door { edge: Arc::clone(&edge), request: id, key, via: Arc::clone(&via), head };
+                Box::pin(door.enter(entrance, body)).await
+            }
+            Ok(Wanted::Models) => pages::models(&edge, key, form.api),
+            Ok(Wanted::Model(name)) => pages::model(&edge, key, form.api, &name),
+            Ok(Wanted::Health) => Ok(pages::health()),
+            Ok(Wanted::Ready) => Ok(pages::ready(&edge)),
+            Ok(Wanted::Metrics) => pages::metrics(&edge, &head.headers),
+            Err(no_call) => Err(no_call.into()),
+        };
     let mut response = handled.unwrap_or_else(|rejection| {
         edge.metrics.rejected(rejection.code());
         rejection.response(form.api)
@@ -196,6 +201,8 @@ pub(crate) fn arrive(
         behalf,
         idempotency_key,
         claim: None,
+        sees_head: false,
+        slot: None,
         debug: false,
         trace,
         parent,
@@ -236,19 +243,22 @@ pub(crate) async fn call(
     entering.decided = true;
     let known = std::mem::take(&mut entering.known);
     drop(entering);
-    let claim = arrival.claim.clone();
-    let result = match admitted {
+    let (claim, slot) = (arrival.claim.clone(), arrival.slot.clone());
+    let mut result = match admitted {
         Ok(Continue(admitted)) => make(edge, arrival, caller, identified, admitted).await,
         Ok(Break(replayed)) => {
             record::replayed(edge, &arrival, &caller, &known, &replayed);
             edge.metrics.edge().idempotency("replayed");
-            Ok(replayed.response())
+            Ok(replayed.response([idempotency::REPLAYED]))
         }
         Err(rejection) => {
             arrival.claim = None;
             Err(refused(edge, &arrival, Some(&caller), &known, rejection))
         }
     };
+    if let Some(slot) = slot {
+        result = result.map(|response| slot.copied(response));
+    }
     match claim {
         Some(claim) => Box::pin(claim.finish(result)).await,
         None => result,
@@ -335,6 +345,8 @@ impl Entering<'_> {
         // How much it says: counted where a model's tokenizer is known, estimated elsewhere.
         if let Some(offer) = caller.snapshot().offer(call.model()).cloned() {
             call.count(&edge.counting, host, &offer).await;
+            arrival.slot = (known.fingerprint.zip(offer.stale_if_error()))
+                .and_then(|(fingerprint, lifetime)| Slot::of(edge, arrival, fingerprint, lifetime));
         }
         // Where it may go, and what it can cost there at most.
         let chance = (arrival.at, edge.dice.draw());
@@ -360,18 +372,21 @@ pub(crate) async fn read(
     known: &mut Known,
 ) -> Result<Call, Rejection> {
     let (asks, headers) = (&arrival.asks, &arrival.headers);
-    let fingerprint = |body: &[u8]| arrival.idempotency_key.map(|_key| idempotency::fingerprint(asks, body));
-    let mut call = if convert::is_multipart(arrival.operation, headers) {
+    let (mut call, said) = if convert::is_multipart(arrival.operation, headers) {
         let form = Box::pin(Multipart::read(edge, headers, body)).await?;
-        (known.bytes_in, known.fingerprint) = (form.size(), fingerprint(form.digest()));
-        Box::pin(convert::read_multipart(asks, form)).await?
+        known.bytes_in = form.size();
+        let said = Bytes::copy_from_slice(form.digest());
+        (Box::pin(convert::read_multipart(asks, form)).await?, said)
     } else {
         convert::readable(headers)?;
         let body = whole(edge, headers, body).await?;
-        (known.bytes_in, known.fingerprint) = (body.len() as u64, fingerprint(&body));
-        convert::read_whole(asks, headers, body)?
+        known.bytes_in = body.len() as u64;
+        (convert::read_whole(asks, headers, body.clone())?, body)
     };
     call.resolve(caller.snapshot().offers())?;
+    let is_kept = caller.snapshot().offer(call.model()).is_some_and(|offer| offer.stale_if_error().is_some());
+    known.fingerprint =
+        (is_kept || arrival.idempotency_key.is_some()).then(|| idempotency::fingerprint(asks, &said));
     (known.asked, known.stream) = (call.model().parse().ok(), call.stream());
     Ok(call)
 }
@@ -399,7 +414,12 @@ pub(crate) type Dispatching = Pin<Box<dyn Future<Output = Dispatched> + Send>>;
 pub(crate) type Dispatched = (Result<Begun, Rejection>, Account);
 
 async fn dispatch(edge: Arc<Edge>, call: Call, mut route: Route, mut account: Account) -> Dispatched {
-    let dispatched = edge.dispatcher.dispatch(&call, &mut route, &mut account).await;
+    let dispatched = match edge.dispatcher.dispatch(&call, &mut route, &mut account).await {
+        Ok(begun) => Ok(begun),
+        Err(rejection) => {
+            Box::pin(fallback::descend(&edge, (&call, &mut route), &mut account, rejection)).await
+        }
+    };
     (dispatched, account)
 }
 

@@ -4,7 +4,6 @@
 //! Decided here, before a call is admitted: whether it is the first with its key, which central commits, and else what the
 //! repeat gets: the first answer, or the reason why not. Calls without the header never come here.
 
-mod answers;
 mod guard;
 mod keys;
 mod places;
@@ -15,23 +14,26 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use base::{KeyHash, RequestId, Role};
-use egress::Room;
+use http::{HeaderName, HeaderValue};
 use mesh::{Connection, MeshError, Receiver, Sender};
 use seam::{Host, Lock, Stop};
 use wire::frame::Kind;
 use wire::idempotency::{Claim, Fallback, Holder, Replay, StoredAnswer, Verdict};
 use wire::ledger::Outcome;
 
+use crate::answers::{Answers, Replayed};
 use crate::call::Edge;
-use answers::Answers;
-pub(crate) use answers::Replayed;
 pub(crate) use guard::Guard;
 use keys::Keys;
 pub(crate) use remote::Remote;
 pub(crate) use request::{HEADER, fingerprint, key};
 
-/// Bytes of all answers that are being copied as they flow, or were fetched and are on their way to a caller.
-const COPYING_BYTES: usize = 64 * 1024 * 1024;
+/// Marks a replay, as in Stripe's API.
+pub(crate) const REPLAYED: (HeaderName, HeaderValue) =
+    (HeaderName::from_static("idempotent-replayed"), HeaderValue::from_static("true"));
+
+/// How long an answer is kept: longer than the ten minutes after which OpenAI's and Anthropic's clients give a call up and repeat it.
+const LIFETIME: Duration = Duration::from_secs(15 * 60);
 
 /// How often expired answers are dropped when nobody asks for any.
 const SWEEP_EVERY: Duration = Duration::from_secs(60);
@@ -42,8 +44,7 @@ pub(crate) struct Idempotency {
     host: Host,
     remote: Remote,
     keys: Lock<Keys>,
-    answers: Lock<Answers>,
-    copying: Room,
+    answers: Answers<RequestId>,
 }
 
 /// What a call with a key may go on to.
@@ -124,7 +125,7 @@ async fn repeat(edge: &Edge, claim: &Claim, api_key: KeyHash, first: Holder) -> 
     let answer = match first.outcome {
         // A caller has its answer before central hears that the call is over.
         None | Some(Outcome::Complete) if first.edge == edge.node => own.stored(replay),
-        None | Some(Outcome::Complete) => own.remote.fetch(&first.edge, replay, &own.copying).await,
+        None | Some(Outcome::Complete) => own.remote.fetch(&first.edge, replay, &own.answers.copying).await,
         Some(_without_whole_answer) => None,
     };
     match (answer, first.outcome) {
@@ -137,8 +138,8 @@ async fn repeat(edge: &Edge, claim: &Claim, api_key: KeyHash, first: Holder) -> 
 impl Idempotency {
     /// Knows no key yet. Until `stop`, it reports conclusions to central and drops expired answers.
     pub(crate) fn start(host: &Host, remote: Remote, stop: Stop) -> Arc<Self> {
-        let (keys, answers, copying) = (Lock::default(), Lock::default(), Room::new(COPYING_BYTES));
-        let started = Arc::new(Self { host: host.clone(), remote, keys, answers, copying });
+        let (keys, answers) = Default::default();
+        let started = Arc::new(Self { host: host.clone(), remote, keys, answers });
         let own = Arc::clone(&started);
         drop(host.spawn("idempotency", async move {
             tokio::select! {
@@ -179,13 +180,15 @@ impl Idempotency {
     }
 
     fn stored(&self, replay: Replay) -> Option<StoredAnswer> {
-        self.answers.lock().get(replay, self.host.now())
+        self.answers
+            .get((replay.api_key, replay.request), self.host.now())
+            .map(|(stored, _age)| stored.answer)
     }
 
     async fn sweep(&self) {
         loop {
             self.host.sleep(SWEEP_EVERY).await;
-            self.answers.lock().evict(self.host.now());
+            self.answers.sweep(self.host.now());
         }
     }
 }

@@ -66,6 +66,7 @@ pub(crate) async fn keep(edge: Arc<Edge>) {
         if let Err(error) = async { Store::open(&edge).await?.sweep().await }.await {
             tracing::warn!(%error, "the directory of callers' files cannot be used");
         }
+        edge.stale.sweep(edge.host.now());
         if edge.host.timeout(SWEEP, edge.draining.wanted()).await.is_ok() {
             return;
         }

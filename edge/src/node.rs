@@ -19,6 +19,7 @@ use telemetry::record::Recorder;
 use telemetry::trace::{self, TraceError, Tracer};
 use wal::WalError;
 
+use crate::answers::Answers;
 use crate::call::{self, Edge};
 use crate::config::Config;
 use crate::counting::Counting;
@@ -224,6 +225,7 @@ impl Node {
             recorder,
             refusals: Refusals::default(),
             idempotency: Idempotency::start(&host, remote, rest.clone()),
+            stale: Answers::default(),
             kept: Kept::new(&host, &config),
             scenarios: Scenarios::default(),
             sampling: config.record.sampling,

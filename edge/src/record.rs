@@ -9,8 +9,8 @@ use wire::idempotency::Digest;
 use wire::ledger::{Outcome, Usage};
 use wire::refusal::Stood;
 
+use crate::answers::Replayed;
 use crate::call::Edge;
-use crate::idempotency::Replayed;
 use crate::identity::Caller;
 use crate::ingress::Arrival;
 use crate::losses;
@@ -34,6 +34,7 @@ pub(crate) fn keep(edge: &Edge, closed: &Closed<'_>) {
     }
     let since = |at: Option<Mono>| at.map(|at| micros(at.since(open.arrival.started)));
     edge.recorder.keep(CallRecord {
+        replay_of: open.stale.as_ref().map(|stale| stale.replayed.of.to_string()),
         asked: open.asked.clone(),
         model: open.attempt.as_ref().map(|(attempt, _)| attempt.candidate.model.name.clone()),
         stream: open.stream,
@@ -75,7 +76,7 @@ pub(crate) struct Known {
     pub(crate) asked: Option<ModelName>,
     pub(crate) stream: bool,
     pub(crate) bytes_in: u64,
-    /// The hash of its path and body, when it has an idempotency key.
+    /// The hash of its path and body, when it has an idempotency key or its route keeps answers.
     pub(crate) fingerprint: Option<Digest>,
     /// The budget that refused it.
     pub(crate) budget: Option<Name>,

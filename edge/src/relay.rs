@@ -24,6 +24,7 @@ use wire::ledger::Outcome;
 use crate::call::{Dispatching, Edge};
 use crate::debug;
 use crate::dispatch::{Begun, Rest};
+use crate::fallback::Stale;
 use crate::ingress::{Answer, End, Outlet};
 use crate::losses;
 use crate::rejection::{self, Rejection};
@@ -43,9 +44,7 @@ pub(crate) fn respond(
 ) -> Result<Response<Answer>, Rejection> {
     let Begun { status, mut headers, start, rest, translator } = match dispatched {
         Ok(begun) => begun,
-        Err(rejection) => {
-            return Err(failed(edge, account, rejection));
-        }
+        Err(rejection) => return unanswered(edge, account, rejection),
     };
     let now = edge.host.now();
     account.answered(status, now);
@@ -76,6 +75,21 @@ pub(crate) fn respond(
     if streams {
         keep_flowing(response.headers_mut());
     }
+    Ok(response)
+}
+
+/// No model answered, so the call costs nothing, also where an old answer stands in.
+fn unanswered(
+    edge: &Edge,
+    mut account: Account,
+    rejection: Rejection,
+) -> Result<Response<Answer>, Rejection> {
+    let Some(mut response) = account.view().and_then(|open| open.stale.as_deref()).map(Stale::response)
+    else {
+        return Err(failed(edge, account, rejection));
+    };
+    response.headers_mut().extend(debug::header(edge, &account, None).map(|told| (debug::HEADER, told)));
+    account.fail(rejection.code(), response.status().as_u16());
     Ok(response)
 }
 

@@ -93,14 +93,16 @@ pub(crate) fn route(
         return Err(NoRoute::Forbidden);
     }
     let operation = call.operation();
+    // A last resort lets in no call that the targets could not take.
+    let is_target = |candidate: &Arc<Candidate>| !offer.is_last_resort(candidate.index);
     let offered = || offer.candidates().filter(|candidate| candidate.model.operations.contains(&operation));
-    if offered().next().is_none() {
+    if !offered().any(is_target) {
         return Err(NoRoute::Unsupported(operation));
     }
     let residency = caller.residency().clone();
     let offered =
         || offered().filter(|candidate| residency.regions().is_none() || candidate.is_within(&residency));
-    if offered().next().is_none() {
+    if !offered().any(is_target) {
         return Err(NoRoute::Abroad(residency));
     }
     let is_timed = offered().any(|candidate| candidate.model.serving.speed.is_some());
@@ -112,7 +114,7 @@ pub(crate) fn route(
         Bound::of(&call.size(&candidate.model), operation, &candidate.model, is_paid, at)
     };
     let offered: Vec<_> = offered().map(|candidate| (candidate, bound(candidate))).collect();
-    if let Some(refused) = unbounded(&offered, &payers) {
+    if let Some(refused) = unbounded(offered.iter().filter(|(candidate, _)| is_target(candidate)), &payers) {
         return Err(refused);
     }
     let payable =
@@ -132,11 +134,14 @@ fn unpayable<'p>(model: usize, bound: &Bound, payers: &'p [Payer]) -> Option<&'p
 }
 
 /// Why no model can be paid for, told by the first.
-fn unbounded(offered: &[(&Arc<Candidate>, Bound)], payers: &[Payer]) -> Option<NoRoute> {
-    if offered.iter().any(|(candidate, bound)| unpayable(candidate.index, bound, payers).is_none()) {
+fn unbounded<'a>(
+    mut offered: impl Iterator<Item = &'a (&'a Arc<Candidate>, Bound)> + Clone,
+    payers: &[Payer],
+) -> Option<NoRoute> {
+    if offered.clone().any(|(candidate, bound)| unpayable(candidate.index, bound, payers).is_none()) {
         return None;
     }
-    let (candidate, bound) = offered.first()?;
+    let (candidate, bound) = offered.next()?;
     let budget = unpayable(candidate.index, bound, payers)?;
     let (model, lacks) = (candidate.model.name.clone(), bound.lacks(budget.unit));
     Some(NoRoute::Unbounded { budget: budget.name.clone(), model, lacks })
@@ -180,7 +185,7 @@ impl Route {
         else {
             return false;
         };
-        if self.bounds.iter().all(|(model, _)| payer.pays_for(*model)) {
+        if self.targets().all(|(model, _)| payer.pays_for(*model)) {
             return false;
         }
         self.bounds.retain(|(model, _)| !payer.pays_for(*model));
@@ -195,12 +200,22 @@ impl Route {
             self.shrink(call, cap);
         }
         // What is likely compares models that are bounded by other means.
-        let least = self.bounds.iter().filter_map(|(_, bound)| bound.likely_cost).min();
+        let least = self.targets().filter_map(|(_, bound)| bound.likely_cost).min();
         if economy.cheapest
             && let Some(least) = least
         {
-            self.bounds.retain(|(_, bound)| bound.likely_cost == Some(least));
+            self.bounds.retain(|(_, bound)| bound.likely_cost.is_some_and(|cost| cost <= least));
         }
+    }
+
+    /// The models that are left, but for the last resort.
+    fn targets(&self) -> impl Iterator<Item = &(usize, Bound)> {
+        self.bounds.iter().filter(|(model, _)| !self.offer.is_last_resort(*model))
+    }
+
+    /// Gives the targets up for the last resort. Whether there is one that the call may use.
+    pub(crate) fn descend(&mut self) -> bool {
+        self.bounds.iter().any(|(model, _)| self.offer.is_last_resort(*model)) && self.plan.descend()
     }
 
     /// Bounds the call anew: as what it is by now, and with a smaller cap, if there is one.

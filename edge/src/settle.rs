@@ -31,6 +31,7 @@ use wire::ledger::{Outcome, Receipt};
 use crate::admission::{self, Permit};
 use crate::call::Edge;
 use crate::convert::Call;
+use crate::fallback::Stale;
 use crate::identity::Caller;
 use crate::ingress::Arrival;
 use crate::passes::Limited;
@@ -88,6 +89,8 @@ pub(crate) struct Open {
     metered: Option<Metered>,
     /// Its answer was ended because a budget holds no more.
     pub(crate) stopped: Option<Stopped>,
+    /// What its caller gets in place of its failure.
+    pub(crate) stale: Option<Box<Stale>>,
 }
 
 /// When what happened.
@@ -152,6 +155,7 @@ impl Account {
             paid: instalments::Paid::default(),
             metered: None,
             stopped: None,
+            stale: None,
         })))
     }
 
@@ -231,6 +235,21 @@ impl Account {
     pub(crate) fn flies(&mut self, flight: Option<Flight>) {
         if let Some(open) = &mut self.0 {
             open.flight = flight;
+        }
+    }
+
+    /// Whatever answers from now on is not kept as the route's own.
+    pub(crate) fn degrades(&mut self) {
+        if let Some(open) = &mut self.0 {
+            open.arrival.slot = None;
+        }
+    }
+
+    /// No model answered, and the caller is to get an old answer.
+    pub(crate) fn stands_in(&mut self, stale: Stale) {
+        if let Some(open) = &mut self.0 {
+            open.sent.bytes = stale.replayed.answer.body.len() as u64;
+            open.stale = Some(Box::new(stale));
         }
     }
 
@@ -323,9 +342,18 @@ impl Open {
         if let Some(claim) = &self.arrival.claim {
             claim.settled(&receipt, self.sent.pieces > 0);
         }
+        if let Some(slot) = self.arrival.slot.as_ref().filter(|_| receipt.outcome == Outcome::Complete) {
+            slot.completed();
+        }
         self.edge.metrics.closed(&closed);
         record::keep(&self.edge, &closed);
         spans::call(&self.edge, &closed);
+    }
+
+    /// Whether it is a stream that has waited for so long that its head may have gone ahead of its answer.
+    pub(crate) fn may_be_ahead(&self) -> bool {
+        let admitted = self.times.admitted.unwrap_or(self.arrival.started);
+        self.stream && self.edge.host.now() >= admitted + self.edge.guard.keep_alive
     }
 
     /// Hops as operators read them, with what upstreams said.

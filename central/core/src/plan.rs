@@ -212,6 +212,7 @@ fn mentions(object: &Object, id: &ObjectId) -> bool {
         (Object::Group(group), ObjectId::Model(name)) => group.models.contains(name),
         (Object::Route(route), ObjectId::Model(name) | ObjectId::Group(name)) => {
             route.targets.iter().any(|target| target.model == *name)
+                || route.last_resort.as_ref() == Some(name)
         }
         (Object::Budget(budget), id) => match (&budget.scope, id) {
             (Scope::Tenant(tenant) | Scope::EachUser(tenant, None), ObjectId::Tenant(gone)) => tenant == gone,

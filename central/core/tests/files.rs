@@ -538,3 +538,21 @@ models: [{name: m, serving: {balance: headroom, hedge: false, latch_after_s: 120
         assert!(faults(&none, &text.replace(right, wrong)).concat().contains(told), "{wrong}");
     }
 }
+
+#[test]
+fn a_last_resort_is_one_model_that_is_no_target() {
+    let text = "providers: [{name: p, base_url: 'http://p'}]
+models: [{name: a, provider: p}, {name: b, provider: p}]
+groups: [{name: g, models: [a]}]
+routes: [{name: r, targets: [g], stale_if_error_s: 60, last_resort: b}]";
+    let none = Catalog::default();
+    let catalog = applied(&none, text);
+    assert_eq!(applied(&none, &files::export(&catalog).to_string()), catalog);
+    for (right, wrong, told) in [
+        ("resort: b", "resort: a", "among the targets"),
+        ("resort: b", "resort: g", "is one model"),
+        ("_s: 60", "_s: 604801", "a week"),
+    ] {
+        assert!(faults(&none, &text.replace(right, wrong)).concat().contains(told), "{wrong}");
+    }
+}

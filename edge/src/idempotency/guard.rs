@@ -5,16 +5,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use base::{Amount, KeyHash, NanoUsd, Usage};
-use bytes::Bytes;
 use http::{HeaderName, HeaderValue, Response};
-use http_body_util::BodyExt as _;
 use seam::{Late, Lock, Stopper};
-use wire::idempotency::{Claim, Conclusion, Replay, StoredAnswer, Verdict};
+use wire::idempotency::{Claim, Conclusion, StoredAnswer, Verdict};
 use wire::ledger::{Outcome, Receipt};
 
-use super::answers::{self, LONGEST};
+use super::LIFETIME;
+use crate::answers::Replayed;
 use crate::call::Edge;
-use crate::ingress::{Answer, End, Outlet};
+use crate::ingress::Answer;
 use crate::rejection::Rejection;
 
 /// Says `local` when the key was checked at this edge only.
@@ -93,41 +92,13 @@ impl Guard {
     }
 
     fn copied(self: Arc<Self>, mut response: Response<Answer>) -> Response<Answer> {
-        let head = answers::head(&response);
         if self.is_local {
             response.headers_mut().insert(SCOPE, HeaderValue::from_static("local"));
         }
-        if let Some(body) = response.body().at_hand() {
-            self.keep(head, body);
-            return response;
-        }
-        let flows = self.edge.flows.clone();
-        response.map(|body| Answer::flow(&flows, |outlet| self.copy(head, body, outlet)))
-    }
-
-    /// Hands `body` on piece by piece. One that is too long, or finds no room, flows on and is not kept.
-    async fn copy(self: Arc<Self>, head: StoredAnswer, mut body: Answer, outlet: Outlet) -> End {
-        let mut copy = Some(self.edge.idempotency.copying.gather());
-        while let Some(frame) = body.frame().await {
-            let Ok(Ok(piece)) = frame.map(http_body::Frame::into_data) else { return End::Broken };
-            copy.take_if(|copy| copy.len() + piece.len() > LONGEST || copy.push(piece.clone()).is_err());
-            // Clients hang up at this event, which may be before the body ends.
-            if let Some(whole) = copy.take_if(|_copy| dialect::openai::is_last(&piece)) {
-                self.keep(head.clone(), &whole.finish());
-            }
-            outlet.send(piece).await;
-        }
-        if let Some(copy) = copy {
-            self.keep(head, &copy.finish());
-        }
-        End::Whole
-    }
-
-    /// The bytes are copied: they may hold room that is meant for calls in progress.
-    fn keep(&self, head: StoredAnswer, body: &[u8]) {
-        if body.len() <= LONGEST {
-            *self.answer.lock() = Some(StoredAnswer { body: Bytes::copy_from_slice(body), ..head });
-        }
+        let edge = Arc::clone(&self.edge);
+        edge.idempotency
+            .answers
+            .copied(&edge.flows, response, move |answer| *self.answer.lock() = Some(answer))
     }
 }
 
@@ -135,8 +106,8 @@ impl Drop for Guard {
     fn drop(&mut self) {
         let (own, conclusion) = (&self.edge.idempotency, *self.conclusion.lock());
         if let (Conclusion::Keep(Outcome::Complete), Some(answer)) = (conclusion, self.answer.lock().take()) {
-            let of = Replay { request: self.claim.request, api_key: self.api_key };
-            own.answers.lock().put(of, answer, self.edge.host.now());
+            let of = self.claim.request;
+            own.answers.put((self.api_key, of), Replayed { of, answer }, self.edge.host.now(), LIFETIME);
         }
         own.keys.lock().conclude(&self.claim, conclusion);
         let is_news = self.is_sent || conclusion != Conclusion::Release;

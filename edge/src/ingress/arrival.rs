@@ -10,6 +10,7 @@ use wire::catalog::Operation;
 use wire::idempotency::Digest;
 
 use super::{Asks, Via, query};
+use crate::fallback::Slot;
 use crate::idempotency::Guard;
 use crate::identity::Unknown;
 use crate::passes::Passes;
@@ -39,6 +40,10 @@ pub(crate) struct Arrival {
     pub(crate) idempotency_key: Option<Digest>,
     /// Its claim to that key, once it has it.
     pub(crate) claim: Option<Arc<Guard>>,
+    /// Whether its caller gets the head of its answer: it came by no door.
+    pub(crate) sees_head: bool,
+    /// Where its answer is kept against an outage, if its route does so.
+    pub(crate) slot: Option<Arc<Slot>>,
     /// Whether hops, attempts and timings are asked for.
     pub(crate) debug: bool,
     /// This call's place in its trace.

@@ -67,7 +67,7 @@ impl Stage {
         let budget =
             Budget { limit: Amount(limit), window: Window::Total, ..fixtures::budget("all", Unit::NanoUsd) };
         let mut catalog = catalog(&format!(
-            "{model}, replicas: [{{name: one, region: there, url: '{scheme}://{address}'}}]"
+            "models: [{{name: m, {model}, replicas: [{{name: one, region: there, url: '{scheme}://{address}'}}]}}]"
         ));
         catalog.budgets.insert(budget.name.clone(), budget.clone());
         let mesh =
@@ -230,16 +230,14 @@ pub(super) async fn until<T>(mut look: impl AsyncFnMut() -> Option<T>) -> T {
     .await
 }
 
-/// With another tenant, whose key is `sk-other`.
-fn catalog(model: &str) -> Catalog {
+/// With another tenant, whose key is `sk-other`, and what `yaml` says.
+pub(super) fn catalog(yaml: &str) -> Catalog {
     let other = format!(
         "tenants: [{{name: other}}]\napps: [{{tenant: other, name: web}}]\nkeys: [{{name: k3, tenant: other, app: web, secret: {:x<48}}}]",
         "sk-"
     );
-    let (sources, mut catalog) = (
-        [Source { name: "test".into(), text: format!("{other}\nmodels: [{{name: m, {model}}}]") }],
-        fixtures::catalog(),
-    );
+    let (sources, mut catalog) =
+        ([Source { name: "test".into(), text: format!("{other}\n{yaml}") }], fixtures::catalog());
     let parsed =
         files::read(&sources, &catalog, &BTreeSet::new(), &|_secret| fixtures::hash("sk-other")).unwrap();
     parsed.objects.into_iter().for_each(|object| catalog.apply(Change::Put(object)));

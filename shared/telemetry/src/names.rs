@@ -63,6 +63,7 @@ metrics! {
     SITE_ATTEMPTS = "portolan_site_attempts", "Attempts for models with several sites, by site and why it was chosen (nearest, plan, challenger, affinity, exploration)";
     SITE_MODELS = "portolan_site_models", "Models at a site, by what this edge thinks of them there (up, suspect, down, probing, ramping, latched)";
     MOVES = "portolan_moves", "Calls without a first byte that were sent elsewhere, by why (evacuated, hedged, overdue), and second copies that answered first (won)";
+    FALLBACKS = "portolan_fallbacks", "Calls that were answered although every target of their route failed, by what they fell back to (cached, last-resort)";
     REGION_DOWN = "portolan_region_down", "Whether central's verdict is that a site is down, by site";
     HEADROOM = "portolan_headroom_tokens_per_second", "Work that a model can take on, by model and case (now, or after the loss of any one site); below 0 a deficit";
     GEO_REFUSED = "portolan_geo_files_refused", "1 while a database of places or the file of round trips is refused and earlier ones are in force, 0 otherwise";

@@ -295,6 +295,10 @@ pub struct Route {
     pub strategy: Strategy,
     /// From what to pick; never empty.
     pub targets: Vec<Target>,
+    /// For how many seconds an answer is kept, to be given to the same call when every target fails (RFC 5861, section 4).
+    pub stale_if_error_s: Option<u32>,
+    /// The model that is asked when every target fails and no answer is kept; none of the targets.
+    pub last_resort: Option<ModelName>,
 }
 
 /// Whose calls a budget pays for.

@@ -503,6 +503,8 @@ fn all_objects() -> Vec<Object> {
             aliases: vec!["smart".parse().unwrap()],
             strategy: Strategy::Weighted,
             targets: vec![Target { model: "g".parse().unwrap(), weight: 3 }],
+            stale_if_error_s: Some(60),
+            last_resort: Some("small".parse().unwrap()),
         }),
         budget(Scope::Tenant("acme".parse().unwrap()), Window::Hour, Unit::Requests),
         budget(Scope::App("acme".parse().unwrap(), "chat".parse().unwrap()), Window::Month, Unit::Tokens),

@@ -6,7 +6,7 @@ use std::fmt;
 use base::{ModelName, Name};
 use wire::catalog::{
     Budget, Catalog, Group, Key, Limits, Mode, Model, ObjectId, Provider, Replica, Route, Scope, Strategy,
-    Tenant, Timeouts,
+    Target, Tenant, Timeouts,
 };
 
 use super::{speaks, url};
@@ -20,6 +20,9 @@ const LONGEST_MS: u32 = 86_400_000;
 
 /// Longest horizon of a budget: an hour. More would strand most of a budget at edges.
 const LONGEST_HORIZON_MS: u32 = 3_600_000;
+
+/// Longest time for which an answer may be kept against an outage: a week.
+const LONGEST_STALE_S: u32 = 604_800;
 
 /// A fault of the configuration.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -325,6 +328,21 @@ impl Report<'_> {
                 let what = "must be at least 1; remove the target to send it nothing";
                 self.add(&id, format!("targets[{at}].weight"), what);
             }
+        }
+        if route.stale_if_error_s.is_some_and(|seconds| seconds > LONGEST_STALE_S) {
+            self.add(&id, "stale_if_error_s", format!("must be at most {LONGEST_STALE_S}, a week"));
+        }
+        let Some(name) = &route.last_resort else { return };
+        let has_it = |group: &Group| group.models.contains(name);
+        let leads_to_it = |target: &Target| {
+            target.model == *name || self.catalog.groups.get(&target.model).is_some_and(has_it)
+        };
+        if !self.catalog.models.contains_key(name) {
+            self.add(&id, "last_resort", format!("no model {name:?}; a last resort is one model"));
+        } else if route.targets.iter().any(leads_to_it) {
+            let what =
+                format!("{name:?} is among the targets, which have all failed by then; name another model");
+            self.add(&id, "last_resort", what);
         }
     }
 

@@ -196,6 +196,8 @@ fn route_form(route: &Route) -> Value {
         "aliases": route.aliases,
         "strategy": strategy,
         "targets": route.targets.iter().map(target).collect::<Vec<_>>(),
+        "stale_if_error_s": route.stale_if_error_s,
+        "last_resort": route.last_resort,
     })
 }
 

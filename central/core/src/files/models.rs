@@ -180,11 +180,15 @@ pub(super) fn route(fields: &mut Fields<'_, '_>, _extra: &mut Extra<'_>) -> Opti
     let aliases = fields.list("aliases", word);
     let strategy = fields.or("strategy", strategy, Strategy::Ordered);
     let targets = targets(fields);
+    let (stale_if_error_s, last_resort) =
+        (fields.optional("stale_if_error_s", positive), fields.optional("last_resort", word));
     Some(Object::Route(Route {
         name: name?,
         aliases: aliases?.unwrap_or_default(),
         strategy: strategy?,
         targets: targets?,
+        stale_if_error_s: stale_if_error_s?,
+        last_resort: last_resort?,
     }))
 }
 

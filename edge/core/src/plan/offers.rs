@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Duration;
 
 use base::{ModelName, RegionName};
 use wire::catalog::{Catalog, Model, Residency, Resources, Route, Strategy};
@@ -61,6 +62,8 @@ pub struct Offer {
     name: ModelName,
     strategy: Strategy,
     targets: Vec<Target>,
+    stale_if_error: Option<Duration>,
+    last_resort: Option<Arc<Candidate>>,
 }
 
 impl Offer {
@@ -70,12 +73,39 @@ impl Offer {
         &self.name
     }
 
-    /// Every model it may come to.
+    /// Every model it may come to, its last resort too.
     pub fn candidates(&self) -> impl Iterator<Item = &Arc<Candidate>> {
-        self.targets.iter().flat_map(|target| &target.candidates)
+        self.targets.iter().flat_map(|target| &target.candidates).chain(&self.last_resort)
     }
 
-    /// Its models, best first, given a drawn number.
+    /// For how long an answer may be given again when every target fails.
+    #[must_use]
+    pub const fn stale_if_error(&self) -> Option<Duration> {
+        self.stale_if_error
+    }
+
+    /// Whether the model of this [`Candidate::index`] is asked only when every target has failed.
+    #[must_use]
+    pub fn is_last_resort(&self, model: usize) -> bool {
+        self.last_resort.as_ref().is_some_and(|candidate| candidate.index == model)
+    }
+
+    /// What is left of it when every target has failed.
+    pub(super) fn last_resort(&self) -> Option<Self> {
+        Some(Self::plain(&self.name, vec![self.last_resort.clone()?]))
+    }
+
+    fn plain(name: &ModelName, candidates: Vec<Arc<Candidate>>) -> Self {
+        Self {
+            name: name.clone(),
+            strategy: Strategy::Ordered,
+            targets: vec![Target { weight: 1, candidates }],
+            stale_if_error: None,
+            last_resort: None,
+        }
+    }
+
+    /// The models of its targets, best first, given a drawn number.
     pub(super) fn in_order(&self, drawn: u64) -> impl Iterator<Item = &Arc<Candidate>> {
         let mut order = Order { left: self.targets.iter().collect(), strategy: self.strategy, drawn };
         std::iter::from_fn(move || order.next()).flat_map(|target| &target.candidates)
@@ -148,13 +178,9 @@ impl Offers {
             let named = group.unwrap_or_else(|| std::slice::from_ref(name));
             named.iter().filter_map(|model| models.get(model).cloned()).collect()
         };
-        let plain = |name: &ModelName| {
-            let targets = vec![Target { weight: 1, candidates: expand(name) }];
-            Arc::new(Offer { name: name.clone(), strategy: Strategy::Ordered, targets })
-        };
         let mut by_name = BTreeMap::new();
         for name in catalog.models.keys().chain(catalog.groups.keys()) {
-            by_name.insert(name.clone(), plain(name));
+            by_name.insert(name.clone(), Arc::new(Offer::plain(name, expand(name))));
         }
         for route in catalog.routes.values() {
             let offer = Arc::new(routed(route, expand));
@@ -198,5 +224,11 @@ fn routed(route: &Route, expand: impl Fn(&ModelName) -> Vec<Arc<Candidate>>) -> 
         .iter()
         .map(|target| Target { weight: u64::from(target.weight), candidates: expand(&target.model) })
         .collect();
-    Offer { name: route.name.clone(), strategy: route.strategy, targets }
+    Offer {
+        name: route.name.clone(),
+        strategy: route.strategy,
+        targets,
+        stale_if_error: route.stale_if_error_s.map(|seconds| Duration::from_secs(seconds.into())),
+        last_resort: route.last_resort.as_ref().and_then(|name| expand(name).pop()),
+    }
 }

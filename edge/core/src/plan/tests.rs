@@ -156,6 +156,8 @@ fn route(title: &str, aliases: &[&str], strategy: Picking, targets: &[(&str, u32
         aliases: aliases.iter().map(|alias| name(alias)).collect(),
         strategy,
         targets: targets.iter().map(|&(model, weight)| Target { model: name(model), weight }).collect(),
+        stale_if_error_s: None,
+        last_resort: None,
     }
 }
 

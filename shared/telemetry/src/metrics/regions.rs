@@ -16,6 +16,7 @@ pub struct SteeringMetrics {
     attempts: By<2, Counter>,
     models: By<2, Gauge>,
     moves: By<1, Counter>,
+    fallbacks: By<1, Counter>,
 }
 
 impl SteeringMetrics {
@@ -23,6 +24,7 @@ impl SteeringMetrics {
         register(registry, names::SITE_ATTEMPTS, &self.attempts);
         register(registry, names::SITE_MODELS, &self.models);
         register(registry, names::MOVES, &self.moves);
+        register(registry, names::FALLBACKS, &self.fallbacks);
     }
 
     /// Attempts at a site for a reason.
@@ -42,6 +44,11 @@ impl SteeringMetrics {
     /// A call moved.
     pub fn moved(&self, why: &'static str) {
         self.moves.get_or_create(&[("why", why.to_owned())]).inc();
+    }
+
+    /// A call whose targets all failed was answered otherwise.
+    pub fn fell_back(&self, to: &'static str) {
+        self.fallbacks.get_or_create(&[("to", to.to_owned())]).inc();
     }
 }
 

@@ -1,0 +1,157 @@
+//! What a caller gets when every target of its route has failed (RES-6): the answer that the same call got before, else one of the
+//! route's last resort, else the failure.
+//!
+//! A route opts into each. Neither lets in a call that limits, budgets or residency refuse, and neither hides the outage: the
+//! answer is marked, and the call's record has every failed attempt.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use base::{Code, Elsewhere, KeyHash, RequestId};
+use http::header::{AGE, CACHE_CONTROL};
+use http::{HeaderMap, HeaderName, HeaderValue, Response};
+use seam::Lock;
+use wire::idempotency::{Digest, StoredAnswer};
+
+use crate::answers::Replayed;
+use crate::call::Edge;
+use crate::convert::{self, Call};
+use crate::dispatch::Begun;
+use crate::ingress::{Answer, Arrival};
+use crate::rejection::Rejection;
+use crate::routing::Route;
+use crate::settle::Account;
+
+/// Says what answered in place of the route's targets.
+pub(crate) const HEADER: HeaderName = HeaderName::from_static("x-portolan-fallback");
+const CACHED: &str = "cached";
+const LAST_RESORT: &str = "last-resort";
+
+/// A call's place among the answers that are kept against an outage. Its account and the copy of its answer share it; when both
+/// are done, an answer that was whole takes the place.
+#[derive(Debug)]
+pub(crate) struct Slot {
+    edge: Arc<Edge>,
+    key: (KeyHash, Digest),
+    request: RequestId,
+    lifetime: Duration,
+    /// Whether its caller takes an old answer.
+    may_be_stale: bool,
+    is_whole: AtomicBool,
+    answer: Lock<Option<StoredAnswer>>,
+}
+
+/// An old answer that stands in.
+#[derive(Debug)]
+pub(crate) struct Stale {
+    pub(crate) replayed: Replayed,
+    age: Duration,
+}
+
+/// Goes on after `rejection`. Where an old answer stands in, the account has it, and the rejection stays for the receipt.
+///
+/// # Errors
+/// `rejection`, also where the last resort fails too: it tells of what was asked for.
+pub(crate) async fn descend(
+    edge: &Edge,
+    (call, route): (&Call, &mut Route),
+    account: &mut Account,
+    rejection: Rejection,
+) -> Result<Begun, Rejection> {
+    if rejection.code().elsewhere() == Elsewhere::No && rejection.code() != Code::QueueFull {
+        return Err(rejection);
+    }
+    let metrics = &edge.dispatcher.regions().metrics;
+    let stale = account
+        .view()
+        .filter(|open| !open.may_be_ahead())
+        .and_then(|open| open.arrival.slot.as_ref()?.stale());
+    if let Some(stale) = stale {
+        metrics.fell_back(CACHED);
+        account.stands_in(stale);
+        return Err(rejection);
+    }
+    if !route.descend() {
+        return Err(rejection);
+    }
+    account.degrades();
+    let mut begun = edge.dispatcher.dispatch(call, route, account).await.map_err(|_its_own| rejection)?;
+    metrics.fell_back(LAST_RESORT);
+    begun.headers.insert(HEADER, HeaderValue::from_static(LAST_RESORT));
+    Ok(begun)
+}
+
+impl Slot {
+    /// The slot of a call whose path and body hash to `fingerprint`; `None` where an old answer could not be marked, where its caller
+    /// forbids keeping one, and for an upload, whose contents are not hashed.
+    pub(crate) fn of(
+        edge: &Arc<Edge>,
+        arrival: &Arrival,
+        fingerprint: Digest,
+        lifetime: Duration,
+    ) -> Option<Arc<Self>> {
+        let headers = &arrival.headers;
+        if !arrival.sees_head
+            || directs(headers, "no-store")
+            || convert::is_multipart(arrival.operation, headers)
+        {
+            return None;
+        }
+        Some(Arc::new(Self {
+            edge: Arc::clone(edge),
+            key: (arrival.key.ok()?, fingerprint),
+            request: arrival.request,
+            lifetime,
+            may_be_stale: !directs(headers, "no-cache"),
+            is_whole: AtomicBool::new(false),
+            answer: Lock::default(),
+        }))
+    }
+
+    /// One of the route's targets has answered the call to its end.
+    pub(crate) fn completed(&self) {
+        self.is_whole.store(true, Ordering::Relaxed);
+    }
+
+    /// Passes the call's answer on, copied as it goes.
+    pub(crate) fn copied(self: Arc<Self>, response: Response<Answer>) -> Response<Answer> {
+        let edge = Arc::clone(&self.edge);
+        edge.stale.copied(&edge.flows, response, move |answer| *self.answer.lock() = Some(answer))
+    }
+
+    /// The route's lifetime may have been shortened since an answer was kept.
+    fn stale(&self) -> Option<Stale> {
+        let (replayed, age) = self.edge.stale.get(self.key, self.edge.host.now())?;
+        (self.may_be_stale && age < self.lifetime).then_some(Stale { replayed, age })
+    }
+}
+
+impl Drop for Slot {
+    fn drop(&mut self) {
+        if let Some(answer) = self.answer.lock().take().filter(|_| *self.is_whole.get_mut()) {
+            self.edge.stale.put(
+                self.key,
+                Replayed { of: self.request, answer },
+                self.edge.host.now(),
+                self.lifetime,
+            );
+        }
+    }
+}
+
+impl Stale {
+    /// The answer, marked, with its age in seconds (RFC 9111, section 5.1).
+    pub(crate) fn response(&self) -> Response<Answer> {
+        self.replayed
+            .clone()
+            .response([(HEADER, HeaderValue::from_static(CACHED)), (AGE, self.age.as_secs().into())])
+    }
+}
+
+/// Whether a request has a directive of `Cache-Control` (RFC 9111, section 5.2.1).
+fn directs(headers: &HeaderMap, directive: &str) -> bool {
+    let mut given =
+        headers.get_all(CACHE_CONTROL).iter().flat_map(|value| value.as_bytes().split(|byte| *byte == b','));
+    given.any(|one| one.trim_ascii().eq_ignore_ascii_case(directive.as_bytes()))
+}

@@ -1,0 +1,179 @@
+//! When every target of a route fails: an old answer, the last resort, the failure (REQ RES-6).
+
+use std::time::Duration;
+
+use base::{Amount, Code, NanoUsd, Unit};
+use http_body_util::BodyExt as _;
+use seam::Host;
+use wire::catalog::{Budget, Scope};
+use wire::ledger::Outcome;
+
+use super::caller::{Answered, Over};
+use super::server::{Act, COMPLETION, Server};
+use super::stage::{self, PRICE, with};
+use super::world::World;
+use crate::config::Config;
+use crate::fixtures;
+
+const PATH: &str = "/v1/chat/completions";
+const CHAT: &str = r#"{"model":"smart","messages":[{"role":"user","content":"hi"}]}"#;
+const STREAM: &str = r#"{"model":"smart","messages":[{"role":"user","content":"hi"}],"stream":true}"#;
+const OOPS: Act = Act::Fail(500, r#"{"error":{"message":"oops"}}"#);
+const BOTH: &str = "stale_if_error_s: 60, last_resort: small";
+
+#[tokio::test]
+async fn the_ladder_goes_from_an_old_answer_over_the_last_resort_to_the_first_failure() {
+    let Ladder { world, big, small } = Ladder::start(BOTH, |_| {}).await;
+    let (caller, budget) = (world.caller(), fixtures::budget("all", Unit::NanoUsd));
+    let _central = world.fund(&budget);
+    let first = caller.chat(CHAT).await;
+    assert_eq!(mark(&first), (200, None));
+
+    big.does(OOPS);
+    let old = caller.chat(CHAT).await;
+    assert_eq!((mark(&old), old.text().as_str()), ((200, Some("cached")), COMPLETION));
+    assert_eq!(old.headers["x-portolan-original-request"], first.headers["x-request-id"]);
+    assert!(old.headers.contains_key("age") && small.asked().is_empty());
+
+    let other = CHAT.replace("hi", "ho");
+    assert_eq!(mark(&caller.chat(other.clone()).await), (200, Some("last-resort")));
+    small.does(Act::Fail(401, "{}"));
+    assert_eq!(
+        caller.chat(other).await.error(),
+        (502, "upstream_error".into()),
+        "the last resort's answer was not kept"
+    );
+
+    let receipts = world.receipts(3).await;
+    let told = |nth: usize| (receipts[nth].outcome, receipts[nth].code, receipts[nth].cost);
+    assert_eq!(told(1), (Outcome::Failed, Some(Code::UpstreamError), NanoUsd(0)));
+    assert_eq!(
+        (told(2), receipts[2].model.clone()),
+        ((Outcome::Complete, None, NanoUsd(37)), "small".parse().ok())
+    );
+    let record = world.records(2).await.remove(1);
+    assert_eq!(
+        (&record["status"], record["replay_of"].as_str()),
+        (&200.into(), first.headers["x-request-id"].to_str().ok())
+    );
+    let page = caller.over(Over::Plain1, caller.get("/metrics")).await.text();
+    assert!(page.contains("portolan_fallbacks_total{to=\"cached\"} 1"), "{page}");
+}
+
+#[tokio::test]
+async fn an_old_answer_goes_only_to_the_key_that_got_it_and_wants_it() {
+    let Ladder { world, big, .. } = Ladder::start("stale_if_error_s: 60", |_| {}).await;
+    let (caller, unkept) = (world.caller(), CHAT.replace("hi", "private"));
+    let directed = async |body: &str, directives| {
+        caller.over(Over::Plain1, with(caller.post(PATH, body.to_owned()), "cache-control", directives)).await
+    };
+    assert_eq!(directed(CHAT, "no-cache").await.status, 200);
+    assert_eq!(directed(&unkept, "max-age=0, No-Store").await.status, 200);
+
+    big.does(Act::Fail(400, r#"{"error":{"message":"bad"}}"#));
+    assert_eq!(mark(&caller.chat(CHAT).await), (400, None), "a caller's fault is no outage");
+    big.does(OOPS);
+    assert!(caller.with_key("sk-other").chat(CHAT).await.status.is_server_error());
+    assert!(caller.chat(unkept).await.status.is_server_error());
+    assert!(directed(CHAT, "no-cache").await.status.is_server_error());
+    assert_eq!(mark(&caller.chat(CHAT).await), (200, Some("cached")));
+}
+
+#[tokio::test]
+async fn an_upload_never_gets_the_answer_to_another() {
+    let Ladder { world, big, .. } = Ladder::start("stale_if_error_s: 60", |_| {}).await;
+    let upload = async |sound: &str| {
+        let part = |name, content| {
+            format!("--B\r\ncontent-disposition: form-data; name={name}\r\n\r\n{content}\r\n")
+        };
+        let form = part("model", "smart") + &part("file; filename=a.mp3", sound) + "--B--\r\n";
+        let request = world.caller().post("/v1/audio/transcriptions", form);
+        world
+            .caller()
+            .over(Over::Plain1, with(request, "content-type", "multipart/form-data; boundary=B"))
+            .await
+    };
+    big.does(Act::Fail(200, r#"{"text":"one"}"#));
+    assert_eq!(upload("ID3 one").await.json()["text"], "one");
+    big.does(OOPS);
+    assert_eq!(mark(&upload("ID3 two").await), (502, None));
+}
+
+#[tokio::test]
+async fn only_a_whole_stream_is_kept() {
+    let Ladder { world, big, .. } = Ladder::start(BOTH, |_| {}).await;
+    let caller = world.caller();
+    big.does(Act::Words(&["whole"]));
+    let whole = caller.chat(STREAM).await.text();
+    big.does(Act::Break(&["half"]));
+    let mut body = caller.open(Over::Plain1, caller.post(PATH, STREAM)).await.into_body();
+    body.frame().await.unwrap().unwrap();
+    big.go_on();
+    body.collect().await.unwrap();
+
+    big.does(OOPS);
+    let old = caller.chat(STREAM).await;
+    assert_eq!((mark(&old), old.text()), ((200, Some("cached")), whole));
+    assert_eq!(old.headers["content-type"], "text/event-stream");
+}
+
+#[tokio::test]
+async fn no_old_answer_is_given_behind_a_head_that_cannot_say_so() {
+    let Ladder { world, big, small } =
+        Ladder::start(BOTH, |config| config.guard.keep_alive = Duration::from_millis(100)).await;
+    big.does(Act::Words(&["whole"]));
+    world.caller().chat(STREAM).await;
+    big.does(Act::Silent);
+    small.does(Act::Words(&["small"]));
+    assert!(world.caller().chat(STREAM).await.text().contains("\"small\""));
+}
+
+#[tokio::test]
+async fn a_budget_that_refuses_the_targets_is_not_passed_by_the_last_resort() {
+    let Ladder { world, small, .. } = Ladder::start(BOTH, |_| {}).await;
+    let scope = Scope::Model(None, "big".parse().unwrap());
+    let budget = Budget { scope, limit: Amount(1), ..fixtures::budget("big", Unit::NanoUsd) };
+    let mut catalog = world.edge.snapshots.load().catalog().clone();
+    catalog.budgets.insert(budget.name.clone(), budget.clone());
+    world.install(2, catalog).await;
+    let _central = world.fund(&budget);
+    assert_eq!(world.caller().chat(CHAT).await.error(), (402, "budget_exceeded".into()));
+    assert!(small.asked().is_empty());
+}
+
+/// The route `smart` to the model `big`, and the model `small`.
+struct Ladder {
+    world: World,
+    big: Server,
+    small: Server,
+}
+
+impl Ladder {
+    async fn start(route: &str, adjust: impl FnOnce(&mut Config)) -> Self {
+        let host = Host::real();
+        let (big, small) =
+            (Server::start(&host, Act::Complete).await, Server::start(&host, Act::Complete).await);
+        let model = |name, server: &Server| {
+            format!(
+                "{{name: {name}, {PRICE}, output_cap: 8, operations: [chat, transcriptions], audio: {{tokens_per_s: 1, most_tokens: 9}}, \
+                 timeouts: {{first_byte_ms: 2000}}, \
+                 serving: {{probe: false}}, replicas: [{{name: a, region: here, url: '{}'}}]}}",
+                server.url
+            )
+        };
+        let yaml = format!(
+            "models: [{}, {}]\nroutes: [{{name: smart, targets: [big], {route}}}]",
+            model("big", &big),
+            model("small", &small)
+        );
+        let world = World::start(&big.url, |config, catalog| {
+            adjust(config);
+            *catalog = stage::catalog(&yaml);
+        });
+        Self { world: world.await, big, small }
+    }
+}
+
+fn mark(answer: &Answered) -> (u16, Option<&str>) {
+    (answer.status.as_u16(), answer.headers.get("x-portolan-fallback").map(|mark| mark.to_str().unwrap()))
+}
