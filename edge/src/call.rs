@@ -350,8 +350,9 @@ impl Entering<'_> {
         }
         // Where it may go, and what it can cost there at most.
         let chance = (arrival.at, edge.dice.draw());
-        let mut route = routing::route(caller, &call, &arrival.behalf, &edge.region, chance)
-            .inspect_err(|no_route| known.budget = no_route.budget().cloned())?;
+        let mut route =
+            routing::route(caller, &call, &arrival.behalf, (&edge.region, edge.dispatcher.scores()), chance)
+                .inspect_err(|no_route| known.budget = no_route.budget().cloned())?;
         // Whether it may be made now: limits, then budgets.
         let admitted = admission::admit(edge, arrival, caller, &mut call, &mut route).await;
         edge.metrics.admitted(&admitted);

@@ -25,6 +25,7 @@ use crate::passes::Limited;
 use crate::regions::{Course, Leg, Regions};
 use crate::rejection::{self, Rejection};
 use crate::routing::{Route, View};
+use crate::scores::{Asking, Scores};
 use crate::settle::Account;
 pub(crate) use begin::{Begun, Rest};
 
@@ -36,6 +37,7 @@ pub(crate) struct Dispatcher {
     links: mesh::Links,
     view: View,
     regions: Arc<Regions>,
+    scores: Scores,
     retries: Lock<Budget>,
 }
 
@@ -49,12 +51,17 @@ impl Dispatcher {
     ) -> Self {
         let regions = Arc::new(Regions::new(host, links.endpoint().identity().region, metrics));
         let retries = Lock::new(Budget::new(host.now()));
-        Self { host: host.clone(), egress, links, view, regions, retries }
+        Self { host: host.clone(), egress, links, view, regions, scores: Scores::new(host), retries }
     }
 
     /// What this edge knows of regions.
     pub(crate) const fn regions(&self) -> &Arc<Regions> {
         &self.regions
+    }
+
+    /// What this edge has seen of models that are scored.
+    pub(crate) const fn scores(&self) -> &Scores {
+        &self.scores
     }
 
     /// What talks to this region's replicas.
@@ -193,6 +200,8 @@ impl Dispatcher {
         let Outbound { head, body, losses, telling } = outbound;
         account.attempt(&leg.attempt, bound, losses);
         let mut flight = self.regions.begin(leg, &head);
+        let asking = Asking { stream: route.stream(), session: route.course().session };
+        let waiting = self.scores.begin(&leg.attempt.candidate, asking);
         let sent = if leg.may_move() {
             // Boxed, so that calls with nowhere else to go do not carry its state.
             Box::pin(self.race((leg, &mut flight), (head, body), route, account)).await
@@ -212,6 +221,9 @@ impl Dispatcher {
             (Some(flight), Ok(_flowing)) => flight.answered(None),
             (Some(flight), Err(failed)) => flight.failed(failed),
             (None, _) => {}
+        }
+        if let Some(waiting) = waiting {
+            waiting.end(begun.as_ref().err().map(AsRef::as_ref));
         }
         account.flies(flight.filter(|_| begun.is_ok()));
         begun

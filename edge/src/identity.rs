@@ -245,7 +245,7 @@ mod tests {
         let steering = Arc::new(wire::catalog::Steering {
             residency: regions("here a b"),
             countries: countries.into(),
-            second_worth: None,
+            ..Default::default()
         });
         let (snapshots, mut catalog) = (snapshots(), fixtures::catalog());
         catalog.tenants.values_mut().for_each(|tenant| tenant.steering = Arc::clone(&steering));

@@ -2,7 +2,7 @@
 //!
 //! In the order of a call's path: [`ingress`] (bytes become an arrival), `identity` (who calls), `convert` (what is
 //! asked), `idempotency` (whether it was made before),
-//! `counting` (how many tokens it has), `routing` (where it may go), `admission` (whether it may be made now), `dispatch` (attempts until one
+//! `counting` (how many tokens it has), `routing` and `scores` (where it may go), `admission` (whether it may be made now), `dispatch` (attempts until one
 //! answers), `fallback` (when none does), `relay` (the answer on its way), `settle` (exactly one receipt); [`call`] walks them in one function. Around
 //! them: [`config`] and [`snapshot`] (what the operator said), `rejection` (what callers are told), `record`, `debug`
 //! and `metrics` (what is seen of a call), `pages` (what is no call), `peers` (calls of other nodes), [`node`] (all of it,
@@ -47,6 +47,7 @@ mod rejection;
 mod relay;
 mod routing;
 mod scenarios;
+mod scores;
 mod scratch;
 mod settle;
 pub mod snapshot;

@@ -18,6 +18,7 @@ use crate::identity::Caller;
 use crate::ingress::Behalf;
 use crate::payers::{Payer, payers};
 use crate::regions::{Course, Leg, Regions};
+use crate::scores::{Asking, Scores};
 use crate::snapshot::Snapshots;
 use crate::thresholds::Economy;
 
@@ -85,7 +86,7 @@ pub(crate) fn route(
     caller: &Caller,
     call: &Call,
     behalf: &Behalf,
-    home: &RegionName,
+    (home, scores): (&RegionName, &Scores),
     (at, drawn): (WallMs, u64),
 ) -> Result<Route, NoRoute> {
     let offer = caller.snapshot().offer(call.model()).ok_or(NoRoute::Unknown)?;
@@ -105,8 +106,9 @@ pub(crate) fn route(
     if !offered().any(is_target) {
         return Err(NoRoute::Abroad(residency));
     }
-    let is_timed = offered().any(|candidate| candidate.model.serving.speed.is_some());
-    let session = is_timed.then(|| behalf.session.or_else(|| call.opening())).flatten();
+    let has_affinity =
+        offered().any(|candidate| candidate.is_scored || candidate.model.serving.speed.is_some());
+    let session = has_affinity.then(|| behalf.session.or_else(|| call.opening())).flatten();
     let of_models = caller.snapshot().model_budgets();
     let payers = payers(caller.principal(), behalf, offered().map(AsRef::as_ref), of_models);
     let bound = |candidate: &Candidate| {
@@ -120,11 +122,32 @@ pub(crate) fn route(
     let payable =
         |(candidate, bound): &(&Arc<Candidate>, Bound)| unpayable(candidate.index, bound, &payers).is_none();
     let bounds = offered.into_iter().filter(payable);
-    let bounds = bounds.map(|(candidate, bound)| (candidate.index, bound)).collect();
-    let plan = Plan::new(Arc::clone(offer), operation, drawn).within(residency.clone());
+    let bounds: Vec<_> = bounds.map(|(candidate, bound)| (candidate.index, bound)).collect();
     let course = Course::new(caller, behalf.priority, session);
+    let ranked =
+        ranked(offer, &bounds, (caller, scores), Asking { stream: call.stream(), session: course.session });
+    let plan = Plan::new(ranked, operation, drawn).within(residency.clone());
     let offer = Arc::clone(offer);
     Ok(Route { plan, course, bounds, payers, offer, stream: call.stream(), region: home.clone(), at })
+}
+
+/// An offer with the models of groups that score them in this call's order.
+fn ranked(
+    offer: &Arc<Offer>,
+    bounds: &[(usize, Bound)],
+    (caller, scores): (&Caller, &Scores),
+    asking: Asking,
+) -> Arc<Offer> {
+    let ranked = offer.ranked(|scoring, models| {
+        let usable: Vec<_> =
+            models.iter().filter_map(|model| Some((model, bound_at(bounds, model)?))).collect();
+        *models = scores.rank(&usable, (scoring, caller.principal().steering.emphasis.as_ref()), asking);
+    });
+    ranked.map_or_else(|| Arc::clone(offer), Arc::new)
+}
+
+fn bound_at<'a>(bounds: &'a [(usize, Bound)], candidate: &Candidate) -> Option<&'a Bound> {
+    bounds.iter().find(|(index, _)| *index == candidate.index).map(|(_, bound)| bound)
 }
 
 /// A budget that has no bound to hold.
@@ -246,9 +269,7 @@ impl Route {
     /// The next attempt; `None` when nothing is left to try.
     pub(crate) fn next(&mut self, links: &Links, regions: &Regions) -> Option<Leg> {
         let Self { plan, course, bounds, .. } = self;
-        let bound = |candidate: &Candidate| {
-            bounds.iter().find(|(index, _)| *index == candidate.index).map(|(_, bound)| bound)
-        };
+        let bound = |candidate: &Candidate| bound_at(bounds, candidate);
         plan.choose(
             links,
             |candidate| bound(candidate).is_some(),
@@ -269,7 +290,7 @@ impl Route {
 
     /// What the call can be and cost at most at a model of this route.
     pub(crate) fn bound(&self, candidate: &Candidate) -> Option<&Bound> {
-        self.bounds.iter().find(|(index, _)| *index == candidate.index).map(|(_, bound)| bound)
+        bound_at(&self.bounds, candidate)
     }
 
     /// An attempt failed.

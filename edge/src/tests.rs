@@ -18,6 +18,7 @@ mod peering;
 mod pressure;
 mod prices;
 mod refusals;
+mod scores;
 mod server;
 mod serving;
 mod sockets;

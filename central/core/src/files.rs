@@ -8,6 +8,7 @@ pub(crate) mod accounts;
 mod auth;
 mod budgets;
 mod export;
+mod groups;
 mod mapping;
 mod models;
 mod overrides;
@@ -146,7 +147,7 @@ const LISTS: [(&str, ReadObject); 8] = [
     ("keys", principals::key),
     ("providers", models::provider),
     ("models", models::model),
-    ("groups", models::group),
+    ("groups", groups::read),
     ("routes", models::route),
     ("budgets", budgets::budget),
 ];

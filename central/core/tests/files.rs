@@ -556,3 +556,22 @@ routes: [{name: r, targets: [g], stale_if_error_s: 60, last_resort: b}]";
         assert!(faults(&none, &text.replace(right, wrong)).concat().contains(told), "{wrong}");
     }
 }
+
+#[test]
+fn what_models_are_scored_by_comes_out_as_it_went_in_and_is_checked() {
+    let text = "tenants: [{name: t, score: {cost: 5}}]
+providers: [{name: p, base_url: 'http://p'}]
+models: [{name: a, provider: p}, {name: b, provider: p}]
+groups: [{name: g, models: [{model: a, quality: 90, weight: 3}, b], score: {quality: 2, latency: 1, queue: 0}}]";
+    let none = Catalog::default();
+    let catalog = applied(&none, text);
+    assert_eq!(applied(&none, &files::export(&catalog).to_string()), catalog);
+    for (right, wrong, told) in [
+        ("cost: 5", "cost: 0", "nothing counts"),
+        ("cost: 5", "cost: 5, costs: 1", "costs"),
+        ("quality: 90", "quality: 101", "0 to 100"),
+        (", score: {quality: 2, latency: 1, queue: 0}", "", "required with `quality`"),
+    ] {
+        assert!(faults(&none, &text.replace(right, wrong)).concat().contains(told), "{wrong}");
+    }
+}

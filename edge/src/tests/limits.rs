@@ -234,7 +234,7 @@ async fn a_model_over_its_limit_is_passed_over_while_its_route_has_others() {
         tiny.limits = Limits { requests_per_min: Some(1), ..Limits::default() };
         let models = vec![tiny.name.clone(), other.name.clone()];
         catalog.models.insert(other.name.clone(), other);
-        let both = Group { name: "both".parse().unwrap(), models };
+        let both = Group { name: "both".parse().unwrap(), models, scoring: None };
         catalog.groups.insert(both.name.clone(), both);
     })
     .await;

@@ -206,7 +206,7 @@ fn catalog(there: &Server, here: &Server) -> Catalog {
         catalog.models.insert(model.name.clone(), model);
     }
     let models = vec!["remote".parse().unwrap(), "near".parse().unwrap()];
-    let any = Group { name: "any".parse().unwrap(), models };
+    let any = Group { name: "any".parse().unwrap(), models, scoring: None };
     catalog.groups.insert(any.name.clone(), any);
     catalog
 }

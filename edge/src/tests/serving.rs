@@ -122,6 +122,7 @@ async fn another_target_answers_at_once_when_one_fails_before_its_first_byte() {
         let group = wire::catalog::Group {
             name: "any".parse().unwrap(),
             models: vec!["tiny".parse().unwrap(), "spare".parse().unwrap()],
+            scoring: None,
         };
         catalog.groups.insert(group.name.clone(), group);
     })

@@ -22,6 +22,7 @@ pub mod mapping;
 mod operation;
 mod overrides;
 pub mod schema;
+mod scoring;
 mod serving;
 mod steering;
 mod thresholds;
@@ -33,6 +34,7 @@ pub use mapping::Mapping;
 pub use operation::Operation;
 pub use overrides::Overrides;
 pub use schema::Schema;
+pub use scoring::{Emphasis, Rating, Scoring, Term};
 pub use serving::{Balance, Measured, PLACED, Resources, Serving};
 pub use steering::{Residency, Steering, UNKNOWN_COUNTRY};
 pub use thresholds::{Action, Feature, Threshold};
@@ -263,6 +265,8 @@ pub struct Group {
     pub name: ModelName,
     /// Models, best first.
     pub models: Vec<ModelName>,
+    /// With it, each call orders them anew.
+    pub scoring: Option<Arc<Scoring>>,
 }
 
 /// How a route picks among its targets.

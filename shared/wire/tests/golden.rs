@@ -15,8 +15,8 @@ use wire::calendar::Zone;
 use wire::call::{CallHead, Failure, Hop, ReplyHead, ServeAt, Tail};
 use wire::catalog::{
     Action, App, Audio, Auth, Budget, Change, Dialect, Feature, Group, Key, Limits, Mode, Model, Object,
-    ObjectId, Operation, Overrides, Provider, ProviderKey, Replica, Route, Scope, Strategy, Target, Tenant,
-    Threshold, Timeouts, Window,
+    ObjectId, Operation, Overrides, Provider, ProviderKey, Rating, Replica, Route, Scope, Scoring, Strategy,
+    Target, Tenant, Term, Threshold, Timeouts, Window,
 };
 use wire::control::{Health, Hello, MissingTokenizer, NodeAddr, Opening, ToCentral, ToEdge, Welcome};
 use wire::ledger::{
@@ -396,6 +396,20 @@ fn price() -> Price {
     Price { versions: vec![PriceVersion::default(), later] }
 }
 
+fn group() -> Group {
+    Group {
+        name: "g".parse().unwrap(),
+        models: vec!["m".parse().unwrap()],
+        scoring: Some(
+            Scoring {
+                emphasis: Term::ALL.into_iter().zip(1..).collect(),
+                ratings: [("m".parse().unwrap(), Rating::default())].into(),
+            }
+            .into(),
+        ),
+    }
+}
+
 fn provider() -> Provider {
     Provider {
         name: "p".parse().unwrap(),
@@ -497,7 +511,7 @@ fn all_objects() -> Vec<Object> {
         }),
         Object::Provider(provider()),
         Object::Model(model()),
-        Object::Group(Group { name: "g".parse().unwrap(), models: vec!["m".parse().unwrap()] }),
+        Object::Group(group()),
         Object::Route(Route {
             name: "r".parse().unwrap(),
             aliases: vec!["smart".parse().unwrap()],

@@ -11,7 +11,7 @@ use wire::catalog::{
     Route, Scope, Strategy, Tenant, Threshold, Window,
 };
 
-use super::{accounts, auth, mapping, overrides, prices, serving};
+use super::{accounts, auth, groups, mapping, overrides, prices, serving};
 
 /// The whole configuration, as one file.
 #[must_use]
@@ -40,7 +40,7 @@ pub fn object(object: &Object) -> Value {
         Object::Key(key) => key_form(key),
         Object::Provider(provider) => provider_form(provider),
         Object::Model(model) => model_form(model),
-        Object::Group(group) => json!({ "name": group.name, "models": group.models }),
+        Object::Group(group) => groups::form(group),
         Object::Route(route) => route_form(route),
         Object::Budget(budget) => budget_form(budget),
     })
@@ -70,6 +70,7 @@ fn tenant_form(tenant: &Tenant) -> Value {
         "residency": tenant.steering.residency,
         "callers": serving::callers_form(&tenant.steering),
         "second_worth": tenant.steering.second_worth.map(decimal::text),
+        "score": tenant.steering.emphasis.as_ref().map(groups::emphasis_form),
     })
 }
 

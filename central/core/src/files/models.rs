@@ -1,13 +1,13 @@
-//! Providers, models, groups and routes.
+//! Providers, models and routes.
 
 use std::sync::Arc;
 
-use base::{Name, Tokens};
+use base::{ModelName, Name, Tokens};
 use settings::{Fields, Kind, Value, positive, text, whole, word};
 use tokens::Reference;
 use wire::catalog::{
-    Audio, Auth, DEFAULT_KEY, Dialect, Group, Model, Object, Operation, Provider, ProviderKey, Replica,
-    Route, Strategy, Target, Timeouts,
+    Audio, Auth, DEFAULT_KEY, Dialect, Model, Object, Operation, Provider, ProviderKey, Replica, Route,
+    Strategy, Target, Timeouts,
 };
 
 use super::principals::limits;
@@ -169,52 +169,39 @@ fn timeouts(fields: &mut Fields<'_, '_>) -> Option<Timeouts> {
     })
 }
 
-pub(super) fn group(fields: &mut Fields<'_, '_>, _extra: &mut Extra<'_>) -> Option<Object> {
-    let name = fields.required("name", word);
-    let models = fields.list("models", word);
-    Some(Object::Group(Group { name: name?, models: models?.unwrap_or_default() }))
-}
-
 pub(super) fn route(fields: &mut Fields<'_, '_>, _extra: &mut Extra<'_>) -> Option<Object> {
     let name = fields.required("name", word);
     let aliases = fields.list("aliases", word);
     let strategy = fields.or("strategy", strategy, Strategy::Ordered);
-    let targets = targets(fields);
+    let targets = named(fields, "targets", 1, |target| target.or("weight", whole, 1));
     let (stale_if_error_s, last_resort) =
         (fields.optional("stale_if_error_s", positive), fields.optional("last_resort", word));
     Some(Object::Route(Route {
         name: name?,
         aliases: aliases?.unwrap_or_default(),
         strategy: strategy?,
-        targets: targets?,
+        targets: targets?.into_iter().map(|(model, weight)| Target { model, weight }).collect(),
         stale_if_error_s: stale_if_error_s?,
         last_resort: last_resort?,
     }))
 }
 
-/// Targets are names, or mappings of `model` and `weight`.
-fn targets(fields: &mut Fields<'_, '_>) -> Option<Vec<Target>> {
-    let items = fields.items("targets");
-    let mut targets = Vec::with_capacity(items.len());
-    for item in &items {
-        let target = if matches!(item.value.kind, Kind::Map(_)) {
-            fields.mapping_of(item, &|target: &mut Fields<'_, '_>| {
-                let model = target.required("model", word);
-                let weight = target.or("weight", whole, 1);
-                Some(Target { model: model?, weight: weight? })
-            })
+/// A list whose items are names, with what is `usual`, or mappings of `model` and `more`.
+pub(super) fn named<T: Copy>(
+    fields: &mut Fields<'_, '_>,
+    list: &'static str,
+    usual: T,
+    more: impl Fn(&mut Fields<'_, '_>) -> Option<T>,
+) -> Option<Vec<(ModelName, T)>> {
+    let mut all = Vec::new();
+    for item in &fields.items(list) {
+        all.push(if matches!(item.value.kind, Kind::Map(_)) {
+            fields.mapping_of(item, &|one: &mut Fields<'_, '_>| one.required("model", word).zip(more(one)))
         } else {
-            match word(item.value) {
-                Ok(model) => Some(Target { model, weight: 1 }),
-                Err(what) => {
-                    fields.fault(item.fault(what));
-                    None
-                }
-            }
-        };
-        targets.push(target);
+            word(item.value).map_err(|what| fields.fault(item.fault(what))).ok().map(|model| (model, usual))
+        });
     }
-    targets.into_iter().collect()
+    all.into_iter().collect()
 }
 
 fn non_empty(value: &Value) -> Result<String, String> {

@@ -9,7 +9,8 @@ use wire::catalog::{Balance, Measured, PLACED, Residency, Resources, Serving, St
 
 pub(super) fn steering(fields: &mut Fields<'_, '_>) -> Option<Steering> {
     let residency = regions(fields, "residency");
-    let second_worth = fields.optional("second_worth", dollars);
+    let (second_worth, emphasis) =
+        (fields.optional("second_worth", dollars), super::groups::emphasis(fields));
     let rules = fields.mappings("callers", |rule| {
         let (from, residency) = (rule.list("from", country), rule.list("residency", word));
         let both = from?.zip(residency?);
@@ -30,7 +31,7 @@ pub(super) fn steering(fields: &mut Fields<'_, '_>) -> Option<Steering> {
             fields.at_fault("callers", format!("{twice} is named twice; keep one"));
         }
     }
-    Some(Steering { residency: residency?, countries, second_worth: second_worth? })
+    Some(Steering { residency: residency?, countries, second_worth: second_worth?, emphasis: emphasis? })
 }
 
 fn regions(fields: &mut Fields<'_, '_>, name: &'static str) -> Option<Residency> {

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use base::{ModelName, RegionName};
-use wire::catalog::{Catalog, Model, Residency, Resources, Route, Strategy};
+use wire::catalog::{Catalog, Model, Residency, Resources, Route, Scoring, Strategy};
 
 /// A model as this region sees it.
 #[derive(Debug)]
@@ -22,6 +22,8 @@ pub struct Candidate {
     pub relayed: bool,
     /// Where that provider processes calls, if that is known.
     pub provider_region: Option<RegionName>,
+    /// Whether it is in a group that scores its models, so that its attempts are to be watched.
+    pub is_scored: bool,
 }
 
 impl Candidate {
@@ -45,19 +47,24 @@ impl Candidate {
         let everywhere = regions.len();
         regions.retain(|region| region != home);
         let local = regions.len() < everywhere;
-        Self { index, local, regions, relayed: model.provider.is_some(), provider_region, model }
+        let is_scored = catalog
+            .groups
+            .values()
+            .any(|group| group.scoring.is_some() && group.models.contains(&model.name));
+        Self { index, local, regions, relayed: model.provider.is_some(), provider_region, is_scored, model }
     }
 }
 
 /// One of an offer's targets.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 struct Target {
     weight: u64,
     candidates: Vec<Arc<Candidate>>,
+    scoring: Option<Arc<Scoring>>,
 }
 
 /// What a name stands for.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub struct Offer {
     name: ModelName,
     strategy: Strategy,
@@ -92,14 +99,26 @@ impl Offer {
 
     /// What is left of it when every target has failed.
     pub(super) fn last_resort(&self) -> Option<Self> {
-        Some(Self::plain(&self.name, vec![self.last_resort.clone()?]))
+        let target = Target { weight: 1, candidates: vec![self.last_resort.clone()?], scoring: None };
+        Some(Self::plain(&self.name, target))
     }
 
-    fn plain(name: &ModelName, candidates: Vec<Arc<Candidate>>) -> Self {
+    /// The same for one call, for which `rank` orders the models of each group that scores them; `None` without such a group.
+    pub fn ranked(&self, mut rank: impl FnMut(&Scoring, &mut Vec<Arc<Candidate>>)) -> Option<Self> {
+        let mut ranked = self.targets.iter().any(|target| target.scoring.is_some()).then(|| self.clone())?;
+        for Target { candidates, scoring, .. } in &mut ranked.targets {
+            if let Some(scoring) = scoring {
+                rank(scoring, candidates);
+            }
+        }
+        Some(ranked)
+    }
+
+    fn plain(name: &ModelName, target: Target) -> Self {
         Self {
             name: name.clone(),
             strategy: Strategy::Ordered,
-            targets: vec![Target { weight: 1, candidates }],
+            targets: vec![target],
             stale_if_error: None,
             last_resort: None,
         }
@@ -173,10 +192,11 @@ impl Offers {
                 (&model.name, Arc::new(Candidate::new(index, model.clone(), catalog, home)))
             })
             .collect();
-        let expand = |name: &ModelName| -> Vec<Arc<Candidate>> {
-            let group = catalog.groups.get(name).map(|group| group.models.as_slice());
-            let named = group.unwrap_or_else(|| std::slice::from_ref(name));
-            named.iter().filter_map(|model| models.get(model).cloned()).collect()
+        let expand = |name: &ModelName| {
+            let group = catalog.groups.get(name);
+            let named = group.map_or_else(|| std::slice::from_ref(name), |group| &group.models);
+            let candidates = named.iter().filter_map(|model| models.get(model).cloned()).collect();
+            Target { weight: 1, candidates, scoring: group.and_then(|group| group.scoring.clone()) }
         };
         let mut by_name = BTreeMap::new();
         for name in catalog.models.keys().chain(catalog.groups.keys()) {
@@ -218,17 +238,17 @@ impl Offers {
     }
 }
 
-fn routed(route: &Route, expand: impl Fn(&ModelName) -> Vec<Arc<Candidate>>) -> Offer {
+fn routed(route: &Route, expand: impl Fn(&ModelName) -> Target) -> Offer {
     let targets = route
         .targets
         .iter()
-        .map(|target| Target { weight: u64::from(target.weight), candidates: expand(&target.model) })
+        .map(|target| Target { weight: u64::from(target.weight), ..expand(&target.model) })
         .collect();
     Offer {
         name: route.name.clone(),
         strategy: route.strategy,
         targets,
         stale_if_error: route.stale_if_error_s.map(|seconds| Duration::from_secs(seconds.into())),
-        last_resort: route.last_resort.as_ref().and_then(|name| expand(name).pop()),
+        last_resort: route.last_resort.as_ref().and_then(|name| expand(name).candidates.pop()),
     }
 }

@@ -135,7 +135,7 @@ fn offers() -> Offers {
         catalog.models.insert(model.name.clone(), model);
     }
     catalog.models.insert(name("relayed"), model("relayed", &[], true));
-    let both = Group { name: name("both"), models: vec![name("big"), name("small")] };
+    let both = Group { name: name("both"), models: vec![name("big"), name("small")], scoring: None };
     catalog.groups.insert(both.name.clone(), both);
     let smart = route("smart", &["smart-alias"], Picking::Ordered, &[("both", 1)]);
     let relayed = route("relayed-first", &[], Picking::Ordered, &[("relayed", 1), ("small", 1)]);

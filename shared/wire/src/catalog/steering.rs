@@ -7,6 +7,8 @@ use std::sync::Arc;
 use base::{NanoUsd, RegionName};
 use serde::{Deserialize, Serialize};
 
+use super::Emphasis;
+
 /// Stands for the country of an address that no database knows.
 pub const UNKNOWN_COUNTRY: &str = "unknown";
 
@@ -59,6 +61,8 @@ pub struct Steering {
     pub countries: BTreeMap<String, Residency>,
     /// What it would pay for a first byte that comes a second sooner.
     pub second_worth: Option<NanoUsd>,
+    /// What it wants of the models of groups that score them, in place of what those say.
+    pub emphasis: Option<Emphasis>,
 }
 
 impl Steering {

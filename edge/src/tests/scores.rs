@@ -1,0 +1,89 @@
+//! A group that scores its models (REQ RTE-6).
+
+use std::sync::Arc;
+
+use seam::Host;
+use wire::catalog::{Steering, Term};
+
+use super::caller::Over;
+use super::server::{Act, Server};
+use super::stage::{self, until, with};
+use super::world::World;
+
+const CHAT: &str = r#"{"model":"any","messages":[{"role":"user","content":"hi"}]}"#;
+
+#[tokio::test]
+async fn a_group_wants_quality_a_tenant_the_lowest_cost_and_the_other_model_stands_in() {
+    let (world, [cheap, good]) = start("quality: 3, cost: 1").await;
+    let mut catalog = world.edge.snapshots.load().catalog().clone();
+    let thrifty = Steering { emphasis: Some([(Term::Cost, 1)].into()), ..Steering::default() };
+    catalog.tenants.get_mut("other").unwrap().steering = Arc::new(thrifty);
+    world.install(2, catalog).await;
+    for key in ["sk-test", "sk-test", "sk-other"].repeat(4) {
+        world.caller().with_key(key).chat(CHAT).await;
+    }
+    assert_eq!([&cheap, &good].map(|server| server.asked().len()), [4, 8]);
+    good.does(Act::Fail(500, "{}"));
+    assert_eq!((world.caller().chat(CHAT).await.status.as_u16(), cheap.asked().len()), (200, 5));
+}
+
+#[tokio::test]
+async fn calls_leave_a_model_that_fails_before_its_breaker_opens() {
+    let (world, [_cheap, good]) = start("health: 1").await;
+    good.does(Act::Fail(500, "{}"));
+    until(async || {
+        assert_eq!(world.caller().chat(CHAT).await.status, 200);
+        good.asked().pop()
+    })
+    .await;
+    for _ in 0..12 {
+        world.caller().chat(CHAT).await;
+    }
+    assert_eq!(world.edge.dispatcher.instances_out(), 0);
+}
+
+#[tokio::test]
+async fn calls_leave_a_model_at_which_one_waits_and_come_back_when_its_caller_has_left() {
+    let (world, [cheap, good]) = start("quality: 1, queue: 3").await;
+    good.does(Act::Silent);
+    let caller = world.caller();
+    let waiting = world.host.spawn("waiting", async move { caller.chat(CHAT).await }).bound();
+    good.open(1).await;
+    for _ in 0..5 {
+        world.caller().chat(CHAT).await;
+    }
+    drop(waiting);
+    good.open(0).await;
+    world.quiet().await;
+    good.does(Act::Complete);
+    world.caller().chat(CHAT).await;
+    assert_eq!([&cheap, &good].map(|server| server.asked().len()), [5, 2]);
+}
+
+#[tokio::test]
+async fn a_conversation_keeps_its_model() {
+    let (world, servers) = start("affinity: 1").await;
+    let caller = world.caller();
+    for _ in 0..20 {
+        let request = with(caller.post("/v1/chat/completions", CHAT), "x-portolan-session", "one");
+        caller.over(Over::Plain1, request).await;
+    }
+    assert_eq!(servers[0].asked().len().abs_diff(servers[1].asked().len()), 20);
+}
+
+/// The group `any` of a cheap model and a good one.
+async fn start(score: &str) -> (World, [Server; 2]) {
+    let host = Host::real();
+    let servers = [Server::start(&host, Act::Complete).await, Server::start(&host, Act::Complete).await];
+    let model = |name, price, url| {
+        format!(
+            "{{name: {name}, price: {{input: {price}, output: {price}}}, replicas: [{{name: a, region: here, url: '{url}'}}]}}"
+        )
+    };
+    let yaml = format!(
+        "models: [{}, {}]\ngroups: [{{name: any, models: [{{model: cheap, quality: 40}}, {{model: good, quality: 95}}], score: {{{score}}}}}]",
+        model("cheap", 1, &servers[0].url),
+        model("good", 10, &servers[1].url)
+    );
+    (World::start(&servers[0].url, |_, catalog| *catalog = stage::catalog(&yaml)).await, servers)
+}
