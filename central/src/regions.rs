@@ -1,8 +1,9 @@
 //! Central's part in scheduling across regions (`docs/regions.md`). The deciding is the package `scheduler`'s.
 //!
 //! Every node hears every edge (`survey`) and pushes what the log has agreed on. The leader alone concludes something of it: plans
-//! and verdicts here, where replicas run in `placer`. What operators are shown is `views`.
+//! and verdicts here, what waits for a human in `latches`, where replicas run in `placer`. What operators are shown is `views`.
 
+mod latches;
 mod placer;
 mod problem;
 mod survey;
@@ -144,6 +145,9 @@ impl Regions {
             if (is_upset || now >= due) && self.consensus.leads() {
                 due = now + ROUND;
                 self.plan(agreed, is_upset).await;
+            }
+            if self.consensus.leads() {
+                self.latch().await;
             }
             self.host.sleep(TICK).await;
         }

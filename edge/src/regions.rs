@@ -1,9 +1,10 @@
 //! What this edge knows of regions, and how that steers calls (`docs/regions.md`). The deciding is the package `steering`'s.
 //!
-//! Calls read the [`Chart`] and ask it for a site (`pick`), then tell how it went (`flight`). One task (`keeper`) renews the chart from
+//! Calls read the [`Chart`] and ask it for a site (`pick`), then tell how it went (`flight`, `billing`). One task (`keeper`) renews the chart from
 //! what other edges signal (`neighbours`) and what central pushes (`guidance`). Without any of these a call goes to the nearest
 //! place that has its model. Residency is not decided here: only paths within it are ever offered.
 
+mod billing;
 mod chart;
 mod flight;
 mod guidance;
@@ -22,6 +23,7 @@ use tokio::sync::watch;
 use wire::regions::{Digest, Fleet};
 
 use crate::dice::Dice;
+use billing::Audit;
 use chart::Chart;
 pub(crate) use flight::Flight;
 use guidance::Guidance;
@@ -35,6 +37,7 @@ pub(crate) struct Regions {
     home: RegionName,
     dice: Dice,
     chart: ArcSwap<Chart>,
+    audit: Lock<Audit>,
     /// Edges to which no link works both ways.
     silent: watch::Sender<Arc<BTreeSet<Name>>>,
     pub(crate) neighbours: Lock<Neighbours>,
@@ -54,6 +57,7 @@ impl Regions {
             home,
             dice: Dice::new(host),
             chart: ArcSwap::default(),
+            audit: Lock::default(),
             silent: watch::Sender::default(),
             neighbours: Lock::default(),
             guidance: watch::Sender::default(),

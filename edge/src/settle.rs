@@ -345,6 +345,9 @@ impl Open {
         if let Some(slot) = self.arrival.slot.as_ref().filter(|_| receipt.outcome == Outcome::Complete) {
             slot.completed();
         }
+        if let Some(attempt) = &self.attempt {
+            self.edge.dispatcher.regions().audit(attempt, &receipt);
+        }
         self.edge.metrics.closed(&closed);
         record::keep(&self.edge, &closed);
         spans::call(&self.edge, &closed);

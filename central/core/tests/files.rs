@@ -522,7 +522,7 @@ fn a_secret_that_signed_requests_is_not_sent_as_a_key_when_its_scheme_goes() {
 fn what_is_said_of_regions_comes_out_as_it_went_in_and_is_checked() {
     let text = "tenants: [{name: t, residency: [eu, ch], second_worth: 0.5, callers: [{from: [DE, NO], residency: [eu]}, {from: [unknown], residency: []}]}]
 providers: [{name: p, base_url: 'http://p', region: eu}]
-models: [{name: m, serving: {balance: headroom, hedge: false, latch_after_s: 120, metrics_path: /metrics, metrics_port: 8002,
+models: [{name: m, serving: {balance: headroom, hedge: false, latch_after_s: 120, latch_on: [overbilling, region_down], metrics_path: /metrics, metrics_port: 8002,
   speed: {first_token_ms: 1, prefill_tokens_per_s: 2, decode_tokens_per_s: 3, slots: 4}, placement: {weights_gb: 5, regions: [eu]}}}]";
     let none = Catalog::default();
     let catalog = applied(&none, text);
@@ -531,6 +531,7 @@ models: [{name: m, serving: {balance: headroom, hedge: false, latch_after_s: 120
         ("[eu, ch]", "[]", "allows no region"),
         ("[unknown]", "[DE]", "named twice"),
         ("[unknown]", "[de]", "no country"),
+        ("region_down", "down", "no alarm"),
         ("slots: 4", "slots: 0", "at least 1"),
         ("speed:", "pace:", "required with `placement`"),
         ("name: m,", "name: m, replicas: [{name: placed-1, region: eu, url: 'http://a'}],", "another name"),

@@ -1,17 +1,17 @@
 //! The leader's part in placement: it lists replicas that drivers call ready, begins the next wave of a rollout when every edge knows
-//! of the last, latches replicas that edges have given up, and in automatic mode solves and applies by itself.
+//! of the last, and in automatic mode solves and applies by itself.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
 use base::{Epoch, RegionName};
-use central_core::regions::{Goal, Move, Regions as Agreed, Rollout, Steer, is_served};
+use central_core::regions::{Goal, Move, Regions as Agreed, Rollout, Steer};
 use central_core::{Command, State};
 use scheduler::placement::{self, Change, Problem, Search};
 use seam::{Gone, Host};
-use wire::catalog::{Catalog, PLACED};
-use wire::regions::{Fleet, Latch, SiteName, Stage};
+use wire::catalog::Catalog;
+use wire::regions::{Fleet, Stage};
 
 use super::survey::Survey;
 use super::{ROUND, Regions};
@@ -135,25 +135,6 @@ impl Survey {
         });
         let mut commands: Vec<_> =
             charged.filter_map(|(region, (_, fleet))| listing(catalog, region, fleet)).collect();
-        for heard in self.edges.values().filter(|heard| heard.digest.plan >= agreed.stamp) {
-            // A placed one is replaced instead.
-            let latches = heard
-                .digest
-                .outages
-                .iter()
-                .filter(|outage| outage.why.is_none() && !outage.replica.as_str().starts_with(PLACED));
-            let latches = latches.map(|outage| Latch {
-                site: SiteName::Region(heard.region.clone()),
-                model: outage.model.clone(),
-                replica: Some(outage.replica.clone()),
-            });
-            commands.extend(
-                latches
-                    .filter(|latch| is_served(catalog, latch) && !agreed.latches.contains(latch))
-                    .map(Steer::Latch)
-                    .map(Command::Steer),
-            );
-        }
         if !agreed.placement.waves.is_empty()
             && self.lagging(catalog, agreed).is_empty()
             && self.edges.values().all(|heard| heard.digest.epoch >= listed)

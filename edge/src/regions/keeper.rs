@@ -15,7 +15,7 @@ use upstream::Outcome;
 use wire::control::NodeAddr;
 use wire::regions::{Beacon, Digest, Load, PoolDigest, Signal, Site, SiteName, Sites, Status};
 
-use super::Regions;
+use super::{Audit, Regions};
 use crate::call::Edge;
 
 const TICK: Duration = Duration::from_millis(125);
@@ -97,6 +97,10 @@ impl Keeper {
         let stamps = [snapshot.stamp(), guidance.schedule.table().stamp];
         if self.charted.replace(stamps) == Some(stamps) && !is_due {
             return;
+        }
+        if guidance.notice.returns != self.regions.chart.load().notice.returns {
+            // An operator has looked: what raised an alarm before must not raise it again.
+            *self.regions.audit.lock() = Audit::default();
         }
         let links = self.edge.dispatcher.links();
         self.rtts.extend(guidance.notice.legend.sites().filter_map(|(name, site)| {
@@ -243,6 +247,7 @@ impl Keeper {
             silent: self.silent,
             pools,
             outages: own.into_values().flat_map(|load| load.outages).collect(),
+            overbilling: self.regions.audit.lock().alarms(now),
             fleet: self.regions.fleet.lock().clone(),
         }
     }

@@ -35,7 +35,7 @@ pub use operation::Operation;
 pub use overrides::Overrides;
 pub use schema::Schema;
 pub use scoring::{Emphasis, Rating, Scoring, Term};
-pub use serving::{Balance, Measured, PLACED, Resources, Serving};
+pub use serving::{Alarm, Balance, Measured, PLACED, Resources, Serving};
 pub use steering::{Residency, Steering, UNKNOWN_COUNTRY};
 pub use thresholds::{Action, Feature, Threshold};
 pub use transport::Transport;

@@ -67,6 +67,8 @@ pub(crate) enum Mood {
     Holding,
     /// Its metrics tell of a long queue.
     Busy,
+    /// It reports far more output than was allowed.
+    Greedy,
 }
 
 pub(crate) struct Model {
@@ -89,7 +91,7 @@ impl Model {
             log.lock().push(text.clone());
             async move {
                 let mood = moods.wait_for(|mood| *mood != Mood::Holding || text != "wait").await.map_or(Mood::Failing, |mood| *mood);
-                let answer = |field: &str| json!({"choices": [{"index": 0, field: said, "finish_reason": "stop"}], "usage": {"prompt_tokens": 1, "completion_tokens": 1}});
+                let answer = |field: &str| json!({"choices": [{"index": 0, field: said, "finish_reason": "stop"}], "usage": {"prompt_tokens": 1, "completion_tokens": if mood == Mood::Greedy { 500 } else { 1 }}});
                 match mood {
                     Mood::Busy if head.uri == "/metrics" => (200, "vllm:num_requests_waiting 500\nvllm:kv_cache_usage_perc 0.9".to_owned()),
                     Mood::Failing => (500, "{}".to_owned()),

@@ -164,6 +164,32 @@ async fn a_replica_that_keeps_failing_its_probes_waits_for_an_operator() {
     comes(&mesh, "eu", "eu").await;
 }
 
+/// REQ RES-7
+#[tokio::test(flavor = "multi_thread")]
+async fn a_site_that_overbills_and_a_region_that_was_down_wait_for_an_operator() {
+    let mut mesh = start();
+    let [eu, _us] = pair(&mesh, "latch_on: [overbilling, region_down]").await;
+    let latched = async |mesh: &Mesh, site: &str| {
+        shown(mesh, "regions", |all| {
+            all["latches"] == json!([{"site": site, "model": "m", "replica": null}])
+        })
+        .await;
+    };
+    eu.mood.send_replace(Mood::Greedy);
+    comes(&mesh, "eu", "us").await;
+    latched(&mesh, "eu").await;
+    eu.mood.send_replace(Mood::Well);
+    operate(&mesh, "return eu").unwrap();
+    comes(&mesh, "eu", "eu").await;
+
+    mesh::kill(mesh.edge("us").pid);
+    latched(&mesh, "us").await;
+    mesh.restart("edge-us");
+    comes(&mesh, "us", "eu").await;
+    operate(&mesh, "latch eu --model m").unwrap();
+    comes(&mesh, "us", "no_target_available").await;
+}
+
 /// REQ RTE-7
 #[tokio::test(flavor = "multi_thread")]
 async fn a_conversation_keeps_its_replica_and_edges_of_a_region_know_each_others_calls() {

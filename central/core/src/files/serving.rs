@@ -5,7 +5,9 @@ use std::collections::BTreeMap;
 use base::Name;
 use serde_json::json;
 use settings::{Fields, Value, dollars, flag, positive, text, whole, word};
-use wire::catalog::{Balance, Measured, PLACED, Residency, Resources, Serving, Steering, UNKNOWN_COUNTRY};
+use wire::catalog::{
+    Alarm, Balance, Measured, PLACED, Residency, Resources, Serving, Steering, UNKNOWN_COUNTRY,
+};
 
 pub(super) fn steering(fields: &mut Fields<'_, '_>) -> Option<Steering> {
     let residency = regions(fields, "residency");
@@ -72,7 +74,8 @@ pub(super) fn read(fields: &mut Fields<'_, '_>) -> Option<Serving> {
     let balance = fields.or("balance", balance, usual.balance);
     let slow_ms = fields.or("slow_ms", positive, usual.slow_ms);
     let (hedge, probe) = (fields.or("hedge", flag, usual.hedge), fields.or("probe", flag, usual.probe));
-    let latch_after_s = fields.optional("latch_after_s", positive);
+    let (latch_after_s, latch_on) =
+        (fields.optional("latch_after_s", positive), fields.list("latch_on", alarm));
     let (metrics_path, metrics_port) =
         (fields.optional("metrics_path", path), fields.optional("metrics_port", whole));
     if matches!((&speed, &placement), (Some(None), Some(Some(_)))) {
@@ -88,6 +91,7 @@ pub(super) fn read(fields: &mut Fields<'_, '_>) -> Option<Serving> {
         hedge: hedge?,
         probe: probe?,
         latch_after_s: latch_after_s?,
+        latch_on: latch_on?.into_iter().flatten().collect(),
         metrics_path: metrics_path?,
         metrics_port: metrics_port?,
         placement: placement?,
@@ -97,6 +101,7 @@ pub(super) fn read(fields: &mut Fields<'_, '_>) -> Option<Serving> {
 pub(super) fn form(serving: &Serving) -> Option<serde_json::Value> {
     let mut form = (*serving != Serving::default()).then(|| json!(serving))?;
     *form.get_mut("balance")? = serving.balance.as_str().into();
+    *form.get_mut("latch_on")? = serving.latch_on.iter().map(|alarm| alarm.as_str()).collect();
     Some(form)
 }
 
@@ -138,6 +143,14 @@ fn balance(value: &Value) -> Result<Balance, String> {
     let known = Balance::ALL.into_iter().find(|balance| balance.as_str() == given);
     known.ok_or_else(|| {
         format!("{given:?} is no way to balance; known are {}", Balance::ALL.map(Balance::as_str).join(", "))
+    })
+}
+
+fn alarm(value: &Value) -> Result<Alarm, String> {
+    let given = text(value)?;
+    let known = Alarm::ALL.into_iter().find(|alarm| alarm.as_str() == given);
+    known.ok_or_else(|| {
+        format!("{given:?} is no alarm; known are {}", Alarm::ALL.map(Alarm::as_str).join(", "))
     })
 }
 

@@ -1,5 +1,7 @@
 //! How a model's servers are chosen, watched and placed (RTE-7, RES-1, RES-5, RES-7, PLC-3).
 
+use std::collections::BTreeSet;
+
 use base::{ModelName, Name, Rates, WallMs};
 use serde::{Deserialize, Serialize};
 
@@ -23,6 +25,8 @@ pub struct Serving {
     pub probe: bool,
     /// After how many seconds of failing a replica stays out until an operator returns it.
     pub latch_after_s: Option<u32>,
+    /// What else keeps its calls from a site until an operator returns that.
+    pub latch_on: BTreeSet<Alarm>,
     /// Path of a replica's Prometheus metrics.
     pub metrics_path: Option<String>,
     /// Their port, where it is not the API's.
@@ -40,6 +44,7 @@ impl Default for Serving {
             hedge: true,
             probe: true,
             latch_after_s: None,
+            latch_on: BTreeSet::new(),
             metrics_path: None,
             metrics_port: None,
             placement: None,
@@ -87,6 +92,29 @@ impl Balance {
             Self::Affinity => "affinity",
             Self::LeastOutstanding => "least_outstanding",
             Self::Headroom => "headroom",
+        }
+    }
+}
+
+/// A kind of failure that a human may want to look at before calls return.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub enum Alarm {
+    /// Central's verdict that a region is down.
+    RegionDown,
+    /// A site keeps reporting more tokens than its calls can have had.
+    Overbilling,
+}
+
+impl Alarm {
+    /// Each of them.
+    pub const ALL: [Self; 2] = [Self::RegionDown, Self::Overbilling];
+
+    /// As files spell it.
+    #[must_use]
+    pub const fn as_str(self) -> &'static str {
+        match self {
+            Self::RegionDown => "region_down",
+            Self::Overbilling => "overbilling",
         }
     }
 }

@@ -23,6 +23,8 @@ pub struct Digest {
     pub pools: BTreeMap<PoolId, PoolDigest>,
     /// Replicas of its region that it gives no calls.
     pub outages: Vec<Outage>,
+    /// What is to be latched since it keeps reporting more tokens than calls can have had.
+    pub overbilling: Vec<Latch>,
     /// Its region's GPUs, if it has their driver.
     pub fleet: Option<Fleet>,
 }
