@@ -70,6 +70,11 @@ impl Decision {
     pub fn patience(&self) -> Duration {
         self.first_byte.saturating_mul(3).max(Duration::from_secs(2))
     }
+
+    /// How long the call is expected to wait for its turn.
+    pub(crate) const fn queue(&self) -> Duration {
+        self.nominal.saturating_sub(self.prefill)
+    }
 }
 
 /// Why a site was chosen.

@@ -1,7 +1,10 @@
-//! The choice of a site: hard filters, two draws from the plan, and two challengers drawn by proximity.
+//! The choice of a site: hard filters, two draws from the plan, and two challengers drawn by proximity; a third where
+//! the best of those has a queue.
 //!
 //! It is never the best of all sites, since edges that share old reports would all pick the same. A challenger must win
 //! by a margin that grows with its report's age, so the choice falls back on the plan as reports stop.
+
+use std::time::Duration;
 
 use base::{Mono, Priority, Tokens};
 use wire::regions::{Site, Sites};
@@ -16,12 +19,15 @@ const MARGIN: f64 = 0.040;
 const WIDEST_MARGIN: f64 = 0.080;
 const BLIND_MARGIN: f64 = 0.500;
 
+/// A call that would wait so long at the best site so far gets one more challenger.
+const QUEUED: Duration = Duration::from_millis(50);
+
 /// Shares of calls that may explore a region, and a provider.
 const EXPLORE: f64 = 0.01;
 const EXPLORE_PRICED: f64 = 0.002;
 
 impl Router {
-    /// Where a call goes. `drawn` is a random number, a new one for each attempt. Scores at most five sites and
+    /// Where a call goes. `drawn` is a random number, a new one for each attempt. Scores at most six sites and
     /// allocates nothing.
     ///
     /// # Errors
@@ -33,7 +39,7 @@ impl Router {
         now: Mono,
         drawn: u128,
     ) -> Result<Decision, Refusal> {
-        let [gate, fade, explore, first, second, challengers @ ..] = fractions(drawn);
+        let [gate, fade, explore, first, second, third, fourth, fifth] = fractions(drawn);
         let fit = self.fit(call)?;
         let open = self.open(call, fit, schedule, gate, now)?;
         let weights = match schedule.freshness(now) {
@@ -61,8 +67,11 @@ impl Router {
             best = cheaper(bid(target, Reason::Affinity), best);
         }
         let mut rest = open - Sites::only(first.site) - Sites::only(second.site);
-        for fraction in challengers {
-            let Some(target) = self.near(rest, fraction) else { break };
+        for (fraction, from) in [(third, Duration::ZERO), (fourth, Duration::ZERO), (fifth, QUEUED)] {
+            let Some(target) = (best.decision.queue() >= from).then(|| self.near(rest, fraction)).flatten()
+            else {
+                break;
+            };
             if warm.is_none() && explores(target, explore, now) {
                 return Ok(bid(target, Reason::Exploration).decision);
             }
@@ -185,7 +194,7 @@ fn pick<T>(mut weighted: impl Iterator<Item = (T, f64)> + Clone, fraction: f64) 
     })
 }
 
-/// Six numbers from 0 to below 1, of 20 bits each.
-fn fractions(drawn: u128) -> [f64; 6] {
-    std::array::from_fn(|index| f64::from(((drawn >> (20 * index)) & 0xF_FFFF) as u32) / f64::from(1 << 20))
+/// Eight numbers from 0 to below 1, of 16 bits each.
+fn fractions(drawn: u128) -> [f64; 8] {
+    std::array::from_fn(|index| f64::from(((drawn >> (16 * index)) & 0xFFFF) as u32) / f64::from(1 << 16))
 }

@@ -104,6 +104,13 @@ impl Estimate {
         self.last.map(|_| now.since(self.cut))
     }
 
+    /// The share of the region's slots that is taken, 0 to 1; 0 where no report tells.
+    pub(crate) fn fill(&self, speed: &Speed, now: Mono) -> f64 {
+        let Some((load, _)) = self.last.filter(|_| now.since(self.cut) < EXPIRED) else { return 0.0 };
+        let slots = f64::from(speed.slots) * f64::from(load.replicas);
+        (f64::from(self.own_calls.saturating_add(self.other_calls)) / slots.max(1.0)).min(1.0)
+    }
+
     #[expect(
         clippy::cast_possible_truncation,
         clippy::cast_sign_loss,

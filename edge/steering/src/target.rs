@@ -17,6 +17,11 @@ const NEAR: f64 = 0.060;
 /// Prefill that a cache spares counts so many times more, for the calls that would wait behind it.
 const SPARED: f64 = 4.0;
 
+/// From this share of its slots on, a site has a congestion price: one more call slows its batches and takes the room that the next
+/// burst needs. When all are taken the price is a fiftieth of a call's time, and [`DEAREST`] seconds at most. Found in the planet simulation.
+const CROWDED: f64 = 0.7;
+const DEAREST: f64 = 0.2;
+
 /// A site is suspect whose slowdown is above this for [`SLOW_FOR`].
 const SLOW: f64 = 3.0;
 const SLOW_FOR: Duration = Duration::from_secs(2);
@@ -106,7 +111,9 @@ impl Target {
         let price = rates.as_ref().map_or(0.0, |rates| rates.cost(&usage).0 as f64);
         let traffic = call.input.saturating_add(call.output).0 as f64 * egress.0 as f64 / 1e6;
         let spared = speed.prefill(call.input, Tokens(0)).saturating_sub(prefill).as_secs_f64();
+        let crowding = (self.load.fill(speed, now) - CROWDED).max(0.0) / (1.0 - CROWDED);
         let cost = first_byte - SPARED * spared
+            + crowding * (f64::from(speed.call_ms) / 50e3).min(DEAREST)
             + self.correction.penalty(now)
             + decode / call.preferences.decode.as_secs_f64().max(1e-3)
             + (price + traffic) / call.preferences.money.0.max(1) as f64;

@@ -26,6 +26,26 @@ fn calls_stay_near_until_a_report_shows_a_queue_and_an_overtaken_report_is_ignor
 }
 
 #[test]
+fn a_call_that_would_queue_finds_the_one_free_region_of_three_others() {
+    let mut edge = Edge::new();
+    for index in 0..3 {
+        let load = Load { sequence: 2, replicas: 4, waits_ms: [900; 4], ..Load::default() };
+        edge.router.hear(site(index), load, edge.now, 0);
+    }
+    assert!(edge.percent(3) >= 98);
+}
+
+#[test]
+fn calls_leave_a_region_before_its_last_slot_is_taken() {
+    let stays_with = |calls| {
+        let mut edge = Edge::new();
+        edge.router.hear(site(0), Load { sequence: 2, replicas: 4, calls, ..Load::default() }, edge.now, 0);
+        edge.percent(0)
+    };
+    assert!(stays_with(190) >= 98 && stays_with(240) == 0);
+}
+
+#[test]
 fn a_decision_allocates_nothing() {
     let mut edge = Edge::new();
     edge.fail(0, Outcome::Unreachable);
