@@ -119,6 +119,27 @@ impl Permit {
         Ok(())
     }
 
+    /// Has the budgets of another route hold for the call, in place of those of the one that failed. Says whether they do.
+    pub(crate) async fn pay_anew(
+        &mut self,
+        edge: &Edge,
+        caller: &Caller,
+        call: &mut Call,
+        route: &mut Route,
+    ) -> bool {
+        let reached = thresholds::reached(call, route.payers(), caller.principal(), &edge.purse);
+        let Some(hold) = self.hold.as_mut().filter(|_| reached.refused.is_none()) else { return false };
+        call.turn_off(&reached.economy.off);
+        route.economize(call, &reached.economy);
+        let asks = route.asks();
+        (self.asks, self.payers) = Default::default();
+        let is_held = hold.exchange(&asks).await;
+        if is_held {
+            (self.asks, self.payers, self.notices) = (asks, route.payers().to_vec(), reached.notices);
+        }
+        is_held
+    }
+
     /// The call was made, and was one of so many tokens.
     pub(crate) fn settle(&mut self, tokens: Tokens) {
         self.places.settle(tokens.0);

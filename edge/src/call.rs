@@ -17,7 +17,7 @@ use seam::{Host, Late, Stop};
 use telemetry::record::{Recorder, Sampling};
 use telemetry::trace::{Context, Tracer};
 use wire::catalog::Operation;
-use wire::idempotency::{Claim, Digest, Key};
+use wire::idempotency::{Claim, Key};
 
 use crate::admission::{self, Denied, Level, Permit};
 use crate::answers::{Answers, Replayed};
@@ -79,8 +79,8 @@ pub(crate) struct Edge {
     pub(crate) recorder: Recorder,
     pub(crate) refusals: Refusals,
     pub(crate) idempotency: Arc<Idempotency>,
-    /// Answers that are kept against an outage, by the hash of their call.
-    pub(crate) stale: Answers<Digest>,
+    /// Answers that are kept against an outage, by their call.
+    pub(crate) stale: Answers<fallback::Asked>,
     pub(crate) kept: Kept,
     /// The scenarios that receipts tell.
     pub(crate) scenarios: Scenarios,
@@ -287,8 +287,9 @@ fn make(
     let account = Account::open(edge, arrival, caller, &call, permit, times);
     answered(edge, call, route, account).map_ok(move |mut response| {
         response.headers_mut().extend(rates);
-        for notice in notices {
-            response.headers_mut().append(thresholds::HEADER, notice);
+        // A last resort has told of its own budgets.
+        if !response.headers().contains_key(thresholds::HEADER) {
+            response.headers_mut().extend(notices.into_iter().map(|notice| (thresholds::HEADER, notice)));
         }
         response
     })
@@ -345,8 +346,8 @@ impl Entering<'_> {
         // How much it says: counted where a model's tokenizer is known, estimated elsewhere.
         if let Some(offer) = caller.snapshot().offer(call.model()).cloned() {
             call.count(&edge.counting, host, &offer).await;
-            arrival.slot = (known.fingerprint.zip(offer.stale_if_error()))
-                .and_then(|(fingerprint, lifetime)| Slot::of(edge, arrival, fingerprint, lifetime));
+            arrival.slot =
+                known.fingerprint.and_then(|fingerprint| Slot::of(edge, arrival, fingerprint, &offer));
         }
         // Where it may go, and what it can cost there at most.
         let chance = (arrival.at, edge.dice.draw());
@@ -361,6 +362,9 @@ impl Entering<'_> {
             known.stood = edge.purse.stands(route.payers(), &route.asks());
             denied.told(host.now(), host.wall(), arrival.asks.form.api)
         })?;
+        if let Some(slot) = arrival.slot.as_ref().filter(|_| route.is_economized()) {
+            slot.degraded();
+        }
         Ok(Continue((call, route, permit)))
     }
 }
@@ -414,11 +418,11 @@ pub(crate) type Dispatching = Pin<Box<dyn Future<Output = Dispatched> + Send>>;
 /// What a call came to, and its account, still open.
 pub(crate) type Dispatched = (Result<Begun, Rejection>, Account);
 
-async fn dispatch(edge: Arc<Edge>, call: Call, mut route: Route, mut account: Account) -> Dispatched {
+async fn dispatch(edge: Arc<Edge>, mut call: Call, mut route: Route, mut account: Account) -> Dispatched {
     let dispatched = match edge.dispatcher.dispatch(&call, &mut route, &mut account).await {
         Ok(begun) => Ok(begun),
         Err(rejection) => {
-            Box::pin(fallback::descend(&edge, (&call, &mut route), &mut account, rejection)).await
+            Box::pin(fallback::descend(&edge, (&mut call, &route), &mut account, rejection)).await
         }
     };
     (dispatched, account)

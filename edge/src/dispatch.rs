@@ -260,7 +260,7 @@ impl Dispatcher {
     ) -> Result<Outbound, Unsent> {
         let open = account.view().ok_or(Unsent::TooLate)?;
         let number = open.attempts + 1;
-        let elapsed = self.host.now().since(open.arrival.started);
+        let elapsed = self.host.now().since(open.times.begun_anew.unwrap_or(open.arrival.started));
         let attempt =
             Trying { number, trace: open.span_of(number), elapsed, place, session: route.course().session };
         convert::outbound(&open.arrival, &open.caller, call, target, attempt)

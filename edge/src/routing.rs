@@ -73,6 +73,7 @@ pub(crate) struct Route {
     payers: Vec<Payer>,
     offer: Arc<Offer>,
     stream: bool,
+    is_economized: bool,
     region: RegionName,
     /// When the call came: prices in force then count.
     at: WallMs,
@@ -86,24 +87,35 @@ pub(crate) fn route(
     caller: &Caller,
     call: &Call,
     behalf: &Behalf,
-    (home, scores): (&RegionName, &Scores),
-    (at, drawn): (WallMs, u64),
+    at_edge: (&RegionName, &Scores),
+    chance: (WallMs, u64),
 ) -> Result<Route, NoRoute> {
     let offer = caller.snapshot().offer(call.model()).ok_or(NoRoute::Unknown)?;
     if !caller.principal().may_ask(call.model()) {
         return Err(NoRoute::Forbidden);
     }
+    over(offer, (caller, call, behalf), at_edge, chance)
+}
+
+/// The same over an offer that the caller may have.
+///
+/// # Errors
+/// [`NoRoute`] says why it may go nowhere.
+pub(crate) fn over(
+    offer: &Arc<Offer>,
+    (caller, call, behalf): (&Caller, &Call, &Behalf),
+    (home, scores): (&RegionName, &Scores),
+    (at, drawn): (WallMs, u64),
+) -> Result<Route, NoRoute> {
     let operation = call.operation();
-    // A last resort lets in no call that the targets could not take.
-    let is_target = |candidate: &Arc<Candidate>| !offer.is_last_resort(candidate.index);
     let offered = || offer.candidates().filter(|candidate| candidate.model.operations.contains(&operation));
-    if !offered().any(is_target) {
+    if offered().next().is_none() {
         return Err(NoRoute::Unsupported(operation));
     }
     let residency = caller.residency().clone();
     let offered =
         || offered().filter(|candidate| residency.regions().is_none() || candidate.is_within(&residency));
-    if !offered().any(is_target) {
+    if offered().next().is_none() {
         return Err(NoRoute::Abroad(residency));
     }
     let has_affinity =
@@ -116,7 +128,7 @@ pub(crate) fn route(
         Bound::of(&call.size(&candidate.model), operation, &candidate.model, is_paid, at)
     };
     let offered: Vec<_> = offered().map(|candidate| (candidate, bound(candidate))).collect();
-    if let Some(refused) = unbounded(offered.iter().filter(|(candidate, _)| is_target(candidate)), &payers) {
+    if let Some(refused) = unbounded(&offered, &payers) {
         return Err(refused);
     }
     let payable =
@@ -128,7 +140,17 @@ pub(crate) fn route(
         ranked(offer, &bounds, (caller, scores), Asking { stream: call.stream(), session: course.session });
     let plan = Plan::new(ranked, operation, drawn).within(residency.clone());
     let offer = Arc::clone(offer);
-    Ok(Route { plan, course, bounds, payers, offer, stream: call.stream(), region: home.clone(), at })
+    Ok(Route {
+        plan,
+        course,
+        bounds,
+        payers,
+        offer,
+        stream: call.stream(),
+        is_economized: false,
+        region: home.clone(),
+        at,
+    })
 }
 
 /// An offer with the models of groups that score them in this call's order.
@@ -157,14 +179,11 @@ fn unpayable<'p>(model: usize, bound: &Bound, payers: &'p [Payer]) -> Option<&'p
 }
 
 /// Why no model can be paid for, told by the first.
-fn unbounded<'a>(
-    mut offered: impl Iterator<Item = &'a (&'a Arc<Candidate>, Bound)> + Clone,
-    payers: &[Payer],
-) -> Option<NoRoute> {
-    if offered.clone().any(|(candidate, bound)| unpayable(candidate.index, bound, payers).is_none()) {
+fn unbounded(offered: &[(&Arc<Candidate>, Bound)], payers: &[Payer]) -> Option<NoRoute> {
+    if offered.iter().any(|(candidate, bound)| unpayable(candidate.index, bound, payers).is_none()) {
         return None;
     }
-    let (candidate, bound) = offered.next()?;
+    let (candidate, bound) = offered.first()?;
     let budget = unpayable(candidate.index, bound, payers)?;
     let (model, lacks) = (candidate.model.name.clone(), bound.lacks(budget.unit));
     Some(NoRoute::Unbounded { budget: budget.name.clone(), model, lacks })
@@ -208,7 +227,7 @@ impl Route {
         else {
             return false;
         };
-        if self.targets().all(|(model, _)| payer.pays_for(*model)) {
+        if self.bounds.iter().all(|(model, _)| payer.pays_for(*model)) {
             return false;
         }
         self.bounds.retain(|(model, _)| !payer.pays_for(*model));
@@ -218,27 +237,28 @@ impl Route {
 
     /// Makes the call cheaper: a smaller cap goes on the wire, and only the cheapest models are left.
     pub(crate) fn economize(&mut self, call: &Call, economy: &Economy) {
+        self.is_economized |= *economy != Economy::default();
         let cap = economy.output_cap.filter(|_| call.operation().is_capped());
         if cap.is_some() || !economy.off.is_empty() {
             self.shrink(call, cap);
         }
         // What is likely compares models that are bounded by other means.
-        let least = self.targets().filter_map(|(_, bound)| bound.likely_cost).min();
+        let least = self.bounds.iter().filter_map(|(_, bound)| bound.likely_cost).min();
         if economy.cheapest
             && let Some(least) = least
         {
-            self.bounds.retain(|(_, bound)| bound.likely_cost.is_some_and(|cost| cost <= least));
+            self.bounds.retain(|(_, bound)| bound.likely_cost == Some(least));
         }
     }
 
-    /// The models that are left, but for the last resort.
-    fn targets(&self) -> impl Iterator<Item = &(usize, Bound)> {
-        self.bounds.iter().filter(|(model, _)| !self.offer.is_last_resort(*model))
+    /// Whether thresholds have made the call cheaper.
+    pub(crate) const fn is_economized(&self) -> bool {
+        self.is_economized
     }
 
-    /// Gives the targets up for the last resort. Whether there is one that the call may use.
-    pub(crate) fn descend(&mut self) -> bool {
-        self.bounds.iter().any(|(model, _)| self.offer.is_last_resort(*model)) && self.plan.descend()
+    /// What the call may go on to when every target has failed.
+    pub(crate) fn last_resort(&self) -> Option<&Arc<Offer>> {
+        self.offer.last_resort()
     }
 
     /// Bounds the call anew: as what it is by now, and with a smaller cap, if there is one.

@@ -23,7 +23,7 @@ use dialect::canon::Losses;
 use edge_core::bound::Bound;
 use edge_core::plan::{Attempt, Candidate};
 use egress::{Failed, Left};
-use http::HeaderMap;
+use http::{HeaderMap, HeaderValue};
 use telemetry::record::{Attempt as Told, Overhead};
 use wire::call::{Hop, Note, Tail};
 use wire::ledger::{Outcome, Receipt};
@@ -98,6 +98,8 @@ pub(crate) struct Open {
 pub(crate) struct Times {
     pub(crate) identified: Option<Mono>,
     pub(crate) admitted: Option<Mono>,
+    /// When it went on to its last resort.
+    pub(crate) begun_anew: Option<Mono>,
     pub(crate) head: Option<Mono>,
     pub(crate) first_byte: Option<Mono>,
     pub(crate) last_piece: Option<Mono>,
@@ -238,11 +240,17 @@ impl Account {
         }
     }
 
-    /// Whatever answers from now on is not kept as the route's own.
-    pub(crate) fn degrades(&mut self) {
-        if let Some(open) = &mut self.0 {
-            open.arrival.slot = None;
-        }
+    /// Every target has failed, and the call goes over `route` instead, with all the time that its models allow. Gives what its caller
+    /// is told of its budgets now; `None` when they do not pay.
+    pub(crate) async fn start_anew(
+        &mut self,
+        call: &mut Call,
+        route: &mut Route,
+    ) -> Option<Vec<HeaderValue>> {
+        let open = self.0.as_deref_mut()?;
+        open.permit.pay_anew(&open.edge, &open.caller, call, route).await.then_some(())?;
+        (open.off, open.times.begun_anew) = (thresholds::names(call.off()), Some(open.edge.host.now()));
+        Some(open.permit.notices.clone())
     }
 
     /// No model answered, and the caller is to get an old answer.

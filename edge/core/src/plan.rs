@@ -139,11 +139,6 @@ impl Plan {
         });
     }
 
-    /// Gives the targets up: from now on the walk is over the route's last resort. False where there is none.
-    pub fn descend(&mut self) -> bool {
-        self.offer.last_resort().map(|rest| self.offer = Arc::new(rest)).is_some()
-    }
-
     /// How to reach a candidate; nodes of places that seem cut off count only when `doubtful`.
     fn paths(&self, candidate: &Candidate, links: &Links, doubtful: bool) -> Vec<Path> {
         let local =

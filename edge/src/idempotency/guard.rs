@@ -73,22 +73,22 @@ impl Guard {
             if is_used && !is_forgotten { Conclusion::Keep(receipt.outcome) } else { Conclusion::Release };
     }
 
-    /// Passes on what the call came to: an answer, copied as it goes, or an error, once the key is free.
+    /// Passes on what the call came to: an answer, copied as it goes, or what no model answered, once the key is free.
     pub(crate) async fn finish(
         self: Arc<Self>,
         result: Result<Response<Answer>, Rejection>,
     ) -> Result<Response<Answer>, Rejection> {
-        match result {
-            Ok(response) => Ok(self.copied(response)),
-            Err(rejection) if self.is_local => Err(rejection),
-            Err(rejection) => {
-                let (host, (reporting, reported)) = (self.edge.host.clone(), Stopper::new());
-                *self.reported.lock() = Some(reporting);
-                drop(self);
-                let (Ok(()) | Err(Late)) = host.timeout(RELEASED_WITHIN, reported.wanted()).await;
-                Err(rejection)
-            }
+        let is_released = *self.conclusion.lock() == Conclusion::Release;
+        if result.is_ok() && !is_released {
+            return result.map(|response| self.copied(response));
         }
+        if !self.is_local {
+            let (host, (reporting, reported)) = (self.edge.host.clone(), Stopper::new());
+            *self.reported.lock() = Some(reporting);
+            drop(self);
+            let (Ok(()) | Err(Late)) = host.timeout(RELEASED_WITHIN, reported.wanted()).await;
+        }
+        result
     }
 
     fn copied(self: Arc<Self>, mut response: Response<Answer>) -> Response<Answer> {

@@ -57,6 +57,13 @@ impl Hold {
         absorbed
     }
 
+    /// Gives back all that is held, which has paid for nothing, and holds `asks` instead, all or none. Says whether it could.
+    pub(crate) async fn exchange(&mut self, asks: &[(BudgetId, Amount)]) -> bool {
+        let Some(unused) = self.held.as_mut().map(|held| held.split_off(|_all| true)) else { return false };
+        self.purse.change(|state| drop(state.wallet.settle(unused, &[])));
+        self.renew(asks).await
+    }
+
     /// Whether the call had to wait for credit.
     #[must_use]
     pub const fn waited(&self) -> bool {

@@ -5,12 +5,12 @@ use std::time::Duration;
 use base::{Amount, Code, NanoUsd, Unit};
 use http_body_util::BodyExt as _;
 use seam::Host;
-use wire::catalog::{Budget, Scope};
+use wire::catalog::{Budget, Catalog, Scope};
 use wire::ledger::Outcome;
 
 use super::caller::{Answered, Over};
 use super::server::{Act, COMPLETION, Server};
-use super::stage::{self, PRICE, with};
+use super::stage::{self, PRICE, until, with};
 use super::world::World;
 use crate::config::Config;
 use crate::fixtures;
@@ -131,14 +131,59 @@ async fn no_old_answer_is_given_behind_a_head_that_cannot_say_so() {
 #[tokio::test]
 async fn a_budget_that_refuses_the_targets_is_not_passed_by_the_last_resort() {
     let Ladder { world, small, .. } = Ladder::start(BOTH, |_| {}).await;
-    let scope = Scope::Model(None, "big".parse().unwrap());
-    let budget = Budget { scope, limit: Amount(1), ..fixtures::budget("big", Unit::NanoUsd) };
-    let mut catalog = world.edge.snapshots.load().catalog().clone();
-    catalog.budgets.insert(budget.name.clone(), budget.clone());
-    world.install(2, catalog).await;
-    let _central = world.fund(&budget);
+    let _central = limit(&world, Scope::Model(None, "big".parse().unwrap()), 1).await;
     assert_eq!(world.caller().chat(CHAT).await.error(), (402, "budget_exceeded".into()));
     assert!(small.asked().is_empty());
+}
+
+#[tokio::test]
+async fn a_last_resort_is_held_for_only_when_it_is_needed_and_never_beyond_a_budget() {
+    for (most, then) in [(1_000, (502, None)), (1_000_000, (200, Some("last-resort")))] {
+        let Ladder { world, big, small } = Ladder::start("last_resort: small", |_| {}).await;
+        let _central = limit(&world, Scope::Tenant("acme".parse().unwrap()), most).await;
+        let first =
+            until(async || Some(world.caller().chat(CHAT).await).filter(|answer| answer.status != 503)).await;
+        assert_eq!(mark(&first), (200, None), "the last resort's 8,000 tokens do not count");
+        big.does(OOPS);
+        assert_eq!(mark(&world.caller().chat(CHAT).await), then);
+        let receipt = world.receipts(2).await.remove(1);
+        let charged: u64 = receipt.charges.iter().map(|charge| charge.amount.0).sum();
+        assert_eq!((charged, receipt.cost.0), (37 * small.asked().len() as u64, charged));
+    }
+}
+
+#[tokio::test]
+async fn a_last_resort_has_its_own_time_when_the_targets_used_up_theirs() {
+    let Ladder { world, big, .. } = Ladder::start(BOTH, |_| {}).await;
+    change(&world, |catalog| catalog.models.values_mut().for_each(|model| model.timeouts.total_ms = 1_500))
+        .await;
+    big.does(Act::Silent);
+    assert_eq!(mark(&world.caller().chat(CHAT).await), (200, Some("last-resort")));
+}
+
+#[tokio::test]
+async fn a_model_that_is_withdrawn_takes_its_answers_along() {
+    let Ladder { world, small, .. } = Ladder::start("stale_if_error_s: 60", |_| {}).await;
+    world.caller().chat(CHAT).await;
+    change(&world, |catalog| {
+        catalog.routes.get_mut("smart").unwrap().targets[0].model = "small".parse().unwrap();
+    })
+    .await;
+    small.does(OOPS);
+    assert_eq!(mark(&world.caller().chat(CHAT).await), (502, None));
+}
+
+async fn change(world: &World, how: impl FnOnce(&mut Catalog)) {
+    let mut catalog = world.edge.snapshots.load().catalog().clone();
+    how(&mut catalog);
+    world.install(2, catalog).await;
+}
+
+/// A strict budget of so many nano-dollars.
+async fn limit(world: &World, scope: Scope, most: u64) -> seam::Bound<()> {
+    let budget = Budget { scope, limit: Amount(most), ..fixtures::budget("some", Unit::NanoUsd) };
+    change(world, |catalog| drop(catalog.budgets.insert(budget.name.clone(), budget.clone()))).await;
+    world.fund(&budget)
 }
 
 /// The route `smart` to the model `big`, and the model `small`.
@@ -153,9 +198,9 @@ impl Ladder {
         let host = Host::real();
         let (big, small) =
             (Server::start(&host, Act::Complete).await, Server::start(&host, Act::Complete).await);
-        let model = |name, server: &Server| {
+        let model = |name, cap, server: &Server| {
             format!(
-                "{{name: {name}, {PRICE}, output_cap: 8, operations: [chat, transcriptions], audio: {{tokens_per_s: 1, most_tokens: 9}}, \
+                "{{name: {name}, {PRICE}, output_cap: {cap}, operations: [chat, transcriptions], audio: {{tokens_per_s: 1, most_tokens: 9}}, \
                  timeouts: {{first_byte_ms: 2000}}, \
                  serving: {{probe: false}}, replicas: [{{name: a, region: here, url: '{}'}}]}}",
                 server.url
@@ -163,8 +208,8 @@ impl Ladder {
         };
         let yaml = format!(
             "models: [{}, {}]\nroutes: [{{name: smart, targets: [big], {route}}}]",
-            model("big", &big),
-            model("small", &small)
+            model("big", 8, &big),
+            model("small", 8_000, &small)
         );
         let world = World::start(&big.url, |config, catalog| {
             adjust(config);

@@ -70,7 +70,7 @@ pub struct Offer {
     strategy: Strategy,
     targets: Vec<Target>,
     stale_if_error: Option<Duration>,
-    last_resort: Option<Arc<Candidate>>,
+    last_resort: Option<Arc<Self>>,
 }
 
 impl Offer {
@@ -80,9 +80,9 @@ impl Offer {
         &self.name
     }
 
-    /// Every model it may come to, its last resort too.
+    /// The models of its targets.
     pub fn candidates(&self) -> impl Iterator<Item = &Arc<Candidate>> {
-        self.targets.iter().flat_map(|target| &target.candidates).chain(&self.last_resort)
+        self.targets.iter().flat_map(|target| &target.candidates)
     }
 
     /// For how long an answer may be given again when every target fails.
@@ -91,16 +91,10 @@ impl Offer {
         self.stale_if_error
     }
 
-    /// Whether the model of this [`Candidate::index`] is asked only when every target has failed.
+    /// What a call may go on to when every target has failed. It has no part in the call until then.
     #[must_use]
-    pub fn is_last_resort(&self, model: usize) -> bool {
-        self.last_resort.as_ref().is_some_and(|candidate| candidate.index == model)
-    }
-
-    /// What is left of it when every target has failed.
-    pub(super) fn last_resort(&self) -> Option<Self> {
-        let target = Target { weight: 1, candidates: vec![self.last_resort.clone()?], scoring: None };
-        Some(Self::plain(&self.name, target))
+    pub const fn last_resort(&self) -> Option<&Arc<Self>> {
+        self.last_resort.as_ref()
     }
 
     /// The same for one call, for which `rank` orders the models of each group that scores them; `None` without such a group.
@@ -249,6 +243,6 @@ fn routed(route: &Route, expand: impl Fn(&ModelName) -> Target) -> Offer {
         strategy: route.strategy,
         targets,
         stale_if_error: route.stale_if_error_s.map(|seconds| Duration::from_secs(seconds.into())),
-        last_resort: route.last_resort.as_ref().and_then(|name| expand(name).candidates.pop()),
+        last_resort: route.last_resort.as_ref().map(|name| Arc::new(Offer::plain(name, expand(name)))),
     }
 }
