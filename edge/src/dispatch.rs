@@ -201,7 +201,7 @@ impl Dispatcher {
         account.attempt(&leg.attempt, bound, losses);
         let mut flight = self.regions.begin(leg, &head);
         let asking = Asking { stream: route.stream(), session: route.course().session };
-        let waiting = self.scores.begin(&leg.attempt.candidate, asking);
+        let waiting = self.scores.begin(&leg.attempt.candidate, &head.tenant, asking);
         let sent = if leg.may_move() {
             // Boxed, so that calls with nowhere else to go do not carry its state.
             Box::pin(self.race((leg, &mut flight), (head, body), route, account)).await
@@ -223,7 +223,7 @@ impl Dispatcher {
             (None, _) => {}
         }
         if let Some(waiting) = waiting {
-            waiting.end(begun.as_ref().err().map(AsRef::as_ref));
+            waiting.end(&begun);
         }
         account.flies(flight.filter(|_| begun.is_ok()));
         begun

@@ -4,27 +4,28 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use base::{Elsewhere, ModelName, Mono, NanoUsd, Tokens, Usage};
+use base::{Elsewhere, ModelName, Mono, NanoUsd, TenantName, Tokens, Usage};
 use edge_core::bound::Bound;
 use edge_core::plan::Candidate;
-use edge_core::score::{self, Ending, Entrant, Seen};
+use edge_core::score::{self, Ending, Entrant, Seen, USUAL_OUTPUT};
 use egress::Failed;
 use seam::{Host, Lock};
-use upstream::Affinity;
+use upstream::{Affinity, Witnesses};
 use wire::catalog::{Emphasis, Scoring};
 
 use crate::dice::Dice;
+use crate::dispatch::{Begun, Rest};
 
 /// Conversations whose model is remembered.
 const SESSIONS: usize = 4_096;
-/// The answer that prices are compared by, unless a call's cap is less: its tokens, and the milliseconds it takes.
-const USUAL: (Tokens, u32) = (Tokens(200), 1_000);
+/// How long a call is taken to last where its time has a price, in milliseconds.
+const USUAL_MS: u32 = 1_000;
 
 #[derive(Debug)]
 pub(crate) struct Scores {
     host: Host,
     dice: Dice,
-    seen: Lock<BTreeMap<ModelName, Seen>>,
+    seen: Lock<BTreeMap<ModelName, (Seen, Witnesses)>>,
     /// Models by a hash of their names, which outlasts a configuration.
     sessions: Lock<Affinity<u32>>,
 }
@@ -41,6 +42,7 @@ pub(crate) struct Asking {
 pub(crate) struct Waiting<'a> {
     scores: &'a Scores,
     model: ModelName,
+    tenant: TenantName,
     asking: Asking,
     began: Mono,
     ending: Ending,
@@ -65,7 +67,7 @@ impl Scores {
             let name = &candidate.model.name;
             Entrant {
                 rating: scoring.ratings.get(name).copied().unwrap_or_default(),
-                seen: self.seen.lock().get(name).copied().unwrap_or_default(),
+                seen: self.seen.lock().get(name).map(|(seen, _)| *seen).unwrap_or_default(),
                 cost: expected(candidate, bound),
                 is_warm: warm.is_some_and(|(model, _)| model == hash(name)),
             }
@@ -77,45 +79,68 @@ impl Scores {
     }
 
     /// An attempt is sent; `None` where no score depends on it.
-    pub(crate) fn begin(&self, candidate: &Candidate, asking: Asking) -> Option<Waiting<'_>> {
+    pub(crate) fn begin(
+        &self,
+        candidate: &Candidate,
+        tenant: &TenantName,
+        asking: Asking,
+    ) -> Option<Waiting<'_>> {
         let model = candidate.is_scored.then(|| candidate.model.name.clone())?;
         let (began, mut seen) = (self.host.now(), self.seen.lock());
         if !seen.contains_key(&model) {
             // So models that are configured no more go.
-            seen.retain(|_, seen| !seen.is_forgotten(began));
+            seen.retain(|_, (seen, _)| !seen.is_forgotten(began));
         }
-        seen.entry(model.clone()).or_default().begin(asking.stream, began);
-        Some(Waiting { scores: self, model, asking, began, ending: Ending::Unjudged })
+        seen.entry(model.clone()).or_default().0.begin(asking.stream, began);
+        Some(Waiting { scores: self, model, tenant: tenant.clone(), asking, began, ending: Ending::Unjudged })
+    }
+
+    /// An answer that had begun broke off.
+    pub(crate) fn broke(&self, candidate: &Candidate, tenant: &TenantName) {
+        let now = self.host.now();
+        if candidate.is_scored
+            && let Some((seen, witnesses)) = self.seen.lock().get_mut(&candidate.model.name)
+            && witnesses.accuses(0, tenant, now)
+        {
+            seen.broke(now);
+        }
     }
 }
 
 impl Waiting<'_> {
-    /// Its answer has begun, or it has `failed`.
-    pub(crate) fn end(mut self, failed: Option<&Failed>) {
-        self.ending = match failed.map(|failed| failed.failure.code.elsewhere()) {
-            None => Ending::Answered,
-            Some(Elsewhere::Yes) => Ending::Failed,
-            Some(Elsewhere::No) => Ending::Unjudged,
+    /// It has come to this.
+    pub(crate) fn end(mut self, begun: &Result<Begun, Box<Failed>>) {
+        self.ending = match begun {
+            Ok(Begun { rest: Rest::Ended(tail), .. }) => {
+                Ending::Answered(tail.usage.map(|usage| usage.output))
+            }
+            Ok(_flowing) => Ending::Answered(None),
+            Err(failed) if failed.failure.code.elsewhere() == Elsewhere::Yes => Ending::Failed,
+            Err(_of_the_call) => Ending::Unjudged,
         };
     }
 }
 
 impl Drop for Waiting<'_> {
     fn drop(&mut self) {
-        let Self { scores, model, asking, began, ending } = &*self;
-        let now = scores.host.now();
-        if let Some(seen) = scores.seen.lock().get_mut(model) {
-            seen.end(asking.stream, *ending, *began, now);
+        let Self { scores, model, tenant, asking, began, ending } = &*self;
+        let (now, is_answered) = (scores.host.now(), matches!(ending, Ending::Answered(_)));
+        if let Some((seen, witnesses)) = scores.seen.lock().get_mut(model) {
+            if is_answered {
+                witnesses.answered(tenant, now);
+            }
+            let is_excused = *ending == Ending::Failed && !witnesses.accuses(0, tenant, now);
+            seen.end(asking.stream, if is_excused { Ending::Unjudged } else { *ending }, *began, now);
         }
-        if let Some(key) = asking.session.filter(|_| *ending == Ending::Answered) {
+        if let Some(key) = asking.session.filter(|_| is_answered) {
             scores.sessions.lock().insert(key, hash(model), Tokens(0), now);
         }
     }
 }
 
 fn expected(candidate: &Candidate, bound: &Bound) -> Option<NanoUsd> {
-    let output = bound.output.map_or(USUAL.0, |most| most.min(USUAL.0));
-    let usage = Usage { images: bound.images, busy_ms: USUAL.1, ..Usage::of_text(bound.likely, output) };
+    let output = bound.output.map_or(USUAL_OUTPUT, |most| most.min(USUAL_OUTPUT));
+    let usage = Usage { images: bound.images, busy_ms: USUAL_MS, ..Usage::of_text(bound.likely, output) };
     Some(bound.price(&candidate.model)?.cost(&usage))
 }
 

@@ -16,7 +16,7 @@ mod trying;
 use std::sync::Arc;
 use std::time::Duration;
 
-use base::{Code, ModelName, Mono, Name, Usage};
+use base::{Blame, Code, ModelName, Mono, Name, Usage};
 use bytes::Bytes;
 use dialect::Api;
 use dialect::canon::Losses;
@@ -347,18 +347,26 @@ impl Open {
         let Some(hold) = permit.hold.take() else { return };
         let receipt = hold.settle(receipt, &bill.actual);
         let closed = Closed { open: &self, receipt: &receipt, ended };
+        self.make_known(&receipt);
+        self.edge.metrics.closed(&closed);
+        record::keep(&self.edge, &closed);
+        spans::call(&self.edge, &closed);
+    }
+
+    /// Tells how the call ended to what learns of it.
+    fn make_known(&self, receipt: &Receipt) {
         if let Some(claim) = &self.arrival.claim {
-            claim.settled(&receipt, self.sent.pieces > 0);
+            claim.settled(receipt, self.sent.pieces > 0);
         }
         if let Some(slot) = self.arrival.slot.as_ref().filter(|_| receipt.outcome == Outcome::Complete) {
             slot.completed();
         }
-        if let Some(attempt) = &self.attempt {
-            self.edge.dispatcher.regions().audit(attempt, &receipt);
+        let Some(attempt) = &self.attempt else { return };
+        self.edge.dispatcher.regions().audit(attempt, receipt);
+        if receipt.outcome == Outcome::Cut && receipt.code.is_none_or(|code| code.blame() == Blame::Upstream)
+        {
+            self.edge.dispatcher.scores().broke(&attempt.0.candidate, &receipt.tenant);
         }
-        self.edge.metrics.closed(&closed);
-        record::keep(&self.edge, &closed);
-        spans::call(&self.edge, &closed);
     }
 
     /// Whether it is a stream that has waited for so long that its head may have gone ahead of its answer.

@@ -6,7 +6,7 @@
 
 use std::time::Duration;
 
-use base::{Mono, NanoUsd};
+use base::{Mono, NanoUsd, Tokens};
 use wire::catalog::{Emphasis, Rating, Term};
 
 /// How far below the best score a model's chance falls to nothing.
@@ -15,6 +15,11 @@ const GOOD: f64 = 0.1;
 const NOTICEABLE: f64 = 0.05;
 /// Weight of one attempt in the moving averages.
 const LEARN: f64 = 0.2;
+/// One attempt counts as at most so many times the usual: it may have had a long input.
+const FARTHEST: f64 = 2.0;
+/// A whole answer's time counts as if it had had so many tokens, where its first takes as long as [`FIRST_TOKEN`] others.
+pub const USUAL_OUTPUT: Tokens = Tokens(200);
+const FIRST_TOKEN: f64 = 50.0;
 /// After this long without an attempt a model's latency counts as unknown, and so as good as any, until one is under way.
 const FORGOTTEN: Duration = Duration::from_secs(30);
 /// Seconds in which the share of failures halves.
@@ -35,18 +40,18 @@ struct Pace {
     usual: Option<f64>,
     sampled: Mono,
     waiting: u32,
-    /// Since when attempts have been waiting without one ending.
+    /// Since when attempts have been waiting without one ending. Of whole answers that says nothing: they may be long.
     stalled: Mono,
 }
 
 /// How an attempt's wait for its first byte ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Ending {
-    /// Its answer began.
-    Answered,
+    /// Its answer began; of one that came whole, its output where that is known.
+    Answered(Option<Tokens>),
     /// The model could not serve it.
     Failed,
-    /// It was at fault itself, or its caller left: the model takes at least that long.
+    /// It was at fault itself, or its caller left.
     Unjudged,
 }
 
@@ -76,23 +81,45 @@ impl Seen {
     /// An attempt that `began` then waits no more.
     pub fn end(&mut self, stream: bool, ending: Ending, began: Mono, now: Mono) {
         if ending != Ending::Unjudged {
-            let failures = self.failures(now);
-            (self.failures, self.judged) =
-                (failures + (f64::from(ending == Ending::Failed) - failures) * LEARN, now);
+            self.judge(ending == Ending::Failed, now);
         }
         let (pace, waited) = (self.pace_mut(stream), now.since(began).as_secs_f64());
         (pace.waiting, pace.stalled) = (pace.waiting.saturating_sub(1), now);
-        // Failing fast is not being fast.
-        if ending == Ending::Answered || waited > pace.usual.unwrap_or(1.0) {
-            let usual = pace.usual.filter(|_| began < pace.sampled + FORGOTTEN).unwrap_or(waited);
-            (pace.usual, pace.sampled) = (Some(usual + (waited - usual) * LEARN), now);
-        }
+        let sample = match ending {
+            Ending::Answered(Some(Tokens(output))) if !stream && output > 0 => {
+                waited * (USUAL_OUTPUT.0 as f64 + FIRST_TOKEN) / (output as f64 + FIRST_TOKEN)
+            }
+            Ending::Answered(_) => waited,
+            // Failing fast is not being fast.
+            Ending::Failed | Ending::Unjudged if stream && waited > pace.usual.unwrap_or(1.0) => waited,
+            Ending::Failed | Ending::Unjudged => return,
+        };
+        let usual = pace.usual.filter(|_| began < pace.sampled + FORGOTTEN).unwrap_or(sample);
+        let sample = sample.min(usual * FARTHEST + NOTICEABLE);
+        (pace.usual, pace.sampled) = (Some(usual + (sample - usual) * LEARN), now);
+    }
+
+    /// An answer that had begun broke off.
+    pub fn broke(&mut self, now: Mono) {
+        self.judge(true, now);
     }
 
     /// Whether it holds nothing that a new one lacks.
     #[must_use]
     pub fn is_forgotten(&self, now: Mono) -> bool {
         self.waiting() == 0 && self.paces.iter().all(|pace| now >= pace.stalled + 10 * FORGOTTEN)
+    }
+
+    fn judge(&mut self, has_failed: bool, now: Mono) {
+        let failures = self.failures(now);
+        (self.failures, self.judged) = (failures + (f64::from(has_failed) - failures) * LEARN, now);
+    }
+
+    /// A stream that hangs looks ever worse, long before it times out.
+    fn latency(&self, stream: bool, unknown: f64, now: Mono) -> f64 {
+        let pace = self.pace(stream);
+        let stalled = if stream && pace.waiting > 0 { now.since(pace.stalled).as_secs_f64() } else { 0.0 };
+        pace.known(now).unwrap_or(unknown).max(stalled)
     }
 
     fn failures(&self, now: Mono) -> f64 {
@@ -115,12 +142,6 @@ impl Seen {
 impl Pace {
     fn known(&self, now: Mono) -> Option<f64> {
         self.usual.filter(|_| self.waiting > 0 || now < self.sampled + FORGOTTEN)
-    }
-
-    /// One that hangs looks ever worse, long before its attempts time out.
-    fn latency(&self, unknown: f64, now: Mono) -> f64 {
-        let stalled = if self.waiting > 0 { now.since(self.stalled).as_secs_f64() } else { 0.0 };
-        self.known(now).unwrap_or(unknown).max(stalled)
     }
 }
 
@@ -146,14 +167,14 @@ pub fn rank(entrants: &[Entrant], emphasis: &Emphasis, stream: bool, now: Mono, 
 }
 
 fn scores(entrants: &[Entrant], emphasis: &Emphasis, stream: bool, now: Mono) -> impl Iterator<Item = f64> {
-    let paces = || entrants.iter().map(move |one| one.seen.pace(stream));
-    let unknown = paces().filter_map(|pace| pace.known(now)).reduce(f64::min).unwrap_or(0.0);
-    let quickest = paces().map(|pace| pace.latency(unknown, now)).fold(f64::MAX, f64::min);
+    let unknown =
+        entrants.iter().filter_map(|one| one.seen.pace(stream).known(now)).reduce(f64::min).unwrap_or(0.0);
+    let quickest = entrants.iter().map(|one| one.seen.latency(stream, unknown, now)).fold(f64::MAX, f64::min);
     let cheapest = entrants.iter().filter_map(|one| one.cost).min().unwrap_or_default();
     let idlest = entrants.iter().map(|one| one.seen.waiting()).min().unwrap_or(0);
     let term = move |one: &Entrant, term| match term {
         Term::Quality => f64::from(one.rating.quality) / 100.0,
-        Term::Latency => (quickest + NOTICEABLE) / (one.seen.pace(stream).latency(unknown, now) + NOTICEABLE),
+        Term::Latency => (quickest + NOTICEABLE) / (one.seen.latency(stream, unknown, now) + NOTICEABLE),
         Term::Cost => one.cost.map_or(0.0, |cost| (cheapest.0 as f64 + 1.0) / (cost.0 as f64 + 1.0)),
         Term::Health => 1.0 - one.seen.failures(now),
         Term::Affinity => f64::from(one.is_warm),
@@ -174,13 +195,16 @@ mod tests {
     /// REQ RTE-6
     #[test]
     fn each_term_alone_turns_the_choice() {
-        let plain =
-            Entrant { cost: Some(NanoUsd(1_000)), seen: tried(Ending::Answered, 500), ..Entrant::default() };
+        let plain = Entrant {
+            cost: Some(NanoUsd(1_000)),
+            seen: tried(Ending::Answered(None), 500),
+            ..Entrant::default()
+        };
         let (mut busy, rating) = (plain, Rating { quality: 90, weight: 1 });
         busy.seen.begin(false, at(1_000));
         for (term, pair) in [
             (Term::Quality, [plain, Entrant { rating, ..plain }]),
-            (Term::Latency, [plain, Entrant { seen: tried(Ending::Answered, 100), ..plain }]),
+            (Term::Latency, [plain, Entrant { seen: tried(Ending::Answered(None), 100), ..plain }]),
             (Term::Cost, [plain, Entrant { cost: Some(NanoUsd(500)), ..plain }]),
             (Term::Cost, [Entrant { cost: None, ..plain }, plain]),
             (Term::Health, [Entrant { seen: tried(Ending::Failed, 500), ..plain }, plain]),
@@ -202,23 +226,37 @@ mod tests {
     #[test]
     fn a_slow_model_is_tried_again_after_a_while_by_one_call_and_one_that_hangs_is_left() {
         let seen = |seen| Entrant { seen, ..Entrant::default() };
-        let (mut slow, mut quick) = (tried(Ending::Answered, 1_000), Seen::default());
+        let (mut slow, mut quick) = (tried(Ending::Answered(None), 1_000), Seen::default());
         quick.begin(true, at(39_900));
-        quick.end(true, Ending::Answered, at(39_900), at(40_000));
+        quick.end(true, Ending::Answered(None), at(39_900), at(40_000));
         assert_eq!(first_in_percent(&[seen(slow), seen(quick)], Term::Latency, 40_000), 50);
         slow.begin(true, at(40_000));
         assert_eq!(first_in_percent(&[seen(slow), seen(quick)], Term::Latency, 40_000), 0);
         quick.begin(true, at(40_000));
-        slow.end(true, Ending::Answered, at(40_000), at(41_000));
+        slow.end(true, Ending::Answered(None), at(40_000), at(41_000));
         assert_eq!(first_in_percent(&[seen(slow), seen(quick)], Term::Latency, 43_000), 100);
     }
 
     #[test]
     fn failing_fast_is_not_being_fast_and_is_forgiven() {
-        let pair = [tried(Ending::Failed, 1), tried(Ending::Answered, 500)]
+        let pair = [tried(Ending::Failed, 1), tried(Ending::Answered(None), 500)]
             .map(|seen| Entrant { seen, ..Entrant::default() });
         assert_eq!(first_in_percent(&pair, Term::Latency, 1_000), 50);
         assert_eq!(first_in_percent(&pair, Term::Health, 120_000), 50);
+    }
+
+    #[test]
+    fn a_long_answer_or_one_long_input_is_no_slowness() {
+        let mut seen = Seen::default();
+        let mut answer = |output, ms| {
+            seen.begin(false, at(0));
+            seen.end(false, Ending::Answered(Some(Tokens(output))), at(0), at(ms));
+            format!("{:.2}", seen.latency(false, 0.0, at(ms)))
+        };
+        assert_eq!(
+            [answer(200, 1_000), answer(3_450, 14_000), answer(200, 14_000)],
+            ["1.00", "1.00", "1.21"]
+        );
     }
 
     proptest! {

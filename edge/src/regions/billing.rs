@@ -1,7 +1,7 @@
 //! Which sites keep reporting more tokens than calls can have had, for models that are then to be latched there (RES-7). Told the time.
 //!
-//! One tenant can make a provider read more than was sent, by that provider's own tools. So while others are billed rightly,
-//! its calls count once.
+//! One tenant can make a provider read more than was sent, by that provider's own tools. So it takes the calls of two,
+//! unless the mesh has only one.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -9,7 +9,6 @@ use std::time::Duration;
 use base::{Mono, TenantName, Tokens};
 use edge_core::bound::Bound;
 use edge_core::plan::{Attempt, Path};
-use upstream::Witnesses;
 use wire::catalog::{Alarm, Operation};
 use wire::ledger::Receipt;
 use wire::regions::{Latch, SiteName};
@@ -23,12 +22,13 @@ const LATELY: Duration = Duration::from_secs(60);
 #[derive(Debug, Default)]
 pub(super) struct Audit(BTreeMap<Latch, Suspicion>);
 
-#[derive(Debug, Default)]
+/// Of calls that were overbilled.
+#[derive(Debug)]
 struct Suspicion {
-    witnesses: Witnesses,
     calls: u8,
-    raised: Mono,
-    heard: Mono,
+    last: Mono,
+    first_tenant: TenantName,
+    has_others: bool,
 }
 
 impl Regions {
@@ -44,42 +44,36 @@ impl Regions {
         };
         let is_over = (exceeds(receipt.usage.input, bound.input) && operation != Operation::Realtime)
             || (exceeds(receipt.usage.output, bound.output) && operation.is_capped());
+        is_over.then_some(())?;
         let site = match &attempt.path {
             Path::Local => SiteName::Region(self.home.clone()),
             Path::Peer(link) => SiteName::Region(link.region.clone()),
             Path::Central(_) => SiteName::Provider(model.provider.clone()?),
         };
         let latch = Latch { site, model: model.name.clone(), replica: None };
-        self.audit.lock().note(latch, &receipt.tenant, is_over, self.host.now());
+        self.audit.lock().note(latch, &receipt.tenant, self.host.now());
         Some(())
     }
 }
 
 impl Audit {
-    fn note(&mut self, latch: Latch, tenant: &TenantName, is_over: bool, now: Mono) {
-        let suspicion = self.0.entry(latch).or_default();
-        suspicion.heard = now;
-        if !is_over {
-            suspicion.witnesses.answered(tenant, now);
-        } else if suspicion.witnesses.accuses(0, tenant, now) {
-            (suspicion.calls, suspicion.raised) = (suspicion.lately(now).saturating_add(1), now);
-        }
+    fn note(&mut self, latch: Latch, tenant: &TenantName, now: Mono) {
+        self.forget(now);
+        let first = Suspicion { calls: 0, last: now, first_tenant: tenant.clone(), has_others: false };
+        let suspicion = self.0.entry(latch).or_insert(first);
+        (suspicion.calls, suspicion.last) = (suspicion.calls.saturating_add(1), now);
+        suspicion.has_others |= suspicion.first_tenant != *tenant;
     }
 
-    /// What is to be latched.
-    pub(super) fn alarms(&mut self, now: Mono) -> Vec<Latch> {
-        self.0.retain(|_, suspicion| now < suspicion.heard + LATELY);
-        self.0
-            .iter()
-            .filter(|(_, suspicion)| suspicion.lately(now) >= ENOUGH)
-            .map(|(latch, _)| latch.clone())
-            .collect()
+    /// What is to be latched, in a mesh of so many tenants.
+    pub(super) fn alarms(&mut self, tenants: usize, now: Mono) -> Vec<Latch> {
+        self.forget(now);
+        let raised = self.0.iter().filter(|(_, one)| one.calls >= ENOUGH && (one.has_others || tenants == 1));
+        raised.map(|(latch, _)| latch.clone()).collect()
     }
-}
 
-impl Suspicion {
-    fn lately(&self, now: Mono) -> u8 {
-        if now < self.raised + LATELY { self.calls } else { 0 }
+    fn forget(&mut self, now: Mono) {
+        self.0.retain(|_, suspicion| now < suspicion.last + LATELY);
     }
 }
 
@@ -91,20 +85,15 @@ mod tests {
     #[test]
     fn three_overbilled_calls_raise_the_alarm_unless_they_are_far_apart_or_one_tenants_among_others() {
         let latch = Latch { site: "eu".parse().unwrap(), model: "m".parse().unwrap(), replica: None };
-        let raises = |calls: &str, gap_s: u32| {
+        let raises = |(callers, gap_s, tenants): (&str, u64, usize)| {
             let (mut audit, mut now) = (Audit::default(), Mono::ZERO);
-            for call in calls.chars() {
-                now = now + Duration::from_secs(gap_s.into());
-                audit.note(
-                    latch.clone(),
-                    &call.to_lowercase().to_string().parse().unwrap(),
-                    call.is_uppercase(),
-                    now,
-                );
+            for tenant in callers.split(' ') {
+                now = now + Duration::from_secs(gap_s);
+                audit.note(latch.clone(), &tenant.parse().unwrap(), now);
             }
-            !audit.alarms(now).is_empty()
+            !audit.alarms(tenants, now).is_empty()
         };
-        assert_eq!(["AAA", "AaAaA", "cABA"].map(|calls| raises(calls, 1)), [true; 3]);
-        assert_eq!([raises("AA", 1), raises("AAA", 61), raises("bAAAAA", 1)], [false; 3]);
+        assert_eq!([("a b a", 59, 9), ("a a a", 1, 1)].map(raises), [true; 2]);
+        assert_eq!([("a b", 1, 9), ("a b a", 60, 9), ("a a a a", 1, 2)].map(raises), [false; 3]);
     }
 }

@@ -85,7 +85,7 @@ impl Flight {
             }
         };
         let counts = |_: &Outcome| {
-            failed.failure.upstream_status.is_none()
+            !failed.tail.reached_upstream
                 || pool.witnesses.lock().accuses(site.index(), &self.0.tenant, regions.host.now())
         };
         self.record(outcome.filter(counts));

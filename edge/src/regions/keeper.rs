@@ -247,7 +247,11 @@ impl Keeper {
             silent: self.silent,
             pools,
             outages: own.into_values().flat_map(|load| load.outages).collect(),
-            overbilling: self.regions.audit.lock().alarms(now),
+            overbilling: self
+                .regions
+                .audit
+                .lock()
+                .alarms(self.edge.snapshots.load().catalog().tenants.len(), now),
             fleet: self.regions.fleet.lock().clone(),
         }
     }

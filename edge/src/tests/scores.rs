@@ -43,6 +43,32 @@ async fn calls_leave_a_model_that_fails_before_its_breaker_opens() {
 }
 
 #[tokio::test]
+async fn calls_leave_a_model_whose_streams_break_off() {
+    let (world, [cheap, good]) = start("quality: 1, health: 20").await;
+    cheap.does(Act::Words(&["whole"]));
+    good.does(Act::Events(&["data: {\"choices\":[{\"index\":0,\"delta\":{\"content\":\"half\"}}]}\n\n"]));
+    for _ in 0..40 {
+        world.caller().chat(CHAT.replace("}]}", "}],\"stream\":true}")).await;
+    }
+    assert!((1..8).contains(&good.asked().len()), "{}", good.asked().len());
+}
+
+#[tokio::test]
+async fn one_tenants_errors_do_not_turn_others_from_a_model() {
+    let (world, [cheap, good]) = start("quality: 1, health: 1").await;
+    world.caller().chat(CHAT).await;
+    let of_others = world.caller().with_key("sk-other");
+    // Never three in a row, which would be for the breaker to judge.
+    for _ in 0..12 {
+        good.does(Act::Fail(500, "{}"));
+        of_others.chat(CHAT.replace("any", "good")).await;
+        good.does(Act::Complete);
+        world.caller().chat(CHAT).await;
+    }
+    assert!(cheap.asked().is_empty());
+}
+
+#[tokio::test]
 async fn calls_leave_a_model_at_which_one_waits_and_come_back_when_its_caller_has_left() {
     let (world, [cheap, good]) = start("quality: 1, queue: 3").await;
     good.does(Act::Silent);

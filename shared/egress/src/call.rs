@@ -206,6 +206,9 @@ impl Attempt<'_> {
     async fn exchange(&self, mut lease: Lease, trial: &mut Trial) -> Result<(u16, HeaderMap, Content), Miss> {
         let mut timer = Timer::new(self.shared.host.clone());
         let sent = self.send_proven(&lease, &mut timer, trial).await;
+        if trial.reached() {
+            lease.sent();
+        }
         let (response, sent, proof) = match sent {
             Ok(sent) => sent,
             Err(miss) => {

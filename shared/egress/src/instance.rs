@@ -296,8 +296,8 @@ pub(crate) struct Lease {
     is_prompt: bool,
     is_probe: bool,
     tenant: TenantName,
-    /// Whether the server has said anything to it.
-    has_head: bool,
+    /// Whether the server may have seen it.
+    is_sent: bool,
     /// Whether its breaker has heard of an answer.
     is_answered: bool,
     /// When the first token of a whole answer was written, as far as that can be told.
@@ -334,7 +334,7 @@ impl Lease {
             is_prompt,
             is_probe: false,
             tenant: wanted.call.tenant.clone(),
-            has_head: false,
+            is_sent: false,
             is_answered: false,
             first_token: Duration::ZERO,
         })
@@ -343,6 +343,11 @@ impl Lease {
     /// The call is our own. A server that finds fault with it is alive all the same.
     pub(crate) const fn probes(&mut self) {
         self.is_probe = true;
+    }
+
+    /// The server may have seen the call: what goes wrong from here on may be the call's doing.
+    pub(crate) const fn sent(&mut self) {
+        self.is_sent = true;
     }
 
     fn answer(&self, now: Mono) -> Outcome {
@@ -372,7 +377,7 @@ impl Lease {
             !self.is_answered && now >= self.began + Duration::from_millis(spec.serving.slow_ms.into());
         match outcome {
             _ if spec.probe.is_none() => {}
-            Some(Outcome::Failed) if self.has_head => {
+            Some(Outcome::Failed | Outcome::TimedOut) if self.is_sent => {
                 if !replicas.witnesses.accuses(index, &self.tenant, now) && !self.is_probe {
                     replicas.breaker(index)?.doubt(now);
                     return None;
@@ -394,10 +399,13 @@ impl Lease {
         let mut seat = self.seat.take()?;
         let mut replicas = self.instance.run.replicas.lock();
         let outcome = self.weigh(self.outcome(health, now), &mut replicas, now);
+        // Errors may repeat a caller's words, so those alone do not take the last replica from others.
+        let is_broken = health == Health::Broken
+            && (replicas.has_stand_in(now) || !replicas.witnesses.serves_others(&self.tenant, now));
         let breaker = replicas.breaker(seat.replica())?;
         let was_in = breaker.tripped().is_none();
         match outcome {
-            Some(_) if health == Health::Broken && was_in => breaker.open(Trip::Broken, now, draw(now)),
+            Some(_) if is_broken && was_in => breaker.open(Trip::Broken, now, draw(now)),
             Some(outcome) => replicas.record(&mut seat, outcome, now, draw(now)),
             None => breaker.abandon(seat.pass(), now),
         }
@@ -424,7 +432,6 @@ impl Lease {
 
     /// The head of an answer is here: its headers may tell the server's load, and what is left of the key's limits.
     pub(crate) fn learn(&mut self, headers: &mut HeaderMap) {
-        self.has_head = true;
         if let Some(load) = headers.remove("endpoint-load-metrics") {
             self.instance.tell(Gauges::of_orca(load.to_str().unwrap_or_default()), self.shared.host.now());
         }

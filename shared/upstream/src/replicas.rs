@@ -249,7 +249,7 @@ impl Replicas {
 
     /// Tells a call's first byte, or its failure. `draw` is any random number.
     pub fn record(&mut self, seat: &mut Seat, outcome: Outcome, now: Mono, draw: u64) {
-        let has_stand_in = self.members.iter().filter(|member| member.is_in(now)).nth(1).is_some();
+        let has_stand_in = self.has_stand_in(now);
         let Some(member) = self.members.get_mut(seat.replica) else { return };
         member.backlog = member.backlog.saturating_sub(std::mem::take(&mut seat.prefill));
         if let Outcome::Answered(after) = outcome
@@ -263,6 +263,12 @@ impl Replicas {
             member.began = now;
         }
         member.breaker.judge(seat.pass, outcome, has_stand_in, now, draw);
+    }
+
+    /// Whether more than one takes calls.
+    #[must_use]
+    pub fn has_stand_in(&self, now: Mono) -> bool {
+        self.members.iter().filter(|member| member.is_in(now)).nth(1).is_some()
     }
 
     /// A call ended.

@@ -1,6 +1,6 @@
 //! Whether an error speaks against a server, or only against what one tenant sends it.
 //!
-//! An input that makes a server answer 500 does so at every replica, and would take a model from all its tenants. So while others are
+//! An input that makes a server answer 500, hang up or hang does so at every replica, and would take a model from all its tenants. So while others are
 //! being answered, one tenant's errors at a place count once until somebody else, or a probe, fails there too.
 
 use std::collections::BTreeMap;
@@ -33,7 +33,12 @@ impl Witnesses {
             .failed
             .insert(place, (tenant.clone(), now))
             .is_some_and(|(last, at)| last == *tenant && now < at + LATELY);
-        !is_repeated
-            || !self.answered.iter().flatten().any(|(other, at)| other != tenant && now < *at + LATELY)
+        !is_repeated || !self.serves_others(tenant, now)
+    }
+
+    /// Whether another tenant than this one was answered lately.
+    #[must_use]
+    pub fn serves_others(&self, tenant: &TenantName, now: Mono) -> bool {
+        self.answered.iter().flatten().any(|(other, at)| other != tenant && now < *at + LATELY)
     }
 }

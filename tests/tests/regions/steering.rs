@@ -168,6 +168,7 @@ async fn a_replica_that_keeps_failing_its_probes_waits_for_an_operator() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_site_that_overbills_and_a_region_that_was_down_wait_for_an_operator() {
     let mut mesh = start();
+    Story::new("u").apply(&mesh);
     let [eu, _us] = pair(&mesh, "latch_on: [overbilling, region_down]").await;
     let latched = async |mesh: &Mesh, site: &str| {
         shown(mesh, "regions", |all| {
@@ -176,6 +177,13 @@ async fn a_site_that_overbills_and_a_region_that_was_down_wait_for_an_operator()
         .await;
     };
     eu.mood.send_replace(Mood::Greedy);
+    let body =
+        json!({"model": "m", "messages": [{"role": "user", "content": "Who?"}], "max_tokens": 1}).to_string();
+    until("another tenant's call in eu", async || {
+        let request = post("/v1/chat/completions", &Story::new("u").key(), body.clone());
+        (said(mesh.client().ask(&mesh.plain("eu"), request).await.ok()) == "eu").then_some(())
+    })
+    .await;
     comes(&mesh, "eu", "us").await;
     latched(&mesh, "eu").await;
     eu.mood.send_replace(Mood::Well);

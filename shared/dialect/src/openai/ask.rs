@@ -14,9 +14,10 @@ use super::features::{self, Off, Uses};
 use super::scan::{self, given, span};
 pub use operations::scan_call;
 
-const CHAT: &[&str; 21] = &[
+const CHAT: &[&str; 22] = &[
     "n_predict",
     "n_cmpl",
+    "best_of",
     "model",
     "messages",
     "stream",
@@ -125,7 +126,7 @@ pub struct Patch<'a> {
 /// # Errors
 /// [`BadRequest`] when the body is not JSON or a field that we read has the wrong type.
 pub fn scan_chat(body: &Bytes) -> Result<Ask, BadRequest> {
-    let [n_predict, n_cmpl, fields @ ..] = scan::object(body, CHAT)?;
+    let [n_predict, n_cmpl, best_of, fields @ ..] = scan::object(body, CHAT)?;
     no_synonyms(&[("n_predict", n_predict, "max_tokens"), ("n_cmpl", n_cmpl, "n")])?;
     let [model, messages, stream, options, max_tokens, max_completion, n, web, prediction, dear @ ..] =
         fields;
@@ -146,7 +147,7 @@ pub fn scan_chat(body: &Bytes) -> Result<Ask, BadRequest> {
         stream: flag("stream", stream)?,
         include_usage,
         cap: caps.into_iter().flatten().max(),
-        choices: choices(n)?,
+        choices: choices(n)?.max(candidates(best_of)?),
         uses,
         facts,
         spans,
@@ -322,6 +323,11 @@ fn cap(param: &'static str, value: Option<&RawValue>) -> Result<Option<Tokens>, 
         Ok(tokens) => Ok(Some(Tokens(tokens))),
         Err(_wrong_type) => Err(wrong(param, "a whole number of tokens, without quotes", raw)),
     }
+}
+
+/// `best_of`: answers that are written and billed, of which the best are told. Some servers take it in chats, too.
+fn candidates(best_of: Option<&RawValue>) -> Result<u32, BadRequest> {
+    choices(best_of).map_err(|_of_n| BadRequest::field("best_of", "must be a whole number from 1".to_owned()))
 }
 
 fn choices(value: Option<&RawValue>) -> Result<u32, BadRequest> {

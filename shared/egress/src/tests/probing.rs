@@ -139,3 +139,27 @@ async fn a_server_that_hangs_is_out_although_its_callers_leave_before_any_timeou
     }
     assert!(!egress.instances()[0].serving);
 }
+
+#[tokio::test(start_paused = true)]
+async fn one_tenant_takes_no_server_from_others_however_its_calls_fail() {
+    let out_of_memory = with_status("500 Oops", "", r#"{"error":{"message":"CUDA out of memory"}}"#);
+    for harm in [Step::Close, Step::Hang, out_of_memory] {
+        let net = network::Memory::new();
+        let fake = Fake::reading(&net, move |request| {
+            vec![if request.contains("harm") { harm.clone() } else { ok(ANSWER) }]
+        })
+        .await;
+        let egress = egress(&net.host(), &[]);
+        let probe =
+            crate::Probe { operation: Operation::Chat, body: "{}".into(), timeouts: Timeouts::default() };
+        egress.install(vec![Upstream { probe: Some(probe), ..upstream("a", &fake) }]);
+        let timeouts = Timeouts { first_byte_ms: 5_000, ..Timeouts::default() };
+        let harmful = || CallHead { tenant: "other".parse().unwrap(), timeouts, ..call(false) };
+        for _ in 0..3 {
+            ask(&egress, false).await.unwrap();
+            let calls = (0..4).map(|_| egress.serve(harmful(), Bytes::from("harm").into(), None));
+            assert!(futures_util::future::join_all(calls).await.iter().all(Result::is_err));
+            assert!(egress.instances()[0].serving);
+        }
+    }
+}

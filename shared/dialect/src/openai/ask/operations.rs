@@ -77,8 +77,7 @@ fn completion(body: &Bytes) -> Result<Ask, BadRequest> {
     let prompt = filled(prompt).ok_or_else(|| missing("prompt", "a text or an array of texts"))?;
     let is_tokens = !prompt.get().bytes().skip(1).any(|byte| matches!(byte, b'"' | b'['));
     let prompts = length(prompt).filter(|_items| !is_tokens).unwrap_or(1);
-    let best_of = choices(best_of)
-        .map_err(|_of_n| BadRequest::field("best_of", "must be a whole number from 1".to_owned()))?;
+    let best_of = super::candidates(best_of)?;
     ask.choices = choices(n)?.max(best_of).saturating_mul(prompts.try_into().unwrap_or(u32::MAX));
     ask.uses.choices = choices(n)?.max(best_of) > 1;
     ask.include_usage = stream_options(body, options, &mut ask.spans)?;

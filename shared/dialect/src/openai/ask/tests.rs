@@ -26,6 +26,11 @@ fn a_chat_call_is_read() {
     );
     assert_eq!((ask.model.as_str(), ask.stream, ask.include_usage, ask.choices), ("ma", true, true, 2));
     assert_eq!((ask.cap, ask.facts.messages, ask.facts.tools), (Some(Tokens(9)), 1, true));
+    assert_eq!(
+        chat(&format!(r#"{{"model":"m",{MESSAGES},"n":2,"best_of":5}}"#)).choices,
+        5,
+        "all that are written are billed"
+    );
 }
 
 #[test]
