@@ -374,11 +374,12 @@ fn unreachable(reached: bool) -> Box<Failed> {
 fn explained(rejection: Rejection, course: &Course) -> Rejection {
     let residency = &course.residency;
     match (rejection.code(), course.held_back) {
-        (Code::NoTarget | Code::UpstreamUnreachable | Code::MeshUnreachable, _)
+        (Code::NoTarget | Code::UpstreamUnreachable | Code::MeshUnreachable, why)
             if residency.regions().is_some() =>
         {
             let message = format!(
-                "No server of this model is available within your data residency ({residency}), and the call was sent nowhere else. Send it again in a moment."
+                "No server of this model is available within your data residency ({residency}), and the call was sent nowhere else. {}",
+                why.unwrap_or("Send it again in a moment.")
             );
             Rejection::new(Code::ResidencyUnavailable, message).retry_after(Duration::from_secs(1))
         }

@@ -1,5 +1,6 @@
 //! What is not a call: the list of models, and the node's own state for those who watch it.
 
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
@@ -8,6 +9,7 @@ use bytes::Bytes;
 use dialect::gemini::Listed;
 use dialect::openai::{ListedModel, models_list};
 use dialect::{Api, anthropic, gemini};
+use edge_core::plan::Offer;
 use http::header::{ACCEPT, CONTENT_TYPE, HeaderValue};
 use http::{HeaderMap, Response, StatusCode};
 use serde::Serialize;
@@ -35,9 +37,8 @@ struct Entry<'a> {
 /// Every name that the caller may ask for.
 pub(crate) fn models(edge: &Edge, key: Key, api: Api) -> Result<Response<Answer>, Rejection> {
     let caller = identity::identify(key, &edge.snapshots, edge.host.now())?;
-    let principal = caller.principal();
     let names = caller.snapshot().offers().names().map(|name| name.as_str());
-    let names: Vec<_> = names.filter(|name| principal.may_ask(name)).collect();
+    let names: Vec<_> = names.filter(|name| is_offered(&caller, name)).collect();
     let entry = |id| ListedModel { id, owner: owner(&caller, id), created: 0 };
     Ok(json(match api {
         Api::Openai | Api::Responses => models_list(&names.into_iter().map(entry).collect::<Vec<_>>()),
@@ -52,7 +53,7 @@ pub(crate) fn models(edge: &Edge, key: Key, api: Api) -> Result<Response<Answer>
 pub(crate) fn model(edge: &Edge, key: Key, api: Api, name: &str) -> Result<Response<Answer>, Rejection> {
     let caller = identity::identify(key, &edge.snapshots, edge.host.now())?;
     let name = caller.snapshot().offers().resolve(name);
-    if caller.snapshot().offer(name).is_none() || !caller.principal().may_ask(name) {
+    if !is_offered(&caller, name) {
         return Err(crate::routing::NoRoute::Unknown.into());
     }
     match api {
@@ -63,6 +64,15 @@ pub(crate) fn model(edge: &Edge, key: Key, api: Api, name: &str) -> Result<Respo
     let entry = Entry { id: name, object: "model", created: 0, owned_by: owner(&caller, name) };
     let body = serde_json::to_vec(&entry).map_err(|_no_text| broken())?;
     Ok(json(body.into()))
+}
+
+/// Whether a caller's key and residency let it call a name.
+fn is_offered(caller: &Caller, name: &str) -> bool {
+    let residency = caller.residency();
+    let is_within = |offer: &Arc<Offer>| {
+        residency.regions().is_none() || offer.candidates().any(|candidate| candidate.is_within(residency))
+    };
+    caller.principal().may_ask(name) && caller.snapshot().offer(name).is_some_and(is_within)
 }
 
 /// What is told of a name in Gemini's API.

@@ -227,10 +227,13 @@ impl Keeper {
         for (model, pool) in &chart.pools {
             let (mut router, occupancy) = (pool.router.lock(), own.get(model).map(|load| &load.occupancy));
             statuses.extend(router.statuses());
+            // A router says nothing of a site that is latched, or when most of its own are down; central's verdict must not wait for that.
+            let mut report = router.report(now);
+            report.down = report.down | self.silent;
             pools.insert(
                 pool.id,
                 PoolDigest {
-                    report: router.report(now),
+                    report,
                     load: occupancy.map(|occupancy| steering::report(occupancy, self.ticks)),
                     memory_percent: occupancy.and_then(|occupancy| occupancy.memory_percent),
                     doubts: router.statuses().filter(|(_, status)| *status != Status::Up).collect(),

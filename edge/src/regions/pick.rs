@@ -107,8 +107,9 @@ impl Regions {
         let mut paths: Vec<_> = paths.into_iter().map(|path| (site(&path), path)).collect();
         let is_barred = |site| latched.contains(site) || chart.schedule.share(site, now) <= 0.0;
         if paths.extract_if(.., |(site, _)| site.is_some_and(is_barred)).count() > 0 {
-            course.held_back =
-                Some("An operator has taken the model's servers out of service. Send the call again later.");
+            course.held_back = Some(
+                "The model's servers are held out of service, which an operator can end. Send the call again later.",
+            );
         }
         paths.retain(|(_, path)| {
             last_resort || path.node().is_none_or(|link| !self.silent.borrow().contains(&link.node))

@@ -60,7 +60,7 @@ async fn orders_move_calls_expire_and_hold_at_an_edge_that_starts_without_centra
     mesh.facts.nodes.iter().filter(|node| node.role == "central").for_each(|node| mesh::kill(node.pid));
     mesh.reconfigure("eu", |same| same);
     let first = until("an answer", async || ask(&mesh, "eu", "", false).await).await;
-    assert!(first.json()["error"]["message"].to_string().contains("An operator"), "{first:?}");
+    assert!(first.json()["error"]["message"].to_string().contains("held out of service"), "{first:?}");
 }
 
 /// REQ SEC-2, GEO-3
@@ -75,6 +75,9 @@ async fn a_bound_call_leaves_its_regions_by_no_path() {
     apply(&mesh, &format!("tenants: [{{name: t, residency: [eu, ap]}}]\n{model}\n{}", provider(""))).await;
     comes(&mesh, "ap", "eu").await;
     assert_eq!(outcome(&mesh, "us").await, "residency_denied");
+    let listed = tests::client::get("/v1/models", &Story::new("t").key());
+    let listed = mesh.client().ask(&mesh.plain("eu"), listed).await.unwrap().json().to_string();
+    assert!(listed.contains("\"m\"") && !listed.contains("demo-large"), "{listed}");
     drop(eu);
     for region in ["eu", "ap"].repeat(3) {
         assert_eq!(outcome(&mesh, region).await, "residency_unavailable");
@@ -192,6 +195,14 @@ async fn a_site_that_overbills_and_a_region_that_was_down_wait_for_an_operator()
 
     mesh::kill(mesh.edge("us").pid);
     latched(&mesh, "us").await;
+    operate(&mesh, "latch eu --model m").unwrap();
+    let doubted = |all: &Value| all["models"]["m"]["regions"]["eu"]["doubts"].as_object().unwrap().len() == 2;
+    shown(&mesh, "regions", doubted).await;
+    operate(&mesh, "return eu").unwrap();
+    let later =
+        shown(&mesh, "regions", |all| all["models"]["m"]["regions"]["eu"]["doubts"]["edge-ap"] == "ramping")
+            .await;
+    assert_eq!(later["sites"]["us"]["state"], "down", "the latch takes no verdict back");
     mesh.restart("edge-us");
     comes(&mesh, "us", "eu").await;
     operate(&mesh, "latch eu --model m").unwrap();

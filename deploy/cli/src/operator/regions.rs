@@ -59,7 +59,7 @@ pub(crate) fn plan(report: &Report) -> Outcome {
         }
         if table.is_empty() {
             out::line(
-                "nothing is planned: no model with a `serving.speed` has had calls (-f FILE shows what files would change)",
+                "nothing is planned yet: models with a `serving.speed` are, within ten seconds of their first calls (-f FILE shows what files would change)",
             );
         } else {
             out::line(format!(
