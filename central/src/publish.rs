@@ -195,10 +195,12 @@ async fn keep_confirming(
     }
 }
 
-/// The newest stamp, once a majority confirmed the state and everything in it was handed on.
+/// The newest stamp, once a majority confirmed the state and everything in it was handed on. A new group's state names its
+/// members a moment after the first election; an edge that attached before would know no way to any provider.
 async fn confirm(consensus: &Consensus, published: &mut watch::Receiver<Stamp>) -> Option<Stamp> {
     consensus.read_index().await.ok()?;
-    let newest = consensus.read(central_core::State::newest_stamp);
+    let newest =
+        consensus.read(|state| (!state.registry().members.is_empty()).then(|| state.newest_stamp()))?;
     published.wait_for(|published| *published >= newest).await.ok()?;
     Some(newest)
 }

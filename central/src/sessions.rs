@@ -68,7 +68,8 @@ impl Sessions {
         }
     }
 
-    /// Begins a session whose registration committed: terms, configuration, nodes.
+    /// Begins a session whose registration committed: terms, nodes, configuration. An edge takes calls from its first
+    /// configuration on, and must know by then where to send them.
     pub(crate) fn welcome(&self, edge: &Name, boot: u64, welcome: Welcome) {
         let Some(have) = self.shared.table.lock().waiting(edge, boot) else { return };
         let (start, given) = self.shared.consensus.read(|state| {
@@ -91,7 +92,7 @@ impl Sessions {
         let nodes = self.shared.consensus.read(nodes_message);
         #[cfg(feature = "next-level")]
         let level = welcome.level;
-        let messages = [encoded(&ToEdge::Welcome(welcome)), configuration, encoded(&nodes)];
+        let messages = [encoded(&ToEdge::Welcome(welcome)), encoded(&nodes), configuration];
         #[cfg(feature = "next-level")]
         let messages = messages.into_iter().chain([Self::greeting(level)]);
         self.shared.table.lock().begin(edge, boot, given, messages.into_iter().flatten());

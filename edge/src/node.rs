@@ -373,7 +373,10 @@ async fn warm(edge: Arc<Edge>, egress: Egress, view: View, stop: Stop) {
     let stands = || {
         let links = view.load();
         let linked = links.edges().iter().chain(links.central()).all(|link| link.rtt.is_some());
-        linked && egress.instances().iter().all(|instance| instance.idle > 0 || !instance.serving)
+        // Links that were never looked at would all stand.
+        linked
+            && !links.central().is_empty()
+            && egress.instances().iter().all(|instance| instance.idle > 0 || !instance.serving)
     };
     while !stands() && host.now() < until && !stop.is_wanted() {
         host.sleep(LOOK).await;

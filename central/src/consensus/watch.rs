@@ -77,9 +77,8 @@ impl Consensus {
         let (mut metrics, mut server) = (self.raft().metrics(), self.raft().server_metrics());
         let mut led = None;
         // All metrics change with every entry; the server's alone, which do not say who holds a log, once nothing is left to tell.
-        while if self.leads() && !self.is_told() { metrics.changed().await } else { server.changed().await }
-            .is_ok()
-        {
+        let is_busy = || self.is_half_reported() || (self.leads() && !self.is_told());
+        while if is_busy() { metrics.changed().await } else { server.changed().await }.is_ok() {
             let term = self.leads().then(|| metrics.borrow_watched().current_term);
             if term != led
                 && let Some(term) = term
@@ -106,6 +105,16 @@ impl Consensus {
                 drop(self.propose_here(Command::Joined(joined), self.patience()).await);
             }
         }
+    }
+
+    /// Whether the server's metrics have news that all metrics lack. openraft sends them in this order, so that a task on another
+    /// thread may be woken by the first and read the second too early; nothing would wake it again.
+    fn is_half_reported(&self) -> bool {
+        let (server, metrics) = (self.raft().server_metrics(), self.raft().metrics());
+        let server = server.borrow_watched().clone();
+        let metrics = metrics.borrow_watched();
+        (server.vote, server.current_leader) != (metrics.vote, metrics.current_leader)
+            || server.membership_config != metrics.membership_config
     }
 
     /// Whether nothing is left to tell the state until the members change: it knows of each that it holds a log, too.

@@ -35,10 +35,11 @@ async fn a_change_is_planned_applied_pushed_and_rolled_back() {
     let mut edge = world.edge("e1", 1, None).await;
     let ToEdge::Welcome(welcome) = edge.next().await else { panic!() };
     assert_eq!(welcome.incarnation.0, 1);
+    // Before it can take a call, an edge knows who relays it.
+    let ToEdge::Nodes { nodes, .. } = edge.next().await else { panic!() };
+    assert_eq!(nodes.iter().map(|node| node.name.as_str()).collect::<Vec<_>>(), ["c1", "e1"]);
     let ToEdge::Snapshot { epoch, objects, .. } = edge.next().await else { panic!() };
     assert_eq!((epoch, objects.len()), (Epoch(0), 0));
-    let nodes = edge.until(|message| matches!(message, ToEdge::Nodes { .. })).await;
-    assert!(matches!(nodes, ToEdge::Nodes { nodes, .. } if nodes.len() == 2));
 
     let planned: api::Planned = world.ask(Method::POST, "/v1/plan", files(FILE)).await.unwrap();
     assert!(planned.faults.is_empty(), "{:?}", planned.faults);
@@ -126,6 +127,7 @@ async fn the_newest_process_of_an_edge_wins_and_credit_comes_by_grant() {
     assert_eq!(last, ToEdge::Superseded);
     assert!(old.ended().await);
     let ToEdge::Welcome(welcome) = new.next().await else { panic!() };
+    assert!(matches!(new.next().await, ToEdge::Nodes { .. }));
     let ToEdge::Snapshot { objects, .. } = new.next().await else { panic!() };
     let budget = objects.iter().find_map(|object| match object {
         Object::Budget(budget) => Some(budget.id),

@@ -1,4 +1,4 @@
-//! Waiting until the mesh serves: a leader, the demo catalog in force, every edge with it.
+//! Waiting until the mesh serves: a leader, the demo catalog in force, every edge with it and linked to every other node.
 
 use std::future::Future;
 use std::net::SocketAddr;
@@ -10,6 +10,7 @@ use http_body_util::Empty;
 use hyper_util::rt::TokioIo;
 use mesh::Credentials;
 use seam::Host;
+use telemetry::names::LINK_RTT_SECONDS;
 
 use super::files::Written;
 use super::layout::Layout;
@@ -32,8 +33,10 @@ pub(super) async fn wait(host: &Host, layout: &Layout, written: &Written) -> Out
     let ready = async {
         saying(host, "a leader of central", apply(host, &admin, written)).await?;
         for edge in &layout.edges {
+            let edges = layout.edges.iter().map(|other| &other.name).filter(|other| **other != edge.name);
+            let others: Vec<_> = edges.chain(layout.centrals.iter().map(|central| &central.name)).collect();
             saying(host, &edge.name, async {
-                while !is_ready(host, edge.plain, &written.key).await {
+                while !is_ready(host, edge.plain, &written.key, &others).await {
                     host.sleep(PAUSE).await;
                 }
             })
@@ -75,14 +78,15 @@ async fn apply(host: &Host, admin: &Admin, written: &Written) -> Outcome {
     }
 }
 
-/// Whether an edge serves the demo tenant.
-async fn is_ready(host: &Host, at: SocketAddr, key: &str) -> bool {
+/// Whether an edge serves the demo tenant and reaches the `others`: by itself it is ready before it hears of edges that came later.
+async fn is_ready(host: &Host, at: SocketAddr, key: &str, others: &[&String]) -> bool {
     let ask = async {
         let stream = host.connect(&at.ip().to_string(), at.port()).await.ok()?;
         let (mut sender, connection) =
             hyper::client::conn::http1::handshake(TokioIo::new(stream)).await.ok()?;
         let connection = host.spawn("readiness", async move { drop(connection.await) }).bound();
-        for path in ["/readyz", "/v1/models"] {
+        let mut page = Bytes::new();
+        for path in ["/readyz", "/v1/models", "/metrics"] {
             let request = Request::get(path)
                 .header(http::header::HOST, "localhost")
                 .header(http::header::AUTHORIZATION, format!("Bearer {key}"))
@@ -93,10 +97,14 @@ async fn is_ready(host: &Host, at: SocketAddr, key: &str) -> bool {
             if answer.status() != StatusCode::OK {
                 return None;
             }
-            http_body_util::BodyExt::collect(answer.into_body()).await.ok()?;
+            page = http_body_util::BodyExt::collect(answer.into_body()).await.ok()?.to_bytes();
         }
         drop(connection);
-        Some(())
+        let page = std::str::from_utf8(&page).ok()?;
+        others
+            .iter()
+            .all(|node| page.contains(&format!("{}{{node=\"{node}\"}}", LINK_RTT_SECONDS.name)))
+            .then_some(())
     };
     matches!(host.timeout(Duration::from_secs(1), ask).await, Ok(Some(())))
 }
