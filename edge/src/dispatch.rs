@@ -160,8 +160,9 @@ impl Dispatcher {
             let mut failed = *failed;
             // Its body is in the target's API, and no error of the caller's.
             failed.failure.body.take_if(|_| is_told);
-            route.failed(&leg.attempt, culprit(failed.failure.code));
-            let again = self.again(&mut tries, &failed);
+            let tried = tried(&failed);
+            route.failed(&leg.attempt, culprit(&tried));
+            let again = self.again(&mut tries, &tried);
             last = Some(failed.failure);
             next = match again {
                 None => None,
@@ -307,14 +308,9 @@ impl Dispatcher {
     }
 
     /// Whether another attempt may follow: `None` if not, else how the same target may be tried again.
-    fn again(&self, tries: &mut Tries, failed: &Failed) -> Option<Option<Again>> {
-        let tried = Tried {
-            code: failed.failure.code,
-            reached_upstream: failed.tail.reached_upstream,
-            retry_after: failed.failure.retry_after_ms.map(|ms| Duration::from_millis(ms.into())),
-        };
+    fn again(&self, tries: &mut Tries, tried: &Tried) -> Option<Option<Again>> {
         let now = self.host.now();
-        match tries.after(&tried, now.as_nanos()) {
+        match tries.after(tried, now.as_nanos()) {
             Next::Stop => None,
             // A call that found no place has cost nobody anything.
             Next::Elsewhere { else_again: Some(Again::InLine) } => Some(Some(Again::InLine)),
@@ -336,16 +332,28 @@ impl Dispatcher {
             return Some((full, IN_LINE));
         }
         match again? {
-            Again::After(wait) => self.host.sleep(wait).await,
+            Again::After(wait) => {
+                tries.back_off();
+                self.host.sleep(wait).await;
+            }
             Again::InLine => {}
         }
         Some((attempt, Duration::ZERO))
     }
 }
 
-/// Whether a failure speaks against the node that was asked or against what serves the model there.
-const fn culprit(code: Code) -> Culprit {
-    match code {
+fn tried(failed: &Failed) -> Tried {
+    Tried {
+        code: failed.failure.code,
+        reached_upstream: failed.tail.reached_upstream,
+        retry_after: failed.failure.retry_after_ms.map(|ms| Duration::from_millis(ms.into())),
+    }
+}
+
+/// Whether a failure speaks against the node that was asked, what it knows, or what serves the model there.
+const fn culprit(tried: &Tried) -> Culprit {
+    match tried.code {
+        _ if tried.is_unknown() => Culprit::Configuration,
         Code::MeshUnreachable | Code::Draining | Code::Overloaded | Code::ConfigStale => Culprit::Node,
         _of_the_upstream => Culprit::Upstream,
     }

@@ -70,12 +70,15 @@ pub enum Culprit {
     Node,
     /// What serves the model there failed: other nodes would reach the same.
     Upstream,
+    /// The node does not know the model: others of its place may, and it may serve other models.
+    Configuration,
 }
 
 /// Something that failed for this call.
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum Avoided {
     Node(Name),
+    ModelAt(usize, Name),
     Local(usize),
     Region(usize, RegionName),
     Provider(usize),
@@ -132,8 +135,13 @@ impl Plan {
     pub fn failed(&mut self, attempt: &Attempt, culprit: Culprit) {
         let model = attempt.candidate.index;
         self.avoided.push(match (&attempt.path, culprit) {
-            (Path::Local, Culprit::Node | Culprit::Upstream) => Avoided::Local(model),
+            (Path::Local, Culprit::Node | Culprit::Upstream | Culprit::Configuration) => {
+                Avoided::Local(model)
+            }
             (Path::Peer(link) | Path::Central(link), Culprit::Node) => Avoided::Node(link.node.clone()),
+            (Path::Peer(link) | Path::Central(link), Culprit::Configuration) => {
+                Avoided::ModelAt(model, link.node.clone())
+            }
             (Path::Peer(link), Culprit::Upstream) => Avoided::Region(model, link.region.clone()),
             (Path::Central(_), Culprit::Upstream) => Avoided::Provider(model),
         });
@@ -152,7 +160,10 @@ impl Plan {
             && self.residency.allows(&candidate.provider_region)
             && !self.avoids(&Avoided::Provider(candidate.index))
             && (doubtful || !self.is_cut_off(links.central().iter()));
-        let central = links.central().iter().filter(|link| is_relayed && self.may_use(link));
+        let central = links
+            .central()
+            .iter()
+            .filter(|link| is_relayed && self.may_use(link) && self.may_know(candidate, link));
         let others = peers.cloned().map(Path::Peer).chain(central.cloned().map(Path::Central));
         local
             .into_iter()
@@ -167,16 +178,21 @@ impl Plan {
     fn may_ask(&self, candidate: &Candidate, link: &Link) -> bool {
         candidate.regions.contains(&link.region)
             && self.may_use(link)
+            && self.may_know(candidate, link)
             && !self.avoided.iter().any(|avoided| match avoided {
                 Avoided::Region(model, region) => *model == candidate.index && *region == link.region,
-                Avoided::Node(_) | Avoided::Local(_) | Avoided::Provider(_) => false,
+                Avoided::Node(_) | Avoided::ModelAt(..) | Avoided::Local(_) | Avoided::Provider(_) => false,
             })
+    }
+
+    fn may_know(&self, candidate: &Candidate, link: &Link) -> bool {
+        !self.avoided.iter().any(|avoided| matches!(avoided, Avoided::ModelAt(model, node) if *model == candidate.index && *node == link.node))
     }
 
     fn may_use(&self, link: &Link) -> bool {
         !self.avoided.iter().any(|avoided| match avoided {
             Avoided::Node(node) => *node == link.node,
-            Avoided::Local(_) | Avoided::Region(..) | Avoided::Provider(_) => false,
+            Avoided::ModelAt(..) | Avoided::Local(_) | Avoided::Region(..) | Avoided::Provider(_) => false,
         })
     }
 

@@ -4,7 +4,8 @@
 //! a broken link) goes elsewhere at once, to as many targets as the plan has within [`MOST_ATTEMPTS`]. An upstream that
 //! answered 429 or 5xx, or took too long, is followed by at most [`ANSWERED_RETRIES`] others: at once where the plan
 //! has another target, since waiting protects only the one that refused; at the same target only for 429 and 503 and
-//! after a back-off. Any other 4xx is the caller's and final. Every retry is paid from a [`Budget`] that calls fill,
+//! after a back-off. Any other 4xx is the caller's and final. A node that does not know the model is given one back-off to
+//! hear of it: a configuration reaches nodes one after the other. Every retry is paid from a [`Budget`] that calls fill,
 //! so that retries stay a small share of the load when much fails at once.
 
 use std::time::Duration;
@@ -60,6 +61,12 @@ pub enum Again {
 }
 
 impl Failed {
+    /// Whether the node that was asked has no server of the model. One whose servers are out says when to come back.
+    #[must_use]
+    pub const fn is_unknown(&self) -> bool {
+        matches!(self.code, Code::NoTarget) && self.retry_after.is_none() && !self.reached_upstream
+    }
+
     /// Whether the target had no place for the call, and nothing was asked of an upstream.
     const fn is_full(&self) -> bool {
         matches!(self.code, Code::ModelOverloaded) && !self.reached_upstream
@@ -73,6 +80,8 @@ pub struct Tries {
     answered: u16,
     /// Whether the call already waited for a place.
     waited: bool,
+    /// Whether it already waited before it asked a target again.
+    backed_off: bool,
 }
 
 impl Tries {
@@ -98,6 +107,11 @@ impl Tries {
         self.waited = true;
     }
 
+    /// The call waits now before it asks a target again.
+    pub const fn back_off(&mut self) {
+        self.backed_off = true;
+    }
+
     fn backoff(self, failed: &Failed, drawn: u64) -> Option<Duration> {
         let waiting_helps = matches!(
             failed.code,
@@ -106,10 +120,13 @@ impl Tries {
                 | Code::UpstreamUnreachable
                 | Code::MeshUnreachable
         );
-        if !waiting_helps || failed.is_full() || self.attempts > ANSWERED_RETRIES {
+        let doubled = if failed.is_unknown() && !self.backed_off {
+            FIRST_BACKOFF
+        } else if waiting_helps && !failed.is_full() && self.attempts <= ANSWERED_RETRIES {
+            FIRST_BACKOFF.saturating_mul(1 << (self.attempts - 1).min(8))
+        } else {
             return None;
-        }
-        let doubled = FIRST_BACKOFF.saturating_mul(1 << (self.attempts - 1).min(8));
+        };
         // Between one half and the whole of it, so that calls that failed together do not come back together.
         let share = u32::try_from(drawn % 512).unwrap_or_default() + 512;
         let wait = failed.retry_after.unwrap_or_default().max(doubled * share / 1024);
@@ -203,6 +220,19 @@ mod tests {
         assert_eq!(Tries::default().after(&told, 0), wait(1_000));
         let long = Failed { retry_after: Some(Duration::from_secs(30)), ..limited };
         assert_eq!(Tries::default().after(&long, 0), Next::Elsewhere { else_again: None });
+    }
+
+    #[test]
+    fn a_node_that_does_not_know_the_model_is_waited_for_once() {
+        let (mut tries, unknown) = (Tries::default(), failed(Code::NoTarget, false));
+        let soon = Some(Again::After(Duration::from_millis(150)));
+        for _node in 0..3 {
+            assert_eq!(tries.after(&unknown, 0), Next::Elsewhere { else_again: soon });
+        }
+        tries.back_off();
+        assert_eq!(tries.after(&unknown, 0), Next::Elsewhere { else_again: None });
+        let out = Failed { retry_after: Some(Duration::from_millis(100)), ..unknown };
+        assert_eq!(Tries::default().after(&out, 0), Next::Elsewhere { else_again: None });
     }
 
     #[test]

@@ -16,9 +16,17 @@ pub(super) fn of(catalog: &Catalog, home: &RegionName, latches: &BTreeSet<Latch>
     let is_latched = |model: &Model, replica: &Replica| {
         latches.iter().any(|latch| latch.model == model.name && latch.replica.as_ref() == Some(&replica.name))
     };
-    replicas.filter(|(model, replica)| replica.region == *home && !is_latched(model, replica))
-.filter_map(|(model, replica)| one(model, replica).inspect_err(|error| {
-tracing::warn!(model = %model.name, replica = %replica.name, %error, "a replica's URL cannot be used"); }).ok()).collect()
+    let usable = |(model, replica): (&Model, &Replica)| {
+        let upstream = one(model, replica);
+        if let Err(error) = &upstream {
+            tracing::warn!(model = %model.name, replica = %replica.name, %error, "a replica's URL cannot be used");
+        }
+        upstream.ok()
+    };
+    replicas
+        .filter(|(model, replica)| replica.region == *home && !is_latched(model, replica))
+        .filter_map(usable)
+        .collect()
 }
 
 pub(crate) fn one(model: &Model, replica: &Replica) -> Result<Upstream, BadOrigin> {

@@ -10,6 +10,7 @@ use wire::catalog::{Catalog, Group};
 
 use super::caller::Over;
 use super::server::{Act, COMPLETION, Server};
+use super::stage::until;
 use super::world::World;
 use crate::fixtures;
 
@@ -113,6 +114,20 @@ async fn what_the_other_regions_model_server_said_stands_in_the_record_here() {
     let hop = &record["hops"][0];
     assert_eq!((&hop["node"], &hop["status"]), (&"edge-there".into(), &500.into()), "{record}");
     assert_eq!((&hop["code"], &hop["message"]), (&"upstream_error".into(), &"kaboom".into()), "{record}");
+}
+
+#[tokio::test]
+async fn a_region_that_has_not_heard_of_a_model_is_asked_once_more() {
+    let pair = Pair::start(Act::Complete).await;
+    let mut behind = pair.there.edge.snapshots.load().catalog().clone();
+    behind.groups.clear();
+    behind.models.remove("remote");
+    pair.there.install(2, behind).await;
+    let remote = "remote".parse().unwrap();
+    until(async || (!pair.there.edge.dispatcher.serves_locally(&remote)).then_some(())).await;
+    let _central = pair.here.fund(&fixtures::budget("all", base::Unit::Tokens));
+    assert_eq!(pair.here.caller().chat(CHAT).await.error(), (503, "no_target_available".to_owned()));
+    assert_eq!(pair.here.receipts(1).await[0].attempts, 2);
 }
 
 /// Who asked whom, and what came of it.

@@ -37,6 +37,18 @@ fn an_unreachable_node_is_skipped_for_every_model_and_its_twin_is_asked() {
 }
 
 #[test]
+fn a_node_that_does_not_know_a_model_yet_leaves_it_to_its_twin_and_is_asked_for_others() {
+    let (offers, links) = (offers(), links());
+    let mut plan = Plan::new(Arc::clone(offers.find("relayed").unwrap()), Operation::Chat, 0);
+    let first = plan.next(&links, |_| true).unwrap();
+    plan.failed(&first, Culprit::Configuration);
+    assert_eq!(label(&first), "relayed central c2");
+    assert_eq!(label(&plan.next(&links, |_| true).unwrap()), "relayed central c1");
+    let big = offers.find("big").unwrap().candidates().next().unwrap();
+    assert!(plan.paths(big, &links, false).contains(&first.path));
+}
+
+#[test]
 fn central_nodes_beyond_two_that_were_out_of_reach_come_after_every_other_target() {
     let offers = offers();
     let nodes = ["c1", "c2", "c3", "c4"].map(|name| node(name, Role::Central, "north"));
