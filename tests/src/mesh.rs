@@ -198,12 +198,17 @@ impl Mesh {
 
     /// Starts a killed node again on its data; it has started when it listens, which callers see by retrying.
     pub fn restart(&mut self, name: &str) {
+        self.restart_logging(name, append(&self.node(name).log));
+    }
+
+    /// As [`Mesh::restart`], with another standard error.
+    pub fn restart_logging(&mut self, name: &str, log: Stdio) {
         let node = self.node(name).clone();
         let child = Command::new(&self.binary)
             .args([node.role.as_str(), "--config"])
             .arg(&node.config)
             .stdout(Stdio::null())
-            .stderr(append(&node.log))
+            .stderr(log)
             .spawn()
             .unwrap();
         for known in &mut self.facts.nodes {

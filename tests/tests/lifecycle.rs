@@ -4,6 +4,11 @@
 #![expect(clippy::unwrap_used, reason = "a helper's failure is the test's failure")]
 #![expect(clippy::indexing_slicing, reason = "a missing field is the test's failure")]
 
+use std::io::Write as _;
+use std::os::fd::OwnedFd;
+use std::os::unix::net::UnixStream;
+use std::time::Duration;
+
 use bytes::Bytes;
 use http::{HeaderMap, Request};
 use http_body_util::{BodyExt as _, Full};
@@ -92,6 +97,37 @@ async fn an_edge_that_will_leave_says_so_while_it_still_serves() {
     let (ip, port) = url.trim_start_matches("http://").split_once(':').unwrap();
     let (host, port) = (Host::real(), port.parse().unwrap());
     until("it takes no connections", async || host.connect(ip, port).await.is_err().then_some(())).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_edge_whose_logs_nobody_reads_serves_stops_and_fails() {
+    let mut mesh = Mesh::start(env!("CARGO_BIN_EXE_node"));
+    tests::mesh::kill(mesh.edge("ap").pid);
+    let (_unread, mut log) = UnixStream::pair().unwrap();
+    log.set_nonblocking(true).unwrap();
+    while log.write(b"\n").is_ok() {}
+    log.set_nonblocking(false).unwrap();
+    mesh.restart_logging("edge-ap", OwnedFd::from(log.try_clone().unwrap()).into());
+
+    let (client, url) = (mesh.client(), mesh.plain("ap"));
+    let body =
+        json!({"model": "demo-small", "max_tokens": 4, "messages": [{"role": "user", "content": "Hi"}]});
+    until("it serves", async || {
+        let asked = client.post(&url, "/v1/chat/completions", &mesh.facts.key, body.to_string());
+        Host::real()
+            .timeout(Duration::from_secs(5), asked)
+            .await
+            .ok()?
+            .ok()
+            .filter(|answer| answer.status == 200)
+    })
+    .await;
+    mesh.terminate("edge-ap");
+    assert_eq!(until("it ends", async || mesh.ended("edge-ap")).await.0, 0);
+
+    tests::mesh::rewrite(&mesh.edge("ap").config, "nonsense");
+    mesh.restart_logging("edge-ap", OwnedFd::from(log).into());
+    assert_eq!(until("it fails", async || mesh.ended("edge-ap")).await.0, 3);
 }
 
 /// A mesh with models whose streams end when the test says so.

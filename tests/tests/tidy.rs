@@ -28,7 +28,7 @@ const PURE: [&str; 13] = [
 
 /// The files that may use what `.clippy.toml` bans, in whole or in one place: the seam itself, what stands outside of
 /// every node, and tests of what is real. Nothing else of a node may.
-const DOORS: [&str; 38] = [
+const DOORS: [&str; 39] = [
     "central/usage/src/tests.rs",
     "deploy/cli/src/files.rs",
     "deploy/cli/tests/commands.rs",
@@ -44,6 +44,7 @@ const DOORS: [&str; 38] = [
     "shared/seam/src/quic.rs",
     "shared/seam/src/real.rs",
     "shared/signing/src/jwt.rs",
+    "shared/telemetry/src/logs/queue.rs",
     "shared/wire/tests/golden.rs",
     "simulations/hooks/src/steps.rs",
     "simulations/hooks/tests/interposed.rs",

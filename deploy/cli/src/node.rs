@@ -30,23 +30,25 @@ pub(crate) fn block_on<T>(work: impl Future<Output = Result<T, Failure>>) -> Res
 
 /// Runs an edge until it is told to stop.
 pub(crate) fn edge(arguments: &Node) -> Outcome {
-    logs(arguments)?;
-    let config = edge_config(&arguments.config)?;
-    block_on(async {
-        let host = host();
-        let stop = signals(&host, arguments.until_eof)?.stop;
-        edge::node::run(host, config, stop).await.map_err(|error| failed(&error, error.mend()))
+    logged(arguments, || {
+        let config = edge_config(&arguments.config)?;
+        block_on(async {
+            let host = host();
+            let stop = signals(&host, arguments.until_eof)?.stop;
+            edge::node::run(host, config, stop).await.map_err(|error| failed(&error, error.mend()))
+        })
     })
 }
 
 /// Runs a central node until it is told to stop.
 pub(crate) fn central(arguments: &Node) -> Outcome {
-    logs(arguments)?;
-    let config = central_config(&arguments.config)?;
-    block_on(async {
-        let host = host();
-        let stop = signals(&host, arguments.until_eof)?.stop;
-        central::node::run(host, config, stop).await.map_err(|error| failed(&error, error.mend()))
+    logged(arguments, || {
+        let config = central_config(&arguments.config)?;
+        block_on(async {
+            let host = host();
+            let stop = signals(&host, arguments.until_eof)?.stop;
+            central::node::run(host, config, stop).await.map_err(|error| failed(&error, error.mend()))
+        })
     })
 }
 
@@ -136,9 +138,14 @@ fn failed(error: &dyn Error, mend: Option<&str>) -> Failure {
     }
 }
 
-fn logs(arguments: &Node) -> Outcome {
+/// Runs a node with logs. Its failure is their last line.
+fn logged(arguments: &Node, run: impl FnOnce() -> Outcome) -> Outcome {
     let format = if arguments.log_json { Format::Json } else { Format::Text };
-    telemetry::logs::init(format, &arguments.log).map_err(Failure::failed)
+    let logs = telemetry::logs::init(format, &arguments.log).map_err(Failure::failed)?;
+    run().map_err(|failure| {
+        logs.end_with(&failure.to_string());
+        failure.told()
+    })
 }
 
 /// Runs a demo model server until it is told to stop.

@@ -1,9 +1,13 @@
-//! Logs of a node: what changed, what deviates, what is broken. Written to standard error.
+//! Logs of a node: what changed, what deviates, what is broken. Written to standard error, for which no call waits.
+
+mod queue;
 
 use tracing_subscriber::EnvFilter;
 use tracing_subscriber::fmt;
 use tracing_subscriber::prelude::*;
 use tracing_subscriber::util::TryInitError;
+
+use queue::Queue;
 
 /// How log lines look.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -29,19 +33,43 @@ pub enum LogError {
     /// Logs were set up before.
     #[error("logs are already set up")]
     Again(#[from] TryInitError),
+    /// The operating system gave no thread.
+    #[error("cannot start the thread that writes logs")]
+    Thread(#[from] std::io::Error),
 }
 
-/// Sends this process's logs to standard error, those that `filter` lets through.
+/// This process's logs. Dropping it waits for the lines so far to be written, for two seconds at most.
+#[derive(Debug)]
+#[must_use = "a process that ends before this is dropped loses its last lines"]
+pub struct Logs(Queue);
+
+impl Logs {
+    /// Ends the logs with a text as it is, such as why the process fails. Written directly, that could keep it from ever ending.
+    pub fn end_with(self, text: &str) {
+        self.0.put_last(text);
+    }
+}
+
+impl Drop for Logs {
+    fn drop(&mut self) {
+        self.0.drain();
+    }
+}
+
+/// Sends this process's logs to standard error, those that `filter` lets through. While that takes none, 8 MiB of them wait; the
+/// rest are dropped, and a warning says later how many. Lines of the target `audit` have 8 MiB more, and are waited for, 0.1 s at most.
 ///
 /// # Errors
-/// [`LogError`] when the filter is malformed or logs were set up before.
-pub fn init(format: Format, filter: &str) -> Result<(), LogError> {
+/// [`LogError`] when the filter is malformed, logs were set up before, or no thread can be started.
+pub fn init(format: Format, filter: &str) -> Result<Logs, LogError> {
     let filter = EnvFilter::try_new(filter)
         .map_err(|source| LogError::Filter { filter: filter.to_owned(), source })?;
+    let tell = |lines| tracing::warn!(lines, "logs were dropped: standard error took them too slowly");
+    let queue = Queue::start(std::io::stderr(), tell)?;
     let registry = tracing_subscriber::registry().with(filter);
     match format {
-        Format::Text => registry.with(fmt::layer().with_writer(std::io::stderr)).try_init()?,
-        Format::Json => registry.with(fmt::layer().json().with_writer(std::io::stderr)).try_init()?,
+        Format::Text => registry.with(fmt::layer().with_writer(queue.clone())).try_init()?,
+        Format::Json => registry.with(fmt::layer().json().with_writer(queue.clone())).try_init()?,
     }
-    Ok(())
+    Ok(Logs(queue))
 }
