@@ -52,6 +52,7 @@ async fn a_key_makes_one_call_and_one_charge_at_any_edge() {
     );
     assert!(!is_replay(&ask(&mesh, "eu", chat(&secret, "freed", "once", false)).await));
 
+    an_old_answer_uses_no_key(&mesh, &server, &secret).await;
     without_central(&mesh, &secret).await;
 }
 
@@ -85,6 +86,17 @@ async fn charged_once(mesh: &Mesh, request: &str) {
     assert_eq!(found["receipts"].as_array().unwrap().len(), 1, "{found}");
 }
 
+/// It stands in for a failure: a prompt retry at another edge is made anew.
+async fn an_old_answer_uses_no_key(mesh: &Mesh, server: &Faulty, secret: &str) {
+    assert!(!is_replay(&ask(mesh, "eu", chat(secret, "kept", "lasting", false)).await));
+    server.set(Fault::Status500);
+    let old = ask(mesh, "eu", chat(secret, "stood-in", "lasting", false)).await;
+    server.set(Fault::None);
+    let anew = ask(mesh, "us", chat(secret, "stood-in", "lasting", false)).await;
+    assert_eq!(old.headers["x-portolan-fallback"], "cached");
+    assert!(!is_replay(&anew) && !anew.headers.contains_key("x-portolan-fallback"));
+}
+
 async fn without_central(mesh: &Mesh, secret: &str) {
     mesh.facts.nodes.iter().filter(|node| node.role == "central").for_each(|node| kill(node.pid));
     let refused = ask(mesh, "eu", chat(secret, "alone", "once", false)).await;
@@ -105,7 +117,7 @@ async fn configure(mesh: &Mesh, server: &Faulty) -> String {
     let story = Story::new("once").with(&format!(
         "models: [{{name: once, price: {{input: 0, output: 0, call: 0.01}}, replicas: [{{name: a, region: eu, url: \"{}\"}}]}}]",
         server.url()
-    ));
+    )).with("routes: [{name: lasting, targets: [once], stale_if_error_s: 600}]");
     story.apply(mesh);
     let more = format!(
         "tenants: [{{name: lenient, idempotency_fallback: local}}]\napps: [{{tenant: lenient, name: app}}]\n\

@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-use base::{Amount, Code, NanoUsd, Unit};
+use base::{Amount, Code, NanoUsd, Tokens, Unit};
 use http_body_util::BodyExt as _;
 use seam::Host;
-use wire::catalog::{Budget, Catalog, Scope};
+use wire::catalog::{Action, Budget, Catalog, Scope, Threshold};
 use wire::ledger::Outcome;
 
 use super::caller::{Answered, Over};
@@ -13,7 +13,7 @@ use super::server::{Act, COMPLETION, Server};
 use super::stage::{self, PRICE, until, with};
 use super::world::World;
 use crate::config::Config;
-use crate::fixtures;
+use crate::{fixtures, thresholds};
 
 const PATH: &str = "/v1/chat/completions";
 const CHAT: &str = r#"{"model":"smart","messages":[{"role":"user","content":"hi"}]}"#;
@@ -173,6 +173,27 @@ async fn a_model_that_is_withdrawn_takes_its_answers_along() {
     assert_eq!(mark(&world.caller().chat(CHAT).await), (502, None));
 }
 
+#[tokio::test]
+async fn an_answer_that_a_threshold_made_cheaper_is_not_kept() {
+    let downgrade = Action::Downgrade { output_cap: Some(Tokens(1)), cheapest: false };
+    for (action, then) in [(Action::Warn, (200, Some("cached"))), (downgrade, (502, None))] {
+        let Ladder { world, big, .. } = Ladder::start("stale_if_error_s: 60", |_| {}).await;
+        let threshold =
+            Threshold { at_per_mille: 0, action, except_keys: Vec::new(), except_tenants: Vec::new() };
+        let budget = Budget { thresholds: vec![threshold], ..fixtures::budget("some", Unit::NanoUsd) };
+        let _central = fund(&world, budget).await;
+        // Thresholds count once central has said what is spent, which it does with its first credit.
+        let warming = CHAT.replace("hi", "ho");
+        until(async || {
+            world.caller().chat(warming.clone()).await.headers.contains_key(thresholds::HEADER).then_some(())
+        })
+        .await;
+        until(async || (world.caller().chat(CHAT).await.status == 200).then_some(())).await;
+        big.does(OOPS);
+        assert_eq!(mark(&world.caller().chat(CHAT).await), then);
+    }
+}
+
 async fn change(world: &World, how: impl FnOnce(&mut Catalog)) {
     let mut catalog = world.edge.snapshots.load().catalog().clone();
     how(&mut catalog);
@@ -181,7 +202,10 @@ async fn change(world: &World, how: impl FnOnce(&mut Catalog)) {
 
 /// A strict budget of so many nano-dollars.
 async fn limit(world: &World, scope: Scope, most: u64) -> seam::Bound<()> {
-    let budget = Budget { scope, limit: Amount(most), ..fixtures::budget("some", Unit::NanoUsd) };
+    fund(world, Budget { scope, limit: Amount(most), ..fixtures::budget("some", Unit::NanoUsd) }).await
+}
+
+async fn fund(world: &World, budget: Budget) -> seam::Bound<()> {
     change(world, |catalog| drop(catalog.budgets.insert(budget.name.clone(), budget.clone()))).await;
     world.fund(&budget)
 }
