@@ -32,6 +32,7 @@ mod watch;
 pub use leader::{MemberChange, MemberError, ReadError};
 pub use machine::Event;
 pub use propose::ProposeError;
+pub use round_trips::FILE as ROUND_TRIP_FILE;
 pub use standing::{Member, Standing};
 pub use store::{StorageState, StoreError};
 pub use timing::{Timing, Verdict};

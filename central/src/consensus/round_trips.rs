@@ -16,7 +16,7 @@ use seam::Host;
 use crate::config::LONGEST_RTT_MS;
 
 /// The file's name in a member's data directory; it holds whole milliseconds.
-const FILE: &str = "round-trip";
+pub const FILE: &str = "round-trip";
 /// Samples kept of each link, the newest.
 const KEPT: usize = 31;
 /// A link with fewer samples says nothing yet.

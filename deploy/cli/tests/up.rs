@@ -113,6 +113,9 @@ fn named_regions_are_far_apart_and_one_can_be_taken_away_and_brought_back() {
         let measured = until(|| round_trip_us(&data, "edge-sa", to));
         assert!(measured >= ms * 900, "{measured} µs to {to}");
     }
+    // With heartbeats that no answer reaches in time, central loses leaders for nothing.
+    let central = std::fs::read_to_string(data.join("central-us.toml")).unwrap();
+    assert!(central.contains("\nround_trip_ms = 223\n"), "{central}");
 
     let row = up.told.lines().find(|line| line.starts_with("  ap ")).unwrap();
     let [_region, away, back] = row.split("kill").collect::<Vec<_>>()[..] else { panic!("{row}") };

@@ -11,6 +11,7 @@ use seam::Host;
 
 use super::layout::{Central, Demo, Edge, Layout, PROVIDER};
 use super::upstream::Upstream;
+use super::wan;
 use crate::failure::{Failure, Outcome};
 use crate::files::{self, Readers};
 use crate::pki;
@@ -65,6 +66,8 @@ pub(super) fn write(
     }
     for central in &layout.centrals {
         files::write(&layout.config(&central.name), &central_config(layout, central, traces), Readers::All)?;
+        // An earlier start may have had other distances.
+        files::remove(&layout.data(&central.name).join(central::consensus::ROUND_TRIP_FILE))?;
     }
     for edge in &layout.edges {
         let config = edge_config(layout, edge, &tokenizers, traces);
@@ -129,12 +132,15 @@ fn collector(traces: Option<&str>) -> String {
 
 fn central_config(layout: &Layout, central: &Central, traces: Option<&str>) -> String {
     let mut text = format!(
-        "data = {data:?}\nid = {number}\nseal_keys = {seal:?}\ndrain_s = 5\n\n\
+        "data = {data:?}\nid = {number}\nseal_keys = {seal:?}\ndrain_s = 5\n{round_trip}\n\
          [mesh]\nlisten = \"{mesh}\"\ncredentials = {credentials:?}\n\n\
          [admin]\nlisten = \"{admin}\"\n",
         data = layout.data(&central.name),
         number = central.number,
         seal = layout.path("seal.keys"),
+        round_trip = wan::across_central(layout)
+            .map(|trip| format!("round_trip_ms = {}\n", trip.as_millis()))
+            .unwrap_or_default(),
         mesh = central.listen,
         credentials = layout.credentials(&central.name),
         admin = central.admin,

@@ -51,6 +51,14 @@ pub(super) fn start(layout: &Layout) -> Result<Emulator<Distances>, Failure> {
     Emulator::between(&hosts, Distances(sites)).map_err(|error| refused(&error))
 }
 
+/// The longest round trip between two central nodes; `None` where nothing is delayed.
+pub(super) fn across_central(layout: &Layout) -> Option<Duration> {
+    let mut sites = sites(&layout.regions);
+    sites.retain(|site| layout.centrals.iter().any(|node| node.region == site.region));
+    let trips = sites.iter().flat_map(|from| sites.iter().map(|to| from.round_trip(to)));
+    trips.max().filter(|longest| layout.is_behind_links() && !longest.is_zero())
+}
+
 /// Says where each region is taken to be.
 pub(super) fn whereabouts(regions: &[RegionName]) -> String {
     let told = |site: &Site| Some(format!("{} in {}", site.region, PLACES.get(site.place)?.1));
