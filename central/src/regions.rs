@@ -50,7 +50,7 @@ impl Regions {
         sessions: &Sessions,
         metrics: PlanMetrics,
     ) -> Arc<Self> {
-        let survey = Lock::new(Survey::new(consensus.read(State::regions).plan.down, host.now()));
+        let survey = Lock::new(Survey::new(host.now()));
         Arc::new(Self {
             host: host.clone(),
             consensus: consensus.clone(),
@@ -140,7 +140,7 @@ impl Regions {
         let mut due = self.host.now();
         loop {
             let (agreed, now) = (self.consensus.read(State::regions), self.host.now());
-            let is_upset = self.survey.lock().down != agreed.plan.down
+            let is_upset = self.survey.lock().judge(agreed.plan.down, now) != agreed.plan.down
                 || agreed.orders.in_force(self.consensus.wall()) != agreed.plan.orders;
             if (is_upset || now >= due) && self.consensus.leads() {
                 due = now + ROUND;

@@ -119,6 +119,11 @@ impl Monitor {
         *witness = Witness { origin, at: now, span, rates, down: report.down, slowdown: report.slowdown };
     }
 
+    /// Takes the verdicts in force for its own. One that it reached alone, while another led, would else outlast its grounds.
+    pub const fn adopt(&mut self, down: Sites) {
+        self.down = down;
+    }
+
     /// The regions that are down; call it a few times a second. Also forgets what is too old.
     pub fn judge(&mut self, layout: &Layout, now: Mono) -> Sites {
         self.loads.retain(|_, (_, at)| now < *at + REMEMBERED);

@@ -79,6 +79,16 @@ fn a_verdict_takes_silence_and_witnesses_in_two_regions_and_is_lifted_after_ten_
 }
 
 #[test]
+fn a_node_that_missed_a_regions_return_does_not_condemn_it_again() {
+    let (layout, now) = (layout(), Mono::ZERO + Duration::from_secs(60));
+    let mut monitor = Monitor::new(Sites(1), Mono::ZERO);
+    monitor.hear_load(&layout, (POOL, site(0)), Load::default(), now);
+    assert_eq!(monitor.judge(&layout, now), Sites(1), "by itself it waits for ten seconds of reports");
+    monitor.adopt(Sites::NONE);
+    assert_eq!(monitor.judge(&layout, now), Sites::NONE);
+}
+
+#[test]
 fn one_liar_changes_no_capacity_and_invents_no_class() {
     let (layout, now) = (layout(), Mono::ZERO);
     let mut monitor = Monitor::new(Sites::NONE, now);

@@ -205,7 +205,7 @@ fn listing(catalog: &Catalog, region: &RegionName, fleet: &Fleet) -> Option<Comm
 mod tests {
     use base::{Mono, WallMs};
     use central_core::files::{self, Source};
-    use wire::regions::{ClassId, Digest, EdgeReport, PoolDigest, PoolId, Site, Sites};
+    use wire::regions::{ClassId, Digest, EdgeReport, PoolDigest, PoolId, Site};
 
     use super::*;
 
@@ -228,7 +228,7 @@ mod tests {
             node: base::Name::mesh(),
         };
         agreed.legend.renew(&catalog, [&edge.region].into_iter());
-        let (mut survey, mut proposed) = (Survey::new(Sites::NONE, Mono::ZERO), Vec::new());
+        let (mut survey, mut proposed) = (Survey::new(Mono::ZERO), Vec::new());
         for minutes in (0..5 * 1_440).step_by(10) {
             let (now, at) =
                 (Mono::ZERO + Duration::from_secs(minutes * 60), WallMs::from_millis(minutes * 60_000));

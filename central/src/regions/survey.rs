@@ -23,8 +23,6 @@ pub(super) type Forecasts = BTreeMap<(Site, ClassId), Forecast>;
 pub(super) struct Survey {
     pub(super) edges: BTreeMap<Name, Heard>,
     pub(super) layout: Layout,
-    /// This node's verdicts.
-    pub(super) down: Sites,
     pub(super) forecasts: Forecasts,
     monitor: Monitor,
     /// Pools whose speed is known, and those of them that are placed.
@@ -44,13 +42,12 @@ pub(super) struct Heard {
 }
 
 impl Survey {
-    pub(super) fn new(down: Sites, now: Mono) -> Self {
+    pub(super) fn new(now: Mono) -> Self {
         Self {
             edges: BTreeMap::new(),
             layout: Layout::default(),
-            down,
             forecasts: BTreeMap::new(),
-            monitor: Monitor::new(down, now),
+            monitor: Monitor::new(Sites::NONE, now),
             planned: BTreeSet::new(),
             placed: BTreeSet::new(),
             work: BTreeMap::new(),
@@ -97,7 +94,12 @@ impl Survey {
                 self.lay_out(model, pool, catalog, legend, at);
             }
         }
-        self.down = self.monitor.judge(&self.layout, now);
+    }
+
+    /// This node's verdicts, where those `in_force` are the log's.
+    pub(super) fn judge(&mut self, in_force: Sites, now: Mono) -> Sites {
+        self.monitor.adopt(in_force);
+        self.monitor.judge(&self.layout, now)
     }
 
     fn lay_out(&mut self, model: &Model, pool: PoolId, catalog: &Catalog, legend: &Legend, at: WallMs) {
