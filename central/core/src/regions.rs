@@ -10,7 +10,7 @@ use std::time::Duration;
 use base::{ModelName, Name, RegionName, Stamp, WallMs};
 use scheduler::{Orders, Plan};
 use serde::{Deserialize, Serialize};
-use wire::catalog::Catalog;
+use wire::catalog::{Alarm, Catalog};
 use wire::regions::{Latch, Legend, Notice, OrderKind, Site, SiteName, Sites, Table};
 
 /// The state.
@@ -26,11 +26,34 @@ pub struct Regions {
     pub plan: Arc<Plan>,
     /// Drains and shifts.
     pub orders: Orders,
-    /// What waits for a human.
-    pub latches: BTreeSet<Latch>,
+    /// What waits for a human, with the first cause and its time.
+    pub latches: BTreeMap<Latch, (Cause, WallMs)>,
     pub(crate) returns: BTreeMap<Site, Stamp>,
     /// Where replicas are to run.
     pub placement: Placement,
+}
+
+/// Why something was latched.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Cause {
+    /// An operator said so.
+    Operator,
+    /// A replica kept failing for its model's `latch_after_s`.
+    Failing,
+    /// One of its model's `latch_on`.
+    Alarm(Alarm),
+}
+
+impl Cause {
+    /// As the API and logs spell it.
+    #[must_use]
+    pub const fn as_str(self) -> &'static str {
+        match self {
+            Self::Operator => "operator",
+            Self::Failing => "latch_after_s",
+            Self::Alarm(alarm) => alarm.as_str(),
+        }
+    }
 }
 
 /// Where replicas are to run.
@@ -98,7 +121,7 @@ pub enum Steer {
     /// End a site's order and latches, or only the latches of one model there.
     Return(SiteName, Option<ModelName>),
     /// Keep calls away until a return.
-    Latch(Latch),
+    Latch(Latch, Cause),
     /// Begin a rollout, in place of one under way.
     Place(Rollout),
     /// The goals of this revision are met.
@@ -132,7 +155,7 @@ impl Regions {
         let goal = self.placement.goals.get(region).filter(|goal| goal.edge == *edge);
         Notice {
             legend: self.legend.clone(),
-            latches: self.latches.clone(),
+            latches: self.latches.keys().cloned().collect(),
             returns: self.returns.clone(),
             wanted: goal.map(|goal| goal.replicas.clone()).unwrap_or_default(),
         }
@@ -202,7 +225,7 @@ impl Regions {
         next.legend.renew(catalog, edges);
         next.orders.retain(|site| next.legend.name(site).is_some());
         // That of a whole site outlasts its replicas.
-        next.latches.retain(|latch| match latch.replica {
+        next.latches.retain(|latch, _| match latch.replica {
             Some(_) => is_served(catalog, latch),
             None => catalog.models.contains_key(&latch.model) && next.legend.site(&latch.site).is_some(),
         });
@@ -215,7 +238,7 @@ impl Regions {
     }
 
     fn is_latched(&self, model: &ModelName, site: &SiteName, replica: Option<&Name>) -> bool {
-        self.latches.iter().any(|latch| {
+        self.latches.keys().any(|latch| {
             (&latch.model, &latch.site) == (model, site)
                 && (latch.replica.is_none() || latch.replica.as_ref() == replica)
         })
@@ -241,14 +264,16 @@ impl Regions {
                 self.orders.give(site, *kind, *span, at).map_err(|long| long.to_string())?;
             }
             Steer::Return(name, Some(model))
-                if !self.latches.iter().any(|latch| (&latch.site, &latch.model) == (name, model)) =>
+                if !self.latches.keys().any(|latch| (&latch.site, &latch.model) == (name, model)) =>
             {
                 return Err(format!("nothing of {model} is latched at {name}"));
             }
-            Steer::Latch(latch) if !is_served(catalog, latch) => return Err(format!("there is no {latch}")),
+            Steer::Latch(latch, _) if !is_served(catalog, latch) => {
+                return Err(format!("there is no {latch}"));
+            }
             Steer::Return(name, model) => {
                 let site = self.site(name)?;
-                self.latches.retain(|latch| {
+                self.latches.retain(|latch, _| {
                     latch.site != *name || model.as_ref().is_some_and(|model| *model != latch.model)
                 });
                 self.returns.insert(site, stamp);
@@ -256,7 +281,9 @@ impl Regions {
                     self.orders.lift(site, at);
                 }
             }
-            Steer::Latch(latch) => drop(self.latches.insert(latch.clone())),
+            Steer::Latch(latch, cause) => {
+                self.latches.entry(latch.clone()).or_insert((*cause, at));
+            }
             Steer::Place(Rollout { base, .. }) | Steer::NextWave(base)
                 if *base != self.placement.revision =>
             {

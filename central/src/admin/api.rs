@@ -10,8 +10,8 @@ pub use credit::{
 };
 pub use refusal::{Refusal, RefusalBudget, RefusalSaid};
 pub use regions::{
-    Auto, FlowRow, Placement, PoolRow, Proposal, Regions, SiteLatch, SiteOrder, SiteReturn, SiteRow,
-    SupplyRow, TrafficPlan,
+    Auto, FlowRow, LatchRow, Placement, PoolRow, Proposal, Regions, SiteLatch, SiteOrder, SiteReturn,
+    SiteRow, SupplyRow, TrafficPlan,
 };
 pub use usage::{ChargeRow, ReceiptRow, Receipts, UsageGroup, UsageReport, UsageRow};
 

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use axum::extract::State;
 use axum::{Extension, Json};
-use central_core::regions::{Rollout, Steer};
+use central_core::regions::{Cause, Rollout, Steer};
 use central_core::{Command, Reply};
 use wire::regions::{Latch, Order, OrderKind, SiteName};
 
@@ -47,7 +47,7 @@ pub(super) async fn latch(
 ) -> Answer<api::Regions> {
     let api::SiteLatch { model, replica } = parsed(&body)?;
     let latch = Latch { site, model, replica };
-    door.steer(&by, "latch", &latch.to_string(), Steer::Latch(latch)).await?;
+    door.steer(&by, "latch", &latch.to_string(), Steer::Latch(latch, Cause::Operator)).await?;
     Ok(Json(door.regions.overview()))
 }
 

@@ -251,7 +251,7 @@ const fn is_idempotent(command: &Command) -> bool {
             steer,
             Steer::Order { kind: OrderKind::Shift, .. }
                 | Steer::Return(_, None)
-                | Steer::Latch(_)
+                | Steer::Latch(..)
                 | Steer::Auto(_)
         ),
         // The second of two equal changes is a conflict, the second of two rollbacks another epoch.

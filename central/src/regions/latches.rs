@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use central_core::Command;
-use central_core::regions::{Regions as Agreed, Steer, is_served};
+use central_core::regions::{Cause, Regions as Agreed, Steer, is_served};
 use wire::catalog::{Alarm, Catalog, PLACED};
 use wire::regions::{Latch, SiteName};
 
@@ -15,9 +15,9 @@ impl Regions {
     pub(super) async fn latch(&self) {
         let (catalog, agreed) = self.consensus.read(|state| (state.shared_catalog(), state.regions()));
         let due = self.survey.lock().latches(&catalog, &agreed);
-        for (latch, why) in due {
-            if self.propose(Command::Steer(Steer::Latch(latch.clone()))).await {
-                tracing::warn!(what = %latch, why, "latched until an operator returns it");
+        for (latch, cause) in due {
+            if self.propose(Command::Steer(Steer::Latch(latch.clone(), cause))).await {
+                tracing::warn!(what = %latch, why = cause.as_str(), "latched until an operator returns it");
             }
         }
     }
@@ -25,7 +25,7 @@ impl Regions {
 
 impl Survey {
     /// Those that the log lacks, each with its reason.
-    fn latches(&self, catalog: &Catalog, agreed: &Agreed) -> BTreeMap<Latch, &'static str> {
+    fn latches(&self, catalog: &Catalog, agreed: &Agreed) -> BTreeMap<Latch, Cause> {
         let mut alarms = Vec::new();
         for (region, _) in agreed.legend.regions().filter(|(_, site)| agreed.plan.down.contains(*site)) {
             let latch = |model| Latch { site: SiteName::Region(region.clone()), model, replica: None };
@@ -42,14 +42,14 @@ impl Survey {
                 let site = SiteName::Region(heard.region.clone());
                 let latch =
                     Latch { site, model: outage.model.clone(), replica: Some(outage.replica.clone()) };
-                due.insert(latch, "latch_after_s");
+                due.insert(latch, Cause::Failing);
             }
         }
         let is_wanted = |(latch, alarm): &(Latch, Alarm)| {
             catalog.models.get(&latch.model).is_some_and(|model| model.serving.latch_on.contains(alarm))
         };
-        due.extend(alarms.into_iter().filter(is_wanted).map(|(latch, alarm)| (latch, alarm.as_str())));
-        due.retain(|latch, _| is_served(catalog, latch) && !agreed.latches.contains(latch));
+        due.extend(alarms.into_iter().filter(is_wanted).map(|(latch, alarm)| (latch, Cause::Alarm(alarm))));
+        due.retain(|latch, _| is_served(catalog, latch) && !agreed.latches.contains_key(latch));
         due
     }
 }

@@ -29,7 +29,15 @@ impl Regions {
                     (model.clone(), survey.pool_row(&agreed, pool, conditions.pools.get(&pool), at))
                 })
                 .collect(),
-            latches: agreed.latches.clone(),
+            latches: agreed
+                .latches
+                .iter()
+                .map(|(latch, (cause, since))| api::LatchRow {
+                    latch: latch.clone(),
+                    cause: cause.as_str().to_owned(),
+                    since: *since,
+                })
+                .collect(),
         }
     }
 

@@ -72,6 +72,11 @@ impl Audit {
         raised.map(|(latch, _)| latch.clone()).collect()
     }
 
+    /// An operator has returned a site: what raised an alarm there before must not raise it again.
+    pub(super) fn acquit(&mut self, site: &SiteName) {
+        self.0.retain(|latch, _| latch.site != *site);
+    }
+
     fn forget(&mut self, now: Mono) {
         self.0.retain(|_, suspicion| now < suspicion.last + LATELY);
     }
@@ -95,5 +100,17 @@ mod tests {
         };
         assert_eq!([("a b a", 59, 9), ("a a a", 1, 1)].map(raises), [true; 2]);
         assert_eq!([("a b", 1, 9), ("a b a", 60, 9), ("a a a a", 1, 2)].map(raises), [false; 3]);
+    }
+
+    #[test]
+    fn the_return_of_one_site_clears_no_other() {
+        let at =
+            |site: &str| Latch { site: site.parse().unwrap(), model: "m".parse().unwrap(), replica: None };
+        let mut audit = Audit::default();
+        for site in ["eu", "us"].repeat(ENOUGH.into()) {
+            audit.note(at(site), &"a".parse().unwrap(), Mono::ZERO);
+        }
+        audit.acquit(&at("eu").site);
+        assert_eq!(audit.alarms(1, Mono::ZERO), [at("us")]);
     }
 }

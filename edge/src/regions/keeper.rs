@@ -15,7 +15,7 @@ use upstream::Outcome;
 use wire::control::NodeAddr;
 use wire::regions::{Beacon, Digest, Load, PoolDigest, Signal, Site, SiteName, Sites, Status};
 
-use super::{Audit, Regions};
+use super::Regions;
 use crate::call::Edge;
 
 const TICK: Duration = Duration::from_millis(125);
@@ -98,9 +98,11 @@ impl Keeper {
         if self.charted.replace(stamps) == Some(stamps) && !is_due {
             return;
         }
-        if guidance.notice.returns != self.regions.chart.load().notice.returns {
-            // An operator has looked: what raised an alarm before must not raise it again.
-            *self.regions.audit.lock() = Audit::default();
+        let (notice, before) = (&guidance.notice, self.regions.chart.load());
+        for (name, site) in notice.legend.sites() {
+            if notice.returns.get(&site) != before.notice.returns.get(&site) {
+                self.regions.audit.lock().acquit(name);
+            }
         }
         let links = self.edge.dispatcher.links();
         self.rtts.extend(guidance.notice.legend.sites().filter_map(|(name, site)| {

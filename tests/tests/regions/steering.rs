@@ -173,11 +173,14 @@ async fn a_site_that_overbills_and_a_region_that_was_down_wait_for_an_operator()
     let mut mesh = start();
     Story::new("u").apply(&mesh);
     let [eu, _us] = pair(&mesh, "latch_on: [overbilling, region_down]").await;
-    let latched = async |mesh: &Mesh, site: &str| {
-        shown(mesh, "regions", |all| {
-            all["latches"] == json!([{"site": site, "model": "m", "replica": null}])
-        })
-        .await;
+    let latched = async |mesh: &Mesh, site: &str, cause: &str| {
+        let is_only = |all: &Value| all["latches"][0]["site"] == site && all["latches"][1].is_null();
+        let all = shown(mesh, "regions", is_only).await;
+        let since = all["latches"][0]["since"].as_u64().unwrap();
+        let latch = json!({"site": site, "model": "m", "replica": null, "cause": cause, "since": since});
+        assert_eq!(all["latches"], json!([latch]));
+        let line = format!("latched: m at {site} ({cause}, ");
+        until("the table", async || operate(mesh, "regions").ok().filter(|told| told.contains(&line))).await;
     };
     eu.mood.send_replace(Mood::Greedy);
     let body =
@@ -188,13 +191,13 @@ async fn a_site_that_overbills_and_a_region_that_was_down_wait_for_an_operator()
     })
     .await;
     comes(&mesh, "eu", "us").await;
-    latched(&mesh, "eu").await;
+    latched(&mesh, "eu", "overbilling").await;
     eu.mood.send_replace(Mood::Well);
     operate(&mesh, "return eu").unwrap();
     comes(&mesh, "eu", "eu").await;
 
     mesh::kill(mesh.edge("us").pid);
-    latched(&mesh, "us").await;
+    latched(&mesh, "us", "region_down").await;
     operate(&mesh, "latch eu --model m").unwrap();
     let doubted = |all: &Value| all["models"]["m"]["regions"]["eu"]["doubts"].as_object().unwrap().len() == 2;
     shown(&mesh, "regions", doubted).await;

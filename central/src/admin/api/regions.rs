@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use base::{ModelName, Name, RegionName};
+use base::{ModelName, Name, RegionName, WallMs};
 use central_core::regions::{Goal, Move, Rollout};
 use scheduler::placement::Effect;
 use serde::{Deserialize, Serialize};
@@ -17,7 +17,19 @@ pub struct Regions {
     /// Models with replicas.
     pub models: BTreeMap<ModelName, PoolRow>,
     /// What waits for an operator.
-    pub latches: BTreeSet<Latch>,
+    pub latches: Vec<LatchRow>,
+}
+
+/// Something that gets no calls until an operator returns it.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LatchRow {
+    /// What.
+    #[serde(flatten)]
+    pub latch: Latch,
+    /// `operator`, `latch_after_s`, `overbilling` or `region_down`.
+    pub cause: String,
+    /// Since when, in milliseconds since 1970.
+    pub since: WallMs,
 }
 
 /// A region or a provider.

@@ -3,10 +3,11 @@
 use std::collections::BTreeMap;
 use std::fmt::Display;
 
-use central::admin::api::{Regions, SiteLatch, SiteOrder, SiteReturn, TrafficPlan};
+use central::admin::api::{LatchRow, Regions, SiteLatch, SiteOrder, SiteReturn, TrafficPlan};
 use serde::Serialize;
 use wire::regions::SiteName;
 
+use super::status::utc;
 use super::{json, placement, with};
 use crate::args::Report;
 use crate::args::regions::{Command, Order};
@@ -101,10 +102,12 @@ fn show(regions: &Regions, tables: &[Table], as_json: bool) -> Outcome {
             outage.why.as_deref().unwrap_or("has long failed")
         ));
     }
-    for latch in &regions.latches {
+    for LatchRow { latch, cause, since } in &regions.latches {
         out::line(format!(
-            "latched: {latch}, until `portolan return {} --model {}`",
-            latch.site, latch.model
+            "latched: {latch} ({cause}, {}), until `portolan return {} --model {}`",
+            utc(since.as_millis()),
+            latch.site,
+            latch.model
         ));
     }
     Ok(())
