@@ -118,7 +118,7 @@ impl Regions {
     async fn follow(self: Arc<Self>) {
         loop {
             let (catalog, agreed) = self.consensus.read(|state| (state.shared_catalog(), state.regions()));
-            self.survey.lock().look(&catalog, &agreed.legend, self.host.now(), self.consensus.wall());
+            self.survey.lock().look(&catalog, &agreed, self.host.now(), self.consensus.wall());
             if agreed.stamp != self.agreed.borrow().stamp {
                 let Agreed { legend, plan, .. } = &*agreed;
                 let headroom = legend.pools().filter_map(|(model, pool)| {

@@ -269,6 +269,7 @@ impl Regions {
                 return Err(format!("nothing of {model} is latched at {name}"));
             }
             Steer::Latch(latch, _) if !is_served(catalog, latch) => {
+                self.site(&latch.site)?;
                 return Err(format!("there is no {latch}"));
             }
             Steer::Return(name, model) => {

@@ -58,7 +58,8 @@ pub(super) async fn give_back(
     Whole(body): Whole,
 ) -> Answer<api::Regions> {
     let api::SiteReturn { model } = parsed(&body)?;
-    door.steer(&by, "return", &site.to_string(), Steer::Return(site, model)).await?;
+    let what = model.as_ref().map_or_else(|| site.to_string(), |model| format!("{model} at {site}"));
+    door.steer(&by, "return", &what, Steer::Return(site, model)).await?;
     Ok(Json(door.regions.overview()))
 }
 

@@ -245,7 +245,7 @@ mod tests {
                 fleet,
                 ..Digest::default()
             };
-            survey.look(&catalog, &agreed.legend, now, at);
+            survey.look(&catalog, &agreed, now, at);
             survey.hear(&edge, digest, &agreed.legend, now);
             survey.learn(at);
             if [4 * 1_440 + 180, 4 * 1_440 + 500].contains(&minutes) {

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use base::{Mono, Name, RegionName, Tokens, Usage, WallMs};
+use central_core::regions::Regions as Agreed;
 use mesh::Identity;
 use scheduler::{Conditions, Forecast, Layout, Monitor, Offer};
 use upstream::Speed;
@@ -28,6 +29,8 @@ pub(super) struct Survey {
     /// Pools whose speed is known, and those of them that are placed.
     planned: BTreeSet<PoolId>,
     placed: BTreeSet<PoolId>,
+    /// Where latches leave a pool no capacity, whatever is reported.
+    closed: BTreeSet<(PoolId, Site)>,
     /// Work since the forecasts last learned, in tokens.
     work: BTreeMap<(Site, ClassId), u64>,
     digests: u64,
@@ -50,6 +53,7 @@ impl Survey {
             monitor: Monitor::new(Sites::NONE, now),
             planned: BTreeSet::new(),
             placed: BTreeSet::new(),
+            closed: BTreeSet::new(),
             work: BTreeMap::new(),
             digests: 0,
             renew: now,
@@ -82,12 +86,17 @@ impl Survey {
     }
 
     /// Lets time pass.
-    pub(super) fn look(&mut self, catalog: &Catalog, legend: &Legend, now: Mono, at: WallMs) {
+    pub(super) fn look(&mut self, catalog: &Catalog, agreed: &Agreed, now: Mono, at: WallMs) {
+        let legend = &agreed.legend;
         self.edges.retain(|_, heard| now < heard.at + FRESH);
         if now >= self.renew {
             self.renew = now + RENEW;
             self.layout = Layout { rtts: std::mem::take(&mut self.layout.rtts), ..Layout::default() };
             (self.planned, self.placed) = Default::default();
+            let closing =
+                agreed.latches.keys().filter(|latch| latch.closes_site(&agreed.latches.keys(), catalog));
+            self.closed =
+                closing.filter_map(|latch| legend.pool(&latch.model).zip(legend.site(&latch.site))).collect();
             for (model, pool) in
                 legend.pools().filter_map(|(name, pool)| Some((catalog.models.get(name)?, pool)))
             {
@@ -139,6 +148,12 @@ impl Survey {
     pub(super) fn conditions(&self, now: Mono) -> Conditions {
         let mut conditions = self.monitor.conditions(&self.layout, now);
         conditions.pools.retain(|pool, _| self.planned.contains(pool));
+        for (pool, site) in &self.closed {
+            if let Some(supply) = conditions.pools.get_mut(pool).and_then(|pool| pool.supplies.get_mut(site))
+            {
+                supply.capacity = 0;
+            }
+        }
         conditions
     }
 

@@ -44,7 +44,8 @@ impl Chart {
     ) -> Self {
         let Guidance { schedule, notice, .. } = guidance;
         let (mut pools, mut latched) = (BTreeMap::new(), BTreeMap::<_, Sites>::new());
-        for latch in notice.latches.iter().filter(|latch| latch.replica.is_none()) {
+        for latch in notice.latches.iter().filter(|latch| latch.closes_site(&notice.latches.iter(), catalog))
+        {
             if let Some(site) = notice.legend.site(&latch.site) {
                 latched.entry(latch.model.clone()).or_default().insert(site);
             }

@@ -109,6 +109,11 @@ impl Model {
     }
 
     pub(crate) fn replica(&self, region: &str) -> String {
-        format!("{{name: r{}, region: {region}, url: 'http://{}'}}", self.server.at.port(), self.server.at)
+        format!("{{name: {}, region: {region}, url: 'http://{}'}}", self.name(), self.server.at)
+    }
+
+    /// As a replica.
+    pub(crate) fn name(&self) -> String {
+        format!("r{}", self.server.at.port())
     }
 }

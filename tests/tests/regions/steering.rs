@@ -145,6 +145,27 @@ async fn calls_are_planned_leave_a_busy_region_and_do_not_wait_for_one_that_hang
     assert!(us.heard("wait") > 0 && operate(&mesh, "regions").unwrap().contains("N-1 HEADROOM"));
 }
 
+/// REQ RES-7
+#[tokio::test(flavor = "multi_thread")]
+async fn what_is_latched_is_no_headroom_and_is_not_planned_with() {
+    let mesh = start();
+    let [eu, _us] = pair(&mesh, SPEED).await;
+    let can_spare_one =
+        |all: &Value| all["models"]["m"]["headroom_after_loss"].as_i64().map(|spare| spare > 0);
+    shown(&mesh, "regions", |all| can_spare_one(all) == Some(true)).await;
+    for latch in [format!("latch eu --model m --replica {}", eu.name()), "latch eu --model m".to_owned()] {
+        operate(&mesh, &latch).unwrap();
+        shown(&mesh, "regions", |all| all["models"]["m"]["regions"]["eu"]["doubts"]["edge-ap"] == "latched")
+            .await;
+        comes(&mesh, "eu", "us").await;
+        shown(&mesh, "regions", |all| can_spare_one(all) == Some(false)).await;
+        shown(&mesh, "plan", |plan| plan["rows"][0]["weights"] == json!({"us": 1000})).await;
+        assert!(operate(&mesh, "return eu --model m").unwrap().contains("released m at eu"));
+        shown(&mesh, "regions", |all| can_spare_one(all) == Some(true)).await;
+    }
+    assert!(operate(&mesh, "latch moon --model m").unwrap_err().contains("there is no moon; known are"));
+}
+
 /// REQ RES-5, RES-7
 #[tokio::test(flavor = "multi_thread")]
 async fn a_replica_that_keeps_failing_its_probes_waits_for_an_operator() {

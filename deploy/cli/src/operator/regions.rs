@@ -28,7 +28,7 @@ pub(crate) fn run(command: Command) -> Outcome {
         Command::Latch { region, model, replica, report } => {
             order(&region, "latch", &SiteLatch { model, replica }, &report)
         }
-        Command::Return { region, model, report } => order(&region, "return", &SiteReturn { model }, &report),
+        Command::Return { region, model, report } => give_back(&region, &SiteReturn { model }, &report),
         Command::Placement(command) => placement::run(command),
     }
 }
@@ -78,6 +78,16 @@ fn order(site: &SiteName, verb: &str, body: &(impl Serialize + Sync), report: &R
         let regions = admin.post(&format!("/v1/regions/{site}/{verb}"), body).await?;
         show(&regions, &[sites(&regions)], report.json)
     })
+}
+
+fn give_back(site: &SiteName, what: &SiteReturn, report: &Report) -> Outcome {
+    order(site, "return", what, report)?;
+    if let Some(model) = what.model.as_ref().filter(|_| !report.json) {
+        out::line(format!(
+            "released {model} at {site}; its calls come back gradually, and it is latched again if the cause lasts"
+        ));
+    }
+    Ok(())
 }
 
 fn show(regions: &Regions, tables: &[Table], as_json: bool) -> Outcome {

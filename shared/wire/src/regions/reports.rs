@@ -7,6 +7,7 @@ use base::{Epoch, ModelName, Name, Stamp};
 use serde::{Deserialize, Serialize};
 
 use super::{Delta, EdgeReport, Fleet, Legend, Load, PoolId, Site, SiteName, Sites, Table};
+use crate::catalog::{Catalog, Replica};
 
 /// What one edge sees.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -95,6 +96,20 @@ pub struct Latch {
     pub model: ModelName,
     /// `None`: all that serves it there.
     pub replica: Option<Name>,
+}
+
+impl Latch {
+    /// Whether it leaves nothing of its model at its site to take calls, alone or with others of `all`.
+    pub fn closes_site<'a>(&self, all: &(impl Iterator<Item = &'a Self> + Clone), catalog: &Catalog) -> bool {
+        let is_latched = |replica: &Replica| {
+            all.clone()
+                .any(|latch| latch.model == self.model && latch.replica.as_ref() == Some(&replica.name))
+        };
+        let is_there =
+            |replica: &&Replica| matches!(&self.site, SiteName::Region(region) if *region == replica.region);
+        let replicas = catalog.models.get(&self.model).into_iter().flat_map(|model| &model.replicas);
+        self.replica.is_none() || replicas.filter(is_there).all(is_latched)
+    }
 }
 
 impl std::fmt::Display for Latch {
