@@ -124,20 +124,15 @@ impl Keeper {
 
     fn note_silence(&mut self, edges: &[&NodeAddr], silent: &BTreeSet<Name>) {
         let before = std::mem::take(&mut self.silent);
-        for (region, site) in self
-            .regions
-            .chart
-            .load()
-            .notice
-            .legend
-            .regions()
-            .filter(|(region, _)| **region != self.edge.region)
+        let chart = self.regions.chart.load();
+        for (region, site) in chart.notice.legend.regions().filter(|(region, _)| **region != self.edge.region)
         {
             let mut its = edges.iter().filter(|edge| edge.region == *region).peekable();
-            // One that was never heard may have no edge, or start together with this one.
-            if ((self.ticks > STARTING && its.peek().is_some()) || self.rtts.contains_key(&site))
-                && its.all(|edge| silent.contains(&edge.name))
-            {
+            // One that was never heard may have no edge, or start together with this one; but one that is down must be heard to be well.
+            let is_expected = (self.ticks > STARTING && its.peek().is_some())
+                || self.rtts.contains_key(&site)
+                || chart.schedule.table().down.contains(site);
+            if is_expected && its.all(|edge| silent.contains(&edge.name)) {
                 self.silent.insert(site);
             }
             match (before.contains(site), self.silent.contains(site)) {

@@ -233,6 +233,23 @@ async fn a_site_that_overbills_and_a_region_that_was_down_wait_for_an_operator()
     comes(&mesh, "us", "no_target_available").await;
 }
 
+/// REQ PLC-6
+#[tokio::test(flavor = "multi_thread")]
+async fn an_edge_that_starts_does_not_take_a_dead_region_for_well() {
+    let mut mesh = start();
+    let _models = pair(&mesh, "").await;
+    mesh::kill(mesh.edge("us").pid);
+    shown(&mesh, "regions", |all| all["sites"]["us"]["state"] == "down").await;
+    mesh::kill(mesh.edge("ap").pid);
+    shown(&mesh, "regions", |all| all["sites"]["us"]["silent_at"] == json!(["edge-eu"])).await;
+    mesh.restart("edge-ap");
+    shown(&mesh, "regions", |all| {
+        assert_eq!(all["sites"]["us"]["state"], "down");
+        all["sites"]["us"]["silent_at"] == json!(["edge-ap", "edge-eu"])
+    })
+    .await;
+}
+
 /// REQ RTE-7
 #[tokio::test(flavor = "multi_thread")]
 async fn a_conversation_keeps_its_replica_and_edges_of_a_region_know_each_others_calls() {
