@@ -186,7 +186,7 @@ impl Plan {
     }
 
     fn may_know(&self, candidate: &Candidate, link: &Link) -> bool {
-        !self.avoided.iter().any(|avoided| matches!(avoided, Avoided::ModelAt(model, node) if *model == candidate.index && *node == link.node))
+        !self.avoids(&Avoided::ModelAt(candidate.index, link.node.clone()))
     }
 
     fn may_use(&self, link: &Link) -> bool {
