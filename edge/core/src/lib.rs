@@ -5,6 +5,7 @@
 
 pub mod bound;
 pub mod deviation;
+pub mod generation;
 pub mod limits;
 pub mod plan;
 pub mod retry;
