@@ -66,6 +66,7 @@ pub(crate) struct Publisher {
 impl Publisher {
     /// Carries effects until the log ends; `published` tells how far.
     pub(crate) async fn run(self, mut events: mpsc::Receiver<Event>, published: watch::Sender<Stamp>) {
+        self.sessions.level_raised(self.consensus.read(central_core::State::level));
         self.relay.refresh();
         published.send_replace(self.consensus.read(central_core::State::newest_stamp));
         while let Some(event) = events.recv().await {
@@ -78,7 +79,9 @@ impl Publisher {
                     }
                 }
                 Event::Replaced { revision } => {
-                    self.level.send_replace(self.consensus.read(central_core::State::level));
+                    let level = self.consensus.read(central_core::State::level);
+                    self.level.send_replace(level);
+                    self.sessions.level_raised(level);
                     tracing::info!(%revision, "this node's state was replaced by a snapshot");
                     self.sessions.resync();
                     self.relay.refresh();
@@ -127,6 +130,7 @@ impl Publisher {
             Effect::LevelRaised(level) => {
                 tracing::info!(level, "the mesh uses a new level");
                 self.level.send_replace(level);
+                self.sessions.level_raised(level);
             }
         }
         None

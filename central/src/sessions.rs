@@ -12,7 +12,8 @@ mod table;
 use std::sync::Arc;
 use std::time::Duration;
 
-use base::{Epoch, Name, Stamp};
+use base::level::FIRST_LEVEL;
+use base::{Epoch, Name, Only, Stamp};
 use central_core::State;
 use seam::{Host, Lock, Stop};
 use tokio::sync::watch;
@@ -71,6 +72,12 @@ impl Sessions {
     /// Begins a session whose registration committed: terms, nodes, configuration. An edge takes calls from its first
     /// configuration on, and must know by then where to send them.
     pub(crate) fn welcome(&self, edge: &Name, boot: u64, welcome: Welcome) {
+        // The configuration below is read from the current state, whose level may be above the registration's.
+        let level = self.shared.consensus.read(State::level);
+        if self.shared.table.lock().supported(edge, boot).is_some_and(|supported| supported < level) {
+            let last = encoded(&unavailable(&too_old(level))).unwrap_or_default();
+            return self.shared.table.lock().end(edge, boot, last);
+        }
         let Some(have) = self.shared.table.lock().waiting(edge, boot) else { return };
         let (start, given) = self.shared.consensus.read(|state| {
             let given = table::Given {
@@ -90,18 +97,19 @@ impl Sessions {
             return self.shared.table.lock().end(edge, boot, last);
         };
         let nodes = self.shared.consensus.read(nodes_message);
-        #[cfg(feature = "next-level")]
-        let level = welcome.level;
         let messages = [encoded(&ToEdge::Welcome(welcome)), encoded(&nodes), configuration];
-        #[cfg(feature = "next-level")]
-        let messages = messages.into_iter().chain([Self::greeting(level)]);
         self.shared.table.lock().begin(edge, boot, given, messages.into_iter().flatten());
     }
 
-    /// What follows at the next level.
-    #[cfg(feature = "next-level")]
-    fn greeting(level: u16) -> Option<bytes::Bytes> {
-        if level < wire::NEXT_LEVEL { None } else { encoded(&ToEdge::GreetingNext { level }) }
+    /// Announces the mesh's format level to the edges attached here, and ends the sessions of those that do not support it.
+    pub(crate) fn level_raised(&self, level: u16) {
+        self.shared.host.formats().raise(level);
+        if level > FIRST_LEVEL
+            && let Some(announcement) = encoded(&ToEdge::Level(Only(level)))
+            && let Some(refusal) = encoded(&unavailable(&too_old(level)))
+        {
+            self.shared.table.lock().level_raised(level, &announcement, &refusal);
+        }
     }
 
     /// Tells a process that another took its identity; its session ends.
@@ -236,11 +244,15 @@ const fn message_stamp(message: &ToEdge) -> Stamp {
         | ToEdge::ReceiptsApplied { .. }
         | ToEdge::Closed { .. }
         | ToEdge::Superseded
+        | ToEdge::Level(_)
         | ToEdge::Unavailable { .. } => Stamp { era: base::Era(0), revision: base::Revision(0) },
-        #[cfg(feature = "next-level")]
-        ToEdge::GreetingNext { .. } => Stamp { era: base::Era(0), revision: base::Revision(0) },
         ToEdge::Current { stamp } => *stamp,
     }
+}
+
+/// The reason given to an edge that does not support the mesh's format level.
+fn too_old(level: u16) -> String {
+    format!("the mesh uses format level {level}, which this edge does not support; upgrade the edge")
 }
 
 fn unavailable(why: &str) -> ToEdge {

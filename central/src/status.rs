@@ -4,7 +4,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use base::{Epoch, Name, RegionName, Revision, Role};
+use base::level::FIRST_LEVEL;
+use base::{Epoch, ModelName, Name, RegionName, Revision, Role};
 use central_core::ledger::LedgerRow;
 use central_core::{EdgeNode, State};
 use futures_util::future::join_all;
@@ -43,7 +44,30 @@ struct View {
     applied: Revision,
     edges: Vec<EdgeView>,
     links: Vec<(Name, u32)>,
-    keys: Vec<api::KeyRow>,
+    keys: Vec<KeyView>,
+}
+
+/// State of a provider's key at one central node.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+struct KeyView {
+    node: Name,
+    provider: Name,
+    key: Name,
+    weight: u32,
+    outstanding: u32,
+    suspended_ms: Option<u64>,
+    paced_ms: Option<u64>,
+    models: Vec<KeyModelView>,
+}
+
+/// State of a provider's key for one model.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+struct KeyModelView {
+    model: ModelName,
+    suspended_ms: Option<u64>,
+    spent_ms: Option<u64>,
+    requests_left: Option<u64>,
+    tokens_left: Option<u64>,
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -54,10 +78,16 @@ struct EdgeView {
     /// Follows the view: builds that do not know it read no further.
     #[serde(skip)]
     missing: Vec<MissingTokenizer>,
+    /// Newest format level of its build. Sent in a later frame, like `missing`; 0 from a node that does not report it.
+    #[serde(skip)]
+    supported: u16,
 }
 
 /// The tokenizers that edges lack, by edge.
 type Missing = BTreeMap<Name, Vec<MissingTokenizer>>;
+
+/// Newest format level that each edge supports.
+type Supported = BTreeMap<Name, u16>;
 
 impl Overview {
     /// Answers another central node.
@@ -68,9 +98,12 @@ impl Overview {
         }
         let view = self.view();
         sender.send(Kind::RPC_REPLY, &view).await?;
+        let supported: Supported =
+            view.edges.iter().map(|edge| (edge.edge.clone(), edge.supported)).collect();
         let missing = view.edges.into_iter().filter(|edge| !edge.missing.is_empty());
         let missing: Missing = missing.map(|edge| (edge.edge, edge.missing)).collect();
         sender.send(Kind::RPC_REPLY, &missing).await?;
+        sender.send(Kind::RPC_REPLY, &supported).await?;
         sender.finish()?;
         sender.stopped().await;
         Ok(())
@@ -82,14 +115,15 @@ impl Overview {
             epoch: attached.applied.map(|(_stamp, epoch)| epoch),
             health: attached.health,
             missing: attached.missing,
+            supported: attached.supported,
         };
         View {
-            level: mesh::level(&self.host),
+            level: self.host.formats().supported(),
             epoch: self.consensus.read(State::epoch),
             applied: self.consensus.standing().applied,
             edges: self.sessions.attached().into_iter().map(edge).collect(),
             links: self.links.rtts().into_iter().map(|(to, rtt)| (to, micros(rtt))).collect(),
-            keys: self.relay.egress().keys().into_iter().map(|key| key_row(self.name(), key)).collect(),
+            keys: self.relay.egress().keys().into_iter().map(|key| key_view(self.name(), key)).collect(),
         }
     }
 
@@ -107,6 +141,12 @@ impl Overview {
                 let mut missing: Missing = frame.decode()?;
                 for edge in &mut view.edges {
                     edge.missing = missing.remove(&edge.edge).unwrap_or_default();
+                }
+            }
+            if let Some(frame) = receiver.recv().await? {
+                let supported: Supported = frame.decode()?;
+                for edge in &mut view.edges {
+                    edge.supported = supported.get(&edge.edge).copied().unwrap_or_default();
                 }
             }
             Ok::<_, MeshError>(view)
@@ -148,7 +188,7 @@ impl Overview {
         let leader = standing.members.iter().find(|member| Some(member.id) == standing.leader);
         let (mut attached, mut keys) = (BTreeMap::new(), Vec::new());
         for (central, view) in views {
-            keys.extend(view.keys);
+            keys.extend(view.keys.into_iter().map(key_row));
             attached.extend(view.edges.into_iter().map(|edge| (edge.edge.clone(), (central.clone(), edge))));
         }
         let identity = self.links.endpoint().identity();
@@ -175,12 +215,15 @@ impl Overview {
         api::Status { models, budgets: budgets(&catalog, &rows), ..status }
     }
 
-    /// The member that would keep the group from using `level`, and why.
+    /// The central node or attached edge that keeps the mesh from using `level`, and why.
     pub(crate) async fn obstacle(&self, level: u16) -> Option<String> {
         let members = self.consensus.standing().members;
         let asked = members.iter().map(|member| async move { (member, self.ask(&member.node).await) });
         let obstacle = |(member, view): (&Member, Option<View>)| match view {
-            Some(view) if view.level >= level => None,
+            Some(view) if view.level >= level => {
+                let older = view.edges.iter().find(|edge| edge.supported.max(FIRST_LEVEL) < level)?;
+                Some(format!("{} knows only level {}; upgrade it first", older.edge, older.supported))
+            }
             Some(view) => {
                 Some(format!("{} knows only level {}; upgrade it first", member.node.name, view.level))
             }
@@ -223,8 +266,8 @@ fn ms(left: Duration) -> u64 {
     u64::try_from(left.as_millis()).unwrap_or(u64::MAX)
 }
 
-fn key_model_row(state: egress::KeyModelState) -> api::KeyModelRow {
-    api::KeyModelRow {
+fn key_model_view(state: egress::KeyModelState) -> KeyModelView {
+    KeyModelView {
         model: state.model,
         suspended_ms: state.suspended.map(ms),
         spent_ms: state.spent.map(ms),
@@ -233,8 +276,8 @@ fn key_model_row(state: egress::KeyModelState) -> api::KeyModelRow {
     }
 }
 
-fn key_row(node: Name, state: egress::KeyState) -> api::KeyRow {
-    api::KeyRow {
+fn key_view(node: Name, state: egress::KeyState) -> KeyView {
+    KeyView {
         node,
         provider: state.provider,
         key: state.key,
@@ -242,8 +285,19 @@ fn key_row(node: Name, state: egress::KeyState) -> api::KeyRow {
         outstanding: state.outstanding,
         suspended_ms: state.suspended.map(ms),
         paced_ms: state.paced.map(ms),
-        models: state.models.into_iter().map(key_model_row).collect(),
+        models: state.models.into_iter().map(key_model_view).collect(),
     }
+}
+
+fn key_row(view: KeyView) -> api::KeyRow {
+    let KeyView { node, provider, key, weight, outstanding, suspended_ms, paced_ms, models } = view;
+    let models = models.into_iter().map(key_model_row).collect();
+    api::KeyRow { node, provider, key, weight, outstanding, suspended_ms, paced_ms, models }
+}
+
+fn key_model_row(view: KeyModelView) -> api::KeyModelRow {
+    let KeyModelView { model, suspended_ms, spent_ms, requests_left, tokens_left } = view;
+    api::KeyModelRow { model, suspended_ms, spent_ms, requests_left, tokens_left }
 }
 
 fn edge_row(name: &Name, edge: &EdgeNode, attached: Option<(Name, EdgeView)>) -> api::EdgeRow {

@@ -5,6 +5,7 @@
 //! [`session`]'s; how a snapshot is kept on disk is [`saved`]'s. A process whose identity was taken by a newer one ends
 //! with [`LinkError::Superseded`].
 
+mod level;
 mod pump;
 pub(crate) mod saved;
 mod session;
@@ -112,6 +113,7 @@ impl Link {
         (snapshots, purse, counting): (&Snapshots, &Purse, &Counting),
     ) -> Self {
         let path = snapshot_path(&options.data);
+        level::restore(host, &options.data).await;
         saved::restore(host, &path, snapshots, purse).await;
         let told = (snapshots.clone(), purse.clone(), counting.clone());
         let session = Session::new(host, options.advertise, options.draining.clone(), told);
@@ -150,6 +152,7 @@ impl Link {
             biased;
             result = attach => result,
             never = saver => match never {},
+            never = level::persist(&self.host, &self.options.data, self.session.level_raised()) => match never {},
             never = self.watch_loneliness() => match never {},
             never = self.keep_neighbours() => match never {},
         }

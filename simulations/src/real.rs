@@ -88,10 +88,7 @@ pub enum RealError {
     )]
     NoBinary(String),
     /// There is no second binary.
-    #[error(
-        "{0} is no file; build it with `cargo build --release -p portolan --features next-level` and copy it from \
-         target/release/portolan"
-    )]
+    #[error("{0} is no file; --next names the build to upgrade to, and --portolan the release to start from")]
     NoNext(String),
     /// The kernel gives no hosts or links.
     #[error("no namespaces, mounts or TUN devices; run as root (CAP_NET_ADMIN, CAP_SYS_ADMIN, /dev/net/tun)")]
@@ -218,7 +215,7 @@ fn possible(schedule: &Schedule, can: &Can) -> (Schedule, Vec<String>) {
                 "a real disk can only be full"
             }
             Fault::Upgrade { .. } | Fault::RaiseLevel { .. } if !can.upgrade => {
-                "there is one binary; --next names one built with `--features next-level`"
+                "there is one binary; --next names the build to upgrade to"
             }
             Fault::Slow { .. } => "all real nodes share the machine's processors",
             Fault::Disk { how: DiskFault::Full, .. } if can.ground == Ground::Loopback => {

@@ -40,7 +40,7 @@ pub struct Scenario {
     pub about: String,
     /// A file whose tables count as written at this one's end, relative to this one.
     pub include: Option<PathBuf>,
-    /// Whether it needs the feature `next-level`, a build that plays two.
+    /// Whether nodes start at the format level before the newest, so that they can be upgraded.
     #[serde(default)]
     pub next_level: bool,
     /// What stands where.

@@ -1,10 +1,11 @@
-//! A mesh whose nodes are upgraded one after another to the next level of messages, which only tests have, and one of
-//! which goes back: nothing is violated, nobody speaks the next level before it is raised, and edges do afterwards.
+//! Nodes are upgraded one at a time to the newest format level, and some go back. No invariant is violated, the level
+//! rises only after the last node is upgraded, and every node then learns of it.
 
-#![cfg(all(test, feature = "next-level"))]
+#![cfg(test)]
 
 use std::path::Path;
 use std::sync::Arc;
+use std::time::Duration;
 
 use base::Mono;
 use simulations::play::{How, play};
@@ -12,20 +13,20 @@ use simulations::scenario::Scenario;
 use simulations::schedule::Schedule;
 
 #[test]
-fn an_upgraded_mesh_speaks_the_next_level_once_it_is_raised_and_with_those_alone_who_know_it() {
+fn the_level_rises_after_the_last_upgrade_and_reaches_every_node() {
     let file = Path::new(env!("CARGO_MANIFEST_DIR")).join("scenarios/rolling-upgrade.toml");
     let scenario = Arc::new(Scenario::load(&file).unwrap());
     let schedule = Arc::new(Schedule::draw(&scenario, 1));
     let outcome = play(&scenario, &schedule, &How::default());
     assert_eq!(outcome.violations, []);
 
-    let done = &outcome.evidence.history.operated;
-    let raised: Mono = done.iter().find(|done| done.what == "raise_level").unwrap().at;
-    let greeted =
-        outcome.evidence.log.iter().filter(|line| line.text.starts_with("greeted at the next level"));
-    let greeted: Vec<_> = greeted.map(|line| (line.at, line.machine.as_str())).collect();
-    assert!(greeted.iter().all(|(at, _)| *at >= raised), "{greeted:?}");
-    for edge in ["edge-eu", "edge-eu-2", "edge-us", "edge-us-2"] {
-        assert!(greeted.iter().any(|(_, name)| *name == edge), "{edge}: {greeted:?}");
+    let raised =
+        outcome.evidence.log.iter().filter(|line| line.text.starts_with("the mesh uses a new level"));
+    let raised: Vec<_> = raised.map(|line| (line.at, line.machine.as_str())).collect();
+    // The scenario asks for the level from 14 s on, and stops the last old edge after 24 s.
+    let last_upgrade = Mono::default() + Duration::from_secs(24);
+    assert!(raised.iter().all(|(at, _)| *at >= last_upgrade), "{raised:?}");
+    for node in ["central-eu", "central-us", "central-ap", "edge-eu", "edge-eu-2", "edge-us", "edge-us-2"] {
+        assert!(raised.iter().any(|(_, name)| *name == node), "{node}: {raised:?}");
     }
 }

@@ -107,7 +107,9 @@ impl From<ProposeError> for Refused {
     fn from(error: ProposeError) -> Self {
         match error {
             ProposeError::Unknown(_) => Self::unknown(&error.to_string()),
-            ProposeError::TooLarge(_) => Self::invalid(error.to_string(), Vec::new()),
+            ProposeError::TooLarge(_) | ProposeError::Level { .. } => {
+                Self::invalid(error.to_string(), Vec::new())
+            }
             ProposeError::NoLeader
             | ProposeError::NotLeader
             | ProposeError::Full

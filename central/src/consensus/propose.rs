@@ -55,6 +55,17 @@ pub enum ProposeError {
     /// The node has stopped.
     #[error("this central node has stopped: {0}")]
     Stopped(String),
+    /// The command needs a format level that is not in force. Only a build that knows the level can cause this answer.
+    #[error(
+        "this change needs format level {required}, but the mesh uses level {in_force}; upgrade every node, then run \
+         `portolan level {required}`"
+    )]
+    Level {
+        /// The lowest level that holds the command.
+        required: u16,
+        /// The mesh's level.
+        in_force: u16,
+    },
 }
 
 impl ProposeError {
@@ -83,6 +94,8 @@ impl Consensus {
         if matches!(command, Command::Batch(_)) {
             return Ok(Reply::Refused(Refusal::Nested));
         }
+        // Checked before forwarding too: the stream to the leader would leave out fields above the level in force.
+        self.check_level(&command)?;
         let deadline = self.host().now() + self.patience();
         loop {
             let left = deadline.since(self.host().now());
@@ -113,6 +126,21 @@ impl Consensus {
         }
     }
 
+    /// Refuses a command that members of an older release could not read.
+    fn check_level(&self, command: &Command) -> Result<(), ProposeError> {
+        let formats = self.host().formats();
+        if formats.in_force() == wire::LEVEL {
+            return Ok(());
+        }
+        formats.raise(self.read(central_core::State::level));
+        let in_force = formats.in_force();
+        // A command that cannot be encoded is refused when its entry is made.
+        match wire::codec::required_level(command) {
+            Ok(required) if required > in_force => Err(ProposeError::Level { required, in_force }),
+            Ok(_) | Err(_) => Ok(()),
+        }
+    }
+
     /// Puts a command into the log if this node leads, and waits for its answer `within` that time: a leader without a
     /// majority, or without room for the vote that replaces it, has none.
     pub(super) async fn propose_here(
@@ -120,6 +148,7 @@ impl Consensus {
         command: Command,
         within: Duration,
     ) -> Result<Reply, ProposeError> {
+        self.check_level(&command)?;
         match &*self.storage().borrow() {
             StorageState::Good => {}
             StorageState::Full => return Err(ProposeError::Full),

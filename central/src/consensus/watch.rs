@@ -98,13 +98,28 @@ impl Consensus {
                 (registry.members == nodes, registry.joined.is_superset(&joined))
             });
             // Tried again at the next change when it fails, by whoever leads then.
-            if !named {
+            if !named && self.start_at_newest_level().await {
                 drop(self.propose_here(Command::SetMembers(nodes), self.patience()).await);
             }
             if !known {
                 drop(self.propose_here(Command::Joined(joined), self.patience()).await);
             }
         }
+    }
+
+    /// Raises a new mesh, whose state names no member yet, to the newest format level. Returns whether the members may be
+    /// named: the mesh is not new, or its level is raised.
+    async fn start_at_newest_level(&self) -> bool {
+        let is_new = || self.read(|state| state.registry().members.is_empty());
+        // After a restart the state is empty until the log is replayed, so only an up-to-date state proves a new mesh.
+        while is_new() && self.read_index().await.is_err() {
+            if !self.leads() {
+                return false;
+            }
+            self.host().sleep(super::PAUSE).await;
+        }
+        let raise = Command::RaiseLevel { to: self.host().formats().supported() };
+        !is_new() || self.propose_here(raise, self.patience()).await.is_ok()
     }
 
     /// Whether the server's metrics have news that all metrics lack. openraft sends them in this order, so that a task on another

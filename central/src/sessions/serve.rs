@@ -60,6 +60,12 @@ impl Sessions {
             tracing::debug!(%edge, why, "an edge is sent to another central node");
             return refuse(&mut sender, why).await;
         }
+        // Streams between edges negotiate no level, so an older edge is kept out of the mesh altogether.
+        let level = self.shared.consensus.read(State::level);
+        if hello.level < level {
+            tracing::warn!(%edge, supported = hello.level, level, "refused an edge that is too old for the mesh");
+            return refuse(&mut sender, &super::too_old(level)).await;
+        }
         sender.set_priority(1);
         let (live, outgoing) = self.attach(connection, &hello);
         let writer = self.shared.host.spawn("session-write", write(sender, outgoing)).bound();
@@ -84,6 +90,7 @@ impl Sessions {
             edge: peer.node.clone(),
             region: peer.region.clone(),
             boot: hello.boot,
+            supported: hello.level,
             have: hello.have,
         };
         let serial = self.shared.table.lock().attach(who, queue);
@@ -201,12 +208,6 @@ async fn read(live: &Live, mut receiver: Receiver) -> End {
         };
         match said {
             Ok(ToCentral::Bye) => return bye(live).await,
-            #[cfg(feature = "next-level")]
-            Ok(ToCentral::HealthNext { .. })
-                if mesh::level(&live.sessions.shared.host) < wire::NEXT_LEVEL =>
-            {
-                return "a message of a level that this node does not know".to_owned();
-            }
             Ok(said) => heard(live, said),
             Err(error) => return error.to_string(),
         }
@@ -229,10 +230,6 @@ fn heard(live: &Live, said: ToCentral) {
             sessions.table.lock().told(&live.edge, live.boot, note);
         }
         ToCentral::Health(health) => {
-            sessions.table.lock().told(&live.edge, live.boot, |told| told.health = health);
-        }
-        #[cfg(feature = "next-level")]
-        ToCentral::HealthNext { health, running_ms: _ } => {
             sessions.table.lock().told(&live.edge, live.boot, |told| told.health = health);
         }
         ToCentral::Hello(_again) => tracing::debug!(edge = %live.edge, "an edge said hello twice"),

@@ -40,6 +40,8 @@ pub(crate) struct Attached {
     pub(crate) edge: Name,
     /// Its region.
     pub(crate) region: RegionName,
+    /// Newest format level that its build supports.
+    pub(crate) supported: u16,
     /// The configuration in force there.
     pub(crate) applied: Option<(Stamp, Epoch)>,
     /// What it sees of itself.
@@ -74,6 +76,7 @@ pub(super) struct Newcomer {
     pub(super) edge: Name,
     pub(super) region: RegionName,
     pub(super) boot: u64,
+    pub(super) supported: u16,
     pub(super) have: Option<(Stamp, Epoch)>,
 }
 
@@ -84,6 +87,7 @@ impl Table {
         let told = Attached {
             edge: who.edge.clone(),
             region: who.region,
+            supported: who.supported,
             applied: who.have,
             health: Health::default(),
             missing: Vec::new(),
@@ -117,6 +121,23 @@ impl Table {
     #[expect(clippy::option_option, reason = "an edge may have nothing, and a session may not be here")]
     pub(super) fn waiting(&self, edge: &Name, boot: u64) -> Option<Option<(Stamp, Epoch)>> {
         self.sessions.get(&(edge.clone(), boot)).map(|session| session.have)
+    }
+
+    /// Newest format level that the process of a session supports.
+    pub(super) fn supported(&self, edge: &Name, boot: u64) -> Option<u16> {
+        self.sessions.get(&(edge.clone(), boot)).map(|session| session.told.supported)
+    }
+
+    /// Ends sessions of edges below `level` with `refusal`, and sends `announcement` to the live ones that remain.
+    pub(super) fn level_raised(&mut self, level: u16, announcement: &Bytes, refusal: &Bytes) {
+        self.sessions.retain(|_process, session| {
+            let stays = session.told.supported >= level;
+            if !stays {
+                drop(session.queue.try_send(Outgoing::Last(refusal.clone())));
+            }
+            stays
+        });
+        self.each(|_given| Some(announcement.clone()));
     }
 
     pub(super) fn begin(
@@ -279,7 +300,7 @@ mod tests {
 
     fn attach(table: &mut Table, boot: u64) -> (u64, mpsc::Receiver<Outgoing>) {
         let (queue, outgoing) = mpsc::channel(4);
-        let who = Newcomer { edge: name(), region: "eu".parse().unwrap(), boot, have: None };
+        let who = Newcomer { edge: name(), region: "eu".parse().unwrap(), boot, supported: 1, have: None };
         (table.attach(who, queue), outgoing)
     }
 
@@ -339,6 +360,19 @@ mod tests {
         assert_eq!(next(&mut second), "delta");
         let _others: Vec<_> = (3..9).map(|boot| attach(&mut table, boot)).collect();
         assert_eq!(table.sessions.len(), PROCESSES);
+    }
+
+    #[test]
+    fn a_raised_level_is_announced_to_edges_that_support_it_and_ends_other_sessions() {
+        let mut table = Table::default();
+        let (_serial, mut old) = attach(&mut table, 1);
+        let (_serial, mut new) = attach(&mut table, 2);
+        table.told(&name(), 2, |edge| edge.supported = 2);
+        table.begin(&name(), 1, given(1, 1), std::iter::empty());
+        table.begin(&name(), 2, given(1, 1), std::iter::empty());
+        table.level_raised(2, &Bytes::from_static(b"level"), &Bytes::from_static(b"upgrade"));
+        assert_eq!([next(&mut old), next(&mut new)], ["last upgrade", "level"]);
+        assert_eq!(table.count(), 1);
     }
 
     #[test]

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use base::{Epoch, Incarnation, Mono, Stamp};
 use seam::{Host, Lock, Stop};
+use tokio::sync::Notify;
 use wire::catalog::{Catalog, Change, Object};
 use wire::control::{Health, Hello, MissingTokenizer, NodeAddr, ToCentral, ToEdge};
 
@@ -34,14 +35,12 @@ pub(super) struct Session {
     purse: Purse,
     counting: Counting,
     state: Lock<State>,
+    level_raised: Notify,
 }
 
 #[derive(Debug, Default)]
 struct State {
     welcomed: bool,
-    /// The session's.
-    #[cfg(feature = "next-level")]
-    level: u16,
     /// A session was welcomed once in this process's life.
     met: bool,
     leaving: bool,
@@ -82,7 +81,17 @@ impl Session {
     ) -> Self {
         let boot = host.random_u64();
         let state = Lock::default();
-        Self { host: host.clone(), boot, advertise, draining, snapshots, purse, counting, state }
+        Self {
+            host: host.clone(),
+            boot,
+            advertise,
+            draining,
+            snapshots,
+            purse,
+            counting,
+            state,
+            level_raised: Notify::new(),
+        }
     }
 
     pub(super) const fn snapshots(&self) -> &Snapshots {
@@ -95,7 +104,7 @@ impl Session {
         let snapshot = self.snapshots.load();
         let have = (snapshot.epoch() > Epoch(0)).then(|| (snapshot.stamp(), snapshot.epoch()));
         Hello {
-            level: mesh::level(&self.host),
+            level: self.host.formats().supported(),
             build: env!("CARGO_PKG_VERSION").to_owned(),
             boot: self.boot,
             resume,
@@ -153,13 +162,10 @@ impl Session {
     pub(super) fn incoming(&self, message: ToEdge) -> Result<Step, String> {
         match message {
             ToEdge::Welcome(welcome) => {
+                self.raise_level(welcome.level);
                 self.purse.welcome(&welcome);
                 let mut state = self.state.lock();
                 (state.welcomed, state.met, state.health_due) = (true, true, self.host.now());
-                #[cfg(feature = "next-level")]
-                {
-                    state.level = welcome.level;
-                }
                 drop(state);
                 tracing::info!(incarnation = %welcome.incarnation, level = welcome.level, "attached to central");
             }
@@ -176,31 +182,21 @@ impl Session {
             ToEdge::Superseded if base::mutant!(SupersededGoesOn) => {}
             ToEdge::Superseded => return Ok(Step::Superseded),
             ToEdge::Unavailable { why } => return Err(why),
-            #[cfg(feature = "next-level")]
-            ToEdge::GreetingNext { level } => {
-                if mesh::level(&self.host) < wire::NEXT_LEVEL {
-                    return Err("a message of a level that this edge does not know".to_owned());
-                }
-                tracing::info!(level, "greeted at the next level");
-            }
+            ToEdge::Level(level) => self.raise_level(level.0),
         }
         Ok(Step::On)
     }
 
-    /// Health as the session's level has it.
-    #[cfg(feature = "next-level")]
-    fn health_message(&self, state: &State) -> ToCentral {
-        let health = self.health(state);
-        if state.level < wire::NEXT_LEVEL {
-            return ToCentral::Health(health);
+    fn raise_level(&self, level: u16) {
+        if self.host.formats().raise(level) {
+            tracing::info!(level, "the mesh uses a new level");
+            self.level_raised.notify_one();
         }
-        let running_ms = self.host.now().as_nanos() / 1_000_000;
-        ToCentral::HealthNext { health, running_ms }
     }
 
-    #[cfg(not(feature = "next-level"))]
-    fn health_message(&self, state: &State) -> ToCentral {
-        ToCentral::Health(self.health(state))
+    /// Notified when the format level in force rises.
+    pub(super) const fn level_raised(&self) -> &Notify {
+        &self.level_raised
     }
 
     /// The tokenizers that are missing, when central knows of others.
@@ -223,7 +219,7 @@ impl Session {
         self.last_words(&mut state, now, &mut messages);
         if now >= state.health_due {
             state.health_due = now + HEALTH_EACH;
-            messages.push(self.health_message(&state));
+            messages.push(ToCentral::Health(self.health(&state)));
         }
         if state.leaving && self.purse.is_settled() {
             state.bye = true;

@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use bytes::Bytes;
-use seam::Host;
+use seam::{Formats, Host};
 use wal::{Options, Wal};
 use wire::codec;
 
@@ -22,6 +22,7 @@ const PURGE_AFTER: usize = 12 * 1024 * 1024;
 #[derive(Debug)]
 pub(crate) struct SpoolLog {
     wal: Wal,
+    formats: Formats,
     /// The number of the last record known.
     last: u64,
     grown: usize,
@@ -41,7 +42,7 @@ impl SpoolLog {
             spool.replay(&codec::decode(&record.payload)?, record.seq);
         }
         let last = found.last().map_or(0, |record| record.seq);
-        Ok((Self { wal, last, grown }, spool))
+        Ok((Self { wal, formats: host.formats().clone(), last, grown }, spool))
     }
 
     /// Entries to take from the spool for one write.
@@ -51,7 +52,7 @@ impl SpoolLog {
 
     /// Writes entries; they are durable when this returns. Gives a number that none of their records is below.
     pub(crate) async fn write(&mut self, entries: &[Entry]) -> Result<u64, StorageError> {
-        let encoded = encode(entries)?;
+        let encoded = encode(entries, self.formats.in_force())?;
         let bytes: usize = encoded.iter().map(|(_kind, payload)| payload.len()).sum();
         let floor = self.last.saturating_add(1);
         self.last = self.wal.append_all(encoded)?.await?;
@@ -66,7 +67,7 @@ impl SpoolLog {
 
     /// Forgets records below `floor`; `image` says what they come to.
     pub(crate) async fn purge(&mut self, floor: u64, image: &[Entry]) -> Result<(), StorageError> {
-        self.last = self.wal.purge_before(floor, encode(image)?)?.await?;
+        self.last = self.wal.purge_before(floor, encode(image, self.formats.in_force())?)?.await?;
         self.grown = 0;
         Ok(())
     }
@@ -77,6 +78,7 @@ impl SpoolLog {
     }
 }
 
-fn encode(entries: &[Entry]) -> Result<Vec<(u8, Bytes)>, StorageError> {
-    entries.iter().map(|entry| Ok((ENTRY, codec::encode(entry)?.into()))).collect()
+/// Fields above `level` are left out, so that an older release can still open the spool.
+fn encode(entries: &[Entry], level: u16) -> Result<Vec<(u8, Bytes)>, StorageError> {
+    entries.iter().map(|entry| Ok((ENTRY, codec::encode_at(entry, level)?.into()))).collect()
 }

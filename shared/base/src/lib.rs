@@ -5,6 +5,7 @@
 
 mod fault;
 mod ids;
+pub mod level;
 pub mod mutant;
 mod pace;
 mod price;
@@ -19,6 +20,7 @@ pub use ids::{
     BudgetId, Epoch, Era, IdError, Incarnation, KeyHash, ModelName, Name, NodeId, RegionName, RequestId,
     Revision, Role, Stamp, TenantName, UserHash, WindowId,
 };
+pub use level::{Only, Since};
 pub use pace::Pace;
 pub use price::{Price, PriceVersion, Rates, Tier};
 pub use priority::Priority;

@@ -51,7 +51,7 @@ impl Assembler {
             }
             let Some(payload) = self.take(header.len) else { return Ok(None) };
             self.header = None;
-            return Ok(Some(Frame { kind: header.kind, payload }));
+            return Ok(Some(Frame { kind: header.kind, payload, supported: wire::LEVEL }));
         }
     }
 

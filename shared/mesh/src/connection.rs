@@ -107,7 +107,7 @@ impl Connection {
 
     /// Sends a message that fits one packet, once (RFC 9221). It may be lost, as it is when the connection has ended.
     pub fn send_datagram(&self, message: &impl serde::Serialize) {
-        if let Ok(bytes) = wire::codec::encode(message) {
+        if let Ok(bytes) = wire::codec::encode_at(message, self.shared.host.formats().in_force()) {
             drop(self.shared.quinn.send_datagram(bytes.into()));
         }
     }
@@ -160,9 +160,9 @@ impl Connection {
     /// [`MeshError`] when the connection ended.
     pub async fn open(&self, opening: Opening) -> Result<(Sender, Receiver), MeshError> {
         let (send, receive) = self.shared.quinn.open_bi().await.map_err(|lost| MeshError::closed(&lost))?;
-        let mut sender = Sender::new(send);
+        let mut sender = Sender::new(send, self.shared.host.formats().clone());
         sender.send(Kind::OPENING, &opening).await?;
-        Ok((sender, Receiver::new(receive, self.shared.quinn.clone())))
+        Ok((sender, Receiver::new(receive, self.shared.quinn.clone(), self.shared.host.formats())))
     }
 
     /// The next stream the peer opened. Cancel safe; calls at the same time take turns.
@@ -197,8 +197,8 @@ impl Connection {
 
     fn opening(&self, send: quinn::SendStream, receive: quinn::RecvStream) -> Opened {
         let host = self.shared.host.clone();
-        let sender = Sender::new(send);
-        let mut receiver = Receiver::new(receive, self.shared.quinn.clone());
+        let sender = Sender::new(send, self.shared.host.formats().clone());
+        let mut receiver = Receiver::new(receive, self.shared.quinn.clone(), self.shared.host.formats());
         Box::pin(async move {
             match host.timeout(OPENING_WITHIN, receiver.expect(Kind::OPENING)).await {
                 Ok(Ok(opening)) => Some((opening, sender, receiver)),

@@ -291,7 +291,7 @@ async fn handshake(host: &Host, pulse: Pulse, incoming: quinn::Incoming) -> Resu
 
 async fn welcome(host: &Host, quinn: &quinn::Connection) -> Result<(), MeshError> {
     let mut stream = quinn.open_uni().await.map_err(|lost| MeshError::closed(&lost))?;
-    stream.write_all(&crate::level(host).to_be_bytes()).await?;
+    stream.write_all(&host.formats().supported().to_be_bytes()).await?;
     stream.finish().map_err(|_closed| MeshError::Closed("the welcome stream closed".to_owned()))
 }
 

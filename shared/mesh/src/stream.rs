@@ -4,6 +4,7 @@ use std::fmt;
 use std::future::Future;
 
 use bytes::{BufMut as _, Bytes, BytesMut};
+use seam::Formats;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use wire::codec;
@@ -23,6 +24,8 @@ pub struct Frame {
     pub kind: Kind,
     /// Its payload.
     pub payload: Bytes,
+    /// Newest format level that the receiving process supports.
+    pub(crate) supported: u16,
 }
 
 impl Frame {
@@ -31,7 +34,7 @@ impl Frame {
     /// # Errors
     /// [`MeshError::Codec`] when it is not exactly one such message.
     pub fn decode<T: DeserializeOwned>(&self) -> Result<T, MeshError> {
-        Ok(codec::decode(&self.payload)?)
+        Ok(codec::decode_at(&self.payload, self.supported)?)
     }
 }
 
@@ -50,19 +53,20 @@ pub struct Sender {
     /// A send has begun and not ended.
     sending: bool,
     finished: bool,
+    formats: Formats,
 }
 
 impl Sender {
-    pub(crate) const fn new(stream: quinn::SendStream) -> Self {
-        Self { stream, sending: false, finished: false }
+    pub(crate) const fn new(stream: quinn::SendStream, formats: Formats) -> Self {
+        Self { stream, sending: false, finished: false, formats }
     }
 
-    /// Sends a message.
+    /// Sends a message. Fields above the format level in force are left out.
     ///
     /// # Errors
     /// [`MeshError`] when it cannot be encoded or the stream or connection ended.
     pub async fn send<T: Serialize + ?Sized>(&mut self, kind: Kind, message: &T) -> Result<(), MeshError> {
-        self.write(&mut [frame::message(kind, message)?]).await
+        self.write(&mut [frame::message(kind, message, self.formats.in_force())?]).await
     }
 
     /// Sends bytes of a body, in frames of at most [`MAX_DATA`] each; no bytes send nothing.
@@ -166,11 +170,12 @@ pub struct Receiver {
     stream: quinn::RecvStream,
     assembler: Assembler,
     connection: quinn::Connection,
+    supported: u16,
 }
 
 impl Receiver {
-    pub(crate) fn new(stream: quinn::RecvStream, connection: quinn::Connection) -> Self {
-        Self { stream, assembler: Assembler::default(), connection }
+    pub(crate) fn new(stream: quinn::RecvStream, connection: quinn::Connection, formats: &Formats) -> Self {
+        Self { stream, assembler: Assembler::default(), connection, supported: formats.supported() }
     }
 
     /// The next frame; `None` at the end in good order. Cancel safe.
@@ -180,7 +185,7 @@ impl Receiver {
     pub async fn recv(&mut self) -> Result<Option<Frame>, MeshError> {
         loop {
             match self.assembler.next() {
-                Ok(Some(frame)) => return Ok(Some(frame)),
+                Ok(Some(frame)) => return Ok(Some(Frame { supported: self.supported, ..frame })),
                 Ok(None) => {}
                 Err(bad) => return Err(self.close_session(bad)),
             }

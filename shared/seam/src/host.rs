@@ -13,7 +13,7 @@ use tokio::sync::oneshot;
 use tokio::task::AbortHandle;
 
 use crate::work::{Reporting, Timed};
-use crate::{ByteStream, Disk, Listener, Parts};
+use crate::{ByteStream, Disk, Formats, Listener, Parts};
 
 tokio::task_local! {
     static CURRENT: Host;
@@ -29,8 +29,7 @@ pub fn current() -> Option<Host> {
 #[derive(Clone, Debug)]
 pub struct Host {
     parts: Arc<Parts>,
-    #[cfg(feature = "next-level")]
-    levels_ahead: u16,
+    formats: Formats,
 }
 
 /// The task ended without a result: it was aborted or it panicked.
@@ -51,26 +50,19 @@ impl Host {
     /// A host made of `parts`.
     #[must_use]
     pub fn from_parts(parts: Parts) -> Self {
-        Self {
-            parts: Arc::new(parts),
-            #[cfg(feature = "next-level")]
-            levels_ahead: 0,
-        }
+        Self { parts: Arc::new(parts), formats: Formats::new(base::level::NEWEST_LEVEL) }
     }
 
-    /// The same host with a process that speaks so many levels of messages more than this release.
-    #[cfg(feature = "next-level")]
+    /// The same host for a new process that supports formats only up to `level`, as an older release does.
     #[must_use]
-    pub fn ahead(mut self, levels: u16) -> Self {
-        self.levels_ahead = levels;
-        self
+    pub fn supporting(self, level: u16) -> Self {
+        Self { formats: Formats::new(level), ..self }
     }
 
-    /// How many levels of messages its process speaks more than this release.
-    #[cfg(feature = "next-level")]
+    /// The format levels of this process.
     #[must_use]
-    pub const fn levels_ahead(&self) -> u16 {
-        self.levels_ahead
+    pub const fn formats(&self) -> &Formats {
+        &self.formats
     }
 
     /// What the host is made of, to build one that differs in a part.

@@ -6,6 +6,7 @@
 //! `.clippy.toml` hold that).
 
 mod disk;
+mod formats;
 mod host;
 mod lock;
 mod net;
@@ -17,6 +18,7 @@ mod stop;
 mod work;
 
 pub use disk::{Disk, DiskLock, File, Open, write_atomic};
+pub use formats::Formats;
 pub use host::{Bound, Gone, Host, Late, Task, current};
 pub use lock::Lock;
 pub use net::{ByteStream, Listener, Net, Stream};

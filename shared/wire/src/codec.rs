@@ -1,14 +1,26 @@
 //! The one place that names the encoder: bincode 2.0.1, its standard (variable-length, little-endian) configuration
 //! over serde. Types must be plain: no `flatten`, no `untagged`, no skipped fields.
+//!
+//! A value is written at the lowest format level that holds it (see [`base::Since`] and [`base::Only`]). A payload above
+//! level 1 begins with the byte `0xFF` and its level. bincode begins no wide integer, length, tag or boolean with that
+//! byte. A root type that begins with a raw byte cannot carry the prefix, and must stay at level 1.
 
+use base::level::{FIRST_LEVEL, with_level};
+use bincode::enc::write::SizeWriter;
+use bincode::error::{DecodeError, EncodeError};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
+
+use crate::LEVEL;
 
 /// Largest encoded message, in bytes. Also bounds what a decoder may allocate.
 pub const MAX_MESSAGE: usize = 16 * 1024 * 1024;
 
 /// Largest encoded state (a snapshot's), in bytes. It is read from a checked file or a trusted member, whole.
 pub const MAX_STATE: usize = 1024 * 1024 * 1024;
+
+/// First byte of a payload above level 1.
+const LEVEL_PREFIX: u8 = 0xFF;
 
 /// A message could not be encoded or decoded.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -22,14 +34,30 @@ pub enum CodecError {
     /// Bytes were left over behind the message.
     #[error("{0} bytes follow the message")]
     Trailing(usize),
+    /// The value or payload is of a higher format level than this node may write or can read.
+    #[error("the data has format level {required}, but this node is limited to level {allowed}")]
+    Level {
+        /// Level of the data.
+        required: u16,
+        /// Highest level allowed.
+        allowed: u16,
+    },
 }
 
-/// Encodes a message.
+/// Encodes a message at the lowest level that holds all of it.
 ///
 /// # Errors
 /// [`CodecError::Encode`] when the type is not plain or the message is too large.
 pub fn encode<T: Serialize + ?Sized>(message: &T) -> Result<Vec<u8>, CodecError> {
-    encode_within(message, MAX_MESSAGE)
+    encode_within(message, LEVEL, MAX_MESSAGE)
+}
+
+/// Encodes a message for readers that know levels up to `ceiling`. Fields above that level are left out.
+///
+/// # Errors
+/// As [`encode`], and [`CodecError::Level`] when the message holds an enum variant above `ceiling`.
+pub fn encode_at<T: Serialize + ?Sized>(message: &T, ceiling: u16) -> Result<Vec<u8>, CodecError> {
+    encode_within(message, ceiling, MAX_MESSAGE)
 }
 
 /// Encodes a state, which may be larger than a message.
@@ -37,16 +65,52 @@ pub fn encode<T: Serialize + ?Sized>(message: &T) -> Result<Vec<u8>, CodecError>
 /// # Errors
 /// [`CodecError::Encode`] when the type is not plain or the state exceeds [`MAX_STATE`].
 pub fn encode_state<T: Serialize + ?Sized>(state: &T) -> Result<Vec<u8>, CodecError> {
-    encode_within(state, MAX_STATE)
+    encode_within(state, LEVEL, MAX_STATE)
 }
 
-fn encode_within<T: Serialize + ?Sized>(value: &T, limit: usize) -> Result<Vec<u8>, CodecError> {
-    let bytes = bincode::serde::encode_to_vec(value, bincode::config::standard())
-        .map_err(|error| CodecError::Encode(error.to_string()))?;
+/// The lowest level that holds all of `value`.
+///
+/// # Errors
+/// [`CodecError::Encode`] when the type is not plain.
+pub fn required_level<T: Serialize + ?Sized>(value: &T) -> Result<u16, CodecError> {
+    at_lowest_level(LEVEL, |level| {
+        bincode::serde::encode_into_writer(value, SizeWriter::default(), bincode::config::standard())?;
+        Ok(level)
+    })
+}
+
+fn encode_within<T: Serialize + ?Sized>(
+    value: &T,
+    ceiling: u16,
+    limit: usize,
+) -> Result<Vec<u8>, CodecError> {
+    let bytes = at_lowest_level(ceiling, |level| {
+        let mut bytes = Vec::new();
+        if level > FIRST_LEVEL {
+            let level = u8::try_from(level).map_err(|_wide| EncodeError::Other("a level above 255"))?;
+            bytes.extend([LEVEL_PREFIX, level]);
+        }
+        bincode::serde::encode_into_std_write(value, &mut bytes, bincode::config::standard())?;
+        Ok(bytes)
+    })?;
     if bytes.len() > limit {
         return Err(CodecError::Encode(format!("{} bytes exceed the limit of {limit}", bytes.len())));
     }
     Ok(bytes)
+}
+
+/// Runs `pass` at level 1, and again at each higher level that the value turns out to require.
+fn at_lowest_level<R>(ceiling: u16, pass: impl Fn(u16) -> Result<R, EncodeError>) -> Result<R, CodecError> {
+    let mut level = FIRST_LEVEL;
+    loop {
+        match with_level(level, ceiling, || pass(level)) {
+            (_, Some(required)) if required > ceiling => {
+                return Err(CodecError::Level { required, allowed: ceiling });
+            }
+            (_, Some(required)) => level = required,
+            (result, None) => return result.map_err(|error| CodecError::Encode(error.to_string())),
+        }
+    }
 }
 
 /// Decodes a whole message.
@@ -54,7 +118,15 @@ fn encode_within<T: Serialize + ?Sized>(value: &T, limit: usize) -> Result<Vec<u
 /// # Errors
 /// [`CodecError`] when the bytes are not exactly one message of this type.
 pub fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, CodecError> {
-    decode_within::<T, MAX_MESSAGE>(bytes)
+    decode_within::<T, MAX_MESSAGE>(bytes, LEVEL)
+}
+
+/// Decodes a whole message as a build does that knows levels up to `newest`.
+///
+/// # Errors
+/// As [`decode`], and [`CodecError::Level`] when the payload's level is above `newest`.
+pub fn decode_at<T: DeserializeOwned>(bytes: &[u8], newest: u16) -> Result<T, CodecError> {
+    decode_within::<T, MAX_MESSAGE>(bytes, newest)
 }
 
 /// Decodes a whole state, which may be larger than a message.
@@ -62,33 +134,45 @@ pub fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, CodecError> {
 /// # Errors
 /// [`CodecError`] when the bytes are not exactly one state of this type.
 pub fn decode_state<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, CodecError> {
-    decode_within::<T, MAX_STATE>(bytes)
+    decode_within::<T, MAX_STATE>(bytes, LEVEL)
 }
 
-fn decode_within<T: DeserializeOwned, const LIMIT: usize>(bytes: &[u8]) -> Result<T, CodecError> {
-    let bounded = bincode::config::standard().with_limit::<LIMIT>();
-    let (message, used) = bincode::serde::decode_from_slice(bytes, bounded)
-        .map_err(|error| CodecError::Decode(error.to_string()))?;
-    match bytes.len() - used {
+fn decode_within<T: DeserializeOwned, const LIMIT: usize>(
+    bytes: &[u8],
+    newest: u16,
+) -> Result<T, CodecError> {
+    let (level, body) = match bytes {
+        [LEVEL_PREFIX, level, body @ ..] if can_carry_level::<T>() => match u16::from(*level) {
+            level if level <= FIRST_LEVEL => {
+                return Err(CodecError::Decode(format!("a prefix of level {level}")));
+            }
+            level if level > newest => return Err(CodecError::Level { required: level, allowed: newest }),
+            level => (level, body),
+        },
+        unprefixed => (FIRST_LEVEL, unprefixed),
+    };
+    let (message, used) =
+        decode_body::<T, LIMIT>(body, level).map_err(|error| CodecError::Decode(error.to_string()))?;
+    match body.len() - used {
         0 => Ok(message),
         left => Err(CodecError::Trailing(left)),
     }
 }
 
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_lying_length_is_refused_without_allocating() {
-        let claims_four_gib = [253, 0, 0, 0, 0, 1, 0, 0, 0];
-        assert!(matches!(decode::<Vec<u8>>(&claims_four_gib), Err(CodecError::Decode(_))));
-    }
-
-    #[test]
-    fn trailing_bytes_are_refused() {
-        let mut bytes = encode(&7u32).unwrap();
-        bytes.push(0);
-        assert_eq!(decode::<u32>(&bytes), Err(CodecError::Trailing(1)));
-    }
+fn decode_body<T: DeserializeOwned, const LIMIT: usize>(
+    body: &[u8],
+    level: u16,
+) -> Result<(T, usize), DecodeError> {
+    let bounded = bincode::config::standard().with_limit::<LIMIT>();
+    with_level(level, level, || bincode::serde::decode_from_slice(body, bounded)).0
 }
+
+/// Whether `T` may grow beyond level 1 as the root of a payload: no level 1 encoding of it begins with `0xFF`.
+#[must_use]
+pub fn can_carry_level<T: DeserializeOwned>() -> bool {
+    let probed = decode_body::<T, MAX_MESSAGE>(&[LEVEL_PREFIX], FIRST_LEVEL);
+    !matches!(probed, Ok(_) | Err(DecodeError::UnexpectedEnd { .. }))
+}
+
+#[cfg(test)]
+mod tests;

@@ -2,7 +2,7 @@
 
 use std::net::SocketAddr;
 
-use base::{Epoch, Era, Incarnation, Name, RegionName, Role, Stamp};
+use base::{Epoch, Era, Incarnation, Name, Only, RegionName, Role, Stamp};
 use serde::{Deserialize, Serialize};
 
 use crate::catalog::{Change, Object};
@@ -57,14 +57,6 @@ pub enum ToCentral {
     Health(Health),
     /// The edge leaves in good order: everything settled and returned.
     Bye,
-    /// In place of [`ToCentral::Health`], from the next level on.
-    #[cfg(feature = "next-level")]
-    HealthNext {
-        /// As before.
-        health: Health,
-        /// How long the process runs, in milliseconds.
-        running_ms: u64,
-    },
 }
 
 /// What central sends.
@@ -125,12 +117,8 @@ pub enum ToEdge {
         /// Why, in words.
         why: String,
     },
-    /// After [`ToEdge::Nodes`] at a session's start, from the next level on.
-    #[cfg(feature = "next-level")]
-    GreetingNext {
-        /// The session's.
-        level: u16,
-    },
+    /// The mesh's format level was raised to this during the session.
+    Level(Only<2, u16>),
 }
 
 /// Who is calling and what it remembers.

@@ -128,12 +128,16 @@ impl Header {
     }
 }
 
-/// A whole frame that holds `message`.
+/// A whole frame that holds `message`, without its fields above the format level `ceiling`.
 ///
 /// # Errors
-/// [`CodecError::Encode`] when the message cannot be encoded or is too large.
-pub fn message<T: serde::Serialize + ?Sized>(kind: Kind, message: &T) -> Result<Bytes, CodecError> {
-    let payload = codec::encode(message)?;
+/// [`CodecError`] when the message cannot be encoded or is too large.
+pub fn message<T: serde::Serialize + ?Sized>(
+    kind: Kind,
+    message: &T,
+    ceiling: u16,
+) -> Result<Bytes, CodecError> {
+    let payload = codec::encode_at(message, ceiling)?;
     let mut frame = BytesMut::with_capacity(HEADER + payload.len());
     frame.put_slice(&Header { kind, len: payload.len() }.bytes());
     frame.put_slice(&payload);

@@ -96,13 +96,13 @@ impl Operations {
         });
     }
 
-    /// Lets the mesh use the next level of messages: asks until every central node knows it.
+    /// Lets the mesh use the newest format level: retries until every node supports it.
     pub fn start_raising(&self, name: String, stop: Stop) {
         let this = self.clone();
         self.spawn("operator raises the level", async move {
             let mut last = None;
             for turn in 0.. {
-                match this.operator.raise_level(&this.centrals.at(turn), wire::LEVEL + 1).await {
+                match this.operator.raise_level(&this.centrals.at(turn), wire::LEVEL).await {
                     Ok(_changed) => return this.operated("raise_level", &name, None),
                     Err(error) => last = Some(error),
                 }

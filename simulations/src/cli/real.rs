@@ -31,7 +31,7 @@ pub(super) struct Real {
     /// The product's binary.
     #[arg(long, default_value = "target/release/portolan")]
     portolan: PathBuf,
-    /// Its binary of the next level of messages, built with `--features next-level`, for scenarios with upgrades.
+    /// The binary to upgrade to, for scenarios with upgrades; `--portolan` is then the older release.
     #[arg(long)]
     next: Option<PathBuf>,
     /// Put machines on the loopback device even when it is root; fewer faults.

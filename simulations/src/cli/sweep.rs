@@ -76,7 +76,7 @@ impl Sweep {
         let (mut scenarios, prefix) = (Vec::new(), self.only.as_deref().unwrap_or_default());
         for file in scenario_files(&self.scenarios)? {
             let found = Scenario::load(&file)?;
-            if !super::can_play(&found) || !found.name.starts_with(prefix) {
+            if !found.name.starts_with(prefix) {
                 continue;
             }
             let scenario = Arc::new(super::scenario(&file, self.rtt.as_deref())?);

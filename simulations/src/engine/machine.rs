@@ -53,7 +53,7 @@ struct State {
     paused: Option<Vec<Waker>>,
     slow: Option<Slow>,
     /// Levels of messages that the next process knows more than this release.
-    levels_ahead: u16,
+    supported_level: u16,
     /// Tasks that wait until the processor of a slow machine is free.
     waiting: Vec<Waker>,
     tasks: BTreeMap<u64, AbortHandle>,
@@ -93,7 +93,7 @@ impl Machine {
             host: None,
             paused: None,
             slow: None,
-            levels_ahead: 0,
+            supported_level: wire::LEVEL,
             waiting: Vec::new(),
             tasks: BTreeMap::new(),
             next_task: 0,
@@ -137,25 +137,15 @@ impl Machine {
             state.generation
         };
         self.0.shared.network.set_presence(self.0.address, Presence::Up(generation));
-        let host = self.built(Host::from_parts(self.parts(generation)));
+        let host = Host::from_parts(self.parts(generation));
+        let host = host.supporting(self.0.state.lock().supported_level);
         self.0.state.lock().host = Some(host.clone());
         host
     }
 
-    /// Says how many levels of messages its next process knows more than this release. Without the feature `next-level`
-    /// there is one build.
+    /// Sets the build of its next process: 0 supports the format level before the newest, 1 the newest.
     pub fn set_build(&self, levels_ahead: u16) {
-        self.0.state.lock().levels_ahead = levels_ahead;
-    }
-
-    #[cfg(feature = "next-level")]
-    fn built(&self, host: Host) -> Host {
-        host.ahead(self.0.state.lock().levels_ahead)
-    }
-
-    #[cfg(not(feature = "next-level"))]
-    fn built(&self, host: Host) -> Host {
-        host
+        self.0.state.lock().supported_level = wire::LEVEL - 1 + levels_ahead;
     }
 
     /// The host of the process that runs.

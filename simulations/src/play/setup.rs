@@ -57,6 +57,10 @@ impl Stage {
         recorder: &Recorder,
     ) -> Result<Self, PlayError> {
         world.default_link(usual_link(schedule));
+        if scenario.next_level {
+            let edges = scenario.topology.edge_spots().into_iter().map(|spot| spot.name);
+            edges.chain(scenario.topology.centrals()).for_each(|name| world.machine(&name).set_build(0));
+        }
         let mesh = Deployment::planned(world, &plan(&scenario.topology, schedule)).await?;
         for name in actors(&scenario.topology) {
             let _found_by_name = world.machine(&name);

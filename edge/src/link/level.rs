@@ -1,0 +1,47 @@
+//! Persists the format level in force, so that an edge that restarts without central keeps using it.
+//!
+//! The file exists only above level 1, and a release that knows only level 1 ignores it.
+
+use std::convert::Infallible;
+use std::io::ErrorKind;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use seam::Host;
+use tokio::sync::Notify;
+
+/// Delay before a failed write is retried.
+const RETRY: Duration = Duration::from_secs(5);
+
+fn path(data: &Path) -> PathBuf {
+    data.join("level")
+}
+
+/// Puts the saved level in force.
+pub(super) async fn restore(host: &Host, data: &Path) {
+    match host.disk().read(&path(data)).await {
+        Ok(bytes) => match std::str::from_utf8(&bytes).ok().and_then(|text| text.trim().parse().ok()) {
+            Some(level) => drop(host.formats().raise(level)),
+            None => tracing::warn!("the saved format level is damaged; using level 1 until central answers"),
+        },
+        Err(absent) if absent.kind() == ErrorKind::NotFound => {}
+        Err(error) => tracing::warn!(%error, "cannot read the saved format level"),
+    }
+}
+
+/// Saves the level in force each time `raised` is notified.
+pub(super) async fn persist(host: &Host, data: &Path, raised: &Notify) -> Infallible {
+    loop {
+        raised.notified().await;
+        while let Err(error) = write(host, data).await {
+            tracing::warn!(%error, "cannot save the format level");
+            host.sleep(RETRY).await;
+        }
+    }
+}
+
+async fn write(host: &Host, data: &Path) -> std::io::Result<()> {
+    host.disk().create_dir_all(data).await?;
+    let text = format!("{}\n", host.formats().in_force());
+    seam::write_atomic(host.disk().as_ref(), &path(data), text.into()).await
+}

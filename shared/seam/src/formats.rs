@@ -1,0 +1,37 @@
+//! The format levels of one process: the newest that it supports, and the one that its mesh has in force.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU16, Ordering};
+
+use base::level::{FIRST_LEVEL, NEWEST_LEVEL};
+
+/// Format levels of a process. Clones share the level in force.
+#[derive(Clone, Debug)]
+pub struct Formats {
+    supported: u16,
+    in_force: Arc<AtomicU16>,
+}
+
+impl Formats {
+    pub(crate) fn new(supported: u16) -> Self {
+        Self { supported: supported.min(NEWEST_LEVEL), in_force: Arc::new(AtomicU16::new(FIRST_LEVEL)) }
+    }
+
+    /// The newest level that this process reads. It is the build's, except in tests of upgrades.
+    #[must_use]
+    pub const fn supported(&self) -> u16 {
+        self.supported
+    }
+
+    /// The highest level that this process may send or store. Level 1 until the node learns otherwise.
+    #[must_use]
+    pub fn in_force(&self) -> u16 {
+        self.in_force.load(Ordering::Acquire)
+    }
+
+    /// Records that the mesh uses at least `level`. Returns whether the level in force rose.
+    pub fn raise(&self, level: u16) -> bool {
+        let level = level.min(self.supported);
+        self.in_force.fetch_max(level, Ordering::AcqRel) < level
+    }
+}

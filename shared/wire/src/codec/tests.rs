@@ -1,0 +1,118 @@
+use base::{KeyHash, Only, Since};
+use serde::Deserialize;
+
+use super::*;
+use crate::{call, control, idempotency, kept, refusal, regions, vitals};
+
+#[derive(Debug, PartialEq, Serialize, Deserialize)]
+struct Released {
+    id: u32,
+    name: String,
+}
+
+#[derive(Debug, PartialEq, Serialize, Deserialize)]
+struct Grown {
+    id: u32,
+    name: String,
+    expires: Since<2, Option<u64>>,
+}
+
+#[derive(Debug, PartialEq, Serialize, Deserialize)]
+enum Message {
+    Old(u32),
+    New(Only<2, u32>),
+}
+
+fn released() -> Released {
+    Released { id: 7, name: "a".into() }
+}
+
+fn grown(expires: Option<u64>) -> Grown {
+    Grown { id: 7, name: "a".into(), expires: Since(expires) }
+}
+
+#[test]
+fn a_new_field_at_its_default_leaves_the_released_bytes() {
+    let bytes = encode(&vec![released(), released()]).unwrap();
+    assert_eq!(encode(&vec![grown(None), grown(None)]).unwrap(), bytes);
+    assert_eq!(decode::<Vec<Grown>>(&bytes).unwrap(), [grown(None), grown(None)]);
+    assert_eq!(required_level(&grown(None)), Ok(1));
+}
+
+#[test]
+fn one_new_value_raises_the_level_of_the_whole_payload() {
+    let list = vec![grown(None), grown(Some(9))];
+    let bytes = encode(&list).unwrap();
+    assert_eq!(bytes, [0xFF, 2, 2, 7, 1, b'a', 0, 7, 1, b'a', 1, 9]);
+    assert_eq!(decode::<Vec<Grown>>(&bytes).unwrap(), list);
+    assert_eq!(required_level(&list), Ok(2));
+}
+
+#[test]
+fn a_ceiling_leaves_out_new_fields_and_refuses_new_variants() {
+    assert_eq!(encode_at(&grown(Some(9)), 1), encode(&released()));
+    assert_eq!(encode_at(&Message::Old(1), 1).unwrap(), [0, 1]);
+    assert_eq!(encode_at(&Message::New(Only(1)), 1), Err(CodecError::Level { required: 2, allowed: 1 }));
+    assert_eq!(decode(&encode_at(&Message::New(Only(1)), 2).unwrap()), Ok(Message::New(Only(1))));
+}
+
+#[test]
+fn a_payload_above_the_readers_level_is_refused() {
+    let bytes = encode(&grown(Some(9))).unwrap();
+    assert_eq!(decode_at::<Grown>(&bytes, 1), Err(CodecError::Level { required: 2, allowed: 1 }));
+    assert_eq!(decode::<Grown>(&[0xFF, 200, 0]), Err(CodecError::Level { required: 200, allowed: LEVEL }));
+}
+
+#[test]
+fn a_new_variant_without_its_prefix_and_a_prefix_of_level_one_are_malformed() {
+    assert!(matches!(decode::<Message>(&[1, 1]), Err(CodecError::Decode(_))));
+    assert!(matches!(decode::<Message>(&[0xFF, 1, 0, 1]), Err(CodecError::Decode(_))));
+}
+
+#[test]
+fn a_root_that_begins_with_raw_bytes_is_not_taken_for_a_prefix() {
+    let mut digest = [2; 32];
+    digest[0] = 0xFF;
+    let request = kept::Question { api_key: KeyHash::of_digest(&digest), ask: kept::Ask::Files };
+    let bytes = encode(&request).unwrap();
+    assert_eq!(bytes[..2], [0xFF, 2]);
+    assert_eq!(decode(&bytes), Ok(request));
+}
+
+#[test]
+fn every_other_root_of_a_mesh_message_can_carry_a_level() {
+    macro_rules! check {
+        ($($root:ty),* $(,)?) => { $(assert!(can_carry_level::<$root>(), stringify!($root));)* };
+    }
+    check!(
+        control::Opening,
+        control::ToCentral,
+        control::ToEdge,
+        Vec<control::MissingTokenizer>,
+        call::CallHead,
+        call::ReplyHead,
+        call::Failure,
+        call::Tail,
+        Vec<call::Note>,
+        Result<(), call::Failure>,
+        idempotency::Ask,
+        Option<refusal::Refusal>,
+        regions::Beacon,
+        vitals::Vitals,
+        base::RequestId,
+    );
+    assert!(!can_carry_level::<kept::Question>());
+}
+
+#[test]
+fn a_lying_length_is_refused_without_allocating() {
+    let claims_four_gib = [253, 0, 0, 0, 0, 1, 0, 0, 0];
+    assert!(matches!(decode::<Vec<u8>>(&claims_four_gib), Err(CodecError::Decode(_))));
+}
+
+#[test]
+fn trailing_bytes_are_refused() {
+    let mut bytes = encode(&7u32).unwrap();
+    bytes.push(0);
+    assert_eq!(decode::<u32>(&bytes), Err(CodecError::Trailing(1)));
+}
