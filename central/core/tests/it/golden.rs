@@ -11,7 +11,7 @@ use wire::catalog::{Change, ObjectId};
 use wire::control::{Hello, NodeAddr};
 use wire::ledger::{FinalReport, ReceiptBatch, Report};
 
-const EXPECTED: &str = include_str!("golden/entry.hex");
+const EXPECTED: &str = include_str!("../golden/entry.hex");
 
 #[test]
 fn the_encoding_of_entries_does_not_change() {

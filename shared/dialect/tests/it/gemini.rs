@@ -15,7 +15,7 @@ const STAMP: Stamp<'_> = Stamp { id: "made", model: "named" };
 macro_rules! fixtures {
     ($($name:literal),* $(,)?) => {
         /// Names and texts of all fixtures.
-        const FIXTURES: &[(&str, &str)] = &[$(($name, include_str!(concat!("fixtures/gemini/", $name))),)*];
+        const FIXTURES: &[(&str, &str)] = &[$(($name, include_str!(concat!("../fixtures/gemini/", $name))),)*];
     };
 }
 

@@ -14,7 +14,7 @@ use serde_json::Value;
 
 macro_rules! fixture {
     ($name:literal) => {
-        ($name, include_str!(concat!("fixtures/anthropic/", $name)))
+        ($name, include_str!(concat!("../fixtures/anthropic/", $name)))
     };
 }
 

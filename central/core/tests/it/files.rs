@@ -12,7 +12,7 @@ use proptest::prelude::*;
 use settings::Fault;
 use wire::catalog::{Catalog, Change, Object, ObjectId, Scope, Window};
 
-const GOOD: &str = include_str!("files/good.yaml");
+const GOOD: &str = include_str!("../files/good.yaml");
 
 fn hash(secret: &[u8]) -> KeyHash {
     let mut out = [0; 32];
@@ -130,7 +130,7 @@ fn a_providers_limits_are_budgets_that_come_and_go_with_them() {
 
 #[test]
 fn each_bad_input_says_where_and_what() {
-    let text = include_str!("files/bad.yaml");
+    let text = include_str!("../files/bad.yaml");
     let expected: Vec<_> =
         text.lines().enumerate().filter_map(|(at, line)| Some((at + 1, line.split_once("#! ")?.1))).collect();
     assert!(expected.len() >= 30, "{}", expected.len());
@@ -145,7 +145,7 @@ fn each_bad_input_says_where_and_what() {
 
 #[test]
 fn faults_of_the_whole_have_places_too() {
-    let text = include_str!("files/inconsistent.yaml");
+    let text = include_str!("../files/inconsistent.yaml");
     let expected: Vec<_> =
         text.lines().enumerate().filter_map(|(at, line)| Some((at + 1, line.split_once("#! ")?.1))).collect();
     let got = faults(&Catalog::default(), text);
@@ -369,7 +369,7 @@ proptest! {
     }
 }
 
-const PRIVATE: &str = include_str!("../../../deploy/examples/private-api.yaml");
+const PRIVATE: &str = include_str!("../../../../deploy/examples/private-api.yaml");
 
 const MAPPING: &str =
     "mapping: {call: {params: '{{messages}}', n: '{{max_tokens}}'}, answer: {text: /result}}";

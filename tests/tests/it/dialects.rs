@@ -76,7 +76,7 @@ async fn a_private_api_is_served_by_configuration_alone_on_every_path() {
     let (mesh, mut tasks) = (Mesh::start(env!("CARGO_BIN_EXE_node")), tokio::task::JoinSet::new());
     let url = tests::private::start(&mut tasks).await;
     let example =
-        include_str!("../../deploy/examples/private-api.yaml").replace("http://127.0.0.1:18301", &url);
+        include_str!("../../../deploy/examples/private-api.yaml").replace("http://127.0.0.1:18301", &url);
     let replicas = format!("replicas: [{{name: a, region: eu, url: '{url}/open'}}]");
     let near = example
         .split_once("models:")

@@ -31,8 +31,8 @@ const PURE: [&str; 13] = [
 const DOORS: [&str; 39] = [
     "central/usage/src/tests.rs",
     "deploy/cli/src/files.rs",
-    "deploy/cli/tests/commands.rs",
-    "deploy/cli/tests/up.rs",
+    "deploy/cli/tests/it/commands.rs",
+    "deploy/cli/tests/it/up.rs",
     "edge/core/benches/admission.rs",
     "edge/dns/benches/answers.rs",
     "edge/src/snapshot/callers.rs",
@@ -45,7 +45,7 @@ const DOORS: [&str; 39] = [
     "shared/seam/src/real.rs",
     "shared/signing/src/jwt.rs",
     "shared/telemetry/src/logs/queue.rs",
-    "shared/wire/tests/golden.rs",
+    "shared/wire/tests/it/golden.rs",
     "simulations/hooks/src/steps.rs",
     "simulations/hooks/tests/interposed.rs",
     "simulations/planet/src/outside.rs",
@@ -57,17 +57,17 @@ const DOORS: [&str; 39] = [
     "simulations/src/real.rs",
     "simulations/src/real/actor.rs",
     "simulations/src/threads.rs",
-    "simulations/tests/consensus.rs",
-    "simulations/tests/edges.rs",
-    "simulations/tests/engine.rs",
-    "simulations/tests/whole_mesh.rs",
+    "simulations/tests/it/consensus.rs",
+    "simulations/tests/it/edges.rs",
+    "simulations/tests/it/engine.rs",
+    "simulations/tests/it/whole_mesh.rs",
     "tests/src/lib.rs",
-    "tests/tests/configuration.rs",
-    "tests/tests/operating.rs",
-    "tests/tests/rotation.rs",
-    "tests/tests/tidy.rs",
-    "tests/tests/upstream.rs",
-    "tests/tests/usage.rs",
+    "tests/tests/it/configuration.rs",
+    "tests/tests/it/operating.rs",
+    "tests/tests/it/rotation.rs",
+    "tests/tests/it/tidy.rs",
+    "tests/tests/it/upstream.rs",
+    "tests/tests/it/usage.rs",
 ];
 
 /// Longest a file may be above its tests, in lines.
@@ -135,7 +135,7 @@ fn each_fixture_of_a_dialect_is_used() {
     let tests = root().join("shared/dialect/tests");
     let mut unused = Vec::new();
     for folder in fs::read_dir(tests.join("fixtures")).unwrap().map(|folder| folder.unwrap().path()) {
-        let user = fs::read_to_string(tests.join(folder.file_name().unwrap()).with_extension("rs")).unwrap();
+        let user = fs::read_to_string(tests.join("it").join(folder.file_name().unwrap()).with_extension("rs")).unwrap();
         for file in fs::read_dir(&folder).unwrap() {
             let name = file.unwrap().file_name().into_string().unwrap();
             if !user.contains(&format!("\"{name}\"")) {

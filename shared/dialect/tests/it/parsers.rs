@@ -227,7 +227,7 @@ fn fuzz(harness: impl Fn(&Bytes) + std::panic::RefUnwindSafe) {
 }
 
 fn corpus() -> Vec<Bytes> {
-    include_str!("corpus.txt")
+    include_str!("../corpus.txt")
         .lines()
         .filter(|line| !line.starts_with('#'))
         .map(|line| percent_encoding::percent_decode_str(line).collect())

@@ -1,0 +1,5 @@
+//! The package's integration tests, in one executable so that they are linked once.
+
+mod files;
+mod golden;
+mod state;

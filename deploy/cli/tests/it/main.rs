@@ -1,0 +1,4 @@
+//! The package's integration tests, in one executable so that they are linked once.
+
+mod commands;
+mod up;

@@ -1,0 +1,6 @@
+//! The package's integration tests, in one executable so that they are linked once.
+
+mod anthropic;
+mod docs;
+mod gemini;
+mod parsers;

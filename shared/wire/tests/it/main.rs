@@ -1,0 +1,3 @@
+//! The package's integration tests, in one executable so that they are linked once.
+
+mod golden;

@@ -1,0 +1,5 @@
+//! The package's integration tests, in one executable so that they are linked once.
+
+mod hosts;
+mod links;
+mod loopback;

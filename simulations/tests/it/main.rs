@@ -1,0 +1,16 @@
+//! The package's integration tests, in one executable so that they are linked once.
+
+mod agreement;
+mod changes;
+mod consensus;
+mod disk;
+mod edges;
+mod engine;
+mod leaving;
+mod mesh;
+mod stranding;
+mod streams;
+mod upgrade;
+mod usage;
+mod whole_mesh;
+mod write_ahead_log;
