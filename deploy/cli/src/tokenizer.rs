@@ -3,7 +3,8 @@
 use std::fmt::Write as _;
 use std::path::Path;
 
-use tokens::{Digest, Reference, Vocabulary};
+use base::tokenizer::Reference;
+use tokens::{Digest, Vocabulary};
 
 use crate::failure::{Exit, Failure, Outcome};
 use crate::{files, out};

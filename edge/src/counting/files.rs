@@ -6,9 +6,10 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
+use base::tokenizer::Reference;
 use seam::{Host, Stop};
 use telemetry::metrics::EdgeMetrics;
-use tokens::{Digest, Reference, Tokenizer, Unusable, Vocabulary};
+use tokens::{Digest, Tokenizer, Unusable, Vocabulary};
 use wire::catalog::Catalog;
 use wire::control::MissingTokenizer;
 

@@ -12,6 +12,7 @@ mod price;
 mod priority;
 pub mod template;
 mod time;
+pub mod tokenizer;
 mod units;
 mod usage;
 

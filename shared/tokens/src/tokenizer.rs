@@ -121,6 +121,11 @@ mod tests {
 
     /// As OpenAI's own library, tiktoken 0.12, counts them (`encode_ordinary`).
     #[test]
+    fn configuration_knows_the_built_in_names() {
+        assert_eq!(Tokenizer::BUILT_IN.map(|known| known.name()), base::tokenizer::BUILT_IN.map(Some));
+    }
+
+    #[test]
     fn counts_are_those_of_the_reference() {
         for (text, cl100k, o200k) in [
             ("", 0, 0),

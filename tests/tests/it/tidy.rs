@@ -135,7 +135,9 @@ fn each_fixture_of_a_dialect_is_used() {
     let tests = root().join("shared/dialect/tests");
     let mut unused = Vec::new();
     for folder in fs::read_dir(tests.join("fixtures")).unwrap().map(|folder| folder.unwrap().path()) {
-        let user = fs::read_to_string(tests.join("it").join(folder.file_name().unwrap()).with_extension("rs")).unwrap();
+        let user =
+            fs::read_to_string(tests.join("it").join(folder.file_name().unwrap()).with_extension("rs"))
+                .unwrap();
         for file in fs::read_dir(&folder).unwrap() {
             let name = file.unwrap().file_name().into_string().unwrap();
             if !user.contains(&format!("\"{name}\"")) {

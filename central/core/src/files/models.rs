@@ -2,9 +2,9 @@
 
 use std::sync::Arc;
 
+use base::tokenizer::Reference;
 use base::{ModelName, Name, Tokens};
 use settings::{Fields, Kind, Value, positive, text, whole, word};
-use tokens::Reference;
 use wire::catalog::{
     Audio, Auth, DEFAULT_KEY, Dialect, Model, Object, Operation, Provider, ProviderKey, Replica, Route,
     Strategy, Target, Timeouts,

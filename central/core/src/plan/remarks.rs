@@ -2,8 +2,8 @@
 
 use std::collections::BTreeSet;
 
+use base::tokenizer::Reference;
 use base::{PriceVersion, RegionName, Unit, WallMs};
-use tokens::Reference;
 use wire::catalog::{Budget, Catalog, Model, Object, Operation, Scope};
 
 /// Most names that one remark lists.

@@ -3,7 +3,11 @@
 
 use std::str::FromStr;
 
-use crate::{Digest, Tokenizer};
+/// Names of the tokenizers that are part of the program.
+pub const BUILT_IN: [&str; 2] = ["cl100k_base", "o200k_base"];
+
+/// A SHA-256 digest.
+type Digest = [u8; 32];
 
 /// A digest in hexadecimal.
 const DIGITS: usize = 64;
@@ -15,7 +19,7 @@ const LONGEST: usize = 128;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Reference {
     /// One that this build has.
-    BuiltIn(Tokenizer),
+    BuiltIn(&'static str),
     /// A file.
     File {
         /// Its name without `.json`; letters, digits, `.`, `_` and `-`, and no `.` first.
@@ -49,7 +53,7 @@ impl FromStr for Reference {
             Some((name, digest)) => (name, Some(sha256(digest).ok_or(BadReference::Digest)?)),
             None => (text, None),
         };
-        match (Tokenizer::named(name), digest) {
+        match (BUILT_IN.into_iter().find(|known| *known == name), digest) {
             (Some(_known), Some(_digest)) => Err(BadReference::BuiltIn),
             (Some(known), None) => Ok(Self::BuiltIn(known)),
             (None, digest) if is_file_name(name) => Ok(Self::File { name: name.to_owned(), digest }),
@@ -81,7 +85,7 @@ mod tests {
     #[test]
     fn a_tokenizer_is_named_with_or_without_what_its_file_must_be() {
         let parsed = |text: &str| text.parse::<Reference>();
-        assert_eq!(parsed("o200k_base"), Ok(Reference::BuiltIn(Tokenizer::O200kBase)));
+        assert_eq!(parsed("o200k_base"), Ok(Reference::BuiltIn("o200k_base")));
         let file = |digest| Ok(Reference::File { name: "Qwen3-8B.v1".to_owned(), digest });
         assert_eq!(parsed("Qwen3-8B.v1"), file(None));
         assert_eq!(parsed(&format!("Qwen3-8B.v1@sha256:{}", "0aF0".repeat(16))), {
