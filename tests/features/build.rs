@@ -1,0 +1,3 @@
+//! Empty: cargo resolves build dependencies only for a package that has a build script.
+
+fn main() {}
