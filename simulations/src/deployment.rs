@@ -77,6 +77,8 @@ pub struct Plan {
     pub round_trip: Duration,
     /// Where edges keep a record of every call; nowhere when absent.
     pub records: Option<&'static str>,
+    /// Whether nodes start as a release that supports only the format level before the newest.
+    pub previous_level: bool,
 }
 
 /// A mesh cannot be set up.
@@ -191,6 +193,9 @@ impl Deployment {
                 *text += &configs::records(directory);
             }
             nodes.insert(spot.name.clone(), node);
+        }
+        if plan.previous_level {
+            nodes.values().for_each(|node| node.machine.set_build(0));
         }
         let first: Vec<String> = nodes.keys().cloned().collect();
         for (id, spot) in (members.len() as u64 + 1..).zip(&plan.spares) {

@@ -57,11 +57,8 @@ impl Stage {
         recorder: &Recorder,
     ) -> Result<Self, PlayError> {
         world.default_link(usual_link(schedule));
-        if scenario.next_level {
-            let edges = scenario.topology.edge_spots().into_iter().map(|spot| spot.name);
-            edges.chain(scenario.topology.centrals()).for_each(|name| world.machine(&name).set_build(0));
-        }
-        let mesh = Deployment::planned(world, &plan(&scenario.topology, schedule)).await?;
+        let plan = Plan { previous_level: scenario.next_level, ..plan(&scenario.topology, schedule) };
+        let mesh = Deployment::planned(world, &plan).await?;
         for name in actors(&scenario.topology) {
             let _found_by_name = world.machine(&name);
         }
@@ -208,6 +205,7 @@ fn lost() -> Call {
 /// What stands where, of the nodes.
 pub(crate) fn plan(topology: &Topology, schedule: &Schedule) -> Plan {
     Plan {
+        previous_level: false,
         centrals: topology.centrals(),
         spares: spares(topology, schedule),
         edges: topology.edge_spots(),
