@@ -100,5 +100,6 @@ pub(crate) fn budget(name: &str, unit: Unit) -> Budget {
         mode: Mode::Strict,
         thresholds: Vec::new(),
         horizon_ms: 60_000,
+        credit: base::Since::default(),
     }
 }

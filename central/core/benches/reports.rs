@@ -29,6 +29,7 @@ fn ledger() -> (Ledger, Vec<(Name, Incarnation)>) {
             mode: Mode::Strict,
             thresholds: Vec::new(),
             horizon_ms: 60_000,
+            credit: base::Since::default(),
         });
     }
     let mut edges = Vec::new();

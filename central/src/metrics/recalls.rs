@@ -125,6 +125,7 @@ mod tests {
             mode: Mode::Strict,
             thresholds: Vec::new(),
             horizon_ms: 60_000,
+            credit: base::Since::default(),
         }
     }
 }

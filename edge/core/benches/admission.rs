@@ -53,6 +53,7 @@ fn funded() -> Wallet {
             mode: Mode::Strict,
             thresholds: Vec::new(),
             horizon_ms: 60_000,
+            credit: base::Since::default(),
         };
         ledger.set_budget(&budget);
         budgets.insert(budget.name.clone(), budget);

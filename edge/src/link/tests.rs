@@ -139,6 +139,7 @@ impl Central {
                 mode: Mode::Strict,
                 thresholds: Vec::new(),
                 horizon_ms: 60_000,
+                credit: base::Since::default(),
             }),
         ];
         let change = CatalogChange {

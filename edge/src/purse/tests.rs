@@ -321,6 +321,7 @@ fn budgets(limit: u64) -> BTreeMap<Name, Budget> {
         mode: Mode::Strict,
         thresholds: Vec::new(),
         horizon_ms: 60_000,
+        credit: base::Since::default(),
     };
     [(name, budget)].into()
 }

@@ -76,6 +76,7 @@ async fn exceeded(spent: u64, most: u64) -> String {
         mode: Mode::Strict,
         thresholds: Vec::new(),
         horizon_ms: 60_000,
+        credit: base::Since::default(),
     };
     let (limit, spent) = (budget.limit, Amount(spent));
     let refusal = Refusal::Exceeded { budget: budget.id, limit, spent, waited: true };

@@ -112,6 +112,7 @@ fn catalog() -> Catalog {
             mode: Mode::Strict,
             thresholds: Vec::new(),
             horizon_ms: 60_000,
+            credit: base::Since::default(),
         };
         catalog.budgets.insert(name, budget);
     }

@@ -17,6 +17,7 @@ use crate::calendar::Zone;
 use crate::idempotency::Fallback;
 
 mod auth;
+mod credit;
 mod dialect;
 pub mod mapping;
 mod operation;
@@ -29,6 +30,7 @@ mod thresholds;
 mod transport;
 
 pub use auth::{Auth, ClientAuth, Encoding, Hmac, Jwt, JwtAlgorithm, Oauth2, Sigv4};
+pub use credit::{CreditPolicy, LONGEST_STANDING_MS, WhenShort};
 pub use dialect::Dialect;
 pub use mapping::Mapping;
 pub use operation::Operation;
@@ -400,6 +402,9 @@ pub struct Budget {
     pub thresholds: Vec<Threshold>,
     /// How long an edge should be able to spend without central, in milliseconds; longer strands more.
     pub horizon_ms: u32,
+    /// Queueing, lowered output caps and standing credit.
+    #[serde(default)]
+    pub credit: base::Since<2, CreditPolicy>,
 }
 
 impl Budget {

@@ -13,6 +13,13 @@ use serde::{Deserialize, Serialize};
 
 use crate::catalog::Operation;
 
+/// The most credit that one edge keeps of a budget between calls: a twentieth of the `remaining` amount, and nothing once
+/// that is below a twentieth of the `limit`.
+#[must_use]
+pub const fn standing_limit(limit: Amount, remaining: Amount) -> Amount {
+    if remaining.0 < limit.0 / 20 { Amount::ZERO } else { Amount(remaining.0 / 20) }
+}
+
 /// An edge's counters for one budget and window.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct UsageRow {

@@ -88,5 +88,6 @@ fn budget(provider: &Name, unit: Unit, limit: Amount) -> Option<Budget> {
         mode: Mode::Strict,
         thresholds: Vec::new(),
         horizon_ms: HORIZON_MS,
+        credit: base::Since::default(),
     })
 }

@@ -1,9 +1,12 @@
 //! Budgets. A limit is read in the budget's own unit: dollars with decimals, whole tokens, whole requests.
 
-use base::{Amount, BudgetId, ModelName, Name, TenantName, Tokens, Unit};
+use base::{Amount, BudgetId, ModelName, Name, Since, TenantName, Tokens, Unit};
 use settings::{Fields, Value, decimal, flag, number, text, whole, word};
 use wire::calendar::Zone;
-use wire::catalog::{Action, Budget, Feature, Mode, Object, Scope, Threshold, Window};
+use wire::catalog::{
+    Action, Budget, CreditPolicy, Feature, LONGEST_STANDING_MS, Mode, Object, Scope, Threshold, WhenShort,
+    Window,
+};
 
 use super::{Extra, accounts, zones};
 
@@ -20,6 +23,7 @@ pub(super) fn budget(fields: &mut Fields<'_, '_>, _extra: &mut Extra<'_>) -> Opt
     let zone = fields.or("time_zone", zone, Zone::default());
     let limit = fields.required("limit", number);
     let horizon_ms = fields.or("horizon_ms", whole, HORIZON_MS);
+    let credit = credit(fields);
     let unit = unit?;
     let limit = match amount(unit, &limit?) {
         Ok(limit) => limit,
@@ -33,7 +37,7 @@ pub(super) fn budget(fields: &mut Fields<'_, '_>, _extra: &mut Extra<'_>) -> Opt
     // The number is given when the change is applied.
     let id = BudgetId(0);
     let (name, scope, window, zone, horizon_ms) = (name?, scope?, window?, zone?, horizon_ms?);
-    let (mode, thresholds) = (mode?, thresholds?);
+    let (mode, thresholds, credit) = (mode?, thresholds?, Since(credit?));
     if zone != Zone::default() && !matches!(window, Window::Day | Window::Month) {
         fields.at_fault("time_zone", "only days and months begin at some place's midnight".to_owned());
         return None;
@@ -43,7 +47,40 @@ pub(super) fn budget(fields: &mut Fields<'_, '_>, _extra: &mut Extra<'_>) -> Opt
         fields.at_fault("thresholds", what);
         return None;
     }
-    Some(Object::Budget(Budget { id, name, scope, unit, window, zone, limit, mode, thresholds, horizon_ms }))
+    Some(Object::Budget(Budget {
+        id,
+        name,
+        scope,
+        unit,
+        window,
+        zone,
+        limit,
+        mode,
+        thresholds,
+        horizon_ms,
+        credit,
+    }))
+}
+
+fn credit(fields: &mut Fields<'_, '_>) -> Option<CreditPolicy> {
+    let when_short = fields.or("when_short", when_short, WhenShort::Auto);
+    let standing_ms = fields.optional("standing_ms", standing_ms);
+    Some(CreditPolicy { when_short: when_short?, standing_ms: standing_ms? })
+}
+
+fn when_short(value: &Value) -> Result<WhenShort, String> {
+    let given = text(value)?;
+    let known = WhenShort::ALL.into_iter().find(|policy| policy.as_str() == given);
+    known.ok_or_else(|| format!("{given:?} is not a policy; known are auto, queue and lower_cap"))
+}
+
+fn standing_ms(value: &Value) -> Result<u32, String> {
+    match whole(value)? {
+        ms if ms <= LONGEST_STANDING_MS => Ok(ms),
+        _longer => {
+            Err(format!("must lie between 0 (no standing credit) and {LONGEST_STANDING_MS} (an hour)"))
+        }
+    }
 }
 
 fn scope(fields: &mut Fields<'_, '_>) -> Option<Scope> {

@@ -222,7 +222,7 @@ fn budget_form(budget: &Budget) -> Value {
         Window::Total => "total".to_owned(),
         Window::Rolling { seconds } => format!("rolling {seconds}s"),
     };
-    let zone = &budget.zone.name;
+    let (zone, when_short) = (&budget.zone.name, budget.credit.when_short);
     let (mode, overdraft) = match budget.mode {
         Mode::Strict => (None, None),
         Mode::Soft { overdraft } => (Some("soft"), Some(amount(budget.unit, overdraft))),
@@ -237,6 +237,8 @@ fn budget_form(budget: &Budget) -> Value {
         "overdraft": overdraft,
         "thresholds": budget.thresholds.iter().map(threshold_form).collect::<Vec<_>>(),
         "horizon_ms": budget.horizon_ms,
+        "standing_ms": budget.credit.standing_ms,
+        "when_short": (when_short != wire::catalog::WhenShort::Auto).then(|| when_short.as_str()),
     });
     if let (Value::Object(form), Value::Object(rest)) = (&mut form, rest) {
         form.extend(rest);

@@ -297,6 +297,7 @@ pub(super) fn budget(limit: u64, window: Window) -> Budget {
         mode: Mode::Strict,
         thresholds: Vec::new(),
         horizon_ms: 60_000,
+        credit: base::Since::default(),
     }
 }
 

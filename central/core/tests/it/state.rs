@@ -87,6 +87,7 @@ fn budget(unit: base::Unit, limit: u64) -> Object {
         mode: Mode::Strict,
         thresholds: Vec::new(),
         horizon_ms: 1_000,
+        credit: base::Since::default(),
     })
 }
 

@@ -157,6 +157,7 @@ impl World {
             mode: Mode::Strict,
             thresholds: Vec::new(),
             horizon_ms: 60_000,
+            credit: base::Since::default(),
         };
         let mut ledger = Ledger::default();
         ledger.set_budget(&budget);

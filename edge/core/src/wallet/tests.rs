@@ -429,6 +429,7 @@ fn budgets() -> BTreeMap<base::Name, Budget> {
         mode: Mode::Strict,
         thresholds: Vec::new(),
         horizon_ms: 60_000,
+        credit: base::Since::default(),
     };
     [ONE, TWO].map(|id| (budget(id).name, budget(id))).into()
 }

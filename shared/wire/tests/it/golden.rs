@@ -481,6 +481,7 @@ fn all_objects() -> Vec<Object> {
             mode: Mode::Strict,
             thresholds: Vec::new(),
             horizon_ms: 60_000,
+            credit: base::Since::default(),
         })
     };
     vec![
@@ -559,5 +560,6 @@ fn soft_budget() -> Object {
         })
         .into(),
         horizon_ms: 1,
+        credit: base::Since::default(),
     })
 }

@@ -177,6 +177,7 @@ impl World {
             mode: Mode::Strict,
             thresholds: Vec::new(),
             horizon_ms: 60_000,
+            credit: base::Since::default(),
         };
         self.ledger.set_budget(&budget);
         self.auditor.limit(id, budget.limit);

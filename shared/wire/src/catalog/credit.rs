@@ -1,0 +1,55 @@
+//! How a budget treats a call whose hold does not fit, and how much credit edges keep between calls.
+
+use serde::{Deserialize, Serialize};
+
+use super::Budget;
+
+/// The longest outage of central that standing credit can be sized for: an hour.
+pub const LONGEST_STANDING_MS: u32 = 3_600_000;
+/// By default, standing credit lasts this many times the budget's horizon: ten minutes with the default horizon.
+const HORIZONS: u32 = 10;
+
+/// The credit settings of one budget.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct CreditPolicy {
+    /// The treatment of a call whose hold does not fit.
+    pub when_short: WhenShort,
+    /// The outage of central that standing credit is sized for, in milliseconds. Zero keeps none; `None` is the default.
+    pub standing_ms: Option<u32>,
+}
+
+/// The treatment of a call whose worst-case hold does not fit.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub enum WhenShort {
+    /// Queue behind the calls in progress. Lower the output cap if the hold can never fit, or the queue is slow.
+    #[default]
+    Auto,
+    /// Queue, and never lower the output cap.
+    Queue,
+    /// Lower the output cap first, and queue only if that is not enough.
+    LowerCap,
+}
+
+impl WhenShort {
+    /// All values.
+    pub const ALL: [Self; 3] = [Self::Auto, Self::Queue, Self::LowerCap];
+
+    /// The spelling in configuration files.
+    #[must_use]
+    pub const fn as_str(self) -> &'static str {
+        match self {
+            Self::Auto => "auto",
+            Self::Queue => "queue",
+            Self::LowerCap => "lower_cap",
+        }
+    }
+}
+
+impl Budget {
+    /// The outage of central that standing credit is sized for, in milliseconds.
+    #[must_use]
+    pub fn standing_ms(&self) -> u32 {
+        let default = self.horizon_ms.saturating_mul(HORIZONS);
+        self.credit.standing_ms.unwrap_or(default).min(LONGEST_STANDING_MS)
+    }
+}
