@@ -163,6 +163,7 @@ impl Node {
         };
         let made = host.disk().create_dir_all(&config.data).await;
         made.map_err(|source| NodeError::Data { path: config.data.display().to_string(), source })?;
+        host.disk().restrict(&config.data).await;
         let endpoint = Endpoint::bind(host, config.mesh.listen, credentials.clone())?;
         let admin = listen(host, config.admin, "operators").await?;
         let probes = match config.metrics {

@@ -136,7 +136,15 @@ impl Usage {
         let (told, standing) = watch::channel(Standing::default());
         let room = Arc::new(Semaphore::new(MAX_WAITING));
         let writer = Writer::new(host.clone(), books.clone(), told);
-        let writing = host.spawn("usage-write", writer.run(queue)).bound();
+        let (disk, path) = (Arc::clone(host.disk()), dir.join(FILE));
+        let write = async move {
+            // SQLite would create the file readable by all; it keeps the mode of one that exists.
+            if disk.native(&path).is_some() {
+                drop(disk.open(&path, seam::Open::Create).await);
+            }
+            writer.run(queue).await;
+        };
+        let writing = host.spawn("usage-write", write).bound();
         let queue = Arc::new(Queue { items, room, standing: standing.clone() });
         let feed = Feed::new(Arc::clone(&queue));
         (Self { host: host.clone(), books, queue, standing, kept }, feed, writing)

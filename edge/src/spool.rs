@@ -20,6 +20,8 @@ pub(crate) use disk::SpoolLog;
 const UNASSIGNED: Incarnation = Incarnation(0);
 /// Receipts kept at once; beyond, no call is admitted.
 const MOST: usize = 1_000_000;
+/// Charges in one batch, about 40 bytes each, so that a batch fits a message however many budgets a call has.
+const BATCH_CHARGES: usize = 16_384;
 
 /// A log record. The enum grows at its end only.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -117,13 +119,19 @@ impl Spool {
         }
     }
 
-    /// Receipts to send next, from `from` on, at most `most` of them; only durable ones.
+    /// Receipts to send next, from `from` on, at most `most` of them and about [`BATCH_CHARGES`] charges; only durable ones.
     pub(crate) fn batch(&self, incarnation: Incarnation, from: u64, most: usize) -> Option<ReceiptBatch> {
         let track = self.tracks.get(&incarnation).filter(|_track| incarnation != UNASSIGNED)?;
         let first = from.max(track.acked);
         let skip = usize::try_from(first - track.acked).unwrap_or(usize::MAX);
         let durable = track.items.iter().skip(skip).take_while(|item| item.due < self.durable);
-        let receipts: Vec<Receipt> = durable.take(most).map(|item| Receipt::clone(&item.receipt)).collect();
+        let mut charges = 0;
+        let fitting = durable.take(most).take_while(|item| {
+            let fits = charges < BATCH_CHARGES;
+            charges += item.receipt.charges.len();
+            fits
+        });
+        let receipts: Vec<Receipt> = fitting.map(|item| Receipt::clone(&item.receipt)).collect();
         (!receipts.is_empty()).then_some(ReceiptBatch { incarnation, first, receipts })
     }
 

@@ -6,6 +6,7 @@ use base::{Name, Role};
 use mesh::{Connection, Links, MeshError, Receiver, Sender};
 use serde::{Deserialize, Serialize};
 use usage_store::{Page, Progress, Span, StoreError};
+use wire::codec;
 use wire::control::{NodeAddr, Opening};
 use wire::frame::Kind;
 
@@ -17,6 +18,9 @@ use crate::consensus::Consensus;
 const ANSWER_WITHIN: Duration = Duration::from_secs(15);
 /// How long to wait when no other node can help.
 const PAUSE: Duration = Duration::from_secs(5);
+/// A page holds whole log entries, and one entry may charge a crash to every account of an edge. An encoded page
+/// longer than this many bytes is sent in data frames, since it may not fit a message.
+const ONE_MESSAGE: usize = 4 * 1024 * 1024;
 
 /// What a store lacks.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
@@ -107,7 +111,7 @@ impl Usage {
         }
         let asked: Asked = receiver.expect(Kind::RPC_REQUEST).await?;
         let page = self.page(consensus, &peer.node, asked).await;
-        sender.send(Kind::RPC_REPLY, &page).await?;
+        send_page(&mut sender, &page).await?;
         sender.finish()?;
         sender.stopped().await;
         Ok(())
@@ -132,5 +136,27 @@ async fn ask(links: &Links, node: &NodeAddr, asked: Asked) -> Result<Page, Helpl
     let (mut sender, mut receiver) = connection.open(Opening::Usage).await?;
     sender.send(Kind::RPC_REQUEST, &asked).await?;
     sender.finish()?;
-    receiver.expect::<Result<Page, String>>(Kind::RPC_REPLY).await?.map_err(Helpless::Said)
+    receive_page(&mut receiver).await?.map_err(Helpless::Said)
+}
+
+async fn send_page(sender: &mut Sender, page: &Result<Page, String>) -> Result<(), MeshError> {
+    match codec::encode_state(page) {
+        Ok(long) if long.len() > ONE_MESSAGE => sender.send_data(long.into()).await,
+        Ok(_) | Err(_) => sender.send(Kind::RPC_REPLY, page).await,
+    }
+}
+
+async fn receive_page(receiver: &mut Receiver) -> Result<Result<Page, String>, Helpless> {
+    let malformed = |error: codec::CodecError| Helpless::Said(error.to_string());
+    let mut long = Vec::new();
+    while let Some(frame) = receiver.recv().await? {
+        if frame.kind == Kind::RPC_REPLY {
+            return codec::decode_state(&frame.payload).map_err(malformed);
+        }
+        if long.len() + frame.payload.len() > codec::MAX_STATE {
+            return Err(Helpless::Said(format!("its page exceeds {} bytes", codec::MAX_STATE)));
+        }
+        long.extend_from_slice(&frame.payload);
+    }
+    codec::decode_state(&long).map_err(malformed)
 }

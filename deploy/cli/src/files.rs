@@ -4,7 +4,7 @@
 
 use std::fs::{self, OpenOptions};
 use std::io::{self, Read as _, Write as _};
-use std::os::unix::fs::OpenOptionsExt as _;
+use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
 
 use crate::failure::{Exit, Failure};
@@ -90,6 +90,15 @@ pub(crate) fn make_dir(path: &Path) -> Result<(), Failure> {
         .map_err(|error| Failure::failed(format!("cannot make the directory {}: {error}", path.display())))
 }
 
+/// Makes a directory and its parents for their owner only.
+pub(crate) fn make_private_dir(path: &Path) -> Result<(), Failure> {
+    fs::DirBuilder::new()
+        .recursive(true)
+        .mode(0o700)
+        .create(path)
+        .map_err(|error| Failure::failed(format!("cannot make the directory {}: {error}", path.display())))
+}
+
 /// Names in a directory; none when it does not exist.
 pub(crate) fn list(dir: &Path) -> Result<Vec<String>, Failure> {
     let failed = |error: io::Error| Failure::failed(format!("cannot list {}: {error}", dir.display()));
@@ -107,6 +116,7 @@ pub(crate) fn append(path: &Path) -> Result<fs::File, Failure> {
     OpenOptions::new()
         .append(true)
         .create(true)
+        .mode(0o600)
         .open(path)
         .map_err(|error| Failure::failed(format!("cannot open {}: {error}", path.display())))
 }

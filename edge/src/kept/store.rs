@@ -281,6 +281,7 @@ impl Store {
     /// Removes what a crash left half made. Names that are not ours are left alone.
     async fn load(&self) -> io::Result<()> {
         let disk = self.host.disk();
+        disk.restrict(&self.dir).await;
         let mut names = absent_is_fine(disk.list(&self.dir).await)?;
         names.retain(|name| {
             [files::PREFIX, batch::PREFIX, "upload-"].iter().any(|prefix| {

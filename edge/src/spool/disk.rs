@@ -12,7 +12,7 @@ use crate::purse::StorageError;
 
 /// The kind of every spool record; a new form gets a new kind.
 const ENTRY: u8 = 1;
-const OPTIONS: Options = Options { segment_bytes: 16 * 1024 * 1024, max_record: 1024 * 1024 };
+const OPTIONS: Options = Options { segment_bytes: 16 * 1024 * 1024, max_record: codec::MAX_MESSAGE };
 /// Entries written in one piece at most.
 const BATCH: usize = 1_000;
 /// Bytes written before the log is asked to forget what was acknowledged.

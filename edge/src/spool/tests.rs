@@ -1,8 +1,8 @@
 use std::sync::Arc;
 
-use base::{Incarnation, NanoUsd, RequestId, WallMs};
+use base::{Amount, BudgetId, Incarnation, NanoUsd, RequestId, WallMs, WindowId};
 use seam::Host;
-use wire::ledger::{Outcome, Receipt, ReceiptKind, Usage};
+use wire::ledger::{Charge, Outcome, Receipt, ReceiptKind, Usage};
 
 use super::{Spool, SpoolLog};
 
@@ -64,6 +64,21 @@ async fn a_log_that_forgot_what_was_acknowledged_reads_back_with_the_same_positi
     assert_eq!(sent(&again, FIRST, 0), (5, vec![5, 6, 7, 9]));
     assert_eq!((again.count(FIRST), again.count(SECOND)), (Some(9), Some(1)));
     assert_eq!(sent(&spool, FIRST, 0), sent(&again, FIRST, 0));
+}
+
+#[tokio::test]
+async fn receipts_with_thousands_of_charges_are_written_and_sent_in_batches_that_fit_a_message() {
+    let dir = tempfile::tempdir().unwrap();
+    let (mut log, mut spool) = SpoolLog::open(&Host::real(), dir.path()).await.unwrap();
+    let (window, amount) = (WindowId(1_800_000_000_000), Amount(1_000_000));
+    let charge = Charge { budget: BudgetId(1).of_user(1 << 63), window, amount, overrun: Amount::ZERO };
+    let wide = Arc::new(Receipt { charges: vec![charge; 5_000], ..receipt(1) });
+    for _call in 0..10 {
+        spool.push(Some(FIRST), Arc::clone(&wide));
+    }
+    write(&mut log, &mut spool).await;
+    let sizes = [0, 4, 8].map(|from| sent(&spool, FIRST, from).1.len());
+    assert_eq!(sizes, [4, 4, 2]);
 }
 
 fn push(spool: &mut Spool, incarnation: Option<Incarnation>, numbers: std::ops::Range<u128>) {

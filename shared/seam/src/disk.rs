@@ -16,7 +16,7 @@ pub enum Open {
     Read,
     /// Must exist; reading and writing.
     Write,
-    /// Must not exist; reading and writing.
+    /// Must not exist; reading and writing. Only its owner has access to the new file.
     Create,
 }
 
@@ -31,7 +31,7 @@ pub trait Disk: fmt::Debug + Send + Sync {
     /// Names in a directory, sorted.
     fn list<'a>(&'a self, dir: &'a Path) -> Boxed<'a, io::Result<Vec<String>>>;
 
-    /// Makes a directory and its parents, and syncs them; one that exists is fine.
+    /// Makes a directory and its parents, for their owner only, and syncs them; one that exists is fine.
     fn create_dir_all<'a>(&'a self, dir: &'a Path) -> Boxed<'a, io::Result<()>>;
 
     /// Renames a file over whatever has the new name.
@@ -52,6 +52,18 @@ pub trait Disk: fmt::Debug + Send + Sync {
     fn native(&self, _path: &Path) -> Option<PathBuf> {
         None
     }
+
+    /// Removes group and world permissions from a file, or from a directory and the files directly in it. Symbolic links
+    /// in the directory are not followed. Best effort: a path that is absent or has another owner stays as it is.
+    fn restrict<'a>(&'a self, _path: &'a Path) -> Boxed<'a, ()> {
+        Box::pin(async {})
+    }
+
+    /// Identifies the running kernel; `None` where it is unknown. While the value stays the same, writes that were
+    /// not synced remain readable, even if the process that made them was killed.
+    fn boot_id(&self) -> Boxed<'_, Option<String>> {
+        Box::pin(async { None })
+    }
 }
 
 /// An exclusive lock that ends when dropped.
@@ -61,6 +73,15 @@ pub trait DiskLock: fmt::Debug + Send + Sync {}
 pub trait File: fmt::Debug + Send + Sync {
     /// Writes all of `bytes` at `offset`. Not durable before [`File::sync_data`].
     fn write_at(&self, offset: u64, bytes: Bytes) -> Boxed<'_, io::Result<()>>;
+
+    /// Writes all of `bytes` at `offset` on the calling thread, into the kernel's page cache. For short writes that
+    /// must survive the process but not a power loss.
+    ///
+    /// # Errors
+    /// The disk's error; `Unsupported` where [`Disk::boot_id`] is always `None`.
+    fn write_now(&self, _offset: u64, _bytes: &[u8]) -> io::Result<()> {
+        Err(io::ErrorKind::Unsupported.into())
+    }
 
     /// Reads up to `len` bytes at `offset`; fewer at the end of the file.
     fn read_at(&self, offset: u64, len: usize) -> Boxed<'_, io::Result<Bytes>>;

@@ -291,6 +291,10 @@ impl Writer {
         for old in numbers.iter().take(surplus) {
             disk.remove(&dir.join(format!("calls-{old}.jsonl"))).await?;
         }
+        // The directory may be shared with other programs: only record files are restricted.
+        for kept in numbers.iter().skip(surplus) {
+            disk.restrict(&dir.join(format!("calls-{kept}.jsonl"))).await;
+        }
         disk.open(&dir.join(format!("calls-{}.jsonl", self.next)), Open::Create).await
     }
 }

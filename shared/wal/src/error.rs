@@ -37,8 +37,8 @@ pub enum WalError {
     /// any more.
     #[error("writing the log failed: {0}")]
     Failed(String),
-    /// A record, or the records of one append together, exceed what a segment can hold.
-    #[error("an append of {len} bytes exceeds the log's limit of {max}")]
+    /// One record is larger than [`crate::Options::max_record`]. Nothing was written.
+    #[error("a record of {len} bytes exceeds the log's limit of {max}")]
     TooLarge {
         /// Bytes asked for.
         len: usize,

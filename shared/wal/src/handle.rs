@@ -32,6 +32,7 @@ pub struct Wal {
     jobs: mpsc::UnboundedSender<Job>,
     shared: Arc<Shared>,
     max_append: usize,
+    max_record: usize,
 }
 
 /// Tells when an append is durable: the number of its last record. Dropping it does not take the append back.
@@ -54,6 +55,7 @@ impl Wal {
     pub async fn open(host: &Host, dir: &Path, options: Options) -> Result<(Self, Vec<Record>), WalError> {
         let disk = Arc::clone(host.disk());
         disk.create_dir_all(dir).await.map_err(WalError::opening(dir))?;
+        disk.restrict(dir).await;
         let lock = disk.lock(&dir.join("lock")).await.map_err(|error| match error.kind() {
             std::io::ErrorKind::WouldBlock => WalError::Locked(dir.to_owned()),
             _other => WalError::opening(dir)(error),
@@ -70,7 +72,7 @@ impl Wal {
         }));
         let room = usize::try_from(writer::room(options.segment_bytes)).unwrap_or(usize::MAX);
         let max_append = room.min(options.max_record.saturating_add(frame::HEADER + frame::ALIGN));
-        Ok((Self { jobs, shared, max_append }, found.records))
+        Ok((Self { jobs, shared, max_append, max_record: options.max_record }, found.records))
     }
 
     /// Appends one record.
@@ -81,7 +83,7 @@ impl Wal {
         self.append_all(vec![(kind, payload)])
     }
 
-    /// Appends records that are written in one piece: without room for all of them, none is written. After a crash
+    /// Appends any number of records that are written in one piece: without room for all of them, none is written. After a crash
     /// before the ticket resolved, any prefix of them may be found.
     ///
     /// # Errors
@@ -106,7 +108,7 @@ impl Wal {
         self.shared.failed.lock().clone()
     }
 
-    /// Largest append in bytes, headers included.
+    /// A batch size in bytes, headers included, up to which an append never needs a segment of its own.
     #[must_use]
     pub const fn max_append(&self) -> usize {
         self.max_append
@@ -130,8 +132,8 @@ impl Wal {
         if let Some((kind, _)) = records.iter().find(|(kind, _)| *kind >= FIRST_RESERVED_KIND) {
             return Err(WalError::ReservedKind(*kind));
         }
-        if len > self.max_append {
-            return Err(WalError::TooLarge { len, max: self.max_append });
+        if let Some((_, payload)) = records.iter().find(|(_, payload)| payload.len() > self.max_record) {
+            return Err(WalError::TooLarge { len: payload.len(), max: self.max_record });
         }
         if let Some(failed) = self.failed() {
             return Err(failed);

@@ -29,9 +29,10 @@ pub const FIRST_RESERVED_KIND: u8 = 0xf0;
 /// How a log is laid out.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Options {
-    /// Size of a segment in bytes; claimed at once. Purging frees whole segments.
+    /// Size of a segment in bytes; claimed at once. Purging frees whole segments. An append that needs more gets a
+    /// larger segment.
     pub segment_bytes: u64,
-    /// Largest payload of one record in bytes; lowered to what a segment can hold.
+    /// Largest payload of one record in bytes. An append may have any number of records.
     pub max_record: usize,
 }
 

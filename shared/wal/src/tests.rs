@@ -49,6 +49,8 @@ enum Step {
     Append(Vec<usize>, bool),
     /// Gives up what is below the acknowledged record at this part (of 8) of the log.
     Purge(usize),
+    /// Replaces the whole log with this many records of 100 bytes.
+    Rewrite(usize),
 }
 
 impl Model {
@@ -86,6 +88,15 @@ impl Model {
                 let first = self.entries.len();
                 let carry = vec![self.entry(8)];
                 let mark = wal.purge_before(self.purging, carry)?.await?;
+                self.ack(first, mark - 1);
+                self.purged = self.purging;
+            }
+            Step::Rewrite(count) => {
+                let last = self.entries.iter().filter_map(|entry| entry.acked).max();
+                self.purging = last.map_or(0, |last| last + 1).max(self.purging);
+                let first = self.entries.len();
+                let image = (0..*count).map(|_| self.entry(92)).collect();
+                let mark = wal.purge_before(self.purging, image)?.await?;
                 self.ack(first, mark - 1);
                 self.purged = self.purging;
             }
@@ -179,6 +190,23 @@ fn a_log_survives_power_loss_after_each_of_its_disk_operations() {
             run(round(&disk, &mut model, &[Step::Append(vec![10], true)], u32::MAX / 2, seed));
             let (_wal, found) = run(open(&disk)).unwrap();
             model.check(&found);
+        }
+    }
+}
+
+#[test]
+fn appends_and_rewrites_larger_than_a_segment_survive_power_loss_at_any_point() {
+    let long = || Step::Append(vec![300; 12], true);
+    let script = [long(), Step::Rewrite(40), long(), Step::Append(vec![10], true), Step::Rewrite(60)];
+    for halt in 0..70 {
+        for seed in 0..4 {
+            let disk = MemDisk::default();
+            let mut model = Model::default();
+            run(round(&disk, &mut model, &script, halt, seed));
+            run(round(&disk, &mut model, &script, u32::MAX / 2, seed));
+            let (_wal, found) = run(open(&disk)).unwrap();
+            model.check(&found);
+            assert_eq!((found.len(), disk.files().len() <= 2), (60, true));
         }
     }
 }

@@ -36,6 +36,12 @@ pub(crate) const fn room(segment: u64) -> u64 {
     segment.saturating_sub(segment::HEADER as u64 + segment / RESERVE)
 }
 
+/// The size of a segment in which appends may use `len` bytes.
+const fn capacity_for(len: u64) -> u64 {
+    let needed = len.saturating_add(segment::HEADER as u64);
+    needed.saturating_add(needed.div_ceil(RESERVE - 1))
+}
+
 /// Bytes that records take on disk.
 pub(crate) fn size(records: &[(u8, Bytes)]) -> usize {
     records.iter().map(|(_, payload)| frame::size(payload.len())).sum()
@@ -127,16 +133,17 @@ impl Writer {
         }
         self.flush().await;
         self.alive()?;
-        self.roll().await.inspect_err(|error| self.note(error))
+        self.roll(len as u64).await.inspect_err(|error| self.note(error))
     }
 
-    /// Starts a new segment; everything in the one before is synced.
-    async fn roll(&mut self) -> Result<(), WalError> {
+    /// Starts a new segment with room for at least `len` bytes; everything in the one before is synced.
+    async fn roll(&mut self, len: u64) -> Result<(), WalError> {
         let (id, prev_end) = match &self.tail.active {
             Some(active) => (active.id + 1, active.end),
             None => (1, 0),
         };
-        let (first_seq, prev_crc, capacity) = (self.tail.next_seq, self.tail.chain, self.segment_bytes);
+        let capacity = self.segment_bytes.max(capacity_for(len));
+        let (first_seq, prev_crc) = (self.tail.next_seq, self.tail.chain);
         let header = segment::Header { id, first_seq, prev_end, prev_crc, capacity };
         let fresh = segment::create(self.disk.as_ref(), &self.dir, header).await?;
         if let Some(full) = self.tail.active.replace(fresh) {

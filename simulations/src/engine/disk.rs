@@ -65,6 +65,8 @@ struct State {
     /// Which generation holds a lock file, and as which of its lock calls.
     locks: BTreeMap<PathBuf, (u64, u64)>,
     next_lock: u64,
+    /// How often the machine lost power; its boot id.
+    boots: u64,
     faults: DiskFaults,
     random: Random,
 }
@@ -78,6 +80,7 @@ impl Disk {
             open: BTreeMap::new(),
             locks: BTreeMap::new(),
             next_lock: 0,
+            boots: 0,
             faults: DiskFaults { sync_takes: Duration::from_millis(1), ..DiskFaults::default() },
             random,
         }))
@@ -99,6 +102,7 @@ impl Disk {
             file.power_off(loss, &mut random);
         }
         state.random = random;
+        state.boots += 1;
         state.forget_unnamed();
     }
 

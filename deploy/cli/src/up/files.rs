@@ -55,7 +55,7 @@ pub(super) fn write(
     let others = ["credentials", "logs"].map(|dir| layout.path(dir));
     for dir in others.into_iter().chain(centrals).chain(edges) {
         let mend = "remove what is in its place, or choose another directory with --data";
-        files::make_dir(&dir).map_err(|failure| failure.mend(mend))?;
+        files::make_private_dir(&dir).map_err(|failure| failure.mend(mend))?;
     }
     credentials(host, layout)?;
     let key = secret(host, layout, "key", "sk-portolan-")?;

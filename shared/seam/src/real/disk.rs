@@ -1,14 +1,22 @@
-//! Files of the operating system. Every call runs on the blocking pool.
+//! Files of the operating system. Every call but [`File::write_now`] runs on the blocking pool.
 
 use std::fs;
 use std::io;
-use std::os::unix::fs::FileExt as _;
+use std::os::unix::fs::{DirBuilderExt as _, FileExt as _, OpenOptionsExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use bytes::Bytes;
 
 use crate::{Boxed, Disk, DiskLock, File, Open};
+
+/// Modes of new files and directories: they hold tenants' content and billing data.
+const FILE_MODE: u32 = 0o600;
+const DIR_MODE: u32 = 0o700;
+/// Permission bits of the group and of everyone else.
+const SHARED_BITS: u32 = 0o077;
+/// Linux generates this identifier at each boot (`random(4)`).
+const BOOT_ID: &str = "/proc/sys/kernel/random/boot_id";
 
 #[derive(Debug)]
 pub(super) struct SystemDisk;
@@ -19,7 +27,7 @@ impl Disk for SystemDisk {
             let file = match how {
                 Open::Read => fs::File::open(path)?,
                 Open::Write => fs::OpenOptions::new().read(true).write(true).open(path)?,
-                Open::Create => fs::OpenOptions::new().read(true).write(true).create_new(true).open(path)?,
+                Open::Create => fs::OpenOptions::new().read(true).write(true).create_new(true).mode(FILE_MODE).open(path)?,
             };
             Ok(Box::new(SystemFile(Arc::new(file))) as Box<dyn File>)
         })
@@ -42,7 +50,7 @@ impl Disk for SystemDisk {
 
     fn create_dir_all<'a>(&'a self, dir: &'a Path) -> Boxed<'a, io::Result<()>> {
         on_path(dir, |dir| {
-            fs::create_dir_all(&dir)?;
+            fs::DirBuilder::new().recursive(true).mode(DIR_MODE).create(&dir)?;
             match dir.parent().filter(|parent| !parent.as_os_str().is_empty()) {
                 Some(parent) => fs::File::open(parent)?.sync_all(),
                 None => Ok(()),
@@ -65,7 +73,7 @@ impl Disk for SystemDisk {
 
     fn lock<'a>(&'a self, path: &'a Path) -> Boxed<'a, io::Result<Box<dyn DiskLock>>> {
         on_path(path, |path| {
-            let file = fs::OpenOptions::new().write(true).create(true).truncate(false).open(path)?;
+            let file = fs::OpenOptions::new().write(true).create(true).truncate(false).mode(FILE_MODE).open(path)?;
             file.try_lock().map_err(io::Error::from)?;
             Ok(Box::new(SystemLock { _file: file }) as Box<dyn DiskLock>)
         })
@@ -74,6 +82,37 @@ impl Disk for SystemDisk {
     fn native(&self, path: &Path) -> Option<PathBuf> {
         Some(path.to_owned())
     }
+
+    fn restrict<'a>(&'a self, path: &'a Path) -> Boxed<'a, ()> {
+        Box::pin(async move { drop(on_path(path, |path| restrict(&path)).await) })
+    }
+
+    fn boot_id(&self) -> Boxed<'_, Option<String>> {
+        Box::pin(async {
+            let id = blocking(|| fs::read_to_string(BOOT_ID)).await.ok()?;
+            Some(id.trim().to_owned()).filter(|id| !id.is_empty())
+        })
+    }
+}
+
+fn restrict(path: &Path) -> io::Result<()> {
+    let make_private = |path: &Path, found: &fs::Metadata| {
+        let mode = found.permissions().mode();
+        if mode & SHARED_BITS != 0 {
+            // Fails where another user owns the path, as on a volume that is shared through its group.
+            drop(fs::set_permissions(path, fs::Permissions::from_mode(mode & !SHARED_BITS)));
+        }
+    };
+    let found = fs::metadata(path)?;
+    make_private(path, &found);
+    if found.is_dir() {
+        for entry in fs::read_dir(path)?.flatten() {
+            if let Some(file) = entry.metadata().ok().filter(fs::Metadata::is_file) {
+                make_private(&entry.path(), &file);
+            }
+        }
+    }
+    Ok(())
 }
 
 #[derive(Debug)]
@@ -90,6 +129,10 @@ impl File for SystemFile {
     fn write_at(&self, offset: u64, bytes: Bytes) -> Boxed<'_, io::Result<()>> {
         let file = Arc::clone(&self.0);
         blocking(move || file.write_all_at(&bytes, offset))
+    }
+
+    fn write_now(&self, offset: u64, bytes: &[u8]) -> io::Result<()> {
+        self.0.write_all_at(bytes, offset)
     }
 
     fn read_at(&self, offset: u64, len: usize) -> Boxed<'_, io::Result<Bytes>> {
@@ -186,6 +229,26 @@ mod tests {
         file.allocate(5_000).await.unwrap();
         assert_eq!(file.size().await.unwrap(), 10_000);
         assert_eq!(file.read_at(9_998, 8).await.unwrap(), [0u8, 0].as_slice());
+    }
+
+    #[tokio::test]
+    async fn new_files_are_private_and_older_ones_are_made_so() {
+        let root = tempfile::tempdir().unwrap();
+        let mode = |path: &Path| fs::metadata(path).unwrap().permissions().mode() & 0o777;
+        let (dir, outside) = (root.path().join("data"), root.path().join("outside"));
+        let (file, lock) = (dir.join("file"), dir.join("lock"));
+        SystemDisk.create_dir_all(&dir).await.unwrap();
+        SystemDisk.open(&file, Open::Create).await.unwrap();
+        SystemDisk.lock(&lock).await.unwrap();
+        assert_eq!([mode(&dir), mode(&file), mode(&lock)], [0o700, 0o600, 0o600]);
+
+        fs::write(&outside, "").unwrap();
+        std::os::unix::fs::symlink(&outside, dir.join("link")).unwrap();
+        for (path, mode) in [(&dir, 0o755), (&file, 0o644), (&outside, 0o644)] {
+            fs::set_permissions(path, fs::Permissions::from_mode(mode)).unwrap();
+        }
+        SystemDisk.restrict(&dir).await;
+        assert_eq!([mode(&dir), mode(&file), mode(&outside)], [0o700, 0o600, 0o644]);
     }
 
     #[tokio::test]

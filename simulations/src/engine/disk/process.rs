@@ -125,6 +125,10 @@ impl seam::Disk for ProcessDisk {
                 as Box<dyn DiskLock>)
         })
     }
+
+    fn boot_id(&self) -> Boxed<'_, Option<String>> {
+        Box::pin(async { self.at_once(|state| Ok(format!("boot-{}", state.boots))).await.ok() })
+    }
 }
 
 impl fmt::Debug for ProcessDisk {
@@ -177,6 +181,15 @@ impl File for ProcessFile {
             let delay = self.disk.disk.write_delay();
             self.disk.after(delay, |state| state.write(self.id, offset, &bytes)).await
         })
+    }
+
+    fn write_now(&self, offset: u64, bytes: &[u8]) -> io::Result<()> {
+        self.check_writes()?;
+        // Destructors of a killed process still run here; on a real machine they would not.
+        if !self.disk.machine.is_current(self.disk.generation) {
+            return Ok(());
+        }
+        self.disk.disk.0.lock().write(self.id, offset, bytes)
     }
 
     fn read_at(&self, offset: u64, len: usize) -> Boxed<'_, io::Result<Bytes>> {
