@@ -86,6 +86,8 @@ fn routes(door: Arc<Door>) -> Router {
         .route("/v1/budgets", get(reads::budgets))
         .route("/v1/budgets/{name}/corrections", post(credit::correct))
         .route("/v1/edges/{name}/lost", post(credit::lost))
+        .route("/v1/crashes", get(credit::crashes))
+        .route("/v1/edges/{name}/crashes/{life}/refund", post(credit::refund_crash))
         .route("/v1/decisions", get(credit::decisions))
         .route("/v1/refusals/{request}", get(explained::refusal))
         .route("/v1/usage", get(usage::totals))

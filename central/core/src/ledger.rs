@@ -15,6 +15,7 @@
 //! an entry chooses windows only, and the ledger's time never goes back.
 
 mod account;
+mod crashes;
 mod decisions;
 mod edges;
 mod leases;
@@ -32,6 +33,7 @@ use wire::ledger::{Charge, FinalReport, Receipt, ReceiptBatch};
 
 use crate::LogMs;
 use account::{Account, Holding};
+pub use crashes::{Crash, EdgeLife};
 pub use decisions::{Decided, DecidedRow, Decision, Undecided, Verdict};
 use edges::Edge;
 pub use leases::{LeaseRow, Listing};
@@ -59,6 +61,8 @@ pub struct Ledger {
     edges: BTreeMap<Name, Edge>,
     /// What operators decided, the latest last.
     decided: VecDeque<Decided>,
+    /// Crashes that were charged, the latest last.
+    crashes: base::Since<2, VecDeque<Crash>>,
 }
 
 /// One budget.

@@ -6,7 +6,8 @@ mod regions;
 mod usage;
 
 pub use credit::{
-    Action, BudgetAccount, BudgetHolder, Budgets, Correction, Decided, DecidedRow, Decisions, Lost,
+    Action, BudgetAccount, BudgetHolder, Budgets, Correction, CrashRefund, CrashRow, Crashes, Decided,
+    DecidedRow, Decisions, Lost,
 };
 pub use refusal::{Refusal, RefusalBudget, RefusalSaid};
 pub use regions::{

@@ -1,11 +1,11 @@
-//! What operators decide about credit: lost edges and corrections.
+//! What operators decide about credit: lost edges, corrections and refunds of crashes.
 //!
 //! A decision is proposed under its number until an answer comes; under one number it is made once, whoever asks again.
 
 use axum::extract::State;
 use axum::{Extension, Json};
-use base::{Amount, Incarnation, Name, UserHash};
-use central_core::ledger::{self, Decision, Ledger, Verdict};
+use base::{Amount, Incarnation, Name, Only, UserHash};
+use central_core::ledger::{self, Decision, EdgeLife, Ledger, Verdict};
 use central_core::{Command, Reply};
 
 use super::refused::Refused;
@@ -18,6 +18,9 @@ const TRIES: usize = 4;
 
 /// The longest number and the longest reason, in bytes.
 const LONGEST: (usize, usize) = (64, 1_024);
+
+/// Accounts that one audit line names; the decision keeps them all.
+const AUDITED_ROWS: usize = 100;
 
 pub(super) async fn lost(
     State(door): Shared,
@@ -59,6 +62,34 @@ pub(super) async fn correct(
     done.map(Json)
 }
 
+pub(super) async fn crashes(State(door): Shared) -> Answer<api::Crashes> {
+    door.consensus.read_index().await?;
+    let row = |crash: &ledger::Crash| api::CrashRow {
+        edge: crash.of.edge.clone(),
+        life: crash.of.life,
+        at: crash.at,
+        receipts: crash.receipts,
+        cost: crash.cost,
+        accounts: crash.accounts() as u64,
+        refunded: crash.refunded,
+    };
+    let crashes = door.consensus.read(|state| state.ledger().crashes().rev().map(row).collect());
+    Ok(Json(api::Crashes { crashes }))
+}
+
+pub(super) async fn refund_crash(
+    State(door): Shared,
+    Extension(by): By,
+    Named((edge, life)): Named<(Name, u32)>,
+    Whole(body): Whole,
+) -> Answer<api::Decided> {
+    let api::CrashRefund { reason, id } = parsed(&body)?;
+    let of = EdgeLife { edge: edge.clone(), life: Incarnation(life) };
+    let done = door.refund_crash(&by, of, (id, reason.clone())).await;
+    audit(&by, &format!("refund crash of life {life}"), (&edge, &reason), &done);
+    done.map(Json)
+}
+
 pub(super) async fn decisions(State(door): Shared) -> Answer<api::Decisions> {
     door.consensus.read_index().await?;
     let decisions = door.consensus.read(|state| {
@@ -79,8 +110,12 @@ fn audit(by: &Operator, action: &str, (what, why): (&Name, &str), done: &Result<
     let why: String = why.chars().take(LONGEST.1).collect();
     match done {
         Ok(done) => {
-            let rows: Vec<String> =
-                done.rows.iter().map(|row| format!("{}: {}", account(row), row.amount.0)).collect();
+            let shown = done.rows.iter().take(AUDITED_ROWS);
+            let mut rows: Vec<String> =
+                shown.map(|row| format!("{}: {}", account(row), row.amount.0)).collect();
+            if done.rows.len() > AUDITED_ROWS {
+                rows.push(format!("and {} more", done.rows.len() - AUDITED_ROWS));
+            }
             tracing::info!(target: "audit", by, action, %what, why, id = done.id, rows = rows.join(", "), "done");
         }
         Err(refused) => {
@@ -114,6 +149,23 @@ impl Door {
             }
         }
         self.decide(by, Verdict::Lost { edge, life, refund }, told).await
+    }
+
+    async fn refund_crash(
+        &self,
+        by: &Operator,
+        of: EdgeLife,
+        told: (Option<String>, String),
+    ) -> Result<api::Decided, Refused> {
+        self.consensus.read_index().await?;
+        if !self.consensus.read(|state| state.ledger().crashes().any(|crash| crash.of == of)) {
+            return Err(Refused::not_found(format!(
+                "no crash of {} in life {} is kept: `portolan ledger crashes` lists them. One from before \
+                 `portolan level` reached 2 is refunded with `portolan budgets correct`",
+                of.edge, of.life.0
+            )));
+        }
+        self.decide(by, Verdict::RefundCrash(Only(of)), told).await
     }
 
     async fn decide(
@@ -166,6 +218,7 @@ fn shown(ledger: &Ledger, decided: &ledger::Decided) -> api::Decided {
     let (action, edge) = match &decision.what {
         Verdict::Lost { edge, refund: false, .. } => (api::Action::WriteOff, Some(edge.clone())),
         Verdict::Lost { edge, refund: true, .. } => (api::Action::Refund, Some(edge.clone())),
+        Verdict::RefundCrash(Only(of)) => (api::Action::RefundCrash, Some(of.edge.clone())),
         Verdict::Correct { credit: false, .. } | Verdict::CorrectUser { credit: false, .. } => {
             (api::Action::Charge, None)
         }

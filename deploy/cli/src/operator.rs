@@ -69,6 +69,12 @@ pub(crate) fn ledger(command: &Ledger) -> Outcome {
         Ledger::Check(report) => {
             with(&report.reach, |admin| async move { ledger::check(&admin, report.json).await })
         }
+        Ledger::Crashes(report) => {
+            with(&report.reach, |admin| async move { decisions::crashes(&admin, report.json).await })
+        }
+        Ledger::Refund(asked) => {
+            with(&asked.reach, |admin| async move { decisions::refund(&admin, asked).await })
+        }
         Ledger::Decisions(report) => {
             with(&report.reach, |admin| async move { decisions::list(&admin, report.json).await })
         }

@@ -10,12 +10,12 @@
 
 use std::collections::BTreeMap;
 
-use base::{Amount, BudgetId, Incarnation, Name, UserHash, WallMs, WindowId};
+use base::{Amount, BudgetId, Incarnation, Name, Only, UserHash, WallMs, WindowId};
 use serde::{Deserialize, Serialize};
 use wire::catalog::{Budget, Window};
 
 use super::account::{Account, Holding};
-use super::{Book, Ledger};
+use super::{Book, EdgeLife, Ledger};
 
 /// Decisions that are remembered, the latest ones.
 const KEPT: usize = 10_000;
@@ -69,6 +69,8 @@ pub enum Verdict {
         /// Less was spent.
         credit: bool,
     },
+    /// Every account gets back what the crash of this incarnation charged it.
+    RefundCrash(Only<2, EdgeLife>),
 }
 
 /// A decision, and what came of it.
@@ -157,6 +159,7 @@ impl Ledger {
             Verdict::CorrectUser { budget, user, window, amount, credit } => {
                 vec![self.correct((budget, Some(*user)), *window, (*amount, *credit))?]
             }
+            Verdict::RefundCrash(Only(of)) => self.refund_crash(at, of)?,
         };
         let decided = Decided { at: self.now.max(at), decision: decision.clone(), rows };
         self.decided.push_back(decided.clone());
@@ -225,7 +228,7 @@ impl Ledger {
 }
 
 impl Book {
-    fn correct(
+    pub(super) fn correct(
         &mut self,
         now: WallMs,
         user: u64,

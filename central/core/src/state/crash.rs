@@ -1,32 +1,64 @@
-//! Receipts for crash charges, one for each account that is charged, so that the usage store explains all that calls and
-//! crashes took from a budget.
+//! Crash receipts. An edge writes one for each request in flight when its process died. Where it cannot tell which were,
+//! as after a power loss, central writes one for each account that is charged up to its ceiling.
 //!
-//! Budgets of one call overlap, and so do their crash charges: a receipt has its amount in `charges` and no `cost`, which
-//! would be summed.
+//! From level 2 on, crashes are kept for refunds and central's receipts have a `cost`.
+
+mod costs;
 
 use std::sync::Arc;
 
-use base::{Name, RegionName, RequestId, UserHash};
+use base::{Incarnation, Name, RegionName, RequestId, UserHash};
 use wire::catalog::Scope;
 use wire::ledger::{Charge, Receipt, ReceiptKind};
 
 use super::{Moment, State};
 use crate::Effect;
-use crate::ledger::Closed;
+use crate::ledger::{Closed, EdgeLife};
 
 impl State {
     /// An incarnation is closed for ever. Its crash receipts share one request identifier, made of the entry's time and index.
-    pub(super) fn ended(&self, now: Moment, edge: &Name, closed: Closed, effects: &mut Vec<Effect>) {
+    pub(super) fn ended(&mut self, now: Moment, edge: &Name, closed: Closed, effects: &mut Vec<Effect>) {
         let Closed { incarnation, crash } = closed;
         if !crash.is_empty() {
             let region =
                 self.registry.edges.get(edge).map_or_else(RegionName::mesh, |node| node.region.clone());
             let request = RequestId::new(now.at, u128::from(now.stamp.revision.0) << 64);
             let blank = Receipt::blank(ReceiptKind::Crash, request, now.at, region);
-            let receipts = crash.iter().map(|charge| (edge.clone(), self.attributed(blank.clone(), *charge)));
+            let mut receipts: Vec<_> =
+                crash.iter().map(|charge| self.attributed(blank.clone(), *charge)).collect();
+            if self.level() >= 2 {
+                costs::assign(&mut receipts, |account| self.ledger.budget(account));
+                let of = EdgeLife { edge: edge.clone(), life: incarnation };
+                for receipt in &receipts {
+                    self.usage.add(receipt);
+                    self.ledger.note_crash(now.at, &of, receipt);
+                }
+                self.ledger.trim_crashes();
+            }
+            let receipts = receipts.into_iter().map(|receipt| (edge.clone(), receipt));
             effects.push(Effect::Receipts(Arc::new(receipts.collect())));
         }
         effects.push(Effect::Closed { edge: edge.clone(), incarnation, crash });
+    }
+
+    /// Books the crash receipts among those of an edge that were just applied.
+    pub(super) fn note_crash_receipts(
+        &mut self,
+        now: Moment,
+        edge: &Name,
+        life: Incarnation,
+        fresh: &[Receipt],
+    ) {
+        let mut crashed = fresh.iter().filter(|receipt| receipt.kind == ReceiptKind::Crash).peekable();
+        if self.level() < 2 || crashed.peek().is_none() {
+            return;
+        }
+        let of = EdgeLife { edge: edge.clone(), life };
+        for receipt in crashed {
+            self.ledger.book_as_crash(receipt);
+            self.ledger.note_crash(now.at, &of, receipt);
+        }
+        self.ledger.trim_crashes();
     }
 
     /// Fills in as much as the charged budget's scope tells.

@@ -55,6 +55,7 @@ impl State {
     ) -> Reply {
         let taken = self.ledger.receipts(edge, batch);
         taken.fresh.iter().for_each(|receipt| self.usage.add(receipt));
+        self.note_crash_receipts(now, edge, batch.incarnation, taken.fresh);
         if !taken.fresh.is_empty() {
             let fresh = taken.fresh.iter().map(|receipt| (edge.clone(), receipt.clone()));
             effects.push(Effect::Receipts(Arc::new(fresh.collect())));

@@ -1,6 +1,6 @@
 //! Budgets and decisions about credit in the admin API.
 
-use base::{Amount, Incarnation, Name, Unit, WallMs, WindowId};
+use base::{Amount, Incarnation, Name, NanoUsd, Unit, WallMs, WindowId};
 use serde::{Deserialize, Serialize};
 use wire::catalog::Window;
 
@@ -104,6 +104,43 @@ pub struct Correction {
     pub id: Option<String>,
 }
 
+/// Answer to `GET /v1/crashes`, newest first.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Crashes {
+    /// The last 1,000 that left a receipt.
+    pub crashes: Vec<CrashRow>,
+}
+
+/// The crash receipts of one incarnation of an edge, summed.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct CrashRow {
+    /// The edge.
+    pub edge: Name,
+    /// The incarnation.
+    pub life: Incarnation,
+    /// When it was charged.
+    pub at: WallMs,
+    /// The number of crash receipts.
+    pub receipts: u64,
+    /// The sum of their `cost`.
+    pub cost: NanoUsd,
+    /// The number of accounts with a charge that was not refunded.
+    pub accounts: u64,
+    /// When it was refunded.
+    pub refunded: Option<WallMs>,
+}
+
+/// `POST /v1/edges/NAME/crashes/LIFE/refund`: credit every account with what that crash charged it.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct CrashRefund {
+    /// Why, in the operator's words; kept with the decision.
+    pub reason: String,
+    /// Names the decision, so that a retry returns the first result.
+    #[serde(default)]
+    pub id: Option<String>,
+}
+
 /// Answer to `GET /v1/decisions`, newest first.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Decisions {
@@ -124,7 +161,7 @@ pub struct Decided {
     pub reason: String,
     /// What was done.
     pub action: Action,
-    /// Which edge was lost.
+    /// Which edge was lost, or crashed.
     pub edge: Option<Name>,
     /// What changed, by budget, window and life.
     pub rows: Vec<DecidedRow>,
@@ -142,6 +179,8 @@ pub enum Action {
     Charge,
     /// Less was spent.
     Credit,
+    /// The charges of one crash were credited.
+    RefundCrash,
 }
 
 /// What a decision changed of one budget and window, the accounts of all its users together.

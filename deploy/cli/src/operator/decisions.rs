@@ -1,10 +1,11 @@
-//! `portolan leases lost` and `portolan ledger decisions`: what operators decide about credit.
+//! `portolan leases lost` and `portolan ledger crashes`, `refund` and `decisions`: what operators decide about credit.
 
-use base::{Incarnation, Name};
-use central::admin::api::{Action, Decided, DecidedRow, Decisions, Lost};
+use base::{Incarnation, Name, Unit};
+use central::admin::api::{Action, CrashRefund, Crashes, Decided, DecidedRow, Decisions, Lost};
 
 use super::status::{amount, utc, window};
 use crate::admin::Admin;
+use crate::args::RefundCrash;
 use crate::failure::Outcome;
 use crate::out;
 
@@ -16,6 +17,37 @@ pub(super) async fn lost(admin: &Admin, edge: &Name, asked: &Lost) -> Outcome {
 
 pub(super) fn asked(reason: &str, refund: bool, life: Option<u32>, id: Option<String>) -> Lost {
     Lost { reason: reason.to_owned(), refund, life: life.map(Incarnation), id }
+}
+
+pub(super) async fn crashes(admin: &Admin, as_json: bool) -> Outcome {
+    let listed: Crashes = admin.get("/v1/crashes").await?;
+    if as_json {
+        return super::json(&listed);
+    }
+    let mut table = out::Table::new(&["when", "edge", "life", "receipts", "cost", "refunded"]);
+    for crash in &listed.crashes {
+        table.row(vec![
+            utc(crash.at.as_millis()),
+            crash.edge.to_string(),
+            crash.life.0.to_string(),
+            crash.receipts.to_string(),
+            amount(Unit::NanoUsd, crash.cost.0.into()),
+            crash.refunded.map(|at| utc(at.as_millis())).unwrap_or_default(),
+        ]);
+    }
+    if table.is_empty() {
+        out::line("no crash was charged");
+    } else {
+        out::raw(&table.text(0));
+    }
+    Ok(())
+}
+
+pub(super) async fn refund(admin: &Admin, asked: &RefundCrash) -> Outcome {
+    let refund = CrashRefund { reason: asked.reason.clone(), id: asked.id.clone() };
+    let path = format!("/v1/edges/{}/crashes/{}/refund", asked.edge, asked.life);
+    told(&admin.post(&path, &refund).await?);
+    Ok(())
 }
 
 pub(super) async fn list(admin: &Admin, as_json: bool) -> Outcome {
@@ -60,6 +92,7 @@ fn what(decided: &Decided) -> String {
     match decided.action {
         Action::WriteOff => format!("{edge} is lost: written off"),
         Action::Refund => format!("{edge} is lost: refunded"),
+        Action::RefundCrash => format!("crash of {edge}: refunded"),
         Action::Charge => "charged".to_owned(),
         Action::Credit => "credited".to_owned(),
     }

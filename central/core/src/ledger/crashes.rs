@@ -1,0 +1,120 @@
+//! What each crash of an edge was charged, kept so that one decision can refund it to all its accounts.
+
+use std::collections::{BTreeMap, VecDeque};
+
+use base::{Amount, BudgetId, Incarnation, Name, NanoUsd, WallMs, WindowId};
+use serde::{Deserialize, Serialize};
+use wire::ledger::Receipt;
+
+use super::{DecidedRow, Ledger, Undecided};
+
+/// The latest crashes are kept: at most this many, with at most this many unrefunded accounts together. The very latest
+/// is kept whatever its size.
+const KEPT: usize = 1_000;
+const KEPT_ACCOUNTS: usize = 300_000;
+
+/// One incarnation of an edge.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct EdgeLife {
+    /// The edge.
+    pub edge: Name,
+    /// Its incarnation.
+    pub life: Incarnation,
+}
+
+/// The crash receipts of one incarnation, summed.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Crash {
+    /// The incarnation that crashed.
+    pub of: EdgeLife,
+    /// When its first crash receipt was applied.
+    pub at: WallMs,
+    /// The number of crash receipts.
+    pub receipts: u64,
+    /// The sum of their `cost`.
+    pub cost: NanoUsd,
+    /// When it was last refunded.
+    pub refunded: Option<WallMs>,
+    /// Charges that were not refunded, each in its budget's unit.
+    charges: BTreeMap<(BudgetId, WindowId), Amount>,
+}
+
+impl Crash {
+    /// The number of accounts with a charge that was not refunded.
+    #[must_use]
+    pub fn accounts(&self) -> usize {
+        self.charges.len()
+    }
+}
+
+impl Ledger {
+    /// The crashes that are kept, the latest last.
+    pub fn crashes(&self) -> impl DoubleEndedIterator<Item = &Crash> {
+        self.crashes.0.iter()
+    }
+
+    /// Adds a crash receipt whose charges are already booked to its incarnation's crash.
+    pub(crate) fn note_crash(&mut self, at: WallMs, of: &EdgeLife, receipt: &Receipt) {
+        let crashes = &mut self.crashes.0;
+        if !crashes.iter().rev().any(|crash| crash.of == *of) {
+            let (of, charges) = (of.clone(), BTreeMap::new());
+            crashes.push_back(Crash { of, at, receipts: 0, cost: NanoUsd(0), refunded: None, charges });
+        }
+        let Some(crash) = crashes.iter_mut().rev().find(|crash| crash.of == *of) else { return };
+        crash.receipts = crash.receipts.saturating_add(1);
+        crash.cost = crash.cost.saturating_add(receipt.cost);
+        for charge in &receipt.charges {
+            let sum = crash.charges.entry((charge.budget, charge.window)).or_default();
+            *sum = sum.saturating_add(charge.amount).saturating_add(charge.overrun);
+        }
+    }
+
+    /// Forgets the oldest crashes beyond the limits.
+    pub(crate) fn trim_crashes(&mut self) {
+        let crashes: &mut VecDeque<Crash> = &mut self.crashes.0;
+        let mut accounts: usize = crashes.iter().map(Crash::accounts).sum();
+        while crashes.len() > KEPT || (accounts > KEPT_ACCOUNTS && crashes.len() > 1) {
+            accounts -= crashes.pop_front().map_or(0, |oldest| oldest.accounts());
+        }
+    }
+
+    /// Moves the charges of a crash receipt that an edge sent from its accounts' receipts to their crash charges.
+    pub(crate) fn book_as_crash(&mut self, receipt: &Receipt) {
+        for charge in &receipt.charges {
+            if let Some(account) = self.account(charge.budget, charge.window) {
+                let moved = account.totals.receipts.min(charge.amount.0.into());
+                account.totals.receipts -= moved;
+                account.totals.crash += moved;
+            }
+        }
+    }
+
+    /// Credits each account with what a crash charged it, at most what it has spent. A rolling budget, and a window that
+    /// is no longer kept, get nothing. A second refund finds no charge left.
+    pub(super) fn refund_crash(&mut self, at: WallMs, of: &EdgeLife) -> Result<Vec<DecidedRow>, Undecided> {
+        let crash = self.crashes.0.iter_mut().find(|crash| crash.of == *of);
+        let crash = crash.ok_or_else(|| Undecided::NoLife(of.edge.clone(), of.life))?;
+        let (charges, charged_at, now) = (std::mem::take(&mut crash.charges), crash.at, self.now);
+        if !charges.is_empty() {
+            crash.refunded = Some(at);
+        }
+        let mut credited: BTreeMap<(BudgetId, WindowId), Amount> = BTreeMap::new();
+        for ((account, window), charged) in charges {
+            let Some(book) = self.book_of(account) else { continue };
+            // A charge without credit went to the window that was open when its receipt arrived.
+            let window = if window == WindowId::OPEN { book.budget.window_at(charged_at) } else { window };
+            let Some(spent) = book.accounts.get(&(account.user(), window)).map(super::Account::spent) else {
+                continue;
+            };
+            let amount = charged.min(spent);
+            if amount > Amount::ZERO
+                && book.correct(now, account.user(), Some(window), (amount, true)).is_ok()
+            {
+                let sum = credited.entry((account.budget(), window)).or_default();
+                *sum = sum.saturating_add(amount);
+            }
+        }
+        let row = |((budget, window), amount)| DecidedRow { budget, window, life: Some(of.life), amount };
+        Ok(credited.into_iter().map(row).collect())
+    }
+}

@@ -1,0 +1,59 @@
+//! The `cost` of crash receipts that are each for one account.
+//!
+//! One request is held under several budgets, so their crash charges overlap and cannot be summed. Receipts are taken
+//! from the narrowest scope to the widest. Each gets as `cost` the part of its budget's charges that exceeds the costs
+//! already given within its scope. The sum over a key, an application, a tenant or the mesh is then at least the largest
+//! charge to any one of its budgets, and counts no dollar twice.
+
+use std::collections::BTreeMap;
+
+use base::{BudgetId, Name, NanoUsd, TenantName, Unit};
+use wire::catalog::{Budget, Scope};
+use wire::ledger::Receipt;
+
+/// The smallest part of the hierarchy that contains all requests of a budget, narrowest first.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Within {
+    Key(Name),
+    App(TenantName, Name),
+    Tenant(TenantName),
+    Mesh,
+}
+
+/// Sets the `cost` of receipts that have one charge each. Those of budgets that do not count money keep theirs.
+pub(super) fn assign<'a>(receipts: &mut [Receipt], budget: impl Fn(BudgetId) -> Option<&'a Budget>) {
+    let placed = receipts.iter_mut().filter_map(|receipt| {
+        let charge = *receipt.charges.first()?;
+        let budget = budget(charge.budget).filter(|budget| budget.unit == Unit::NanoUsd)?;
+        // A budget of the whole scope comes after those of its parts, whose receipts say more about who pays.
+        let is_whole = matches!(budget.scope, Scope::Key(_) | Scope::App(..) | Scope::Tenant(_));
+        Some(((within(&budget.scope), is_whole), charge, receipt))
+    });
+    let mut placed: Vec<_> = placed.collect();
+    placed.sort_by(|(one, ..), (other, ..)| one.cmp(other));
+    let mut charged: BTreeMap<BudgetId, u64> = BTreeMap::new();
+    let mut given: BTreeMap<Within, u64> = BTreeMap::new();
+    for ((within, _is_whole), charge, receipt) in placed {
+        let sum = charged.entry(charge.budget.budget()).or_default();
+        *sum = sum.saturating_add(charge.amount.0).saturating_add(charge.overrun.0);
+        receipt.cost = NanoUsd(sum.saturating_sub(given.get(&within).copied().unwrap_or(0)));
+        let Receipt { tenant, app, key, .. } = receipt.clone();
+        for part in [Within::Key(key), Within::App(tenant.clone(), app), Within::Tenant(tenant), Within::Mesh]
+        {
+            let given = given.entry(part).or_default();
+            *given = given.saturating_add(receipt.cost.0);
+        }
+    }
+}
+
+fn within(scope: &Scope) -> Within {
+    match scope.clone() {
+        Scope::Key(key) => Within::Key(key),
+        Scope::App(tenant, app) | Scope::EachUser(tenant, Some(app)) => Within::App(tenant, app),
+        Scope::Tenant(tenant)
+        | Scope::Scenario(tenant, _)
+        | Scope::Model(Some(tenant), _)
+        | Scope::EachUser(tenant, None) => Within::Tenant(tenant),
+        Scope::Model(None, _) | Scope::Provider(_) | Scope::Overhead(_) => Within::Mesh,
+    }
+}
