@@ -24,6 +24,7 @@ use wire::refusal::{Said, Stood};
 
 use crate::journal::Journal;
 use crate::payers::Payer;
+use crate::spool::intents::Intents;
 use crate::spool::{Spool, SpoolLog};
 pub use hold::Hold;
 use hold::Waiting;
@@ -40,6 +41,7 @@ struct Shared {
     host: Host,
     state: Lock<State>,
     fast: Arc<FastPath>,
+    intents: Intents,
     /// Calls that wait, and holds not yet settled.
     open: AtomicU32,
     /// The spool keeps as many receipts as it may, as of the last change.
@@ -150,12 +152,15 @@ impl Purse {
     /// [`StorageError`] when either cannot be opened, among other things because another process has them open.
     pub async fn open(host: &Host, data: &Path) -> Result<(Self, Keeper), StorageError> {
         let (journal, recovered) = Journal::open(host, &data.join("journal")).await?;
-        let (log, spool) = SpoolLog::open(host, &data.join("spool")).await?;
+        let (log, mut spool) = SpoolLog::open(host, &data.join("spool")).await?;
         let wallet = Wallet::new(recovered);
+        host.disk().restrict(data).await;
+        let intents = Intents::open(host, &data.join("intents"), &mut spool, wallet.last()).await;
         let purse = Self {
             shared: Arc::new(Shared {
                 host: host.clone(),
                 fast: wallet.fast_path(),
+                intents,
                 open: AtomicU32::new(0),
                 backlogged: AtomicBool::new(spool.is_full()),
                 state: Lock::new(State { wallet, spool, waiting: BTreeMap::new() }),
@@ -206,6 +211,11 @@ impl Purse {
             Some(stood(payer, *needed, state.wallet.stands(*account)?, now))
         });
         stood.collect()
+    }
+
+    /// The log of requests in flight.
+    pub(crate) fn intents(&self) -> &Intents {
+        &self.shared.intents
     }
 
     /// Whether a session with central stands.

@@ -6,6 +6,7 @@
 //! gave the edge any incarnation wait under incarnation 0 and are taken over by the first one.
 
 mod disk;
+pub(crate) mod intents;
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -15,6 +16,7 @@ use serde::{Deserialize, Serialize};
 use wire::ledger::{Receipt, ReceiptBatch};
 
 pub(crate) use disk::SpoolLog;
+use intents::Intents;
 
 /// Holds receipts until an incarnation takes them over. Central never gives it.
 const UNASSIGNED: Incarnation = Incarnation(0);
@@ -68,6 +70,8 @@ pub(crate) struct Spool {
     /// For batches of entries in the log: the first entry's number, and a log number not above its record's.
     floors: VecDeque<(u64, u64)>,
     kept: usize,
+    /// Records each entry before it is synced.
+    intents: Intents,
 }
 
 /// One incarnation's receipts.
@@ -88,6 +92,21 @@ struct Item {
 }
 
 impl Spool {
+    /// Records every further entry in `intents` too.
+    pub(crate) fn mirror_to(&mut self, intents: Intents) {
+        self.intents = intents;
+    }
+
+    /// The position of an incarnation's next receipt.
+    pub(crate) fn next(&self, incarnation: Incarnation) -> u64 {
+        self.tracks.get(&incarnation).map_or(0, |track| track.next)
+    }
+
+    /// [`Spool::next`] of every incarnation that is not closed.
+    pub(crate) fn counts(&self) -> impl Iterator<Item = (Incarnation, u64)> {
+        self.tracks.iter().map(|(incarnation, track)| (*incarnation, track.next))
+    }
+
     /// Takes a receipt; `None`: no incarnation yet.
     pub(crate) fn push(&mut self, incarnation: Option<Incarnation>, receipt: Arc<Receipt>) {
         let incarnation = incarnation.unwrap_or(UNASSIGNED);
@@ -98,6 +117,7 @@ impl Spool {
 
     /// This incarnation is the first; receipts that waited for one are its.
     pub(crate) fn assign(&mut self, incarnation: Incarnation) {
+        self.intents.began(incarnation);
         let track = self.tracks.entry(incarnation).or_default();
         let base = track.next;
         if self.tracks.get(&UNASSIGNED).is_some_and(|waiting| !waiting.items.is_empty()) {
@@ -114,7 +134,7 @@ impl Spool {
 
     /// The incarnation is closed for ever.
     pub(crate) fn closed(&mut self, incarnation: Incarnation) {
-        if self.tracks.contains_key(&incarnation) {
+        if self.tracks.contains_key(&incarnation) || self.intents.is_recovered(incarnation) {
             self.add(Entry::Closed { incarnation });
         }
     }
@@ -202,6 +222,15 @@ impl Spool {
     /// Makes an entry: its effect now, its record when the log takes it.
     fn add(&mut self, entry: Entry) {
         self.apply(&entry, self.made);
+        match &entry {
+            Entry::Receipt { incarnation, .. }
+            | Entry::Assigned { incarnation, .. }
+            | Entry::Closed { incarnation } => {
+                self.intents.spooled((self.made, &entry), self.next(*incarnation), self.durable);
+            }
+            // Central repeats an acknowledgement that a crash lost.
+            Entry::Acked { .. } => {}
+        }
         self.made = self.made.saturating_add(1);
         self.pending.push(entry);
     }

@@ -64,6 +64,12 @@ impl Hold {
         self.renew(asks).await
     }
 
+    /// The credit that it holds; `None` once it is settled.
+    #[expect(dead_code, reason = "attempts are not recorded yet")]
+    pub(crate) const fn held(&self) -> Option<&Held> {
+        self.held.as_ref()
+    }
+
     /// Whether the call had to wait for credit.
     #[must_use]
     pub const fn waited(&self) -> bool {

@@ -45,6 +45,7 @@ impl Keeper {
         if let Err(error) = &result {
             tracing::error!(%error, "the edge's storage failed; it cannot account for calls any more");
         }
+        purse.intents().close();
         journal.close().await;
         log.close().await;
         result
@@ -57,6 +58,7 @@ async fn tick(purse: &Purse) {
     loop {
         host.sleep_until(next).await;
         let now = host.now();
+        purse.intents().tick(now);
         purse.change(|state| state.wallet.tick(now));
         purse.shared.link.notify_one();
         next = next.max(now) + TICK;

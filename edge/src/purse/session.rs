@@ -60,7 +60,10 @@ impl Purse {
         let state = self.shared.state.lock();
         let with_count = |last_word: FinalReport| {
             let receipts = state.spool.count(last_word.incarnation)?;
-            Some(FinalReport { receipts, ..last_word })
+            // Central charges what the rows claim beyond the receipts. A recovered incarnation's rows are its ceilings.
+            let rows =
+                if self.intents().is_recovered(last_word.incarnation) { Vec::new() } else { last_word.rows };
+            Some(FinalReport { rows, receipts, ..last_word })
         };
         state.wallet.finals().into_iter().filter_map(with_count).collect()
     }

@@ -1,11 +1,17 @@
 //! Dividing and joining holds, for calls whose attempts are paid one by one. No credit moves: each part stays held
 //! until the hold that has it is settled.
 
-use base::BudgetId;
+use base::{BudgetId, Incarnation};
 
 use super::Held;
 
 impl Held {
+    /// The incarnation whose credit it holds.
+    #[must_use]
+    pub const fn incarnation(&self) -> Option<Incarnation> {
+        self.incarnation
+    }
+
     /// Moves what is held under the chosen budgets into a hold of its own.
     pub fn split_off(&mut self, chosen: impl Fn(BudgetId) -> bool) -> Self {
         let parts = self.parts.extract_if(.., |part| chosen(part.budget)).collect();

@@ -1,0 +1,135 @@
+//! An attempt in flight, and the receipts that it leaves if the process dies.
+//!
+//! The caller's budgets pay an estimate. The provider may have billed more, since nobody saw the end of the response, so
+//! its strict budgets pay all that they held.
+
+use std::time::Duration;
+
+use base::{Amount, BudgetId, Incarnation, NanoUsd, PriceVersion, Tokens, Unit, Usage, WindowId};
+use edge_core::generation::max_output;
+use serde::{Deserialize, Serialize};
+use wire::ledger::{Charge, Receipt, ReceiptKind};
+
+use super::PROGRESS_EACH;
+
+/// Output tokens per second of a response of which nothing was seen yet.
+const TOKENS_PER_SECOND: u64 = 100;
+
+/// An attempt that is dispatched and has no receipt yet.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) struct Intent {
+    /// The incarnation of the request's hold; `None` when no budget pays for it.
+    pub(crate) incarnation: Option<Incarnation>,
+    /// The crash receipt as of the dispatch: the estimated input, no output, no cost and no charges.
+    pub(crate) receipt: Receipt,
+    /// When it was dispatched, in milliseconds since the process started.
+    pub(crate) begun_ms: u64,
+    /// Whether the model may not have started on it: it waits in a queue, or is a session between responses. The
+    /// caller then pays only once there is progress.
+    pub(crate) waiting: bool,
+    pub(crate) price: Option<PriceVersion>,
+    pub(crate) output_cap: Option<Tokens>,
+    pub(crate) budgets: Vec<HeldBudget>,
+    pub(crate) progress: Option<Progress>,
+}
+
+/// The hold under one budget.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub(crate) struct HeldBudget {
+    pub(crate) budget: BudgetId,
+    pub(crate) window: WindowId,
+    pub(crate) held: Amount,
+    pub(crate) unit: Unit,
+    /// Whether it pays for this attempt's response.
+    pub(crate) pays_response: bool,
+    /// Whether it is a budget of this attempt's provider.
+    pub(crate) of_provider: bool,
+}
+
+/// The output that a response had at a time, in milliseconds since the process started.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub(crate) struct Progress {
+    pub(super) output: Tokens,
+    pub(super) at_ms: u64,
+}
+
+impl Intent {
+    pub(super) fn holds_credit(&self) -> bool {
+        self.budgets.iter().any(|budget| budget.held > Amount::ZERO)
+    }
+
+    /// The receipts of a process that last ran at `alive_ms`: the caller's, and one for the rest of the provider's holds.
+    pub(super) fn into_receipts(self, alive_ms: u64) -> impl Iterator<Item = Receipt> {
+        let elapsed = Duration::from_millis(alive_ms.saturating_sub(self.begun_ms));
+        let started = !self.waiting || self.progress.is_some();
+        let usage = if started { self.usage(elapsed) } else { Usage::default() };
+        let cost = self.price.as_ref().filter(|_| started).map_or(NanoUsd(0), |price| price.cost(&usage));
+        let (mut charges, mut rest, mut rest_cost) = (Vec::new(), Vec::new(), NanoUsd(0));
+        for &HeldBudget { budget, window, held, unit, pays_response, of_provider } in &self.budgets {
+            let owed = if started && pays_response { in_unit(unit, &usage, cost) } else { Amount::ZERO };
+            if owed > Amount::ZERO {
+                charges.push(Charge {
+                    budget,
+                    window,
+                    amount: owed.min(held),
+                    overrun: owed.saturating_sub(held),
+                });
+            }
+            if of_provider && held > owed {
+                rest.push(Charge {
+                    budget,
+                    window,
+                    amount: held.saturating_sub(owed),
+                    overrun: Amount::ZERO,
+                });
+                if unit == Unit::NanoUsd {
+                    rest_cost = rest_cost.max(NanoUsd(held.0.saturating_sub(cost.0)));
+                }
+            }
+        }
+        let of = &self.receipt;
+        let at = of.at.plus(elapsed);
+        let providers = (!rest.is_empty()).then(|| Receipt {
+            model: of.model.clone(),
+            provider: of.provider.clone(),
+            cost: rest_cost,
+            charges: rest,
+            ..Receipt::blank(ReceiptKind::Crash, of.request, at, of.region.clone())
+        });
+        let callers = started.then_some(Receipt { at, usage, cost, charges, ..self.receipt });
+        callers.into_iter().chain(providers)
+    }
+
+    fn usage(&self, elapsed: Duration) -> Usage {
+        let elapsed_ms = u64::try_from(elapsed.as_millis()).unwrap_or(u64::MAX);
+        let output = match self.progress {
+            Some(progress) => self.extrapolated(progress, elapsed_ms),
+            None => Tokens(elapsed_ms.saturating_mul(TOKENS_PER_SECOND) / 1_000).min(max_output(elapsed)),
+        };
+        let timed = self.price.as_ref().is_some_and(PriceVersion::counts_seconds);
+        Usage {
+            output: self.output_cap.map_or(output, |cap| output.min(cap)),
+            busy_ms: if timed { u32::try_from(elapsed_ms).unwrap_or(u32::MAX) } else { 0 },
+            ..self.receipt.usage
+        }
+    }
+
+    /// The recorded output, continued at its mean rate until the crash. Output more than [`PROGRESS_EACH`] later would
+    /// have been recorded.
+    fn extrapolated(&self, Progress { output, at_ms }: Progress, elapsed_ms: u64) -> Tokens {
+        let seen_ms = at_ms.saturating_sub(self.begun_ms);
+        let unseen = Duration::from_millis(elapsed_ms.saturating_sub(seen_ms)).min(PROGRESS_EACH);
+        let more = u128::from(output.0) * unseen.as_millis() / u128::from(seen_ms.max(1));
+        output.saturating_add(Tokens(u64::try_from(more).unwrap_or(u64::MAX)).min(max_output(unseen)))
+    }
+}
+
+const fn in_unit(unit: Unit, usage: &Usage, cost: NanoUsd) -> Amount {
+    match unit {
+        Unit::Requests => Amount(1),
+        Unit::Tokens => Amount(usage.input.saturating_add(usage.output).0),
+        Unit::InputTokens => Amount(usage.input.0),
+        Unit::OutputTokens => Amount(usage.output.0),
+        Unit::NanoUsd => Amount(cost.0),
+    }
+}
