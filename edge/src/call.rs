@@ -1,7 +1,7 @@
 //! The path of a call, top to bottom: every stage takes what the one before it gave, so that none can be left out.
 
 use std::ops::ControlFlow::{self, Break, Continue};
-use std::pin::Pin;
+use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
@@ -11,7 +11,7 @@ use dialect::Api;
 use edge_core::limits::Ask;
 use egress::Room;
 use futures_util::TryFutureExt as _;
-use http::header::{ALT_SVC, CONTENT_LENGTH, HeaderValue};
+use http::header::{ALT_SVC, CONNECTION, CONTENT_LENGTH, HeaderValue};
 use http::{HeaderMap, HeaderName, Request, Response};
 use seam::{Host, Late, Stop};
 use telemetry::record::{Recorder, Sampling};
@@ -161,6 +161,9 @@ pub(crate) async fn handle(edge: Arc<Edge>, request: Request<Upload>, via: Arc<V
         }
         headers.insert(X_REQUEST_ID, id);
     }
+    if via.must_close() {
+        headers.insert(CONNECTION, HeaderValue::from_static("close"));
+    }
     if let Some(alt_svc) = &via.alt_svc {
         headers.insert(ALT_SVC, alt_svc.clone());
     }
@@ -207,6 +210,7 @@ pub(crate) fn arrive(
         trace,
         parent,
         _pass: pass,
+        share: None,
     })
 }
 
@@ -331,7 +335,11 @@ impl Entering<'_> {
     async fn admitted(&mut self, body: Upload) -> Result<ControlFlow<Replayed, Admitted>, Rejection> {
         let Self { edge, arrival, caller, known, .. } = self;
         let host = &edge.host;
-        let mut call = read(edge, (arrival, caller), body, known).await?;
+        arrival.share = arrival.via.count_call(caller)?;
+        let mut call = {
+            let reading = pin!(read(edge, (arrival, caller), body, known));
+            ingress::read_under_limits(edge, (caller, arrival.asks.form.api), reading).await?
+        };
         // Whether it was made before: ahead of limits and budgets, which the first call may have used up.
         if let Some((hash, fingerprint)) = arrival.idempotency_key.zip(known.fingerprint) {
             let principal = caller.principal();
@@ -378,13 +386,13 @@ pub(crate) async fn read(
 ) -> Result<Call, Rejection> {
     let (asks, headers) = (&arrival.asks, &arrival.headers);
     let (mut call, said) = if convert::is_multipart(arrival.operation, headers) {
-        let form = Box::pin(Multipart::read(edge, headers, body)).await?;
+        let form = Box::pin(Multipart::read(edge, caller, headers, body)).await?;
         known.bytes_in = form.size();
         let said = Bytes::copy_from_slice(form.digest());
         (Box::pin(convert::read_multipart(asks, form)).await?, said)
     } else {
         convert::readable(headers)?;
-        let body = whole(edge, headers, body).await?;
+        let body = whole(edge, caller, headers, body).await?;
         known.bytes_in = body.len() as u64;
         (convert::read_whole(asks, headers, body.clone())?, body)
     };
@@ -396,10 +404,16 @@ pub(crate) async fn read(
     Ok(call)
 }
 
-/// A body that is held in memory.
-pub(crate) async fn whole(edge: &Edge, headers: &HeaderMap, body: Upload) -> Result<Bytes, Rejection> {
+/// A body that is held in memory, within the share of the caller's tenant.
+pub(crate) async fn whole(
+    edge: &Edge,
+    caller: &identity::Caller,
+    headers: &HeaderMap,
+    body: Upload,
+) -> Result<Bytes, Rejection> {
     let announced = headers.get(CONTENT_LENGTH).and_then(|value| value.to_str().ok()?.parse().ok());
-    let allowed = Allowed { limit: edge.guard.body_bytes, within: edge.guard.body_time, room: &edge.bodies };
+    let room = &edge.bodies.share(&caller.principal().tenant);
+    let allowed = Allowed { limit: edge.guard.body_bytes, within: edge.guard.body_time, room };
     Ok(body.read(&edge.host, announced, allowed).await?)
 }
 

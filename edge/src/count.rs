@@ -49,6 +49,7 @@ async fn count(
     known: &mut Known,
 ) -> Result<Response<Answer>, Rejection> {
     let (host, api) = (&edge.host, arrival.asks.form.api);
+    let _share = arrival.via.count_call(caller)?;
     let (_passes, allowance) = admission::look(edge, caller).map_err(|denied| {
         edge.metrics.denied(&denied);
         known.limit = denied.limit();

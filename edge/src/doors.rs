@@ -72,7 +72,15 @@ impl Door {
 
     /// Who calls, by the configuration in force now.
     pub(crate) fn caller(&self) -> Result<Caller, Rejection> {
-        Ok(self.edge.caller(self.key, &self.via)?)
+        let caller = self.edge.caller(self.key, &self.via)?;
+        self.via.count_connection(&caller)?;
+        Ok(caller)
+    }
+
+    /// The share of the caller's tenant in the room for bodies; the whole room while the caller is unknown.
+    fn bodies(&self) -> egress::Room {
+        let (bodies, caller) = (&self.edge.bodies, self.edge.caller(self.key, &self.via));
+        caller.map_or_else(|_unknown| bodies.clone(), |caller| bodies.share(&caller.principal().tenant))
     }
 
     /// One idempotency key cannot stand for many calls.

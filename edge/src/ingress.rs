@@ -14,6 +14,7 @@ mod http3;
 mod listener;
 mod paths;
 pub(crate) mod quic;
+mod shares;
 mod wire;
 
 use std::future::Future;
@@ -33,6 +34,7 @@ pub(crate) use listener::Listeners;
 pub(crate) use paths::{
     Asks, Entrance, NoCall, Verb, Wanted, bounded, entrance, form, parameter, query, wanted,
 };
+pub(crate) use shares::read_under_limits;
 
 /// What becomes of a request. One boxed future a request: its memory is given back when the head is there, not when
 /// the connection ends.
@@ -54,6 +56,8 @@ pub(crate) struct Via {
     pub(crate) connections: Gauge,
     /// Where its caller is.
     pub(crate) whence: Whence,
+    /// The connection's place in a tenant's share; `None` where there is no connection.
+    pub(crate) share: Option<Arc<shares::ConnectionShare>>,
 }
 
 /// Where a caller is, by the address of its connection.

@@ -11,6 +11,7 @@ use http::header::{CONTENT_LENGTH, CONTENT_TYPE};
 use ring::digest::{Context, Digest, SHA256};
 
 use crate::call::Edge;
+use crate::identity::Caller;
 use crate::ingress::{BodyError, Upload};
 use crate::rejection::Rejection;
 use crate::scratch::{Stored, Writer};
@@ -47,7 +48,12 @@ struct Reading<'a> {
 }
 
 impl Multipart {
-    pub(crate) async fn read(edge: &Edge, headers: &HeaderMap, body: Upload) -> Result<Self, Rejection> {
+    pub(crate) async fn read(
+        edge: &Edge,
+        caller: &Caller,
+        headers: &HeaderMap,
+        body: Upload,
+    ) -> Result<Self, Rejection> {
         convert::uncoded(headers)?;
         let told = |name| headers.get(name)?.to_str().ok();
         let parser = told(CONTENT_TYPE).and_then(Parser::new).ok_or_else(|| {
@@ -63,7 +69,8 @@ impl Multipart {
             return Err(BodyError::TooLarge { limit }.into());
         }
         let digest = headers.contains_key(idempotency::HEADER).then(|| Context::new(&SHA256));
-        let mut reading = Reading { parts: Vec::new(), writer: edge.kept.scratch.writer(), digest };
+        let writer = edge.kept.scratch.writer(&caller.principal().tenant);
+        let mut reading = Reading { parts: Vec::new(), writer, digest };
         edge.host
             .timeout(within, reading.all(parser, body, limit))
             .await

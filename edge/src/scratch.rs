@@ -6,6 +6,7 @@ use std::ops::Range;
 use std::path::PathBuf;
 use std::sync::Arc;
 
+use base::TenantName;
 use bytes::Bytes;
 use egress::{Gathering, Payload, Pieces, Room};
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
@@ -43,8 +44,10 @@ pub(crate) enum Stored {
 }
 
 impl Scratch {
-    pub(crate) fn writer(&self) -> Writer<'_> {
-        Writer { scratch: self, file: None, written: 0, buffer: Vec::new(), held: self.room.gather() }
+    /// An upload within the share of `tenant`.
+    pub(crate) fn writer(&self, tenant: &TenantName) -> Writer<'_> {
+        let held = self.room.share(tenant).gather();
+        Writer { scratch: self, file: None, written: 0, buffer: Vec::new(), held }
     }
 
     /// In a task of its own, so that a caller who leaves does not come between making a name and removing it.

@@ -145,7 +145,7 @@ impl Listener<'_> {
                 ),
             )));
         }
-        let mut held = self.door.edge.bodies.gather();
+        let mut held = self.door.bodies().gather();
         held.push(message).map_err(|full| Rejection::from(BodyError::NoRoom(full)))?;
         self.waiting.push_back(held.finish());
         Ok(false)

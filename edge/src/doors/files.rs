@@ -25,7 +25,7 @@ pub(super) async fn files(door: &Door, body: Upload) -> Handled {
     let (caller, _passes) = admit(door)?;
     match (door.head.method.as_str(), segments(door).as_slice()) {
         ("POST", []) => {
-            let form = Multipart::read(&door.edge, &door.head.headers, body).await?;
+            let form = Multipart::read(&door.edge, &caller, &door.head.headers, body).await?;
             Ok(pages::json(kept::upload(&door.edge, &caller, form).await?.to_string().into()))
         }
         ("GET", []) => list(door, Ask::Files, 10_000).await,
@@ -38,7 +38,7 @@ pub(super) async fn files(door: &Door, body: Upload) -> Handled {
 }
 
 pub(super) async fn batches(door: &Door, body: Upload) -> Handled {
-    let (_caller, _passes) = admit(door)?;
+    let (caller, _passes) = admit(door)?;
     match (door.head.method.as_str(), segments(door).as_slice()) {
         ("POST", []) => {
             convert::readable(&door.head.headers)?;
@@ -46,7 +46,7 @@ pub(super) async fn batches(door: &Door, body: Upload) -> Handled {
             let given =
                 |name: &str| Some((name.to_owned(), door.head.headers.get(name)?.as_bytes().to_vec()));
             let behalf = [ingress::USER, ingress::SCENARIO].into_iter().filter_map(given).collect();
-            let body = call::whole(&door.edge, &door.head.headers, body).await?;
+            let body = call::whole(&door.edge, &caller, &door.head.headers, body).await?;
             ask(door, &Order::read(&body)?.input_file_id, |_file| Ask::Submit(body, behalf)).await
         }
         ("GET", []) => list(door, Ask::Batches, 20).await,

@@ -34,7 +34,7 @@ pub(super) async fn enter(door: Door, body: Upload) -> Handled {
             "gRPC is served over HTTP/2 only. The same models have REST paths below /v2.",
         ));
     }
-    let (codec, body) = codec::open(&door.edge.bodies, body);
+    let (codec, body) = codec::open(&door.bodies(), body);
     let (limit, request) = (door.edge.guard.body_bytes, Request::from_parts(door.head.clone(), body));
     Ok(Grpc::new(codec)
         .max_decoding_message_size(limit)

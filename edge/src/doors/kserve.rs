@@ -116,11 +116,11 @@ fn described(model: &ModelMetadata) -> Value {
 }
 
 async fn infer(door: &Door, model: String, body: Upload) -> Handled {
-    door.caller()?;
-    let (edge, headers) = (&door.edge, &door.head.headers);
-    let mut body = call::whole(edge, headers, body).await?;
+    let (edge, headers, caller) = (&door.edge, &door.head.headers, door.caller()?);
+    let reading = std::pin::pin!(call::whole(edge, &caller, headers, body));
+    let mut body = ingress::read_under_limits(edge, (&caller, dialect::Api::Openai), reading).await?;
     if let Some(coding) = headers.get(CONTENT_ENCODING).filter(|coding| *coding != "identity").cloned() {
-        let (room, limit) = (edge.bodies.clone(), edge.guard.body_bytes);
+        let (room, limit) = (door.bodies(), edge.guard.body_bytes);
         body = edge
             .host
             .compute(move || inflated(&coding, &body, &room, limit))

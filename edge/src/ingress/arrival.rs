@@ -52,6 +52,8 @@ pub(crate) struct Arrival {
     pub(crate) parent: Option<u64>,
     /// The node's own limits, taken.
     pub(crate) _pass: Passes,
+    /// Its place in its tenant's share of the node's calls, once its caller is known.
+    pub(crate) share: Option<egress::Gathering>,
 }
 
 /// On whose behalf a call is made, beside its key's.

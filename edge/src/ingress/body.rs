@@ -93,7 +93,9 @@ impl Upload {
         room: &Room,
     ) -> Result<Bytes, BodyError> {
         let mut body = room.gather();
-        body.expect(expected.unwrap_or(0))?;
+        if let Some(len) = expected {
+            body.announce(len)?;
+        }
         while let Some(more) = self.next().await? {
             if body.len().saturating_add(more.len()) > limit {
                 return Err(BodyError::TooLarge { limit });

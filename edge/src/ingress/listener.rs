@@ -15,6 +15,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio_rustls::TlsAcceptor;
 
 use super::certificate::{Certificate, TlsError};
+use super::shares::Shares;
 use super::{Handler, Via, Whence, http, http3};
 use crate::config::{Guard, Ingress, Tls};
 
@@ -66,17 +67,21 @@ pub(super) struct Door {
     pub(super) http2: Arc<Via>,
     pub(super) http3: Arc<Via>,
     geo: Option<(Places, GeoMetrics)>,
+    shares: Shares,
 }
 
 impl Door {
     /// The door as a connection from `peer` has it, which is counted by its country.
     pub(super) fn of(self: &Arc<Self>, peer: SocketAddr) -> Arc<Self> {
-        let Some((places, metrics)) = &self.geo else { return Arc::clone(self) };
-        let country = places.of(peer.ip()).country;
-        metrics.connected(country.as_ref().map(|country| country.as_str()));
-        let whence = country.map_or(Whence::Unknown, Whence::Country);
-        let [http1, http2, http3] =
-            [&self.http1, &self.http2, &self.http3].map(|via| Arc::new(Via { whence, ..Via::clone(via) }));
+        let country = self.geo.as_ref().and_then(|(places, metrics)| {
+            let country = places.of(peer.ip()).country;
+            metrics.connected(country.as_ref().map(|country| country.as_str()));
+            country
+        });
+        let (whence, share) =
+            (country.map_or(Whence::Unknown, Whence::Country), Some(self.shares.connection()));
+        let [http1, http2, http3] = [&self.http1, &self.http2, &self.http3]
+            .map(|via| Arc::new(Via { whence, share: share.clone(), ..Via::clone(via) }));
         Arc::new(Self { http1, http2, http3, ..Self::clone(self) })
     }
 }
@@ -128,9 +133,15 @@ impl Listeners {
 
     /// Serves until `stop`, then waits until every connection has ended what it had in progress.
     pub(crate) async fn run(self, handler: &Handler, metrics: &EdgeMetrics, stop: Stop) {
-        let mut tasks = Vec::new();
+        let (mut tasks, shares) = (Vec::new(), Shares::new(&self.guard));
         for bound in self.bound {
-            let door = Arc::new(bound.door(&self.host, self.guard, handler, metrics, self.geo.clone()));
+            let door = Arc::new(bound.door(
+                &self.host,
+                (self.guard, shares.clone()),
+                handler,
+                metrics,
+                self.geo.clone(),
+            ));
             if let Some(certificate) = bound.certificate.clone() {
                 let (host, stop) = (self.host.clone(), stop.clone());
                 let watch = async move { certificate.watch(&host, &stop).await };
@@ -200,7 +211,7 @@ impl Bound {
     fn door(
         &self,
         host: &Host,
-        guard: Guard,
+        (guard, shares): (Guard, Shares),
         handler: &Handler,
         metrics: &EdgeMetrics,
         geo: Option<Places>,
@@ -214,6 +225,7 @@ impl Bound {
                 metrics: self.metrics,
                 connections: metrics.connections(http),
                 whence: Whence::Unknown,
+                share: None,
             })
         };
         Door {
@@ -224,6 +236,7 @@ impl Bound {
             http2: via("2", alt_svc),
             http3: via("3", None),
             geo: geo.map(|places| (places, metrics.geo.clone())),
+            shares,
         }
     }
 }

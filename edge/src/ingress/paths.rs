@@ -282,6 +282,7 @@ mod tests {
             metrics: false,
             connections: Gauge::default(),
             whence: crate::ingress::Whence::Unknown,
+            share: None,
         };
         let uri = uri(target);
         wanted(method, &uri, form(&uri, &HeaderMap::new()), &via)

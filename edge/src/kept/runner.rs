@@ -343,6 +343,7 @@ fn door(edge: &Arc<Edge>, batch: &Batch) -> Door {
         metrics: false,
         connections: Gauge::default(),
         whence: Whence::Kept,
+        share: None,
     });
     Door { edge: Arc::clone(edge), request: RequestId::default(), key: Ok(batch.api_key), via, head }
 }

@@ -12,7 +12,7 @@ use std::time::Duration;
 use base::{Code, KeyHash, Mono, RequestId};
 use bytes::Bytes;
 use dialect::sse::{self, Data};
-use egress::Room;
+use egress::{Gathering, Room};
 use http::header::CONTENT_TYPE;
 use http::{HeaderMap, HeaderValue, Response};
 use seam::Lock;
@@ -20,6 +20,7 @@ use wire::kept::Ask;
 
 use crate::call::Edge;
 use crate::doors::{Door, Handled};
+use crate::identity;
 use crate::ingress::{Answer, End};
 use crate::rejection::Rejection;
 use crate::relay;
@@ -30,7 +31,7 @@ const HEADER: &str = "x-portolan-resumable";
 /// What is kept of one stream, in events and in bytes.
 const WINDOW: (usize, usize) = (1_024, 1 << 20);
 
-/// What is kept of all, in streams and in bytes.
+/// What is kept of all, in streams and in bytes. A tenant has its share of each.
 const ALL: (usize, usize) = (16_384, 256 << 20);
 
 /// For so long a stream that is given up is read on: what the model wrote meanwhile is to be paid for.
@@ -42,6 +43,7 @@ type Key = (RequestId, KeyHash);
 #[derive(Debug)]
 pub(super) struct Streams {
     all: Lock<BTreeMap<Key, Arc<Lock<Stream>>>>,
+    places: Room,
     room: Room,
 }
 
@@ -58,6 +60,9 @@ struct Stream {
     reader: u64,
     waker: Option<Waker>,
     unread_since: Option<Mono>,
+    /// Its tenant's share of the room for events, and its place among all streams.
+    room: Room,
+    _place: Gathering,
 }
 
 struct Reader {
@@ -69,7 +74,7 @@ struct Reader {
 
 impl Streams {
     pub(super) fn new() -> Self {
-        Self { all: Lock::default(), room: Room::new(ALL.1) }
+        Self { all: Lock::default(), places: Room::new(ALL.0), room: Room::new(ALL.1) }
     }
 }
 
@@ -85,11 +90,10 @@ pub(crate) fn resumable(
     api_key: KeyHash,
     mut response: Response<Answer>,
 ) -> Response<Answer> {
-    let is_kept = relay::is_event_stream(response.headers()) && edge.kept.streams.all.lock().len() < ALL.0;
-    response.headers_mut().insert(HEADER, HeaderValue::from_static(if is_kept { "true" } else { "false" }));
-    if !is_kept {
-        return response;
-    }
+    let shares = relay::is_event_stream(response.headers()).then(|| shares(edge, api_key)).flatten();
+    let is_kept = if shares.is_some() { "true" } else { "false" };
+    response.headers_mut().insert(HEADER, HeaderValue::from_static(is_kept));
+    let Some((place, room)) = shares else { return response };
     response.map(|source| {
         let name = format!("{}/{request}", edge.node);
         let stream = Arc::new(Lock::new(Stream {
@@ -101,11 +105,20 @@ pub(crate) fn resumable(
             reader: 0,
             waker: None,
             unread_since: None,
+            room,
+            _place: place,
         }));
         edge.kept.streams.all.lock().insert((request, api_key), Arc::clone(&stream));
         drop(edge.host.spawn("resumable", keep(Arc::clone(edge), (request, api_key), Arc::clone(&stream))));
         Reader { edge: Arc::clone(edge), stream, number: 0, seen: 0 }.flow()
     })
+}
+
+/// A place for one more stream of the key's tenant, and that tenant's room for events.
+fn shares(edge: &Edge, api_key: KeyHash) -> Option<(Gathering, Room)> {
+    let caller = identity::identify(Ok(api_key), &edge.snapshots, edge.host.now()).ok()?;
+    let (streams, tenant) = (&edge.kept.streams, &caller.principal().tenant);
+    Some((streams.places.share(tenant).take(1).ok()?, streams.room.share(tenant)))
 }
 
 /// The rest of the stream that a request's `Last-Event-ID` names.
@@ -173,7 +186,7 @@ impl Stream {
     }
 
     /// Numbers and keeps the events of a piece, and gives them. Comments pass as they are.
-    fn take(&mut self, piece: &Bytes, room: &Room) -> Bytes {
+    fn take(&mut self, piece: &Bytes) -> Bytes {
         let mut out = Vec::new();
         for event in sse::each(piece) {
             if sse::read_event(&event).data == Data::Absent {
@@ -181,7 +194,7 @@ impl Stream {
                 continue;
             }
             let id = format!("id: {}/{}\n", self.name, self.count() + 1);
-            let (event, mut held) = ([id.as_bytes(), event.trim_ascii_start()].concat(), room.gather());
+            let (event, mut held) = ([id.as_bytes(), event.trim_ascii_start()].concat(), self.room.gather());
             out.extend_from_slice(&event);
             let has_room = held.push(event.into()).is_ok();
             self.bytes += held.len();
@@ -229,7 +242,7 @@ impl Reader {
             .ok_or(End::Whole)
             .and_then(|piece| piece.map_err(|_broken| End::Broken))
             .inspect_err(|end| stream.source = Err(*end))?;
-        let events = stream.take(&piece, &self.edge.kept.streams.room);
+        let events = stream.take(&piece);
         self.seen = stream.count();
         Poll::Ready(Ok(events))
     }

@@ -2,15 +2,20 @@
 
 use std::time::Duration;
 
+use futures_util::StreamExt as _;
+use futures_util::stream::FuturesUnordered;
+use wire::catalog::{Catalog, Change, Object};
+
 use super::caller::ALL;
 use super::server::{Act, Server};
 use super::world::World;
 
 const CHAT: &str = r#"{"model":"tiny","messages":[{"role":"user","content":"hi"}]}"#;
 
-/// What the node holds at once: two of the long bodies, since an eighth is left to small ones.
+/// What the node holds at once: a tenant's share is one long body and some small ones.
 const HELD: usize = 256 * 1024;
 const LONG: usize = 100_000;
+const NEIGHBOUR: &str = "sk-other";
 
 #[tokio::test]
 async fn long_bodies_at_once_are_refused_beyond_the_bound_and_small_ones_pass() {
@@ -20,8 +25,9 @@ async fn long_bodies_at_once_are_refused_beyond_the_bound_and_small_ones_pass() 
     })
     .await;
     let caller = world.caller();
-    let uploads: Vec<_> = [LONG, LONG, 0, 0].map(|announced| upload(&world, announced)).into();
-    until(&world, || world.edge.bodies.held() >= 2 * LONG + 2 * 8 * 1024).await;
+    let uploads: Vec<_> =
+        [(LONG, LONG - 1), (0, 8 * 1024), (0, 8 * 1024)].map(|body| upload(&world, body)).into();
+    until(&world, || world.edge.bodies.held() >= LONG - 1 + 2 * 8 * 1024).await;
 
     for over in ALL {
         let answer = caller.over(over, caller.post("/v1/chat/completions", vec![b' '; LONG])).await;
@@ -42,14 +48,90 @@ async fn long_bodies_at_once_are_refused_beyond_the_bound_and_small_ones_pass() 
     until(&world, || world.edge.bodies.held() == 0).await;
 }
 
-/// A caller that sends 8 KiB of a body and then nothing; 0: it does not say how long the body is.
-fn upload(world: &World, announced: usize) -> seam::Bound<String> {
+#[tokio::test]
+async fn a_tenant_that_announces_or_sends_long_bodies_leaves_room_for_another() {
+    let server = Server::start(&seam::Host::real(), Act::Complete).await;
+    let world = World::start(&server.url, |config, catalog| {
+        (config.guard.body_bytes, config.guard.held_bytes) = (LONG, 4 * HELD);
+        add_neighbour(catalog);
+    })
+    .await;
+    let long = format!("{CHAT}{}", " ".repeat(LONG - CHAT.len()));
+    let announcing: Vec<_> = (0..30).map(|_| upload(&world, (LONG, 1))).collect();
+    until(&world, || world.edge.bodies.held() == 30).await;
+    assert_eq!(world.caller().with_key(NEIGHBOUR).chat(long.clone()).await.status, 200);
+    drop(announcing);
+    until(&world, || world.edge.bodies.held() == 0).await;
+
+    let mut sending = Vec::new();
+    for count in 1..=6 {
+        sending.push(upload(&world, (LONG, LONG - 1)));
+        until(&world, || world.edge.bodies.held() >= count * (LONG - 1)).await;
+    }
+    assert_eq!(world.caller().chat(long.clone()).await.error(), (503, "overloaded".to_owned()));
+    assert_eq!(world.caller().with_key(NEIGHBOUR).chat(long).await.status, 200);
+}
+
+#[tokio::test]
+async fn slow_bodies_count_under_their_tenants_limits() {
+    let server = Server::start(&seam::Host::real(), Act::Complete).await;
+    let world = World::start(&server.url, |_, catalog| {
+        catalog.tenants.get_mut("acme").unwrap().limits.concurrency = Some(2);
+    })
+    .await;
+    let mut uploads: FuturesUnordered<_> = (0..5).map(|_| upload(&world, (LONG, 1))).collect();
+    for _refused in 0..3 {
+        let answer = uploads.next().await.unwrap().unwrap();
+        assert!(answer.starts_with("HTTP/1.1 429"), "{answer}");
+    }
+    assert_eq!(world.caller().chat(CHAT).await.status, 429, "the other two hold the tenant's places");
+    drop(uploads);
+    world.quiet().await;
+    assert_eq!(world.caller().chat(CHAT).await.status, 200);
+}
+
+#[tokio::test]
+async fn a_tenant_leaves_calls_and_connections_to_another() {
+    for short_of in ["calls in progress", "connections"] {
+        let server = Server::start(&seam::Host::real(), Act::Complete).await;
+        let world = World::start(&server.url, |config, catalog| {
+            match short_of {
+                "connections" => config.guard.connections = 16,
+                _calls => config.guard.limits.concurrency = Some(16),
+            }
+            add_neighbour(catalog);
+        })
+        .await;
+        let _uploads: Vec<_> = (0..12).map(|_| upload(&world, (LONG, 1))).collect();
+        until(&world, || world.edge.bodies.held() == 12).await;
+        let refused = world.caller().chat(CHAT).await;
+        assert_eq!(refused.error(), (503, "overloaded".to_owned()));
+        assert!(refused.text().contains(short_of), "{}", refused.text());
+        assert_eq!(world.caller().with_key(NEIGHBOUR).chat(CHAT).await.status, 200);
+    }
+}
+
+/// Adds a second tenant, whose key is [`NEIGHBOUR`].
+fn add_neighbour(catalog: &mut Catalog) {
+    let mut tenant = catalog.tenants.get("acme").unwrap().clone();
+    let (mut app, mut key) =
+        (catalog.apps.values().next().unwrap().clone(), catalog.keys.get("k1").unwrap().clone());
+    tenant.name = "other".parse().unwrap();
+    (app.tenant, key.tenant) = (tenant.name.clone(), tenant.name.clone());
+    (key.name, key.hash) = ("other".parse().unwrap(), crate::fixtures::hash(NEIGHBOUR));
+    for object in [Object::Tenant(tenant), Object::App(app), Object::Key(key)] {
+        catalog.apply(Change::Put(object));
+    }
+}
+
+/// A caller that sends so many bytes of a body and then nothing; announced as 0, it does not say how long the body is.
+fn upload(world: &World, (announced, len): (usize, usize)) -> seam::Bound<String> {
     let framing = match announced {
-        0 => "transfer-encoding: chunked\r\n\r\n2000".to_owned(),
-        len => format!("content-length: {len}\r\n"),
+        0 => format!("transfer-encoding: chunked\r\n\r\n{len:x}"),
+        _some => format!("content-length: {announced}\r\n"),
     };
     let head = "POST /v1/chat/completions HTTP/1.1\r\nhost: x\r\nauthorization: Bearer sk-test\r\n";
-    let sent = format!("{head}{framing}\r\n{}", " ".repeat(0x2000)).into_bytes();
+    let sent = format!("{head}{framing}\r\n{}", " ".repeat(len)).into_bytes();
     let caller = world.caller();
     world.host.spawn("upload", async move { caller.raw(&sent, Duration::from_secs(30)).await }).bound()
 }

@@ -27,7 +27,12 @@ impl Disk for SystemDisk {
             let file = match how {
                 Open::Read => fs::File::open(path)?,
                 Open::Write => fs::OpenOptions::new().read(true).write(true).open(path)?,
-                Open::Create => fs::OpenOptions::new().read(true).write(true).create_new(true).mode(FILE_MODE).open(path)?,
+                Open::Create => fs::OpenOptions::new()
+                    .read(true)
+                    .write(true)
+                    .create_new(true)
+                    .mode(FILE_MODE)
+                    .open(path)?,
             };
             Ok(Box::new(SystemFile(Arc::new(file))) as Box<dyn File>)
         })
@@ -73,7 +78,8 @@ impl Disk for SystemDisk {
 
     fn lock<'a>(&'a self, path: &'a Path) -> Boxed<'a, io::Result<Box<dyn DiskLock>>> {
         on_path(path, |path| {
-            let file = fs::OpenOptions::new().write(true).create(true).truncate(false).mode(FILE_MODE).open(path)?;
+            let file =
+                fs::OpenOptions::new().write(true).create(true).truncate(false).mode(FILE_MODE).open(path)?;
             file.try_lock().map_err(io::Error::from)?;
             Ok(Box::new(SystemLock { _file: file }) as Box<dyn DiskLock>)
         })
