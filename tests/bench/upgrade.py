@@ -1,0 +1,135 @@
+#!/usr/bin/env python3
+"""Upgrades a mesh node by node under load, from one real executable to another, then raises its format level.
+
+    tests/bench/upgrade.py path/to/old/portolan target/release/portolan
+
+Clients play a load balancer: they leave out an edge while it is being replaced. They never retry.
+"""
+
+import argparse
+import itertools
+import signal
+import threading
+import time
+from collections import Counter
+from pathlib import Path
+
+from harness import catalog
+from harness.cluster import Cluster, Node, Verdicts, request, wait_for
+from harness.model_server import ModelServer
+
+SIZE = catalog.Size(models=3, tenants=3, keys=3)
+MODELS = ("everywhere", "only-us", "hosted")
+CLIENTS = 6
+MIXED_S = 2
+"""Time under load after each step."""
+
+
+class Load:
+    """Clients that call every edge in service, on the local, peer and relayed paths, streaming and not."""
+
+    def __init__(self, mesh: Cluster) -> None:
+        self.in_service = mesh.with_role("edge")
+        self.results: dict[str, tuple[int, bytes]] = {}
+        self._calling: dict[str, Node] = {}
+        self._lock, self._stop = threading.Lock(), threading.Event()
+        self._threads = [threading.Thread(target=self._call, args=(n,), daemon=True) for n in range(CLIENTS)]
+        for thread in self._threads:
+            thread.start()
+
+    def _call(self, client: int) -> None:
+        for turn in itertools.count():
+            if self._stop.wait(0.05):
+                return
+            tag = f"{client}-{turn}"
+            with self._lock:
+                edge = self._calling[tag] = self.in_service[(client + turn // 6) % len(self.in_service)]
+            body = catalog.chat(MODELS[turn % len(MODELS)], tag, stream=turn % 2 == 0, max_tokens=64)
+            self.results[tag] = request(edge, catalog.secret(client % SIZE.keys), "/v1/chat/completions", body)
+            with self._lock:
+                del self._calling[tag]
+
+    def _is_calling(self, edge: Node) -> bool:
+        with self._lock:
+            return edge in self._calling.values()
+
+    def remove(self, edge: Node) -> None:
+        """Takes an edge out of service, and waits for its requests."""
+        with self._lock:
+            self.in_service.remove(edge)
+        wait_for(f"requests at {edge.name}", lambda: not self._is_calling(edge))
+
+    def stop(self) -> None:
+        """Ends the load once the requests in flight are answered."""
+        self._stop.set()
+        for thread in self._threads:
+            thread.join()
+
+
+def replace(mesh: Cluster, load: Load, node: Node, binary: str) -> None:
+    """Restarts one node from `binary`."""
+    print(f"{node.name} -> {binary}", flush=True)
+    if node.role == "edge":
+        load.remove(node)
+    mesh.stop(node, signal.SIGTERM)
+    mesh.start(node, binary)
+    if node.role == "edge":
+        wait_for(node.name, lambda: request(node, catalog.secret(0), "/readyz")[0] == 200)
+        load.in_service.append(node)
+    else:
+        wait_for(node.name, lambda: all(member["reachable"] for member in mesh.query("status")["members"]))
+    time.sleep(MIXED_S)
+
+
+def upgrade(mesh: Cluster, load: Load, old: str, new: str, verdicts: Verdicts) -> None:
+    """Mixes both roles' versions, takes a node of each role back, and raises the level after the last upgrade."""
+    level = str(mesh.query("status")["level"] + 1)
+    steps = [("central-eu", new), ("edge-us", new), ("central-us", new), ("central-eu", old), ("edge-us", old)]
+    steps += [("edge-eu", new), ("central-eu", new), ("central-ap", new), ("edge-us", new)]
+    for added, (name, binary) in enumerate(steps, SIZE.keys):
+        replace(mesh, load, mesh.nodes[name], binary)
+        mesh.apply(catalog.keys(SIZE, range(added, added + 1)))
+    early = mesh.run("level", level)
+    verdicts.check("the level is refused while an edge is old", "edge-ap" in early.stderr, early.stderr.strip())
+    replace(mesh, load, mesh.nodes["edge-ap"], new)
+    mesh.operate("level", level)
+    time.sleep(3 * MIXED_S)
+
+
+def main() -> None:
+    """Plays the upgrade."""
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawTextHelpFormatter)
+    parser.add_argument("old", help="the release to start from")
+    parser.add_argument("new", help="the build to upgrade to, one format level ahead")
+    arguments, verdicts = parser.parse_args(), Verdicts()
+    old, new = (str(Path(binary).resolve()) for binary in (arguments.old, arguments.new))
+    server = ModelServer(output_tokens=16, tokens_per_s=200)
+    with Cluster(old) as mesh:
+        # The only edge of a region is away during its upgrade, so the peer-only model has a provider behind it.
+        models = [
+            catalog.model("everywhere", replicas=catalog.replicas(server.url, "eu", "us", "ap")),
+            catalog.model("only-us", replicas=catalog.replicas(server.url, "us"), provider="vendor"),
+            catalog.model("hosted", provider="vendor"),
+        ]
+        vendor = {"name": "vendor", "base_url": server.url, "credential": "sk-made-up"}
+        mesh.apply({"providers": [vendor], "models": models, **catalog.tenants(SIZE), **catalog.keys(SIZE, range(3))})
+        edges = mesh.with_role("edge")
+        wait_for("the catalog", lambda: all(request(edge, catalog.secret(0), "/v1/models")[0] == 200 for edge in edges))
+        load = Load(mesh)
+        upgrade(mesh, load, old, new, verdicts)
+        load.stop()
+
+        failed = [f"{status} {body[:200]!r}" for status, body in load.results.values() if status != 200]
+        verdicts.check("no request fails", not failed, f"{len(failed)} of {len(load.results)} {Counter(failed) or ''}")
+        answered = len(load.results) - len(failed)
+        wait_for("the receipts", lambda: sum(row["cost"] > 0 for row in mesh.receipts()) >= answered, poll_s=1)
+        billed = sum(row["cost"] for row in mesh.receipts() if row["values"]["kind"] == "call")
+        counted = sum(works[-1].cost for tag, works in server.work.items() if tag in load.results)
+        verdicts.check("receipts equal the server's count", billed == counted, f"{billed} and {counted} nano-dollars")
+        verdicts.check("the ledger balances", mesh.run("ledger", "check").returncode == 0, "")
+        verdicts.check("no node exits by itself", not mesh.exited_by_themselves(), mesh.exited_by_themselves())
+        verdicts.finish()
+
+
+if __name__ == "__main__":
+    main()
