@@ -6,6 +6,7 @@ mod caller;
 mod debugging;
 mod fallback;
 mod framing;
+mod golden;
 mod holding;
 mod instances;
 mod kept;
