@@ -16,7 +16,7 @@ use serde_json::{Value, json};
 use wire::catalog::{Operation, schema};
 
 use super::{Door, Handled};
-use crate::ingress::{Answer, Asks, BodyError, NoCall, Upload, Verb};
+use crate::ingress::{self, Answer, Asks, BodyError, NoCall, Upload, Verb};
 use crate::rejection::Rejection;
 use crate::routing::NoRoute;
 use crate::{call, pages};
@@ -118,7 +118,7 @@ fn described(model: &ModelMetadata) -> Value {
 async fn infer(door: &Door, model: String, body: Upload) -> Handled {
     let (edge, headers, caller) = (&door.edge, &door.head.headers, door.caller()?);
     let reading = std::pin::pin!(call::whole(edge, &caller, headers, body));
-    let mut body = ingress::read_under_limits(edge, (&caller, dialect::Api::Openai), reading).await?;
+    let mut body = ingress::read_under_limits(edge, (&caller, Api::Openai), reading).await?;
     if let Some(coding) = headers.get(CONTENT_ENCODING).filter(|coding| *coding != "identity").cloned() {
         let (room, limit) = (door.bodies(), edge.guard.body_bytes);
         body = edge
