@@ -10,6 +10,8 @@ mod clock;
 mod contact;
 mod elect;
 mod first;
+#[cfg(test)]
+mod golden;
 mod leader;
 mod links;
 mod machine;

@@ -1,6 +1,8 @@
 //! A mesh of real processes for a test: `portolan up` in a directory of its own, on free ports.
 
+mod archive;
 mod joining;
+mod supervision;
 
 use std::io::{BufRead as _, BufReader, Write as _};
 use std::path::{Path, PathBuf};
@@ -10,6 +12,8 @@ use serde::Deserialize;
 use tempfile::TempDir;
 
 use crate::client::{Client, get};
+pub use archive::unpacked;
+use supervision::MeshPermit;
 
 /// What `up` says on standard error.
 const REMARKS: &str = "remarks";
@@ -23,6 +27,7 @@ pub struct Mesh {
     binary: PathBuf,
     /// What `up` wrote about the mesh.
     pub facts: Facts,
+    _permit: MeshPermit,
 }
 
 /// The contents of `mesh.json`.
@@ -86,6 +91,7 @@ impl Mesh {
     /// As [`Mesh::start`], with more arguments for `up`.
     #[must_use]
     pub fn start_with(binary: &str, more: &[&str]) -> Self {
+        let mut permit = MeshPermit::acquire();
         let dir = tempfile::tempdir().unwrap();
         let data = dir.path().join("mesh");
         let mut up = Command::new(binary)
@@ -96,6 +102,7 @@ impl Mesh {
             .stderr(append(&dir.path().join(REMARKS)))
             .spawn()
             .unwrap();
+        permit.watch(up.id());
         let facts = data.join("mesh.json");
         let mut printed = String::new();
         let mut out = BufReader::new(up.stdout.take().unwrap());
@@ -106,7 +113,7 @@ impl Mesh {
             assert!(more, "the mesh did not start:\n{printed}{}", remarks());
         }
         let facts = serde_json::from_slice(&read(&facts)).unwrap();
-        Self { up, restarted: Vec::new(), dir, binary: binary.into(), facts }
+        Self { up, restarted: Vec::new(), dir, binary: binary.into(), facts, _permit: permit }
     }
 
     /// The edge of a region.

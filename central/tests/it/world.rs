@@ -51,7 +51,20 @@ pub(crate) struct EdgeSession {
 
 impl World {
     pub(crate) async fn start() -> Self {
-        let host = Host::real();
+        Self::start_on(Host::real()).await
+    }
+
+    /// A mesh that was founded by a release of format level 1, and whose node then was upgraded.
+    pub(crate) async fn upgraded_from_level_1() -> Self {
+        let old = Self::start_on(Host::real().supporting(1)).await;
+        // Sessions are served once the members are named, which ends the founding.
+        while !matches!(old.open("new", 9, None, 1).await.next().await, ToEdge::Welcome(_)) {
+            old.host.sleep(Duration::from_millis(20)).await;
+        }
+        Self { host: Host::real(), ..old }.restart().await
+    }
+
+    async fn start_on(host: Host) -> Self {
         let dir = tempfile::tempdir().unwrap();
         let authority = pki::create_authority(&host, &"test".parse().unwrap(), 10 * DAY).unwrap();
         let issued = issue(&host, &authority, "central/eu/c1");
@@ -101,7 +114,7 @@ impl World {
     pub(crate) async fn edge(&self, name: &str, boot: u64, have: Option<(Stamp, Epoch)>) -> EdgeSession {
         let attempt = async {
             loop {
-                let mut session = self.open(name, boot, have).await;
+                let mut session = self.open(name, boot, have, wire::LEVEL).await;
                 match session.next().await {
                     ToEdge::Unavailable { .. } => self.host.sleep(Duration::from_millis(20)).await,
                     first => {
@@ -114,14 +127,21 @@ impl World {
         self.host.timeout(SOON, attempt).await.unwrap()
     }
 
-    async fn open(&self, name: &str, boot: u64, have: Option<(Stamp, Epoch)>) -> EdgeSession {
+    /// Opens a control session once, as an edge that supports formats up to `level`.
+    pub(crate) async fn open(
+        &self,
+        name: &str,
+        boot: u64,
+        have: Option<(Stamp, Epoch)>,
+        level: u16,
+    ) -> EdgeSession {
         let credentials = self.credentials(&format!("edge/eu/{name}"));
         let endpoint = Endpoint::bind(&self.host, LOOPBACK, credentials).unwrap();
         let expect = Expect::role(Role::Central);
         let connection = endpoint.connect(self.mesh, &expect, Purpose::Calls).await.unwrap();
         let (mut sender, receiver) = connection.open(Opening::Control).await.unwrap();
         let hello = Hello {
-            level: wire::LEVEL,
+            level,
             build: "test".into(),
             boot,
             resume: None,

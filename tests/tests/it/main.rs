@@ -2,6 +2,7 @@
 
 mod budget;
 mod changes;
+mod compat;
 mod configuration;
 mod dialects;
 mod edges;

@@ -5,10 +5,13 @@
 
 use std::collections::BTreeMap;
 
-use base::{Epoch, Era, Incarnation, NodeId, Role, WallMs};
+use base::{Amount, Epoch, Era, Incarnation, NodeId, Role, WallMs, WindowId};
+use central_core::ledger::{Decision, Verdict};
+use central_core::regions::Steer;
 use central_core::{CatalogChange, Command, Entry, KeyOf, LogMs, Registration, Sealed, Shipment};
 use wire::catalog::{Change, ObjectId};
 use wire::control::{Hello, NodeAddr};
+use wire::idempotency::Ask;
 use wire::ledger::{FinalReport, ReceiptBatch, Report};
 
 const EXPECTED: &str = include_str!("../golden/entry.hex");
@@ -24,6 +27,31 @@ fn the_encoding_of_entries_does_not_change() {
     let hex: String = bytes.iter().map(|byte| format!("{byte:02x}")).collect();
     assert_eq!(hex, EXPECTED.trim());
     assert_eq!(wire::codec::decode::<Entry>(&bytes).unwrap(), entry);
+}
+
+#[test]
+fn the_encoding_of_decisions_claims_orders_and_placements_does_not_change() {
+    let bytes = wire::codec::encode(&more_commands()).unwrap();
+    let hex: String = bytes.iter().map(|byte| format!("{byte:02x}")).collect();
+    assert_eq!(hex, include_str!("../golden/commands.hex").trim());
+    assert_eq!(wire::codec::decode::<Vec<Command>>(&bytes).unwrap(), more_commands());
+    assert!(wire::codec::can_carry_level::<Entry>());
+}
+
+fn more_commands() -> Vec<Command> {
+    let name = |text: &str| text.parse::<base::Name>().unwrap();
+    let decide =
+        |what| Command::Decide(Decision { id: "d".into(), by: "op".into(), reason: "why".into(), what });
+    let (window, amount) = (Some(WindowId(5)), Amount(700));
+    vec![
+        Command::Joined([NodeId(1), NodeId(2)].into()),
+        decide(Verdict::Lost { edge: name("e1"), life: Some(Incarnation(3)), refund: true }),
+        decide(Verdict::Correct { budget: name("b"), window, amount, credit: true }),
+        Command::Claims { edge: name("e1"), ask: Ask::Conclude(Vec::new()) },
+        Command::Steer(Steer::NextWave(4)),
+        Command::Steer(Steer::Auto(true)),
+        Command::Placed("eu".parse().unwrap(), Vec::new()),
+    ]
 }
 
 fn commands() -> Vec<Command> {

@@ -1,0 +1,48 @@
+//! The gates that keep a mesh of two releases at a format level that all of its nodes can read.
+
+use base::Only;
+use central::admin::api;
+use http::{Method, StatusCode};
+use serde_json::{Value, json};
+use wire::control::{ToCentral, ToEdge};
+
+use crate::world::World;
+
+#[tokio::test]
+async fn a_new_mesh_starts_at_the_newest_level_and_refuses_an_older_edge() {
+    let world = World::start().await;
+    let ToEdge::Welcome(welcome) = world.edge("new", 1, None).await.next().await else { panic!() };
+    assert_eq!(welcome.level, wire::LEVEL);
+
+    let mut old = world.open("old", 2, None, 1).await;
+    let ToEdge::Unavailable { why } = old.next().await else { panic!() };
+    assert!(why.contains("format level 2") && why.contains("upgrade the edge"), "{why}");
+    assert!(old.ended().await);
+    world.stop().await;
+}
+
+#[tokio::test]
+async fn the_level_is_not_raised_while_an_older_edge_is_attached_and_then_reaches_the_others() {
+    let world = World::upgraded_from_level_1().await;
+    let mut new = world.edge("new", 1, None).await;
+    let ToEdge::Welcome(welcome) = new.next().await else { panic!() };
+    assert_eq!(welcome.level, 1, "an upgrade alone raises nothing");
+    let mut old = world.open("old", 2, None, 1).await;
+    assert!(matches!(old.next().await, ToEdge::Welcome(_)));
+
+    let (status, problem) = world.refused(Method::POST, "/v1/level", json!({"to": 2})).await;
+    assert_eq!(status, StatusCode::CONFLICT);
+    assert!(format!("{problem:?}").contains("old knows only level 1"), "{problem:?}");
+
+    old.say(&ToCentral::Bye).await;
+    new.until(|message| matches!(message, ToEdge::Nodes { nodes, .. } if nodes.len() == 3)).await;
+    new.until(|message| matches!(message, ToEdge::Nodes { nodes, .. } if nodes.len() == 2)).await;
+    drop(old);
+    while world.ask::<api::Changed>(Method::POST, "/v1/level", json!({"to": 2})).await.is_err() {
+        new.next().await;
+    }
+    assert_eq!(new.until(|message| matches!(message, ToEdge::Level(_))).await, ToEdge::Level(Only(2)));
+    let status: api::Status = world.ask(Method::GET, "/v1/status", Value::Null).await.unwrap();
+    assert_eq!(status.level, 2);
+    world.stop().await;
+}

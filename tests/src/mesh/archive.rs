@@ -1,0 +1,24 @@
+//! Frozen data directories in place of a mesh's own.
+
+use std::path::Path;
+use std::process::Command;
+
+use super::{Mesh, kill};
+
+impl Mesh {
+    /// Kills every node, and replaces all data directories and the sealing keys with those in a gzipped tar archive.
+    pub fn replace_data(&self, archive: &Path) {
+        self.facts.nodes.iter().for_each(|node| kill(node.pid));
+        let root = self.dir().join("mesh");
+        std::fs::remove_dir_all(root.join("data")).unwrap();
+        assert!(Command::new("tar").arg("-xzf").arg(archive).arg("-C").arg(root).status().unwrap().success());
+    }
+}
+
+/// One file of a gzipped tar archive.
+#[must_use]
+pub fn unpacked(archive: &Path, file: &str) -> Vec<u8> {
+    let output = Command::new("tar").arg("-xzOf").arg(archive).arg(file).output().unwrap();
+    assert!(output.status.success(), "{output:?}");
+    output.stdout
+}

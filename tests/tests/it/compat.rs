@@ -1,0 +1,93 @@
+//! Today's nodes open the data directories that a release wrote (`tests/compat`).
+
+#![expect(clippy::unwrap_used, clippy::indexing_slicing, reason = "a helper's failure is the test's failure")]
+
+use std::path::{Path, PathBuf};
+
+use central_core::State;
+use serde_json::Value;
+use tests::client::get;
+use tests::mesh::{self, Mesh};
+use tests::until::until;
+
+const KEY: &str = "sk-compat-acme-00000000000000000000";
+const REVOKED_KEY: &str = "sk-compat-leaked-000000000000000000";
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn data_of_level_1_opens_with_its_catalog_ledger_and_usage() {
+    let expected: Value = serde_json::from_str(&mesh::text(&compat().join("level-1/expected.json"))).unwrap();
+    let mut mesh = Mesh::start(env!("CARGO_BIN_EXE_node"));
+    mesh.replace_data(&compat().join("level-1/data.tar.gz"));
+
+    mesh.restart("edge-eu");
+    let (client, url) = (mesh.client(), mesh.url("eu"));
+    let status = async |key| client.ask(&url, get("/v1/models", key)).await.ok().map(|answer| answer.status);
+    until("the saved configuration", async || status(KEY).await.filter(|status| *status == 200)).await;
+    assert_eq!(status(REVOKED_KEY).await.unwrap(), 401);
+
+    mesh.restart("central-eu");
+    let crashed = until("the receipts in the edge's spool", async || {
+        let rows = query(&mesh, &["usage"])?;
+        let row =
+            rows.as_array()?.iter().find(|row| row["tenant"] == "crashed" && row["model"] == "local")?;
+        (row["calls"] == expected["crashed"]["calls"]).then(|| row.clone())
+    })
+    .await;
+    assert_eq!(crashed["cost"], expected["crashed"]["cost"]);
+    for command in ["get", "epochs", "ledger decisions", "usage"] {
+        let found = query(&mesh, &command.split(' ').collect::<Vec<_>>()).unwrap();
+        assert!(contains(&found, &expected[command]), "{command}: {found}");
+    }
+    assert_eq!(query(&mesh, &["status"]).unwrap()["level"], 1);
+    let budgets = query(&mesh, &["budgets"]).unwrap();
+    for (name, spent) in expected["spent"].as_object().unwrap() {
+        let row = budgets["budgets"].as_array().unwrap().iter().find(|row| row["budget"] == **name).unwrap();
+        assert_eq!(row["spent"], *spent, "{name}");
+    }
+    mesh.operate(&["ledger", "check"]).unwrap();
+
+    // No credential changes only if the sealed credentials open to the secrets that were applied.
+    let providers = mesh::text(&compat().join("catalog.yaml"));
+    let providers = &providers[providers.find("providers:").unwrap()..providers.find("\nmodels:").unwrap()];
+    let providers = providers.replace("UPSTREAM", expected["upstream"].as_str().unwrap());
+    let changes_a_credential = |text: &str| {
+        let file = mesh.dir().join("providers.yaml");
+        mesh::rewrite(&file, text);
+        mesh.operate(&["plan", "-f", file.to_str().unwrap()]).unwrap().contains("credential")
+    };
+    assert!(!changes_a_credential(&providers));
+    assert!(changes_a_credential(&providers.replace("vendor-b", "vendor-c")));
+}
+
+#[test]
+fn the_state_in_a_snapshot_of_level_1_encodes_to_the_same_bytes() {
+    let snapshot = mesh::unpacked(&compat().join("level-1/data.tar.gz"), "data/central-eu/state.snapshot");
+    // An envelope of 8 bytes, then the sections for meta and state, each with a header of 16 that ends in its length.
+    let meta = usize::try_from(u64::from_le_bytes(snapshot[16..24].try_into().unwrap())).unwrap();
+    let released = &snapshot[8 + 16 + meta + 16..];
+    assert!(wire::codec::can_carry_level::<State>());
+    let state: State = wire::codec::decode_state(released).unwrap();
+    assert_eq!(state.catalog().keys.len(), 4);
+    assert!(wire::codec::encode_state(&state).unwrap() == released);
+}
+
+fn compat() -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("compat")
+}
+
+fn query(mesh: &Mesh, command: &[&str]) -> Option<Value> {
+    serde_json::from_str(&mesh.operate(&[command, &["--json"]].concat()).ok()?).ok()
+}
+
+/// Whether `found` has all of `expected`. It may have more fields and rows.
+fn contains(found: &Value, expected: &Value) -> bool {
+    match (found, expected) {
+        (Value::Object(found), Value::Object(expected)) => {
+            expected.iter().all(|(name, value)| found.get(name).is_some_and(|found| contains(found, value)))
+        }
+        (Value::Array(found), Value::Array(expected)) => {
+            expected.iter().all(|value| found.iter().any(|found| contains(found, value)))
+        }
+        (found, expected) => found == expected,
+    }
+}
