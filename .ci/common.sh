@@ -1,0 +1,33 @@
+# shellcheck shell=bash
+# Sourced by .ci/run and .ci/full: the build environment, and the tools that both install.
+cd "$(dirname "${BASH_SOURCE[0]}")/.." || exit
+# An exported RUSTFLAGS would replace the flags of .cargo/config.toml.
+unset RUSTFLAGS CARGO_ENCODED_RUSTFLAGS RUSTDOCFLAGS CARGO_BUILD_RUSTFLAGS
+export CARGO_TERM_COLOR=never CARGO_INCREMENTAL=0 PYTHONDONTWRITEBYTECODE=1
+cache=$HOME/.cache/portolan
+# Dependencies take many minutes to build, so they are kept for the next clone.
+CARGO_TARGET_DIR=$(realpath -m "${CARGO_TARGET_DIR:-$cache/target}")
+export CARGO_TARGET_DIR
+python_tools=$cache/python-$(cat .ci/requirements.txt tests/bench/requirements.txt | sha256sum | cut -c1-12)
+
+step() { printf '\n== %s (%s s)\n' "$1" "$SECONDS"; }
+
+install_tools() {
+    if ! { command -v cc && command -v git && command -v curl && command -v jq && python3 -c 'import ensurepip'; } &>/dev/null; then
+        apt-get update -qq
+        apt-get install -y -qq --no-install-recommends gcc libc6-dev git curl ca-certificates jq python3 python3-venv
+    fi
+    if [ ! -e "$python_tools/installed" ]; then
+        python3 -m venv "$python_tools"
+        "$python_tools/bin/pip" install --quiet --disable-pip-version-check -r .ci/requirements.txt
+        touch "$python_tools/installed"
+    fi
+}
+
+# Removes the workspace's own packages from a build, given as an option of `cargo clean`. Cargo goes by the times of files,
+# and could take another checkout's builds for this one's.
+clean_members() {
+    local members
+    mapfile -t members < <(cargo tree --workspace --depth 0 --prefix none --locked | awk 'NF { print "--package=" $1 }')
+    cargo clean --quiet "$1" "${members[@]}"
+}
