@@ -90,7 +90,22 @@ pub fn read(
     revoked: &BTreeSet<KeyHash>,
     hash: &dyn Fn(&[u8]) -> KeyHash,
 ) -> Result<Parsed, Vec<Fault>> {
+    read_at(wire::LEVEL, sources, current, revoked, hash)
+}
+
+/// As [`read`], for a mesh at format `level`: presets give only the fields that this level can store.
+///
+/// # Errors
+/// Every [`Fault`] of every file.
+pub fn read_at(
+    level: u16,
+    sources: &[Source],
+    current: &Catalog,
+    revoked: &BTreeSet<KeyHash>,
+    hash: &dyn Fn(&[u8]) -> KeyHash,
+) -> Result<Parsed, Vec<Fault>> {
     let mut reading = Reading {
+        level,
         current,
         revoked,
         hash,
@@ -121,6 +136,7 @@ impl Parsed {
 }
 
 struct Reading<'a> {
+    level: u16,
     current: &'a Catalog,
     revoked: &'a BTreeSet<KeyHash>,
     hash: &'a dyn Fn(&[u8]) -> KeyHash,
@@ -173,7 +189,7 @@ impl Reading<'_> {
             fields.finish();
             for (list, items, read) in lists {
                 for item in items {
-                    match presets::expand(list, &item) {
+                    match presets::expand(list, &item, self.level) {
                         Ok(value) => self.item(&Node { value: &value, ..item }, read, &mut faults),
                         Err(fault) => faults.push(fault),
                     }

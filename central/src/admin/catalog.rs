@@ -108,8 +108,9 @@ impl Door {
             let regions = edges.map(|edge| edge.region.clone()).collect();
             (state.revoked(), Known { regions, sealed: state.credentials().keys().cloned().collect() })
         });
+        let level = self.consensus.read(central_core::State::level);
         let work = move || {
-            files::read(&asked.files, &current, &revoked, &sha256)
+            files::read_at(level, &asked.files, &current, &revoked, &sha256)
                 .map(|parsed| resolve(&current, parsed, asked.prune, &known))
         };
         self.host.compute(work).await.map_err(|_gone| Refused::internal("reading the files broke off"))

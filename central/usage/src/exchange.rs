@@ -259,6 +259,7 @@ impl Found {
             audio_output: Tokens(whole(15)?),
             images: row.get(16)?,
             busy_ms: row.get(17)?,
+            ..Usage::default()
         };
         let (price_from, user): (Option<i64>, Option<i64>) = (row.get(18)?, row.get(19)?);
         let receipt = Receipt {

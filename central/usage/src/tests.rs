@@ -49,6 +49,7 @@ fn receipt(seed: u64) -> Receipt {
             audio_output: Tokens(seed % 13),
             images: (seed % 2) as u32,
             busy_ms: (seed % 9_000) as u32,
+            ..Usage::default()
         },
         estimated: seed.is_multiple_of(5),
         price_from: (!seed.is_multiple_of(6)).then(|| WallMs::from_millis(seed)),

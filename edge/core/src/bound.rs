@@ -300,7 +300,7 @@ mod tests {
         let version = |from, call| PriceVersion {
             from: WallMs::from_millis(from),
             rates: Rates { call: NanoUsd(call), ..Rates::default() },
-            tiers: Vec::new(),
+            ..PriceVersion::default()
         };
         let price = Price { versions: vec![version(100, 7), version(200, 5)] };
         let model = Model { price: Some(price), ..model() };

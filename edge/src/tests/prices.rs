@@ -61,7 +61,8 @@ fn price() -> Price {
         ..Rates::default()
     };
     let tier = Tier { above: Tokens(1_000), rates: Rates { input: each(15), ..rates } };
-    let now = PriceVersion { from: WallMs::from_millis(1), rates, tiers: vec![tier] };
+    let now =
+        PriceVersion { from: WallMs::from_millis(1), rates, tiers: vec![tier], ..PriceVersion::default() };
     let later = PriceVersion { from: WallMs::from_millis(u64::MAX), ..PriceVersion::default() };
     Price { versions: vec![now, later] }
 }

@@ -3,6 +3,7 @@
 //! Decided here: which numbers may meet (a token count never adds to money), how an identifier is written, and
 //! which codes callers see. Nothing here does I/O, reads a clock or draws a random number.
 
+mod extras;
 mod fault;
 mod ids;
 pub mod level;
@@ -16,6 +17,7 @@ pub mod tokenizer;
 mod units;
 mod usage;
 
+pub use extras::Extras;
 pub use fault::{Blame, Code, Elsewhere};
 pub use ids::{
     BudgetId, Epoch, Era, IdError, Incarnation, KeyHash, ModelName, Name, NodeId, RegionName, RequestId,
@@ -23,8 +25,8 @@ pub use ids::{
 };
 pub use level::{Only, Since};
 pub use pace::Pace;
-pub use price::{Price, PriceVersion, Rates, Tier};
+pub use price::{Price, PriceVersion, Rates, ServicePrice, Tier};
 pub use priority::Priority;
 pub use time::{Mono, WallMs};
 pub use units::{Amount, NanoUsd, Tokens, Unit};
-pub use usage::Usage;
+pub use usage::{ServiceTier, Usage};

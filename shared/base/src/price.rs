@@ -1,11 +1,11 @@
-//! What a model charges: rates by kind of token and by piece, other rates for long inputs, and other prices from an
-//! instant on.
+//! What a model charges: rates by kind of token and by piece, other rates for long inputs and service tiers, and other
+//! prices from an instant on.
 //!
 //! Each token is charged once, at the rate of its kind. Products are 128 bits wide and their sum is rounded up once.
 
 use serde::{Deserialize, Serialize};
 
-use crate::{NanoUsd, Tokens, Usage, WallMs};
+use crate::{NanoUsd, ServiceTier, Since, Tokens, Usage, WallMs};
 
 /// Rates of one call. A kind without a rate of its own costs as its total's.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -30,6 +30,15 @@ pub struct Rates {
     pub second: NanoUsd,
     /// Nano-dollars per call, whatever its size.
     pub call: NanoUsd,
+    /// Nano-dollars per million input tokens cached for one hour; `None`: twice `input`.
+    #[serde(default)]
+    pub cache_write_1h: Since<2, Option<NanoUsd>>,
+    /// Nano-dollars per million output tokens of generated images; `None`: as `output`.
+    #[serde(default)]
+    pub image_output: Since<2, Option<NanoUsd>>,
+    /// Nano-dollars per web search that the provider runs; `None`: searches have no price.
+    #[serde(default)]
+    pub web_search: Since<2, Option<NanoUsd>>,
 }
 
 /// Rates of whole calls whose input is long.
@@ -41,6 +50,17 @@ pub struct Tier {
     pub rates: Rates,
 }
 
+/// The rates of one service tier other than the standard one.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ServicePrice {
+    /// The service tier.
+    pub tier: ServiceTier,
+    /// Rates of calls that reach none of `tiers`.
+    pub rates: Rates,
+    /// Rates of calls with long inputs.
+    pub tiers: Vec<Tier>,
+}
+
 /// What a model charges from an instant on.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PriceVersion {
@@ -50,6 +70,9 @@ pub struct PriceVersion {
     pub rates: Rates,
     /// Rates of longer ones; the highest tier that a call reaches counts, for the whole call.
     pub tiers: Vec<Tier>,
+    /// Rates of other service tiers, in the order of [`ServiceTier`]. A tier that is not listed costs as the standard one.
+    #[serde(default)]
+    pub service_tiers: Since<2, Vec<ServicePrice>>,
 }
 
 /// What a model charges, now and at other times. Zero is a price (the model is free); an unknown price is the absence of
@@ -67,40 +90,76 @@ impl Rates {
     /// reported as two kinds is charged as the first of them, in the order of the fields of [`Usage`].
     #[must_use]
     pub fn cost(&self, usage: &Usage) -> NanoUsd {
+        let for_an_hour = usage.cache_write_1h.0.min(usage.cache_write);
         let input = split(
             usage.input,
             self.input,
             [
                 (usage.cached_input, self.cached_input),
-                (usage.cache_write, self.cache_write),
+                (for_an_hour, Some(self.hour_rate())),
+                (Tokens(usage.cache_write.0 - for_an_hour.0), self.cache_write),
                 (usage.audio_input, self.audio_input),
             ],
         );
         let output = split(
             usage.output,
             self.output,
-            [(usage.reasoning, self.reasoning), (usage.audio_output, self.audio_output)],
+            [
+                (usage.reasoning, self.reasoning),
+                (usage.audio_output, self.audio_output),
+                (usage.image_output.0, self.image_output.0),
+            ],
         );
         let busy = times(usage.busy_ms.into(), self.second).saturating_mul(1_000);
         let by_the_million = input.saturating_add(output).saturating_add(busy);
         let total = by_the_million
             .div_ceil(MILLION)
             .saturating_add(times(usage.images.into(), self.image))
+            .saturating_add(times(usage.web_searches.0.into(), self.web_search.0.unwrap_or_default()))
             .saturating_add(self.call.0.into());
         NanoUsd(u64::try_from(total).unwrap_or(u64::MAX))
     }
 
-    /// Rates at which every token costs as the dearest kind of its total.
-    fn dearest(&self) -> Self {
+    /// The rate of cache writes that last one hour.
+    fn hour_rate(&self) -> NanoUsd {
+        self.cache_write_1h.0.unwrap_or_else(|| NanoUsd(self.input.0.saturating_mul(2)))
+    }
+
+    /// These rates with every token rate multiplied by `per_mille` thousandths, rounded up. Pieces and fees stay.
+    fn scaled(&self, per_mille: u32) -> Self {
+        let scale = |rate: NanoUsd| {
+            NanoUsd(u64::try_from(times(per_mille.into(), rate).div_ceil(1_000)).unwrap_or(u64::MAX))
+        };
+        Self {
+            input: scale(self.input),
+            cached_input: self.cached_input.map(scale),
+            cache_write: self.cache_write.map(scale),
+            audio_input: self.audio_input.map(scale),
+            output: scale(self.output),
+            reasoning: self.reasoning.map(scale),
+            audio_output: self.audio_output.map(scale),
+            cache_write_1h: Since(self.cache_write_1h.0.map(scale)),
+            image_output: Since(self.image_output.0.map(scale)),
+            ..*self
+        }
+    }
+
+    /// Rates at which every token costs as the dearest kind of its total. One-hour cache writes count only `with_hour`,
+    /// because a request must ask for them.
+    fn dearest(&self, with_hour: bool) -> Self {
         let most = |plain: NanoUsd, kinds: &[Option<NanoUsd>]| {
             kinds.iter().flatten().fold(plain, |most, kind| most.max(*kind))
         };
+        let hour = with_hour.then(|| self.hour_rate());
+        let input = most(self.input, &[self.cached_input, self.cache_write, self.audio_input, hour]);
         Self {
-            input: most(self.input, &[self.cached_input, self.cache_write, self.audio_input]),
+            input,
+            cache_write_1h: Since(Some(input)),
+            image_output: Since(None),
             cached_input: None,
             cache_write: None,
             audio_input: None,
-            output: most(self.output, &[self.reasoning, self.audio_output]),
+            output: most(self.output, &[self.reasoning, self.audio_output, self.image_output.0]),
             reasoning: None,
             audio_output: None,
             ..*self
@@ -112,44 +171,80 @@ impl PriceVersion {
     /// What a call that used this costs.
     #[must_use]
     pub fn cost(&self, usage: &Usage) -> NanoUsd {
-        let reached = self.tiers.iter().filter(|tier| usage.input > tier.above);
-        let rates = reached.max_by_key(|tier| tier.above).map_or(&self.rates, |tier| &tier.rates);
-        rates.cost(usage)
+        let (rates, tiers) = self.rates_of(usage.service_tier.0);
+        let reached = tiers.iter().filter(|tier| usage.input > tier.above);
+        reached.max_by_key(|tier| tier.above).map_or(rates, |tier| &tier.rates).cost(usage)
     }
 
     /// The most that a call can cost which uses at most `most`, whatever the kinds of its tokens and whichever tier its
-    /// input reaches.
+    /// input reaches. It covers the standard service tier and that of `most`, and one-hour cache writes if `most` has any.
     #[must_use]
     pub fn upper_bound(&self, most: &Usage) -> NanoUsd {
-        let reachable = self.tiers.iter().filter(|tier| most.input > tier.above).map(|tier| &tier.rates);
-        let costs = std::iter::once(&self.rates).chain(reachable).map(|rates| rates.dearest().cost(most));
-        costs.max().unwrap_or_default()
+        let with_hour = most.cache_write_1h.0 > Tokens(0);
+        let bound = |service| {
+            let (rates, tiers) = self.rates_of(service);
+            let reachable = tiers.iter().filter(|tier| most.input > tier.above).map(|tier| &tier.rates);
+            std::iter::once(rates).chain(reachable).map(|rates| rates.dearest(with_hour).cost(most)).max()
+        };
+        bound(None).max(most.service_tier.0.and_then(|tier| bound(Some(tier)))).unwrap_or_default()
+    }
+
+    /// The rates of a service tier, if it has its own.
+    #[must_use]
+    pub fn service_price(&self, tier: ServiceTier) -> Option<&ServicePrice> {
+        self.service_tiers.iter().find(|price| price.tier == tier)
+    }
+
+    /// The standard token rates multiplied by `per_mille` thousandths, as the price of `tier`.
+    #[must_use]
+    pub fn scaled(&self, tier: ServiceTier, per_mille: u32) -> ServicePrice {
+        let long = |long: &Tier| Tier { above: long.above, rates: long.rates.scaled(per_mille) };
+        ServicePrice {
+            tier,
+            rates: self.rates.scaled(per_mille),
+            tiers: self.tiers.iter().map(long).collect(),
+        }
+    }
+
+    /// Sets the fee of a web search in every tier that has none.
+    pub fn default_web_search(&mut self, fee: NanoUsd) {
+        let services = self.service_tiers.0.iter_mut().map(|price| (&mut price.rates, &mut price.tiers));
+        for (rates, tiers) in services.chain([(&mut self.rates, &mut self.tiers)]) {
+            for rates in tiers.iter_mut().map(|tier| &mut tier.rates).chain([rates]) {
+                rates.web_search.0.get_or_insert(fee);
+            }
+        }
     }
 
     /// Whether no token costs anything, in any tier.
     #[must_use]
     pub fn is_free_by_token(&self) -> bool {
-        let free = |rates: &Rates| {
-            let dearest = rates.dearest();
-            (dearest.input, dearest.output) == (NanoUsd(0), NanoUsd(0))
-        };
-        free(&self.rates) && self.tiers.iter().all(|tier| free(&tier.rates))
+        self.all_rates().all(|rates| rates.dearest(true).input == NanoUsd(0)) && self.is_free_by_output()
     }
 
     /// Whether no output token costs anything, in any tier.
     #[must_use]
     pub fn is_free_by_output(&self) -> bool {
-        self.tiers
-            .iter()
-            .map(|tier| &tier.rates)
-            .chain([&self.rates])
-            .all(|rates| rates.dearest().output == NanoUsd(0))
+        self.all_rates().all(|rates| rates.dearest(false).output == NanoUsd(0))
     }
 
     /// Whether calls are charged by how long they take.
     #[must_use]
     pub fn counts_seconds(&self) -> bool {
-        self.rates.second.0 > 0 || self.tiers.iter().any(|tier| tier.rates.second.0 > 0)
+        self.all_rates().any(|rates| rates.second.0 > 0)
+    }
+
+    fn rates_of(&self, service: Option<ServiceTier>) -> (&Rates, &[Tier]) {
+        match service.and_then(|tier| self.service_price(tier)) {
+            Some(price) => (&price.rates, &price.tiers),
+            None => (&self.rates, &self.tiers),
+        }
+    }
+
+    fn all_rates(&self) -> impl Iterator<Item = &Rates> {
+        let services = self.service_tiers.iter().map(|price| (&price.rates, &price.tiers));
+        let lists = std::iter::once((&self.rates, &self.tiers)).chain(services);
+        lists.flat_map(|(rates, tiers)| tiers.iter().map(|tier| &tier.rates).chain([rates]))
     }
 }
 
@@ -157,7 +252,7 @@ impl Price {
     /// One price without tiers, in force at all times.
     #[must_use]
     pub fn flat(rates: Rates) -> Self {
-        Self { versions: vec![PriceVersion { from: WallMs::default(), rates, tiers: Vec::new() }] }
+        Self { versions: vec![PriceVersion { rates, ..PriceVersion::default() }] }
     }
 
     /// The version in force at an instant; `None` before the first one.

@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::Tokens;
+use crate::{Since, Tokens};
 
 /// What a call used, or may use at most. Kinds of tokens are parts of their total, never added to it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -25,6 +25,57 @@ pub struct Usage {
     pub images: u32,
     /// Milliseconds that the answering attempt took, where the price counts them; else 0.
     pub busy_ms: u32,
+    /// Of `cache_write`: cached for one hour.
+    #[serde(default)]
+    pub cache_write_1h: Since<2, Tokens>,
+    /// Of `output`: generated images.
+    #[serde(default)]
+    pub image_output: Since<2, Tokens>,
+    /// Web searches that the provider ran.
+    #[serde(default)]
+    pub web_searches: Since<2, u32>,
+    /// The tier that served the call; `None` if neither the request nor the response names one.
+    #[serde(default)]
+    pub service_tier: Since<2, Option<ServiceTier>>,
+}
+
+/// A provider's class of service, which has rates of its own.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum ServiceTier {
+    /// The default.
+    Standard,
+    /// Slower and cheaper.
+    Flex,
+    /// Priority processing, which OpenAI also calls `fast`.
+    Priority,
+    /// Anthropic's fast mode.
+    Fast,
+    /// OpenAI's tier above priority.
+    Ultrafast,
+}
+
+impl ServiceTier {
+    /// Every tier.
+    pub const ALL: [Self; 5] = [Self::Standard, Self::Flex, Self::Priority, Self::Fast, Self::Ultrafast];
+
+    /// The name in files and records.
+    #[must_use]
+    pub const fn as_str(self) -> &'static str {
+        match self {
+            Self::Standard => "standard",
+            Self::Flex => "flex",
+            Self::Priority => "priority",
+            Self::Fast => "fast",
+            Self::Ultrafast => "ultrafast",
+        }
+    }
+
+    /// The inverse of [`Self::as_str`].
+    #[must_use]
+    pub fn named(name: &str) -> Option<Self> {
+        Self::ALL.into_iter().find(|tier| tier.as_str() == name)
+    }
 }
 
 impl Usage {
@@ -41,6 +92,10 @@ impl Usage {
             audio_output: Tokens(0),
             images: 0,
             busy_ms: 0,
+            cache_write_1h: Since(Tokens(0)),
+            image_output: Since(Tokens(0)),
+            web_searches: Since(0),
+            service_tier: Since(None),
         }
     }
 }

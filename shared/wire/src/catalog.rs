@@ -22,6 +22,7 @@ mod dialect;
 pub mod mapping;
 mod operation;
 mod overrides;
+mod pricing;
 pub mod schema;
 mod scoring;
 mod serving;
@@ -35,6 +36,7 @@ pub use dialect::Dialect;
 pub use mapping::Mapping;
 pub use operation::Operation;
 pub use overrides::Overrides;
+pub use pricing::{DefaultPrices, GUARDED_FIELDS, TIER_FIELDS, Unpriced, UnpricedPolicy};
 pub use schema::Schema;
 pub use scoring::{Emphasis, Rating, Scoring, Term};
 pub use serving::{Alarm, Balance, Measured, PLACED, Resources, Serving};
@@ -129,6 +131,9 @@ pub struct Provider {
     pub request: Overrides,
     /// Where it processes calls; `None`: anywhere, so it gets none that are bound.
     pub region: Option<RegionName>,
+    /// Prices that its models have unless they give their own.
+    #[serde(default)]
+    pub default_prices: base::Since<2, DefaultPrices>,
 }
 
 impl Provider {

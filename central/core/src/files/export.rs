@@ -119,6 +119,7 @@ fn provider_form(provider: &Provider) -> Value {
         "region": provider.region,
         "auth": auth::form(&provider.auth),
         "request": overrides::form(&provider.request),
+        "default_prices": prices::defaults_form(&provider.default_prices),
         "keys": (!provider.keys.is_empty()).then(|| provider.keys.iter().map(provider_key_form).collect::<Vec<_>>()),
     })
 }

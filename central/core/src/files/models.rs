@@ -20,6 +20,7 @@ pub(super) fn provider(fields: &mut Fields<'_, '_>, extra: &mut Extra<'_>) -> Op
     let base_url = fields.required("base_url", text);
     let region = fields.optional("region", word);
     let (auth, request) = (auth::read(fields), overrides::read(fields));
+    let default_prices = prices::read_defaults(fields);
     let credential = credential(fields, auth.as_ref());
     let keys = fields.mappings("keys", |key| provider_key(key, auth.as_ref()));
     let limits = accounts::read(fields, name.as_ref());
@@ -47,6 +48,7 @@ pub(super) fn provider(fields: &mut Fields<'_, '_>, extra: &mut Extra<'_>) -> Op
         auth: auth?,
         request: request?,
         region: region?,
+        default_prices: default_prices?.into(),
     }))
 }
 

@@ -1,9 +1,9 @@
 //! `request` of a provider or a model, read and written.
 
-use base::template;
+use base::{Since, template};
 use serde_json::{Value as Json, json};
 use settings::{Fields, Value, text};
-use wire::catalog::{Operation, Overrides};
+use wire::catalog::{GUARDED_FIELDS, Operation, Overrides, Unpriced, UnpricedPolicy};
 
 use super::values::{header_name, header_value, json_form, json_template, text_template, token};
 
@@ -34,7 +34,12 @@ fn overrides(fields: &mut Fields<'_, '_>) -> Option<Overrides> {
     let remove = fields.list("remove", free_member);
     let set = fields.entries("set", free_member, |value| json_template(value, &[]));
     let cap_field = fields.optional("cap_field", token);
+    let (action, allowed) = (fields.optional("unpriced", unpriced), fields.list("allow", guarded_field));
     Some(Overrides {
+        unpriced: Since(UnpricedPolicy {
+            action: action?,
+            allowed: allowed?.into_iter().flatten().collect(),
+        }),
         chat_path: chat?,
         stream_path: stream?,
         embeddings_path: embeddings?,
@@ -60,8 +65,28 @@ pub(super) fn form(of: &Overrides) -> Option<Json> {
             "rename": (!of.rename.is_empty()).then_some(&of.rename),
             "remove": (!of.remove.is_empty()).then_some(&of.remove),
             "set": (!of.set.is_empty()).then_some(set),
+            "unpriced": of.unpriced.action,
+            "allow": (!of.unpriced.allowed.is_empty()).then_some(&of.unpriced.allowed),
         })
     })
+}
+
+fn unpriced(value: &Value) -> Result<Unpriced, String> {
+    match text(value)?.as_str() {
+        "drop" => Ok(Unpriced::Drop),
+        "refuse" => Ok(Unpriced::Refuse),
+        "allow" => Ok(Unpriced::Allow),
+        other => Err(format!("{other:?} is not a policy; known are drop, refuse and allow")),
+    }
+}
+
+fn guarded_field(value: &Value) -> Result<String, String> {
+    match text(value)? {
+        name if GUARDED_FIELDS.contains(&name.as_str()) => Ok(name),
+        other => {
+            Err(format!("{other:?} is never dropped as unpriced; known are {}", GUARDED_FIELDS.join(", ")))
+        }
+    }
 }
 
 fn other_operation(value: &Value) -> Result<String, String> {

@@ -12,10 +12,12 @@ pub const PRESETS: &str = include_str!("presets.yaml");
 static KNOWN: LazyLock<Vec<(Key, Value)>> =
     LazyLock::new(|| settings::yaml(PRESETS).map(|all| fields(&all).to_vec()).unwrap_or_default());
 
-/// An item of `list` with the fields of its preset, where it gives none of its own.
-pub(super) fn expand<'a>(list: &str, item: &Node<'a>) -> Result<Cow<'a, Value>, Fault> {
+/// An item of `list` with the fields of its preset, where it gives none of its own. Fields that a mesh at format `level`
+/// cannot store are left out, so that a file which names a preset applies at every level.
+pub(super) fn expand<'a>(list: &str, item: &Node<'a>, level: u16) -> Result<Cow<'a, Value>, Fault> {
     let (taken, named): (&[&str], _) = match (list, field(fields(item.value), "preset")) {
-        ("providers", Some(named)) => (&["dialect", "base_url", "auth", "request"], named),
+        ("providers", Some(named)) if level < 2 => (&["dialect", "base_url", "auth", "request"], named),
+        ("providers", Some(named)) => (&["dialect", "base_url", "auth", "request", "default_prices"], named),
         ("models", Some(named)) => (&["dialect", "request", "mapping"], named),
         _without => return Ok(Cow::Borrowed(item.value)),
     };

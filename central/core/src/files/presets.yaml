@@ -1,12 +1,21 @@
-# What `preset: NAME` stands for. A provider takes dialect, base_url, auth and request; a model takes dialect, request and mapping.
+# What `preset: NAME` stands for. A provider takes dialect, base_url, auth, request and default_prices; a model takes dialect, request
+# and mapping. Default prices are list prices of December 2026, given only where they are the same for a provider's models.
 
 openai:
   base_url: https://api.openai.com
   # Reasoning models refuse the older name of the cap.
   request: &newer_cap {cap_field: max_completion_tokens}
-openai-responses: {dialect: responses, base_url: "https://api.openai.com"}
-anthropic: {dialect: anthropic, base_url: "https://api.anthropic.com"}
-gemini: {dialect: gemini, base_url: "https://generativelanguage.googleapis.com"}
+  # Priority costs 1.67 to 2.5 times the standard rates, by model: give it in the model's price.
+  default_prices: &half_for_flex {service_tiers: {flex: {times: 0.5}}}
+openai-responses: {dialect: responses, base_url: "https://api.openai.com", default_prices: *half_for_flex}
+anthropic:
+  dialect: anthropic
+  base_url: https://api.anthropic.com
+  default_prices: {service_tiers: {fast: {times: 2}}, web_search: 0.01}
+gemini:
+  dialect: gemini
+  base_url: https://generativelanguage.googleapis.com
+  default_prices: {service_tiers: {flex: {times: 0.5}, priority: {times: 1.8}}}
 
 # Give base_url: https://RESOURCE.openai.azure.com, and the deployment as upstream_model.
 azure:
@@ -57,6 +66,7 @@ vertex:
 vertex-anthropic:
   dialect: anthropic
   auth: *service_account
+  default_prices: {web_search: 0.01}
   request:
     chat_path: "/publishers/anthropic/models/{{model}}:rawPredict"
     stream_path: "/publishers/anthropic/models/{{model}}:streamRawPredict"

@@ -1,12 +1,17 @@
 //! Prices of models: in dollars per million tokens, per image, per second and per call.
 //!
 //! `price` is one mapping, or a list of them, each in force from an instant on. A tier leaves out what costs as in calls
-//! below it. What a chat writes is never free by omission.
+//! below it. What a chat writes is never free by omission. A service tier is a multiple of the standard token rates, or has
+//! token rates of its own.
 
-use base::{NanoUsd, Price, PriceVersion, Rates, Tier, Tokens, WallMs};
+use base::{NanoUsd, Price, PriceVersion, Rates, ServicePrice, ServiceTier, Since, Tier, Tokens, WallMs};
 use jiff::Timestamp;
 use serde_json::{Map, Value as Json, json};
-use settings::{Fields, Value, decimal, dollars, text, whole};
+use settings::{Fields, Value, decimal, dollars, number, text, whole};
+use wire::catalog::DefaultPrices;
+
+/// The largest multiple of the standard rates, in thousandths. It catches a percentage written for a factor.
+const MOST_PER_MILLE: u64 = 20_000;
 
 /// Reads a model's `price`; inner `None` when it is absent, outer when it is at fault.
 pub(super) fn read(fields: &mut Fields<'_, '_>, chats: bool) -> Option<Option<Price>> {
@@ -23,17 +28,80 @@ pub(super) fn read(fields: &mut Fields<'_, '_>, chats: bool) -> Option<Option<Pr
 
 fn version(fields: &mut Fields<'_, '_>, chats: bool) -> Option<PriceVersion> {
     let from = fields.or("from", instant, WallMs::default());
+    let own = own_rates(fields, chats, &Rates::default());
+    let (rates, tiers) = own.clone().unwrap_or_default();
+    let standard = PriceVersion { rates, tiers, ..PriceVersion::default() };
+    let services = fields.mapping("service_tiers", |fields| {
+        each_service_tier(|tier| {
+            fields.mapping(tier.as_str(), |of| service_price(of, tier, &standard, chats))
+        })
+    });
+    own?;
+    Some(PriceVersion { from: from?, service_tiers: Since(services?.unwrap_or_default()), ..standard })
+}
+
+/// Reads the entry of each service tier but the standard one; `None` if any is at fault.
+fn each_service_tier<T>(read: impl FnMut(ServiceTier) -> Option<Option<T>>) -> Option<Vec<T>> {
+    let others = ServiceTier::ALL.into_iter().filter(|tier| *tier != ServiceTier::Standard);
+    let entries: Vec<_> = others.map(read).collect();
+    Some(entries.into_iter().collect::<Option<Vec<_>>>()?.into_iter().flatten().collect())
+}
+
+fn service_price(
+    fields: &mut Fields<'_, '_>,
+    tier: ServiceTier,
+    standard: &PriceVersion,
+    chats: bool,
+) -> Option<ServicePrice> {
+    if let Some(per_mille) = fields.optional("times", factor)? {
+        return Some(standard.scaled(tier, per_mille));
+    }
+    let (rates, tiers) = own_rates(fields, chats, &fees(&standard.rates))?;
+    Some(ServicePrice { tier, rates, tiers })
+}
+
+/// The rates that are not per token.
+fn fees(of: &Rates) -> Rates {
+    Rates { image: of.image, second: of.second, call: of.call, web_search: of.web_search, ..Rates::default() }
+}
+
+/// Reads a provider's `default_prices`.
+pub(super) fn read_defaults(fields: &mut Fields<'_, '_>) -> Option<DefaultPrices> {
+    let read = |fields: &mut Fields<'_, '_>| {
+        let web_search = fields.optional("web_search", dollars);
+        let tiers = fields.mapping("service_tiers", |fields| {
+            each_service_tier(|tier| {
+                fields.mapping(tier.as_str(), |of| Some((tier, of.required("times", factor)?)))
+            })
+        });
+        Some(DefaultPrices { service_tiers: tiers?.into_iter().flatten().collect(), web_search: web_search? })
+    };
+    fields.mapping("default_prices", read).map(Option::unwrap_or_default)
+}
+
+/// A factor, in thousandths.
+fn factor(value: &Value) -> Result<u32, String> {
+    let billionths = decimal::dollars(&number(value)?).ok().map(|read| read.0);
+    let per_mille = billionths.filter(|read| read % 1_000_000 == 0).map(|read| read / 1_000_000);
+    let valid = per_mille.filter(|per_mille| (1..=MOST_PER_MILLE).contains(per_mille));
+    valid.and_then(|per_mille| u32::try_from(per_mille).ok()).ok_or_else(|| {
+        "must be a factor from 0.001 to 20 with at most three decimals, such as 1.8".to_owned()
+    })
+}
+
+/// Rates with their long-input tiers; those that are left out are as `inherited`.
+fn own_rates(fields: &mut Fields<'_, '_>, chats: bool, inherited: &Rates) -> Option<(Rates, Vec<Tier>)> {
     let input = fields.required("input", dollars);
     let output =
         if chats { fields.required("output", dollars) } else { fields.or("output", dollars, NanoUsd(0)) };
-    let rates = rates(fields, input, output, &Rates::default());
+    let rates = rates(fields, input, output, inherited);
     let below = rates.unwrap_or_default();
     let tiers = fields.mappings("tiers", |fields| tier(fields, &below))?;
     if !tiers.is_sorted_by(|one, next| one.above < next.above) {
         fields.at_fault("tiers", "must rise; sort them by `above`, each with another number");
         return None;
     }
-    Some(PriceVersion { from: from?, rates: rates?, tiers })
+    Some((rates?, tiers))
 }
 
 fn tier(fields: &mut Fields<'_, '_>, below: &Rates) -> Option<Tier> {
@@ -60,6 +128,9 @@ fn rates(
     let audio_input = kind("audio_input", below.audio_input);
     let reasoning = kind("reasoning", below.reasoning);
     let audio_output = kind("audio_output", below.audio_output);
+    let cache_write_1h = kind("cache_write_1h", below.cache_write_1h.0);
+    let image_output = kind("image_output", below.image_output.0);
+    let web_search = kind("web_search", below.web_search.0);
     let image = fields.or("image", dollars, below.image);
     let second = fields.or("second", dollars, below.second);
     let call = fields.or("call", dollars, below.call);
@@ -74,6 +145,9 @@ fn rates(
         image: image?,
         second: second?,
         call: call?,
+        cache_write_1h: Since(cache_write_1h?),
+        image_output: Since(image_output?),
+        web_search: Since(web_search?),
     })
 }
 
@@ -95,35 +169,59 @@ pub(super) fn form(price: &Price) -> Json {
 }
 
 fn version_form(version: &PriceVersion) -> Json {
-    let mut form = rates_form(&version.rates);
+    let mut form = own_rates_form(&version.rates, &version.tiers, &Rates::default());
     if version.from > WallMs::default() {
         form.insert("from".to_owned(), instant_form(version.from));
     }
-    if !version.tiers.is_empty() {
-        form.insert("tiers".to_owned(), version.tiers.iter().map(tier_form).collect());
+    if !version.service_tiers.is_empty() {
+        let entry =
+            |of: &ServicePrice| (of.tier.as_str(), own_rates_form(&of.rates, &of.tiers, &version.rates));
+        form.insert("service_tiers".to_owned(), version.service_tiers.iter().map(entry).collect());
     }
     Json::Object(form)
 }
 
-fn tier_form(tier: &Tier) -> Json {
-    let mut form = rates_form(&tier.rates);
+/// A provider's `default_prices` as files have them.
+pub(super) fn defaults_form(of: &DefaultPrices) -> Option<Json> {
+    let entry = |(tier, per_mille): (&ServiceTier, &u32)| {
+        (tier.as_str(), json!({"times": decimal::text(NanoUsd(u64::from(*per_mille) * 1_000_000))}))
+    };
+    let tiers = (!of.service_tiers.is_empty()).then(|| of.service_tiers.iter().map(entry).collect::<Json>());
+    (*of != DefaultPrices::default())
+        .then(|| json!({"service_tiers": tiers, "web_search": of.web_search.map(decimal::text)}))
+}
+
+fn own_rates_form(rates: &Rates, tiers: &[Tier], inherited: &Rates) -> Map<String, Json> {
+    let mut form = rates_form(rates, inherited);
+    if !tiers.is_empty() {
+        form.insert("tiers".to_owned(), tiers.iter().map(|tier| tier_form(tier, rates)).collect());
+    }
+    form
+}
+
+fn tier_form(tier: &Tier, below: &Rates) -> Json {
+    let mut form = rates_form(&tier.rates, below);
     form.insert("above".to_owned(), json!(tier.above));
     Json::Object(form)
 }
 
-fn rates_form(rates: &Rates) -> Map<String, Json> {
-    let piece = |rate: NanoUsd| (rate.0 > 0).then_some(rate);
+/// A piece that is free is written only where it would otherwise inherit a rate.
+fn rates_form(rates: &Rates, inherited: &Rates) -> Map<String, Json> {
+    let piece = |rate: NanoUsd, inherited: NanoUsd| (rate.0 > 0 || inherited.0 > 0).then_some(rate);
     let given = [
         ("input", Some(rates.input)),
         ("cached_input", rates.cached_input),
         ("cache_write", rates.cache_write),
+        ("cache_write_1h", rates.cache_write_1h.0),
         ("audio_input", rates.audio_input),
         ("output", Some(rates.output)),
         ("reasoning", rates.reasoning),
         ("audio_output", rates.audio_output),
-        ("image", piece(rates.image)),
-        ("second", piece(rates.second)),
-        ("call", piece(rates.call)),
+        ("image_output", rates.image_output.0),
+        ("image", piece(rates.image, inherited.image)),
+        ("second", piece(rates.second, inherited.second)),
+        ("call", piece(rates.call, inherited.call)),
+        ("web_search", rates.web_search.0),
     ];
     let given = given.into_iter().filter_map(|(name, rate)| Some((name, rate?)));
     given.map(|(name, rate)| (name.to_owned(), json!(decimal::text(rate)))).collect()

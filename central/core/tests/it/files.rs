@@ -334,11 +334,18 @@ fn a_price(amount: u64, number: u32, flag: bool) -> Price {
         image: NanoUsd((number % 3).into()),
         second: NanoUsd((number % 4).into()),
         call: NanoUsd((number % 5).into()),
+        cache_write_1h: kind(7).into(),
+        image_output: kind(8).into(),
+        web_search: kind(9).into(),
     };
     let longer = Rates { cached_input: Some(NanoUsd(7)), call: NanoUsd(9), ..rates };
     let tiers = vec![Tier { above: Tokens(number.into()), rates: longer }];
-    let first = PriceVersion { from: WallMs::default(), rates, tiers };
-    let later = PriceVersion { from: WallMs::from_millis(1 + u64::from(number)), rates, tiers: Vec::new() };
+    let mut first = PriceVersion { rates, tiers, ..PriceVersion::default() };
+    let own = Rates { input: NanoUsd(3), web_search: rates.web_search, ..Rates::default() };
+    let priority = base::ServicePrice { tier: base::ServiceTier::Priority, rates: own, tiers: Vec::new() };
+    first.service_tiers.0 = vec![first.scaled(base::ServiceTier::Flex, 500), priority];
+    let later =
+        PriceVersion { from: WallMs::from_millis(1 + u64::from(number)), rates, ..PriceVersion::default() };
     Price { versions: if flag { vec![first, later] } else { vec![first] } }
 }
 
@@ -425,6 +432,69 @@ fn b096_no_route_leads_to_a_route() {
         3,
         "{faults:?}"
     );
+}
+
+#[test]
+fn a_preset_gives_default_prices_only_at_a_level_that_can_store_them() {
+    let sources = [source("providers: [{name: vendor, preset: anthropic}]")];
+    let objects = |level| {
+        files::read_at(level, &sources, &Catalog::default(), &BTreeSet::new(), &hash).unwrap().objects
+    };
+    assert_eq!([1, 2].map(|level| wire::codec::required_level(&objects(level)).unwrap()), [1, 2]);
+}
+
+#[test]
+fn a_model_inherits_default_prices_and_the_policy_that_it_does_not_give() {
+    use base::ServiceTier::{Flex, Priority};
+    use wire::catalog::Unpriced;
+
+    let inherited = |own: &str| {
+        let text = format!(
+            "providers: [{{name: vendor, keys: [{{name: team-a}}], preset: gemini, default_prices: {{web_search: 0.014}},
+               request: {{unpriced: refuse, allow: [web_search]}}}}]\n\
+             models: [{{name: m, provider: vendor, dialect: gemini, {own}}}]"
+        );
+        let catalog = applied(&Catalog::default(), &text);
+        assert_eq!(applied(&Catalog::default(), &files::export(&catalog).to_string()), catalog);
+        let mut model = catalog.models["m"].clone();
+        model.inherit_pricing(&catalog.providers["vendor"]);
+        let price = &model.price.unwrap().versions[0];
+        assert_eq!(price.rates.web_search.0, Some(NanoUsd(14_000_000)));
+        let outputs =
+            [Flex, Priority].map(|tier| Some(price.service_price(tier)?.rates.output.0 / 1_000_000_000));
+        (outputs, ["models", "web_search"].map(|field| model.request.unpriced.of(field)))
+    };
+    let (plain, policy) = ("price: {input: 1, output: 10}", [Unpriced::Refuse, Unpriced::Allow]);
+    assert_eq!(inherited(plain), ([Some(5), Some(18)], policy));
+    let own =
+        "price: {input: 1, output: 10, service_tiers: {priority: {times: 2.5}}}, request: {unpriced: drop}";
+    assert_eq!(inherited(own), ([Some(5), Some(25)], [Unpriced::Drop; 2]));
+    assert_eq!(
+        inherited(&format!("{plain}, request: {{set: {{serviceTier: priority}}}}")),
+        ([None; 2], policy)
+    );
+}
+
+#[test]
+fn a_bad_service_tier_or_policy_is_refused_at_its_place() {
+    for (fields, told) in [
+        ("price: {input: 1, output: 1, service_tiers: {flex: {times: 50}}}", "flex.times: must be a factor"),
+        (
+            "price: {input: 1, output: 1, service_tiers: {flex: {times: 0.0005}}}",
+            "flex.times: must be a factor",
+        ),
+        ("price: {input: 1, output: 1, service_tiers: {flex: {input: 1}}}", "flex.output: "),
+        ("price: {input: 1, output: 1, service_tiers: {flex: {times: 2, input: 1}}}", "flex.input: "),
+        ("price: {input: 1, output: 1, service_tiers: {gold: {times: 2}}}", "service_tiers.gold: "),
+        ("request: {unpriced: pass}", "known are drop, refuse and allow"),
+        ("request: {allow: [seed]}", "known are service_tier, speed"),
+    ] {
+        let text = format!(
+            "models: [{{name: m, replicas: [{{name: a, region: eu, url: 'http://a:1'}}], {fields}}}]"
+        );
+        let faults = faults(&Catalog::default(), &text);
+        assert!(matches!(&faults[..], [one] if one.contains(told)), "{fields}: {faults:?}");
+    }
 }
 
 #[test]

@@ -247,6 +247,7 @@ fn a_credential_lives_as_long_as_an_epoch_mentions_its_provider() {
         base_url: "https://p.example".into(),
         keys: Vec::new(),
         region: None,
+        default_prices: base::Since::default(),
     };
     let of = KeyOf { provider: name.clone(), key: "default".parse().unwrap() };
     let sealed = Sealed { key: 1, nonce: [0; 12], ciphertext: vec![1, 2, 3] };
@@ -294,6 +295,7 @@ fn a_key_that_goes_takes_its_credential_along_and_none_comes_without() {
             base_url: "https://p.example".into(),
             keys: keys.iter().map(|one| key(one)).collect(),
             region: None,
+            default_prices: base::Since::default(),
         }))
     };
     let of = |key: &str| KeyOf { provider: name.clone(), key: key.parse().unwrap() };

@@ -65,18 +65,52 @@ fn the_latest_version_that_has_begun_is_in_force() {
     assert!(Price::flat(Rates::default()).at(WallMs::default()).is_some());
 }
 
+#[test]
+fn a_one_hour_cache_write_costs_twice_the_input_and_is_held_only_when_requested() {
+    let rates =
+        Rates { input: NanoUsd(4_000_000), cache_write: Some(NanoUsd(5_000_000)), ..Rates::default() };
+    let usage = Usage { cache_write: Tokens(30), cache_write_1h: Since(Tokens(20)), ..text(100, 0) };
+    assert_eq!(rates.cost(&usage), NanoUsd(20 * 8 + 10 * 5 + 70 * 4));
+    let given = Rates { cache_write_1h: Since(Some(NanoUsd(7_000_000))), ..rates };
+    assert_eq!(given.cost(&usage), NanoUsd(20 * 7 + 10 * 5 + 70 * 4));
+    let price = PriceVersion { rates, ..PriceVersion::default() };
+    assert_eq!([price.upper_bound(&text(100, 0)), price.upper_bound(&usage)], [NanoUsd(500), NanoUsd(800)]);
+}
+
+#[test]
+fn a_service_tier_scales_tokens_and_leaves_fees() {
+    let rates = Rates { input: NanoUsd(10_000_000), call: NanoUsd(1), ..Rates::default() };
+    let long = Tier { above: Tokens(100), rates: Rates { input: NanoUsd(20_000_000), ..rates } };
+    let mut price = PriceVersion { rates, tiers: vec![long], ..PriceVersion::default() };
+    price.service_tiers.0 =
+        vec![price.scaled(ServiceTier::Flex, 500), price.scaled(ServiceTier::Priority, 1_800)];
+    price.default_web_search(NanoUsd(7));
+    let usage =
+        |input, tier| Usage { service_tier: Since(Some(tier)), web_searches: Since(2), ..text(input, 0) };
+    let costs = |input| ServiceTier::ALL.map(|tier| price.cost(&usage(input, tier)).0 - 15);
+    assert_eq!(costs(10), [100, 50, 180, 100, 100]);
+    assert_eq!(costs(200), [4_000, 2_000, 7_200, 4_000, 4_000]);
+    let bounds = ServiceTier::ALL.map(|tier| price.upper_bound(&usage(10, tier)).0 - 15);
+    assert_eq!(bounds, [100, 100, 180, 100, 100], "a flex request may be served at the standard tier");
+}
+
 proptest! {
     /// What a strict budget rests on: however a call's tokens split into kinds, and whichever tier its input reaches, it
     /// costs no more than what was held for a call that is at least as large.
     #[test]
     fn no_cost_exceeds_the_bound_of_a_larger_call(
         version in version(), usage in usage(), more in (0u64..1 << 20, 0u64..1 << 20, 0u32..9, 0u32..99),
+        downgraded: bool,
     ) {
         let most = Usage {
             images: usage.images + more.2,
             busy_ms: usage.busy_ms + more.3,
+            cache_write_1h: Since(usage.cache_write_1h.0.min(Tokens(1))),
+            web_searches: Since(usage.web_searches.0 + more.2),
+            service_tier: usage.service_tier,
             ..text(usage.input.0 + more.0, usage.output.0 + more.1)
         };
+        let usage = Usage { service_tier: Since(usage.service_tier.0.filter(|_| !downgraded)), ..usage };
         prop_assert!(version.cost(&usage) <= version.upper_bound(&most));
     }
 
@@ -85,21 +119,28 @@ proptest! {
     fn a_cost_is_the_sum_of_its_tokens(rates in rates(), usage in small_usage()) {
         let of = |rate: Option<NanoUsd>, plain: NanoUsd| u128::from(rate.unwrap_or(plain).0);
         let mut kinds = vec![of(None, rates.input); usize::try_from(usage.input.0).unwrap()];
+        let for_an_hour = usage.cache_write_1h.0.min(usage.cache_write);
         let marked = [
             (usage.cached_input, rates.cached_input),
-            (usage.cache_write, rates.cache_write),
+            (for_an_hour, rates.cache_write_1h.0.or(Some(NanoUsd(rates.input.0 * 2)))),
+            (Tokens(usage.cache_write.0 - for_an_hour.0), rates.cache_write),
             (usage.audio_input, rates.audio_input),
         ];
         let places = marked.iter().flat_map(|(count, rate)| (0..count.0).map(move |_| *rate));
         kinds.iter_mut().zip(places).for_each(|(kind, rate)| *kind = of(rate, rates.input));
         let mut written = vec![of(None, rates.output); usize::try_from(usage.output.0).unwrap()];
-        let marked = [(usage.reasoning, rates.reasoning), (usage.audio_output, rates.audio_output)];
+        let marked = [
+            (usage.reasoning, rates.reasoning),
+            (usage.audio_output, rates.audio_output),
+            (usage.image_output.0, rates.image_output.0),
+        ];
         let places = marked.iter().flat_map(|(count, rate)| (0..count.0).map(move |_| *rate));
         written.iter_mut().zip(places).for_each(|(kind, rate)| *kind = of(rate, rates.output));
         let millionths: u128 = kinds.iter().chain(&written).sum::<u128>()
             + u128::from(usage.busy_ms) * u128::from(rates.second.0) * 1_000;
         let pieces = u128::from(usage.images) * u128::from(rates.image.0) + u128::from(rates.call.0);
-        let whole = millionths.div_ceil(1_000_000) + pieces;
+        let fees = u128::from(usage.web_searches.0) * of(rates.web_search.0, NanoUsd(0));
+        let whole = millionths.div_ceil(1_000_000) + pieces + fees;
         prop_assert_eq!(u128::from(rates.cost(&usage).0), whole.min(u64::MAX.into()));
     }
 }
@@ -115,37 +156,56 @@ fn amount() -> impl Strategy<Value = NanoUsd> {
 fn rates() -> impl Strategy<Value = Rates> {
     let kind = || proptest::option::of(amount());
     let plain = (amount(), amount(), amount(), amount(), amount());
-    (plain, [kind(), kind(), kind(), kind(), kind()]).prop_map(|(plain, kinds)| {
-        let (input, output, image, second, call) = plain;
-        let [cached_input, cache_write, audio_input, reasoning, audio_output] = kinds;
-        Rates {
-            input,
-            cached_input,
-            cache_write,
-            audio_input,
-            output,
-            reasoning,
-            audio_output,
-            image,
-            second,
-            call,
-        }
-    })
+    (plain, [kind(), kind(), kind(), kind(), kind()], [kind(), kind(), kind()]).prop_map(
+        |(plain, kinds, more)| {
+            let [cache_write_1h, image_output, web_search] = more.map(Since);
+            let (input, output, image, second, call) = plain;
+            let [cached_input, cache_write, audio_input, reasoning, audio_output] = kinds;
+            Rates {
+                input,
+                cached_input,
+                cache_write,
+                audio_input,
+                output,
+                reasoning,
+                audio_output,
+                image,
+                second,
+                call,
+                cache_write_1h,
+                image_output,
+                web_search,
+            }
+        },
+    )
 }
 
 fn version() -> impl Strategy<Value = PriceVersion> {
-    let tier = (0u64..1 << 24, rates()).prop_map(|(above, rates)| Tier { above: Tokens(above), rates });
-    (rates(), proptest::collection::vec(tier, 0..3)).prop_map(|(rates, tiers)| PriceVersion {
-        from: WallMs::default(),
+    let service = (service_tier(), rates(), tiers()).prop_map(|(tier, rates, tiers)| ServicePrice {
+        tier,
         rates,
         tiers,
+    });
+    (rates(), tiers(), proptest::collection::vec(service, 0..4)).prop_map(|(rates, tiers, services)| {
+        PriceVersion { from: WallMs::default(), rates, tiers, service_tiers: Since(services) }
     })
+}
+
+fn tiers() -> impl Strategy<Value = Vec<Tier>> {
+    let tier = (0u64..1 << 24, rates()).prop_map(|(above, rates)| Tier { above: Tokens(above), rates });
+    proptest::collection::vec(tier, 0..3)
+}
+
+fn service_tier() -> impl Strategy<Value = ServiceTier> {
+    proptest::sample::select(ServiceTier::ALL.to_vec())
 }
 
 fn usage_below(most: u64) -> impl Strategy<Value = Usage> {
     let count = move || (0..most).prop_map(Tokens);
     let tokens = [count(), count(), count(), count(), count(), count(), count()];
-    (tokens, 0u32..20, 0u32..1_000_000).prop_map(|(tokens, images, busy_ms)| {
+    let extras = (proptest::option::of(count()), count(), 0u32..9, proptest::option::of(service_tier()));
+    (tokens, 0u32..20, 0u32..1_000_000, extras).prop_map(|(tokens, images, busy_ms, extras)| {
+        let (for_an_hour, image_output, web_searches, service_tier) = extras;
         let [input, cached_input, cache_write, audio_input, output, reasoning, audio_output] = tokens;
         Usage {
             input,
@@ -157,6 +217,10 @@ fn usage_below(most: u64) -> impl Strategy<Value = Usage> {
             audio_output,
             images,
             busy_ms,
+            cache_write_1h: Since(for_an_hour.unwrap_or_default()),
+            image_output: Since(image_output),
+            web_searches: Since(web_searches),
+            service_tier: Since(service_tier),
         }
     })
 }

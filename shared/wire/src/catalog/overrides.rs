@@ -2,9 +2,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use base::Since;
 use serde::{Deserialize, Serialize};
 
-use super::Operation;
+use super::{Operation, UnpricedPolicy};
 
 /// Paths, headers, and members of the body's outermost object. Paths go behind the upstream's root, and may name `{{model}}`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -27,6 +28,9 @@ pub struct Overrides {
     pub remove: BTreeSet<String>,
     /// Members that each conversation is sent with, as JSON.
     pub set: BTreeMap<String, String>,
+    /// The policy for a caller's fields that have no price.
+    #[serde(default)]
+    pub unpriced: Since<2, UnpricedPolicy>,
 }
 
 impl Overrides {
@@ -52,6 +56,7 @@ impl Overrides {
         let (above, below) = (self.clone(), below.clone());
         let streams_below = below.stream_path.filter(|_path| above.chat_path.is_none());
         Self {
+            unpriced: Since(above.unpriced.over(&below.unpriced)),
             stream_path: above.stream_path.or(streams_below),
             chat_path: above.chat_path.or(below.chat_path),
             embeddings_path: above.embeddings_path.or(below.embeddings_path),

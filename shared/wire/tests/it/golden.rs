@@ -331,6 +331,7 @@ fn usage() -> Usage {
         audio_output: Tokens(3),
         images: 2,
         busy_ms: 1_500,
+        ..Usage::default()
     }
 }
 
@@ -390,9 +391,15 @@ fn price() -> Price {
         image: NanoUsd(8),
         second: NanoUsd(9),
         call: NanoUsd(10),
+        ..Rates::default()
     };
     let tiers = vec![Tier { above: Tokens(200_000), rates: Rates::default() }];
-    let later = PriceVersion { from: WallMs::from_millis(1_700_000_000_000), rates, tiers };
+    let later = PriceVersion {
+        from: WallMs::from_millis(1_700_000_000_000),
+        rates,
+        tiers,
+        ..PriceVersion::default()
+    };
     Price { versions: vec![PriceVersion::default(), later] }
 }
 
@@ -412,6 +419,7 @@ fn group() -> Group {
 
 fn provider() -> Provider {
     Provider {
+        default_prices: base::Since::default(),
         name: "p".parse().unwrap(),
         dialect: Dialect::Openai,
         auth: Auth::Dialect,

@@ -1,0 +1,84 @@
+//! The parts of a request that cost more than one pass over its tokens at the standard rates.
+
+use crate::{PriceVersion, ServiceTier, Since, Tokens, Usage};
+
+/// The chargeable extras of one request at one model. The default is none, and changes neither a hold nor a charge.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Extras {
+    /// The service tier that the upstream is asked for.
+    pub service_tier: Option<ServiceTier>,
+    /// A tier that the provider may use without being asked.
+    pub implicit_tier: Option<ServiceTier>,
+    /// Whether the request asks for one-hour cache writes.
+    pub long_cache: bool,
+    /// The most web searches.
+    pub web_searches: u32,
+    /// Whether the search tool is sent even if searches have no price.
+    pub searches_allowed: bool,
+    /// Whether the upstream's API reports neither searches nor cache lifetimes, so that they are charged as requested.
+    pub unreported: bool,
+    /// The most results of server tools other than searches. The model reads its context again after each.
+    pub tool_rounds: u32,
+    /// The most attempts at fallback models.
+    pub fallbacks: u32,
+    /// The input size from which the provider first summarizes the conversation.
+    pub compaction_from: Option<Tokens>,
+}
+
+impl Extras {
+    /// The assumed limit of a provider's server-side tool loop, after which it pauses the turn.
+    pub const MOST_TOOL_ROUNDS: u32 = 10;
+
+    /// The extras that remain at `price`: a tier or a search without a price is not held.
+    #[must_use]
+    pub fn at(self, price: Option<&PriceVersion>) -> Self {
+        let is_priced = |tier: &ServiceTier| price.is_some_and(|price| price.service_price(*tier).is_some());
+        let searches = self.searches_allowed || price.is_some_and(|price| price.rates.web_search.is_some());
+        Self {
+            service_tier: self.service_tier.filter(is_priced),
+            implicit_tier: self.implicit_tier.filter(is_priced),
+            web_searches: if searches { self.web_searches } else { 0 },
+            ..self
+        }
+    }
+
+    /// How often the model may write up to its output cap, given the most `input` of one pass.
+    #[must_use]
+    pub fn output_passes(&self, input: Option<Tokens>) -> u64 {
+        let compacts = self.compaction_from.is_some_and(|from| input.is_none_or(|input| input >= from));
+        1 + u64::from(self.fallbacks) + u64::from(compacts)
+    }
+
+    /// How often the model may read its input, given the most `input` of one pass.
+    #[must_use]
+    pub fn input_passes(&self, input: Option<Tokens>) -> u64 {
+        let rounds = self.tool_rounds.saturating_add(self.web_searches).min(Self::MOST_TOOL_ROUNDS);
+        let rounds = if self.unreported { 0 } else { rounds };
+        self.output_passes(input) * (1 + u64::from(rounds))
+    }
+
+    /// The usages whose [`PriceVersion::upper_bound`]s cover a request of at most these `tokens`.
+    pub fn worst_cases(&self, tokens: Usage) -> impl Iterator<Item = Usage> {
+        let most = Usage {
+            cache_write_1h: Since(if self.long_cache { tokens.input } else { Tokens(0) }),
+            web_searches: Since(self.web_searches),
+            service_tier: Since(self.service_tier),
+            ..tokens
+        };
+        let implicit = self.implicit_tier.map(|tier| Usage { service_tier: Since(Some(tier)), ..most });
+        std::iter::once(most).chain(implicit)
+    }
+
+    /// A reported or estimated usage, completed from the request where the response says nothing.
+    #[must_use]
+    pub fn complete(&self, mut usage: Usage) -> Usage {
+        usage.service_tier.0 = usage.service_tier.0.or(self.service_tier);
+        if self.unreported {
+            usage.web_searches.0 = usage.web_searches.0.max(self.web_searches);
+            if self.long_cache {
+                usage.cache_write_1h.0 = usage.cache_write;
+            }
+        }
+        usage
+    }
+}

@@ -1,0 +1,143 @@
+//! Pricing settings beside a model's own price: a provider's default prices, the policy for request fields that have no
+//! price, and the default bound of an image.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use base::{NanoUsd, PriceVersion, ServiceTier, Tokens};
+use serde::{Deserialize, Serialize};
+
+use super::{Model, Provider};
+
+/// Request members that select a service tier.
+pub const TIER_FIELDS: [&str; 3] = ["service_tier", "serviceTier", "speed"];
+
+/// The names by which [`UnpricedPolicy::allowed`] refers to fields and tools.
+pub const GUARDED_FIELDS: [&str; 13] = [
+    "service_tier",
+    "speed",
+    "inference_geo",
+    "models",
+    "fallbacks",
+    "preset",
+    "plugins",
+    "extra_body",
+    "max_tokens",
+    "web_search",
+    "code_execution",
+    "advisor",
+    "hosted_tools",
+];
+
+/// Prices that apply to each model of a provider unless the model's price gives its own.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct DefaultPrices {
+    /// Token rates of a service tier, in thousandths of the standard ones.
+    pub service_tiers: BTreeMap<ServiceTier, u32>,
+    /// The fee of one web search.
+    pub web_search: Option<NanoUsd>,
+}
+
+/// The policy for request fields that would raise the price, or change the model or the output cap, and have no price.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct UnpricedPolicy {
+    /// `None`: as the provider's, or else [`Unpriced::Drop`].
+    pub action: Option<Unpriced>,
+    /// Fields and tools that are sent whatever `action` is.
+    pub allowed: BTreeSet<String>,
+}
+
+/// The treatment of a request field that has no price.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Unpriced {
+    /// The request is sent without the field, and the loss is reported.
+    #[default]
+    Drop,
+    /// The request is not sent to this model.
+    Refuse,
+    /// The field is sent.
+    Allow,
+}
+
+impl UnpricedPolicy {
+    /// The treatment of the field or tool of this name.
+    #[must_use]
+    pub fn of(&self, field: &str) -> Unpriced {
+        if self.allowed.contains(field) { Unpriced::Allow } else { self.action.unwrap_or_default() }
+    }
+
+    /// This policy over that of `below`. A policy with its own action inherits no exceptions.
+    #[must_use]
+    pub fn over(&self, below: &Self) -> Self {
+        match self.action {
+            Some(_) => self.clone(),
+            None => Self { action: below.action, allowed: &self.allowed | &below.allowed },
+        }
+    }
+}
+
+impl Model {
+    /// Takes over the provider's default prices, its policy for unpriced fields, and a service tier that it sets or removes.
+    pub fn inherit_pricing(&mut self, provider: &Provider) {
+        self.request.unpriced.0 = self.request.unpriced.over(&provider.request.unpriced);
+        for (name, value) in TIER_FIELDS.iter().filter_map(|name| provider.request.set.get_key_value(*name)) {
+            self.request.set.entry(name.clone()).or_insert_with(|| value.clone());
+        }
+        let removed = provider.request.remove.iter().filter(|name| TIER_FIELDS.contains(&name.as_str()));
+        self.request.remove.extend(removed.cloned());
+        // The price of a model whose tier the operator sets is already that of this tier.
+        let is_set = TIER_FIELDS.iter().any(|name| self.request.set.contains_key(*name));
+        let defaults = &provider.default_prices;
+        for version in self.price.iter_mut().flat_map(|price| &mut price.versions) {
+            if !is_set {
+                add_service_tiers(version, defaults);
+            }
+            if let Some(fee) = defaults.web_search {
+                version.default_web_search(fee);
+            }
+        }
+    }
+
+    /// The most input tokens of one image: `image_tokens`, or else the maximum of the model's family.
+    #[must_use]
+    pub fn image_bound(&self) -> Tokens {
+        self.image_tokens.unwrap_or_else(|| {
+            let name = self.upstream_name().to_ascii_lowercase();
+            let family = IMAGE_TOKENS.iter().find(|(family, _most)| name.contains(family));
+            let unknown = if self.provider.is_some() { LARGEST_IMAGE } else { OPEN_MODEL_IMAGE };
+            let most = Tokens(family.map_or(unknown, |(_family, most)| *most));
+            self.context.map_or(most, |context| most.min(context))
+        })
+    }
+}
+
+/// `gpt-4o-mini`: 2,833 tokens and eight tiles of 5,667. No hosted model is known to count more.
+const LARGEST_IMAGE: u64 = 48_169;
+
+/// Qwen-VL's default limit of 16,384 patches, and the marks around an image.
+const OPEN_MODEL_IMAGE: u64 = 16_400;
+
+/// The most tokens of one image by a part of the model's name, as of December 2026. The first match counts.
+const IMAGE_TOKENS: [(&str, u64); 6] = [
+    // 4,784 patches, and the marks around an image.
+    ("claude", 4_800),
+    // Gemini 2: 17 tiles of 258 at 3,072 pixels square. Gemini 3 counts at most 2,240.
+    ("gemini", 4_400),
+    ("gpt-4o-mini", LARGEST_IMAGE),
+    // 85 tokens and eight tiles of 170.
+    ("gpt-4o", 1_445),
+    // 6,144 patches at the largest multiplier of the family, 2.46.
+    ("gpt-4.1", 15_115),
+    // 30,000 patches at a multiplier of 1.2.
+    ("gpt-", 36_000),
+];
+
+fn add_service_tiers(version: &mut PriceVersion, defaults: &DefaultPrices) {
+    for (&tier, &per_mille) in &defaults.service_tiers {
+        if version.service_price(tier).is_none() {
+            let price = version.scaled(tier, per_mille);
+            version.service_tiers.0.push(price);
+        }
+    }
+    version.service_tiers.0.sort_by_key(|price| price.tier);
+}
