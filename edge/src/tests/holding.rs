@@ -79,7 +79,7 @@ async fn slow_bodies_count_under_their_tenants_limits() {
         catalog.tenants.get_mut("acme").unwrap().limits.concurrency = Some(2);
     })
     .await;
-    let mut uploads: FuturesUnordered<_> = (0..5).map(|_| upload(&world, (LONG, 1))).collect();
+    let mut uploads: FuturesUnordered<_> = (0..5).map(|_| upload(&world, (1_000, 1))).collect();
     for _refused in 0..3 {
         let answer = uploads.next().await.unwrap().unwrap();
         assert!(answer.starts_with("HTTP/1.1 429"), "{answer}");
@@ -102,7 +102,7 @@ async fn a_tenant_leaves_calls_and_connections_to_another() {
             add_neighbour(catalog);
         })
         .await;
-        let _uploads: Vec<_> = (0..12).map(|_| upload(&world, (LONG, 1))).collect();
+        let _uploads: Vec<_> = (0..12).map(|_| upload(&world, (1_000, 1))).collect();
         until(&world, || world.edge.bodies.held() == 12).await;
         let refused = world.caller().chat(CHAT).await;
         assert_eq!(refused.error(), (503, "overloaded".to_owned()));

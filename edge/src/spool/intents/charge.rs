@@ -12,9 +12,6 @@ use wire::ledger::{Charge, Receipt, ReceiptKind};
 
 use super::PROGRESS_EACH;
 
-/// Output tokens per second of a response of which nothing was seen yet.
-const TOKENS_PER_SECOND: u64 = 100;
-
 /// An attempt that is dispatched and has no receipt yet.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct Intent {
@@ -27,6 +24,10 @@ pub(crate) struct Intent {
     /// Whether the model may not have started on it: it waits in a queue, or is a session between responses. The
     /// caller then pays only once there is progress.
     pub(crate) waiting: bool,
+    /// Whether output is sent as it is generated, so that there is none before the first progress mark.
+    pub(crate) streams: bool,
+    /// The model's usual output in one second.
+    pub(crate) per_second: Tokens,
     pub(crate) price: Option<PriceVersion>,
     pub(crate) output_cap: Option<Tokens>,
     pub(crate) budgets: Vec<HeldBudget>,
@@ -101,26 +102,24 @@ impl Intent {
     }
 
     fn usage(&self, elapsed: Duration) -> Usage {
-        let elapsed_ms = u64::try_from(elapsed.as_millis()).unwrap_or(u64::MAX);
-        let output = match self.progress {
-            Some(progress) => self.extrapolated(progress, elapsed_ms),
-            None => Tokens(elapsed_ms.saturating_mul(TOKENS_PER_SECOND) / 1_000).min(max_output(elapsed)),
+        let (seen, unseen) = match self.progress {
+            // Output that came more than `PROGRESS_EACH` after the mark would have made another.
+            Some(Progress { output, at_ms }) => {
+                let until_mark = Duration::from_millis(at_ms.saturating_sub(self.begun_ms));
+                (output, elapsed.saturating_sub(until_mark).min(PROGRESS_EACH))
+            }
+            None if self.streams => (Tokens(0), Duration::ZERO),
+            None => (Tokens(0), elapsed),
         };
+        let more = unseen.as_millis().saturating_mul(self.per_second.0.into()) / 1_000;
+        let output =
+            seen.saturating_add(Tokens(u64::try_from(more).unwrap_or(u64::MAX)).min(max_output(unseen)));
         let timed = self.price.as_ref().is_some_and(PriceVersion::counts_seconds);
         Usage {
             output: self.output_cap.map_or(output, |cap| output.min(cap)),
-            busy_ms: if timed { u32::try_from(elapsed_ms).unwrap_or(u32::MAX) } else { 0 },
+            busy_ms: if timed { u32::try_from(elapsed.as_millis()).unwrap_or(u32::MAX) } else { 0 },
             ..self.receipt.usage
         }
-    }
-
-    /// The recorded output, continued at its mean rate until the crash. Output more than [`PROGRESS_EACH`] later would
-    /// have been recorded.
-    fn extrapolated(&self, Progress { output, at_ms }: Progress, elapsed_ms: u64) -> Tokens {
-        let seen_ms = at_ms.saturating_sub(self.begun_ms);
-        let unseen = Duration::from_millis(elapsed_ms.saturating_sub(seen_ms)).min(PROGRESS_EACH);
-        let more = u128::from(output.0) * unseen.as_millis() / u128::from(seen_ms.max(1));
-        output.saturating_add(Tokens(u64::try_from(more).unwrap_or(u64::MAX)).min(max_output(unseen)))
     }
 }
 

@@ -46,11 +46,14 @@ async fn a_request_in_flight_is_charged_its_input_and_the_output_of_its_time() {
     intents.begin(Intent { waiting: true, ..intent(4, 1_000) });
     intents.begin(intent(5, 1_000));
     intents.attempt_ended(RequestId(5));
+    intents.begin(Intent { streams: true, ..intent(6, 1_000) });
+    intents.begin(intent(7, 1_000));
+    intents.progress(RequestId(7), Tokens(5), at(1_100));
     intents.tick(at(3_000));
 
     let receipts = process.crash(&dir).await.crash(&dir).await.receipts().await;
     let found: Vec<_> = receipts.iter().map(|one| (one.request.0, one.usage.output.0, one.cost.0)).collect();
-    assert_eq!(found, [(1, 200, 3_000), (2, 80, 1_800), (3, 16, 1_160)]);
+    assert_eq!(found, [(1, 200, 3_000), (2, 110, 2_100), (3, 16, 1_160), (6, 0, 1_000), (7, 105, 2_050)]);
     assert!(receipts.iter().all(|one| charges(one) == [(TENANT, one.cost.0)]));
 }
 
@@ -200,6 +203,8 @@ fn intent(request: u128, begun_ms: u64) -> Intent {
         receipt: Receipt { kind: ReceiptKind::Crash, usage, ..receipt(request) },
         begun_ms,
         waiting: false,
+        streams: false,
+        per_second: Tokens(100),
         price: Some(PriceVersion { rates, ..PriceVersion::default() }),
         output_cap: Some(Tokens(64_000)),
         budgets: vec![HeldBudget {
