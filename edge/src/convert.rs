@@ -1,7 +1,7 @@
 //! A call in its caller's dialect, and the same call as a target is sent it.
 //!
 //! Same-dialect calls are not rebuilt: the caller's bytes go on, with the model's name, a cap and the wish for usage put
-//! in where they differ; everything unknown passes untouched. Answers of the same dialect need no conversion at all. A
+//! in where they differ; everything unknown passes untouched, and fields without a price are dropped. Answers of the same dialect need no conversion at all. A
 //! target of another dialect is sent what is written from the canonical call, which is read from the bytes so patched; what
 //! it cannot express is refused by the field's name, or dropped and told.
 
@@ -22,7 +22,7 @@ use dialect::gemini::Framing;
 use dialect::openai::responses::Echo;
 use dialect::openai::{self, Ask, BadRequest, Facts, Media};
 use dialect::wav::BadAudio;
-use dialect::{Api, Form};
+use dialect::{Api, Form, PricedFields};
 use edge_core::bound::{Bound, Size};
 use edge_core::plan::{Attempt, Offer, Offers, Path};
 use egress::Payload;
@@ -49,6 +49,8 @@ use write::Written;
 /// count tokens with tiktoken").
 const MESSAGE: u64 = 4;
 const REPLY: u64 = 3;
+/// Tokens that an image likely has at a model without `image_tokens`: a screenshot or a scaled photo at most providers.
+const LIKELY_IMAGE: Tokens = Tokens(1_500);
 /// Bytes of a body below which its input is read too fast to wait for a cache.
 const CACHED: usize = 2_048;
 
@@ -221,6 +223,19 @@ impl Call {
         }
     }
 
+    /// The fields that affect its price.
+    fn priced(&self) -> &PricedFields {
+        self.foreign.as_ref().map_or(&self.ask.priced, Foreign::priced)
+    }
+
+    /// Whether a model can be sent the caller's own bytes.
+    fn may_pass(&self, model: &Model) -> bool {
+        match &self.foreign {
+            Some(foreign) => self.is_native(model) && foreign.is_scanned(),
+            None => model.dialect == Dialect::Openai,
+        }
+    }
+
     /// Whether its answer goes to the caller as it comes.
     pub(crate) fn flows(&self) -> bool {
         self.stream() || self.operation == Operation::Speech
@@ -318,7 +333,8 @@ impl Call {
             _no_messages => 0,
         };
         let media = media(facts, model);
-        let likely_media = facts.media(media).unwrap_or_default();
+        let likely_image = model.image_tokens.or(Some(LIKELY_IMAGE)).min(media.image);
+        let likely_media = facts.media(Media { image: likely_image, ..media }).unwrap_or_default();
         let likely = self.said.likely(model).saturating_add(Tokens(framing)).saturating_add(likely_media);
         let likely = facts.characters.map_or(likely, |spoken| Tokens(spoken as u64));
         // What the model is sent beyond the call's form in OpenAI's API.
@@ -338,6 +354,8 @@ impl Call {
                     .unwrap_or_default(),
             ))
         });
+        let (priced, passes) = (self.priced(), self.may_pass(model));
+        let input = if passes && priced.has_stored_input() { Err("thread") } else { input };
         Size {
             input: input.ok(),
             unbounded: input.err(),
@@ -346,8 +364,10 @@ impl Call {
             likely_is_whole: matches!(self.operation, Operation::Chat | Operation::Embeddings)
                 && input.is_ok()
                 && facts.sounds.parts == 0
-                && facts.files == 0,
-            cap: self.ask.cap,
+                && facts.files == 0
+                && (facts.images == 0 || model.image_tokens.is_some()),
+            cap: priced.cap(self.ask.cap, model),
+            extras: priced.extras(model, passes),
             answers: if self.off.contains(&Feature::Choices) { 1 } else { self.ask.choices },
             images,
         }
@@ -362,7 +382,7 @@ fn media(facts: &Facts, model: &Model) -> Media {
         let by_part = audio.most_tokens.map(|most| most.0.saturating_mul(facts.sounds.parts as u64));
         by_length.into_iter().chain(by_part).min().map(Tokens)
     });
-    Media { image: model.image_tokens, sounds, file: model.file_tokens }
+    Media { image: (facts.images > 0).then(|| model.image_bound()), sounds, file: model.file_tokens }
 }
 
 /// A call as one target is sent it.
@@ -524,13 +544,14 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn images_are_bounded_where_the_model_says_by_how_much() {
+    async fn images_are_bounded_by_the_model_or_else_by_a_default() {
         let url = format!("data:image/png;base64,{}", "A".repeat(40_000));
         let [known, unknown] = sizes(&format!(
             r#"[{{"role":"user","content":[{{"type":"image_url","image_url":{{"url":"{url}"}}}}]}}]"#
         ))
         .await;
-        assert_eq!(unknown.input, None);
+        assert!((16_400..17_400).contains(&unknown.input.unwrap().0), "{unknown:?}");
+        assert!((1_500..1_600).contains(&unknown.likely.0), "{unknown:?}");
         assert!((1_000..2_000).contains(&known.input.unwrap().0), "{known:?}");
         assert!((1_000..1_100).contains(&known.likely.0), "{known:?}");
     }

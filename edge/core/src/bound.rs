@@ -6,9 +6,9 @@
 //! no bound is `None`, never zero.
 //!
 //! Money: at the price in force when the call is admitted, every token at the dearest rate of its side, in the dearest
-//! tier that the input may reach, for as long as the model's whole time.
+//! tier that the input may reach, for as long as the model's whole time. [`Extras`] add fees, dearer rates and further passes.
 
-use base::{Amount, NanoUsd, PriceVersion, Tokens, Unit, Usage, WallMs};
+use base::{Amount, Extras, NanoUsd, PriceVersion, Tokens, Unit, Usage, WallMs};
 use wire::catalog::{Model, Operation};
 
 /// What is known of a call's size before it is made.
@@ -28,12 +28,14 @@ pub struct Size {
     pub answers: u32,
     /// Images in the call.
     pub images: u32,
+    /// Chargeable extras that it asks for, with or without a price.
+    pub extras: Extras,
 }
 
 /// The most that a call of this size can be and cost at one model.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Bound {
-    /// Input tokens.
+    /// Input tokens of all passes.
     pub input: Option<Tokens>,
     /// The part of the call that has no bound, when `input` has none.
     pub unbounded: Option<&'static str>,
@@ -53,6 +55,8 @@ pub struct Bound {
     pub price_from: Option<WallMs>,
     /// The cap to put on the wire, when the caller gave none or a larger one.
     pub wire_cap: Option<Tokens>,
+    /// Chargeable extras that are held.
+    pub extras: Extras,
 }
 
 /// What keeps a call from having an amount.
@@ -92,10 +96,11 @@ impl Bound {
         let output = each.map(|each| Tokens(each.0.saturating_mul(u64::from(size.answers.max(1)))));
         let pieces = Usage { images: size.images, busy_ms: model.timeouts.total_ms, ..Usage::default() };
         let likely = input.map_or(size.likely, |most| size.likely.min(most));
-        let cost = price.and_then(|price| most(price, input, output, pieces));
-        let likely_cost = cost.zip(price).map(|(_bounded, price)| {
-            price.cost(&Usage { input: likely, output: output.unwrap_or_default(), ..pieces })
-        });
+        let extras = size.extras.at(price);
+        let likely_usage = Usage { input: likely, output: output.unwrap_or_default(), ..pieces };
+        let (input, output) = all_passes(&extras, input, output, model.context);
+        let cost = price.and_then(|price| most(price, &extras, input, output, pieces));
+        let likely_cost = cost.zip(price).map(|(_bounded, price)| price.cost(&extras.complete(likely_usage)));
         let price_from = price.map(|price| price.from);
         let likely_is_whole = size.likely_is_whole;
         let unbounded = size.unbounded.filter(|_| input.is_none());
@@ -110,6 +115,7 @@ impl Bound {
             likely_cost,
             price_from,
             wire_cap,
+            extras,
         }
     }
 
@@ -154,12 +160,33 @@ impl Bound {
 /// The most that a call can cost; tokens without a bound cost nothing where no token does.
 fn most(
     price: &PriceVersion,
+    extras: &Extras,
     input: Option<Tokens>,
     output: Option<Tokens>,
     pieces: Usage,
 ) -> Option<NanoUsd> {
     let free = price.is_free_by_token().then_some(Tokens(u64::MAX));
-    Some(price.upper_bound(&Usage { input: input.or(free)?, output: output.or(free)?, ..pieces }))
+    let tokens = Usage { input: input.or(free)?, output: output.or(free)?, ..pieces };
+    extras.worst_cases(tokens).map(|most| price.upper_bound(&most)).max()
+}
+
+/// The input and output of all passes, from those of the first. A later pass may also read what an earlier one wrote.
+fn all_passes(
+    extras: &Extras,
+    input: Option<Tokens>,
+    output: Option<Tokens>,
+    context: Option<Tokens>,
+) -> (Option<Tokens>, Option<Tokens>) {
+    let times = |tokens: Tokens, passes: u64| Tokens(tokens.0.saturating_mul(passes));
+    let all_input = match extras.input_passes(input) {
+        1 => input,
+        passes => {
+            let later = input.zip(output).map(|(input, output)| input.saturating_add(output));
+            let later = later.into_iter().chain(context).min();
+            input.zip(later).map(|(first, later)| first.saturating_add(times(later, passes - 1)))
+        }
+    };
+    (all_input, output.map(|output| times(output, extras.output_passes(input))))
 }
 
 fn input(size: &Size, operation: Operation, model: &Model) -> Option<Tokens> {
@@ -192,7 +219,7 @@ fn answer(
 
 #[cfg(test)]
 mod tests {
-    use base::{Price, Rates, Tier};
+    use base::{Price, Rates, ServiceTier, Tier};
     use proptest::prelude::*;
     use wire::catalog::{Dialect, Limits, Timeouts};
 
@@ -311,6 +338,30 @@ mod tests {
         assert_eq!((early.cost, early.lacks(Unit::NanoUsd).price), (None, true));
     }
 
+    #[test]
+    fn extras_are_held_only_where_they_are_requested_and_priced() {
+        let mut price = PriceVersion { rates: rates(), ..PriceVersion::default() };
+        price.service_tiers.0.push(price.scaled(ServiceTier::Priority, 3_000));
+        price.default_web_search(NanoUsd(10_000));
+        let plain = Model { context: Some(Tokens(1_000)), ..model() };
+        let priced = Model { price: Some(Price { versions: vec![price] }), ..plain.clone() };
+        let none = Extras::default();
+        for (extras, input, expected) in [
+            (none, 100, [120, 120]),
+            (Extras { service_tier: Some(ServiceTier::Priority), ..none }, 100, [120, 360]),
+            (Extras { implicit_tier: Some(ServiceTier::Priority), ..none }, 100, [120, 360]),
+            (Extras { long_cache: true, ..none }, 100, [220, 220]),
+            (Extras { web_searches: 2, ..none }, 1_000, [1_020, 23_020]),
+            (Extras { compaction_from: Some(Tokens(101)), ..none }, 100, [120, 120]),
+            (Extras { compaction_from: Some(Tokens(100)), ..none }, 100, [250, 250]),
+        ] {
+            let size = Size { cap: Some(Tokens(10)), extras, ..text(input) };
+            let held =
+                [&plain, &priced].map(|model| Bound::of(&size, Operation::Chat, model, true, NOW).cost);
+            assert_eq!(held, expected.map(|cost| Some(NanoUsd(cost))), "{extras:?}");
+        }
+    }
+
     proptest! {
         /// What goes on the wire caps each answer at no more than what the bound counts.
         #[test]
@@ -359,6 +410,7 @@ mod tests {
             cap: None,
             answers: 1,
             images: 0,
+            extras: Extras::default(),
         }
     }
 

@@ -5,11 +5,11 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
-use dialect::canon::{self, Embed, Losses, Part, Thinking, ToolChoice, Unfit};
+use dialect::canon::{self, Embed, Facet, Losses, Part, Thinking, ToolChoice, Unfit};
 use dialect::gemini::{self, Batch};
 use dialect::openai::Facts;
 use dialect::shape::{self, Look};
-use dialect::{Native, Place, Target};
+use dialect::{Api, Native, Place, PricedFields, Target, Unread};
 use edge_core::bound::Bound;
 use wire::catalog::{Dialect, Feature, Model};
 
@@ -21,6 +21,8 @@ use crate::ingress::{Asks, Verb};
 pub(super) struct Foreign {
     said: Result<Said, Unfit>,
     native: Option<Box<Native>>,
+    /// The fields that affect its price.
+    priced: PricedFields,
     /// What was lost when it was read.
     read: Losses,
     /// The same, and what its form as an OpenAI call lacks.
@@ -53,20 +55,70 @@ impl Foreign {
             Err(unfit) => Err(unfit.clone()),
         };
         let native = matches!(asks.verb, Verb::Answer | Verb::Stream)
-            .then(|| Native::scan(api, place, &body))
+            .then(|| Native::scan(api, place, &body, unread(&said, &read)))
             .flatten()
             .map(Box::new);
+        let priced = match (&native, &said) {
+            (Some(native), _) => native.priced().clone(),
+            (None, Ok(Said::Chat(call))) => {
+                PricedFields::of_tier(read.field(Facet::ServiceTier), call.service_tier.as_deref())
+            }
+            (None, Ok(Said::Embed(_)) | Err(_)) => PricedFields::default(),
+        };
         let (form, formed) = match (form, &native) {
             (Ok(form), _) => (form.into(), Ok(formed)),
             (Err(unfit), Some(native)) => (native.stand_in(), Err(unfit)),
             (Err(unfit), None) => return Err(unfit),
         };
-        Ok((Self { said, native, read, formed, body }, form))
+        Ok((Self { said, native, priced, read, formed, body }, form))
     }
 
     /// Why it has no form as an OpenAI call, if it has none.
     pub(super) fn unfit(&self) -> Option<&Unfit> {
         self.formed.as_ref().err()
+    }
+
+    /// The fields that affect its price.
+    pub(super) const fn priced(&self) -> &PricedFields {
+        &self.priced
+    }
+
+    /// Whether its model and cap can be patched in place.
+    pub(super) const fn is_scanned(&self) -> bool {
+        self.native.is_some()
+    }
+
+    /// Whether it must be converted even for a `model` of its own API.
+    pub(super) fn is_mended(&self, (model, bound): (&Model, &Bound), off: &BTreeSet<Feature>) -> bool {
+        let cap = bound.wire_cap.map(|cap| cap.0);
+        !off.is_empty()
+            || (model.dialect == Dialect::Anthropic
+                && self.chat().is_some_and(|call| needs_mending(call, cap)))
+    }
+
+    /// The caller's bytes.
+    pub(super) const fn body(&self) -> &Bytes {
+        &self.body
+    }
+
+    /// The caller's bytes, or the `filtered` ones, patched for a target of the same API.
+    ///
+    /// # Errors
+    /// [`Unfit`] if the model and the cap cannot be located.
+    pub(super) fn patched(
+        &self,
+        api: Api,
+        filtered: Option<&Bytes>,
+        (model, bound): (&Model, &Bound),
+    ) -> Result<Bytes, Unfit> {
+        let scanned_again = filtered.map(|body| Native::scan(api, Place::default(), body, Unread::Nothing));
+        let native = scanned_again.as_ref().map_or(self.native.as_deref(), Option::as_ref);
+        let native = native.ok_or_else(|| Unfit::new("", "the body has no single model and output cap"))?;
+        Ok(native.patch(
+            filtered.unwrap_or(&self.body),
+            model.upstream_name(),
+            bound.wire_cap.map(|cap| cap.0),
+        ))
     }
 
     /// The conversation, if it is one.
@@ -108,26 +160,15 @@ impl Foreign {
         self.formed.clone()
     }
 
-    /// The call as a target of another API than OpenAI's is sent it, and what that does not get of it.
+    /// The call converted for a target of another API than OpenAI's, and what that does not get of it.
     ///
     /// # Errors
     /// [`Unfit`] names what the target's API cannot express, as the caller does.
     pub(super) fn written(
         &self,
         (model, bound): (&Model, &Bound),
-        natively: bool,
         off: &BTreeSet<Feature>,
     ) -> Result<Written, Unfit> {
-        let cap = bound.wire_cap.map(|cap| cap.0);
-        let is_mended = !off.is_empty()
-            || (model.dialect == Dialect::Anthropic
-                && self.chat().is_some_and(|call| needs_mending(call, cap)));
-        if let Some(native) = self.native.as_ref().filter(|_native| natively && !is_mended) {
-            return Ok(Written::of(
-                native.patch(&self.body, model.upstream_name(), cap),
-                dialect::Api::Openai.losses(),
-            ));
-        }
         let mut losses = self.read.clone();
         let name = model.upstream_name().to_owned();
         let body = match self.said.as_ref().map_err(Unfit::clone)? {
@@ -157,8 +198,23 @@ impl Said {
             Verb::EmbedBatch => {
                 Self::Embed(gemini::read_embeddings_call(&asks.model, Batch::Many, body, losses)?)
             }
-            _conversation => Self::Chat(Box::new(api.read_call(place, body, losses)?)),
+            _conversation => {
+                let mut call = api.read_call(place, body, losses)?;
+                // Only Gemini's reader lets a cap of 0 through, and Gemini reads it as no cap.
+                if call.max_tokens.take_if(|cap| *cap == 0).is_some() {
+                    losses.drop("generationConfig.maxOutputTokens", "some servers read 0 as no limit");
+                }
+                Self::Chat(Box::new(call))
+            }
         })
+    }
+}
+
+const fn unread(said: &Result<Said, Unfit>, lost: &Losses) -> Unread {
+    match said {
+        Err(_) => Unread::All,
+        Ok(_) if lost.is_empty() => Unread::Nothing,
+        Ok(_) => Unread::Fields,
     }
 }
 

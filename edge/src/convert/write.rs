@@ -3,11 +3,12 @@
 use bytes::Bytes;
 use dialect::canon::{self, Embed, Losses, Unfit};
 use dialect::openai::{self, Encoding, Off, Patch};
-use dialect::{Adapter, Api, Place, wav};
+use dialect::{Adapter, Api, Destination, Place, wav};
 use edge_core::bound::Bound;
 use egress::Payload;
 use wire::catalog::{Dialect, Feature, Model, Operation};
 
+use super::foreign::Foreign;
 use super::{Attached, Call, Unreadable};
 
 /// A call in the API of its target.
@@ -29,14 +30,10 @@ impl Written {
 
 impl Call {
     pub(super) fn written(&self, (model, bound): (&Model, &Bound)) -> Result<Written, Unreadable> {
-        let mut written = match (self.attached.as_deref(), &self.foreign) {
-            (Some(Attached::Files(files)), _) => return files.written(model),
-            (Some(Attached::Tensors(tensors)), _) => return Ok(tensors.written(model, self.stream())?),
-            (None, Some(foreign)) if model.dialect == Dialect::Openai => {
-                Written::of(self.patched(model, bound), foreign.lost()?)
-            }
-            (None, Some(foreign)) => foreign.written((model, bound), self.is_native(model), &self.off)?,
-            (None, None) => self.converted(self.patched(model, bound), model)?,
+        let mut written = match self.attached.as_deref() {
+            Some(Attached::Files(files)) => return files.written(model),
+            Some(Attached::Tensors(tensors)) => return Ok(tensors.written(model, self.stream())?),
+            None => self.written_json((model, bound))?,
         };
         let recordings = self.ask.facts.sounds.parts;
         if let Some(json) = written.body.at_hand().filter(|_json| recordings > 0) {
@@ -45,8 +42,34 @@ impl Call {
         Ok(written)
     }
 
-    /// The caller's bytes with what differs at `model`.
-    fn patched(&self, model: &Model, bound: &Bound) -> Bytes {
+    /// A JSON call in the API of `model`, without the fields that have no price there.
+    fn written_json(&self, (model, bound): (&Model, &Bound)) -> Result<Written, Unreadable> {
+        let is_mended = |foreign: &Foreign| foreign.is_mended((model, bound), &self.off);
+        let passes = self.may_pass(model) && !self.foreign.as_ref().is_some_and(is_mended);
+        let (to, mut losses) =
+            (Destination { model, price: bound.price(model), passes }, Api::Openai.losses());
+        let body = self.foreign.as_ref().map_or(&self.body, Foreign::body);
+        let filtered = self.priced().filter(body, to, &mut losses)?;
+        let mut written = match &self.foreign {
+            None => self.converted(self.patched(filtered.as_ref(), model, bound)?, model, losses)?,
+            Some(foreign) if passes => {
+                Written::of(foreign.patched(self.form.api, filtered.as_ref(), (model, bound))?, losses)
+            }
+            Some(foreign) if model.dialect == Dialect::Openai => {
+                Written::of(self.patched(None, model, bound)?, foreign.lost()?)
+            }
+            Some(foreign) => foreign.written((model, bound), &self.off)?,
+        };
+        if let Some(json) = written.body.at_hand().filter(|_json| self.operation == Operation::Chat)
+            && let Some(json) = self.priced().with_tier(json, to, &mut written.losses)
+        {
+            written.body = json.into();
+        }
+        Ok(written)
+    }
+
+    /// The caller's bytes, or the `filtered` ones, with what differs at `model`.
+    fn patched(&self, filtered: Option<&Bytes>, model: &Model, bound: &Bound) -> Result<Bytes, Unreadable> {
         let is_off = |feature| self.off.contains(&feature);
         let off = Off {
             tools: is_off(Feature::Tools),
@@ -55,12 +78,18 @@ impl Call {
         };
         let name = Some(model.upstream_name());
         let include_usage = model.dialect == Dialect::Openai;
-        self.ask.patch(&self.body, &Patch { model: name, include_usage, cap: bound.wire_cap, off })
+        let patch = Patch { model: name, include_usage, cap: bound.wire_cap, off };
+        Ok(match filtered {
+            Some(body) => {
+                openai::scan_call(self.operation, body).map_err(Unreadable::Body)?.patch(body, &patch)
+            }
+            None => self.ask.patch(&self.body, &patch),
+        })
     }
 
     /// A call of OpenAI's API in that of `model`.
-    fn converted(&self, form: Bytes, model: &Model) -> Result<Written, Unfit> {
-        let (mut losses, mut encoding) = (Api::Openai.losses(), Encoding::default());
+    fn converted(&self, form: Bytes, model: &Model, mut losses: Losses) -> Result<Written, Unfit> {
+        let mut encoding = Encoding::default();
         let body = match (self.operation, &model.mapping) {
             (Operation::Realtime, _) => Bytes::new(),
             _any if model.dialect == Dialect::Openai => form,

@@ -150,7 +150,7 @@ async fn b084_an_adapted_apis_vectors_come_in_the_encoding_that_was_asked_for() 
 #[tokio::test]
 async fn what_only_anthropics_api_can_say_passes_byte_for_byte_both_ways() {
     let stage =
-        Stage::start(&format!("{PRICE}, dialect: anthropic, upstream_model: up, output_cap: 9, context: 99"))
+        Stage::start(&format!("{PRICE}, dialect: anthropic, upstream_model: up, output_cap: 9, context: 99, request: {{allow: [web_search]}}"))
             .await;
     let body = |model, cap| {
         format!(

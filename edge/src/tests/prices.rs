@@ -1,5 +1,7 @@
 //! A call is charged by the price in force when it came, each kind of token at its own rate.
 
+mod fields;
+
 use base::{NanoUsd, Price, PriceVersion, Rates, Tier, Tokens, WallMs};
 
 use super::server::{Act, Server};

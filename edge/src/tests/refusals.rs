@@ -69,7 +69,6 @@ async fn a_part_that_nothing_bounds_is_named_with_what_would_bound_it() {
     })
     .await;
     for (part, mend) in [
-        (r#"{"type":"image_url","image_url":{"url":"https://x/y.png"}}"#, "no `image_tokens` or `context`"),
         (r#"{"type":"input_audio","input_audio":{"data":"AAAA"}}"#, "no `audio` or `context`"),
         (r#"{"type":"file","file":{"file_id":"f"}}"#, "no `file_tokens` or `context`"),
         (r#"{"type":"video","video":1}"#, "no `context`"),

@@ -37,9 +37,8 @@ pub(crate) const fn fidelity(facet: Facet) -> Fidelity {
         Facet::ThinkingOff | Facet::ThinkingAdaptive | Facet::ThinkingBudget => {
             Changed("for Claude; of other models a loss is told")
         }
-        Facet::ThinkingEffort | Facet::Metadata | Facet::ServiceTier => {
-            Dropped("is not passed on to this API")
-        }
+        Facet::ServiceTier => Dropped(crate::extras::tier::ONLY_IF_PRICED),
+        Facet::ThinkingEffort | Facet::Metadata => Dropped("is not passed on to this API"),
         Facet::ThoughtText => Dropped("this API takes only thoughts that it signed"),
         Facet::ImageUrl | Facet::FileUrl | Facet::StoredMedia => Refused(block::SEND_BYTES),
         Facet::JsonObject => {

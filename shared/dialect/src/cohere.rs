@@ -22,7 +22,8 @@ pub(crate) const fn fidelity(facet: Facet) -> Fidelity {
         | Facet::LogitBias
         | Facet::ThinkingEffort
         | Facet::User
-        | Facet::Metadata => NO_PARAMETER,
+        | Facet::Metadata
+        | Facet::ServiceTier => NO_PARAMETER,
         alike => openai::chat::fidelity(alike),
     }
 }

@@ -12,6 +12,7 @@ mod bedrock;
 pub mod canon;
 mod cohere;
 pub mod eventstream;
+mod extras;
 pub mod gemini;
 pub mod kserve;
 pub mod lines;
@@ -31,8 +32,9 @@ pub mod wav;
 
 pub use adapter::{Adapter, Transcoder};
 pub use api::{Api, Form, Place, Stamp, Translator, Untold};
+pub use extras::{Destination, PricedFields};
 pub use mapped::{added_bytes, write_fields};
-pub use native::Native;
+pub use native::{Native, Unread};
 
 pub use overrides::overridden;
 pub use table::fidelity_table;

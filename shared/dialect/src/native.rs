@@ -8,8 +8,9 @@ use serde::de::DeserializeOwned;
 use serde_json::json;
 use serde_json::value::RawValue;
 
+use crate::extras::{ANTHROPIC_FIELDS, GEMINI_FIELDS, PricedFields, asks_for_an_hour};
 use crate::openai::ask::apply;
-use crate::openai::scan::{given, object, span};
+use crate::openai::scan::{given, object, object_and, span};
 use crate::{Api, Place};
 
 /// What routes and bounds such a call.
@@ -23,17 +24,35 @@ pub struct Native {
     model_at: Option<(Range<usize>, &'static str)>,
     /// Where a cap goes, and what is to be written before and after it.
     cap_at: (Range<usize>, &'static str, &'static str),
+    priced: PricedFields,
+}
+
+/// The part of a request that its canonical form lacks. Only that part is searched for priced fields.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Unread {
+    /// It was read without loss.
+    Nothing,
+    /// Some fields were dropped; cache lifetimes are among such fields.
+    Fields,
+    /// It has no canonical form, which is so for every request with server tools.
+    All,
 }
 
 impl Native {
     /// `None` when these fields are not plain to see, so that a server might read others than we do.
     #[must_use]
-    pub fn scan(api: Api, place: Place<'_>, body: &[u8]) -> Option<Self> {
+    pub fn scan(api: Api, place: Place<'_>, body: &[u8], unread: Unread) -> Option<Self> {
         match api {
-            Api::Anthropic => anthropic(body),
-            Api::Gemini => gemini(place, body),
+            Api::Anthropic => anthropic(body, unread),
+            Api::Gemini => gemini(place, body, unread),
             Api::Openai | Api::Responses => None,
         }
+    }
+
+    /// The fields that affect its price.
+    #[must_use]
+    pub const fn priced(&self) -> &PricedFields {
+        &self.priced
     }
 
     /// The body that was scanned, for `model` and with no larger cap than `cap`.
@@ -60,10 +79,13 @@ impl Native {
     }
 }
 
-fn anthropic(body: &[u8]) -> Option<Native> {
-    let [model, stream, cap, messages] = object(body, &["model", "stream", "max_tokens", "messages"]).ok()?;
+fn anthropic(body: &[u8], unread: Unread) -> Option<Native> {
+    let ([model, stream, cap, messages], priced) =
+        object_and(body, &["model", "stream", "max_tokens", "messages"], ANTHROPIC_FIELDS).ok()?;
     given(messages)?;
+    let long_cache = unread != Unread::Nothing && asks_for_an_hour(body);
     Some(Native {
+        priced: PricedFields::of_anthropic(priced, unread == Unread::All, long_cache),
         model: value(model)?,
         stream: value::<Option<bool>>(stream)?.unwrap_or(false),
         cap: Some(value(cap)?),
@@ -73,9 +95,10 @@ fn anthropic(body: &[u8]) -> Option<Native> {
     })
 }
 
-fn gemini(place: Place<'_>, body: &[u8]) -> Option<Native> {
-    let [model, contents, config @ ..] =
-        object(body, &["model", "contents", "generationConfig", "generation_config"]).ok()?;
+fn gemini(place: Place<'_>, body: &[u8], unread: Unread) -> Option<Native> {
+    let ([model, contents, config @ ..], priced) =
+        object_and(body, &["model", "contents", "generationConfig", "generation_config"], GEMINI_FIELDS)
+            .ok()?;
     given(contents)?;
     let config = either(config)?;
     let text = given(config).map_or("{}", RawValue::get);
@@ -103,6 +126,7 @@ fn gemini(place: Place<'_>, body: &[u8]) -> Option<Native> {
         answers: value::<Option<u32>>(either(count)?)?.unwrap_or(1).max(1),
         model_at: model.map(|model| (span(body, model), "models/")),
         cap_at,
+        priced: PricedFields::of_gemini(priced, unread == Unread::All),
     })
 }
 

@@ -46,7 +46,8 @@ pub(crate) const fn fidelity(facet: Facet) -> Fidelity {
         | Facet::ParallelTools
         | Facet::LogitBias
         | Facet::User
-        | Facet::Metadata => NO_PARAMETER,
+        | Facet::Metadata
+        | Facet::ServiceTier => NO_PARAMETER,
         alike => openai::chat::fidelity(alike),
     }
 }

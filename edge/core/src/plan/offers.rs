@@ -38,7 +38,10 @@ impl Candidate {
             || self.model.serving.placement.as_ref().is_some_and(may_be_placed)
     }
 
-    fn new(index: usize, model: Model, catalog: &Catalog, home: &RegionName) -> Self {
+    fn new(index: usize, mut model: Model, catalog: &Catalog, home: &RegionName) -> Self {
+        if let Some(provider) = model.provider.as_ref().and_then(|name| catalog.providers.get(name)) {
+            model.inherit_pricing(provider);
+        }
         let provider_region =
             model.provider.as_ref().and_then(|name| catalog.providers.get(name)?.region.clone());
         let mut regions: Vec<_> = model.replicas.iter().map(|replica| replica.region.clone()).collect();

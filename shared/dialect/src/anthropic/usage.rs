@@ -1,8 +1,10 @@
 //! What an answer used, in this API's counts: `input_tokens` leaves out what was read from and written to the cache.
 
+use base::ServiceTier;
 use serde_json::{Map, Value, json};
 
 use crate::canon::Usage;
+use crate::extras::tier;
 
 /// No call uses so many tokens. Servers that lost count report such numbers, which would empty any budget.
 const SENSELESS: u64 = 1_000_000_000;
@@ -11,47 +13,97 @@ const SENSELESS: u64 = 1_000_000_000;
 /// that a later report lacks, or gives as 0, stays.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Reports {
-    plain: Option<u64>,
-    read: Option<u64>,
-    written: Option<u64>,
-    output: Option<u64>,
+    outer: Counts,
+    /// The sum of the iterations that write the message. It exceeds `outer` after a fallback.
+    messages: Counts,
+    /// The sum of the other iterations, such as compactions, which `outer` leaves out.
+    beside: Counts,
     thinking: Option<u64>,
+    searches: Option<u64>,
+    tier: Option<ServiceTier>,
+    is_fast: bool,
     /// A count was none: what is known is not to be billed.
     spoilt: bool,
 }
 
+/// Token counts in the order of [`COUNTS`].
+type Counts = [Option<u64>; COUNTS.len()];
+
+const COUNTS: [&str; 5] = [
+    "/input_tokens",
+    "/cache_read_input_tokens",
+    "/cache_creation_input_tokens",
+    "/cache_creation/ephemeral_1h_input_tokens",
+    "/output_tokens",
+];
+
 impl Reports {
     /// Takes a `usage` object.
     pub(super) fn add(&mut self, usage: &Value) {
-        let thinking = usage.get("output_tokens_details").and_then(|details| details.get("thinking_tokens"));
+        let word = |name| usage.get(name).and_then(Value::as_str);
+        self.tier = word("service_tier").and_then(tier::served).or(self.tier);
+        if let Some(speed) = word("speed") {
+            self.is_fast = speed == "fast";
+            self.tier = self.tier.or(Some(ServiceTier::Standard));
+        }
         self.spoilt |= ![
-            latest(&mut self.plain, usage.get("input_tokens")),
-            latest(&mut self.read, usage.get("cache_read_input_tokens")),
-            latest(&mut self.written, usage.get("cache_creation_input_tokens")),
-            latest(&mut self.output, usage.get("output_tokens")),
-            latest(&mut self.thinking, thinking),
+            latest_of_each(&mut self.outer, usage),
+            latest(&mut self.thinking, usage.pointer("/output_tokens_details/thinking_tokens")),
+            latest(&mut self.searches, usage.pointer("/server_tool_use/web_search_requests")),
         ]
         .into_iter()
         .all(|sound| sound);
+        if let Some(iterations) =
+            usage.get("iterations").and_then(Value::as_array).filter(|all| !all.is_empty())
+        {
+            self.add_iterations(iterations);
+        }
+    }
+
+    fn add_iterations(&mut self, iterations: &[Value]) {
+        (self.messages, self.beside) = Default::default();
+        for iteration in iterations {
+            let mut counts = Counts::default();
+            self.spoilt |= !latest_of_each(&mut counts, iteration);
+            let kind = iteration.get("type").and_then(Value::as_str);
+            let is_message = matches!(kind, None | Some("message" | "fallback_message"));
+            let total = if is_message { &mut self.messages } else { &mut self.beside };
+            total.iter_mut().zip(counts).for_each(|(total, count)| *total = sum(*total, count));
+        }
     }
 
     /// What they say in all; `None`: nothing that can be trusted.
     pub(super) fn usage(&self) -> Option<Usage> {
-        let Self { plain, read, written, output, thinking, spoilt } = *self;
-        if spoilt || (plain.is_none() && output.is_none()) {
+        let mut total = self.outer;
+        for ((total, messages), beside) in total.iter_mut().zip(self.messages).zip(self.beside) {
+            *total = sum((*total).max(messages), beside);
+        }
+        let [plain, read, written, for_an_hour, output] = total;
+        if self.spoilt || (plain.is_none() && output.is_none()) {
             return None;
         }
         let output = output.unwrap_or(0);
         Some(Usage {
-            input: [plain, read, written].into_iter().flatten().sum(),
+            input: sum(sum(plain, read), written).unwrap_or(0),
             cached: read,
             cache_written: written,
-            input_audio: None,
+            cache_written_1h: for_an_hour.filter(|count| *count > 0),
             output,
-            thinking: thinking.map(|thinking| thinking.min(output)),
-            output_audio: None,
+            thinking: self.thinking.map(|thinking| thinking.min(output)),
+            web_searches: self.searches.filter(|count| *count > 0),
+            service_tier: if self.is_fast { Some(ServiceTier::Fast) } else { self.tier },
+            ..Usage::default()
         })
     }
+}
+
+fn sum(one: Option<u64>, other: Option<u64>) -> Option<u64> {
+    one.into_iter().chain(other).reduce(u64::saturating_add)
+}
+
+/// As [`latest`], for every count of a usage or an iteration.
+fn latest_of_each(known: &mut Counts, usage: &Value) -> bool {
+    known.iter_mut().zip(COUNTS).all(|(known, name)| latest(known, usage.pointer(name)))
 }
 
 /// Gives whether the count is one, or is not there.
@@ -77,8 +129,8 @@ pub(super) fn read(usage: &Value) -> Option<Usage> {
 
 /// Writes a `usage` object. Callers' SDKs demand one: nothing reported is written as zeros.
 pub(super) fn write(usage: Option<&Usage>) -> Map<String, Value> {
-    let Usage { input, cached, cache_written, input_audio: _, output, thinking, output_audio: _ } =
-        usage.copied().unwrap_or_default();
+    let usage = usage.copied().unwrap_or_default();
+    let Usage { input, cached, cache_written, output, thinking, .. } = usage;
     let parts = cached.unwrap_or(0).saturating_add(cache_written.unwrap_or(0));
     let mut object = Map::new();
     object.insert("input_tokens".to_owned(), input.saturating_sub(parts).into());
@@ -89,5 +141,65 @@ pub(super) fn write(usage: Option<&Usage>) -> Map<String, Value> {
     }
     let details = thinking.map(|thinking| json!({"thinking_tokens": thinking}));
     object.extend(details.map(|details| ("output_tokens_details".to_owned(), details)));
+    object.extend(priced_details(&usage).map(|(name, value)| (name.to_owned(), value)));
     object
+}
+
+/// The members that change the price of the counts.
+fn priced_details(usage: &Usage) -> impl Iterator<Item = (&'static str, Value)> {
+    let lifetimes = usage.cache_written_1h.map(|long| {
+        let short = usage.cache_written.unwrap_or(0).saturating_sub(long);
+        ("cache_creation", json!({"ephemeral_5m_input_tokens": short, "ephemeral_1h_input_tokens": long}))
+    });
+    let searches = usage
+        .web_searches
+        .map(|count| ("server_tool_use", json!({"web_search_requests": count, "web_fetch_requests": 0})));
+    let tier = usage.service_tier.and_then(|tier| match tier {
+        ServiceTier::Standard | ServiceTier::Priority => Some(("service_tier", json!(tier.as_str()))),
+        ServiceTier::Fast => Some(("speed", json!("fast"))),
+        ServiceTier::Flex | ServiceTier::Ultrafast => None,
+    });
+    [lifetimes, searches, tier].into_iter().flatten()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn iterations_that_the_outer_counts_leave_out_are_added_once() {
+        let step =
+            |kind, input, output| json!({"type": kind, "input_tokens": input, "output_tokens": output});
+        for (iterations, expected) in [
+            (json!([step("message", 60, 4), step("message", 40, 6)]), (100, 10)),
+            (json!([step("compaction", 900, 30), step("message", 100, 10)]), (1_000, 40)),
+            (json!([step("message", 100, 3), step("fallback_message", 100, 10)]), (200, 13)),
+            (json!([step("advisor_message", 7, 1)]), (107, 11)),
+        ] {
+            let report = json!({"input_tokens": 100, "output_tokens": 10, "iterations": iterations});
+            let mut reports = Reports::default();
+            reports.add(&report);
+            reports.add(&report);
+            assert_eq!(
+                reports.usage().map(|usage| (usage.input, usage.output)),
+                Some(expected),
+                "{iterations}"
+            );
+        }
+        assert_eq!(read(&json!({"input_tokens": 1, "iterations": [step("compaction", -1, 0)]})), None);
+    }
+
+    #[test]
+    fn details_that_change_the_price_are_written_as_they_are_read() {
+        let reported = json!({"input_tokens": 1, "output_tokens": 2, "speed": "fast", "cache_creation_input_tokens": 9,
+            "cache_creation": {"ephemeral_5m_input_tokens": 2, "ephemeral_1h_input_tokens": 7},
+            "server_tool_use": {"web_search_requests": 3, "web_fetch_requests": 0}});
+        let usage = read(&reported).unwrap();
+        let billed = usage.as_billed();
+        assert_eq!(
+            (billed.cache_write_1h.0.0, billed.web_searches.0, billed.service_tier.0),
+            (7, 3, Some(ServiceTier::Fast))
+        );
+        assert_eq!(Value::Object(write(Some(&usage))), reported);
+    }
 }

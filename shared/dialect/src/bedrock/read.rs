@@ -6,6 +6,7 @@ use crate::adapter::failure;
 use crate::adapter::json::{count, items, parse, text};
 use crate::canon::{Opening, Sequence, Stop, Usage};
 use crate::eventstream::Message;
+use crate::extras::tier;
 use crate::openai::StreamFault;
 
 pub(crate) fn read_answer(body: &Value, said: &mut Sequence) -> Result<(), StreamFault> {
@@ -87,7 +88,12 @@ fn usage(body: &Value) -> Option<Usage> {
         (count(body, "/usage/cacheReadInputTokens"), count(body, "/usage/cacheWriteInputTokens"));
     let input =
         cached.into_iter().chain(cache_written).fold(count(body, "/usage/inputTokens")?, u64::saturating_add);
+    let for_an_hour = items(body, "/usage/cacheDetails").iter().filter(|detail| text(detail, "/ttl") == "1h");
     Some(Usage {
+        cache_written_1h: for_an_hour
+            .filter_map(|detail| count(detail, "/inputTokens"))
+            .reduce(u64::saturating_add),
+        service_tier: tier::served(text(body, "/serviceTier/type")),
         input,
         cached,
         cache_written,

@@ -257,6 +257,11 @@ impl Losses {
         if self.told.len() < TOLD { self.told.push(loss) } else { self.more = self.more.saturating_add(1) }
     }
 
+    /// The field at `path` is carried after all.
+    pub fn retract(&mut self, path: &str) {
+        self.told.retain(|loss| loss.path != path);
+    }
+
     /// The call has a facet, which the target carries like this. Gives whether to carry it.
     ///
     /// # Errors

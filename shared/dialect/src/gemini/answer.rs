@@ -35,7 +35,8 @@ pub fn read_answer(body: &[u8]) -> Result<Answer, BadReply> {
 }
 
 fn whole(chunk: Chunk) -> Answer {
-    let Chunk { id, model, usage, candidates } = chunk;
+    let Chunk { id, model, usage, web_searches, candidates } = chunk;
+    let usage = usage.map(|usage| Usage { web_searches, ..usage });
     let mut choices: BTreeMap<u32, Choice> = BTreeMap::new();
     for candidate in candidates {
         let ids = Ids::of(&id, candidate.index);

@@ -15,6 +15,8 @@ pub(super) struct Chunk {
     pub(super) id: String,
     pub(super) model: String,
     pub(super) usage: Option<Usage>,
+    /// Search queries that ground its candidates.
+    pub(super) web_searches: Option<u64>,
     pub(super) candidates: Vec<Candidate>,
 }
 
@@ -64,8 +66,9 @@ pub(super) fn is_error(payload: &Value) -> bool {
 /// Reads a response.
 pub(super) fn read(payload: Value) -> Result<Chunk, Unfit> {
     let mut body = names::open("", payload)?;
-    let mut candidates = Vec::new();
-    for (position, item) in (0_u64..).zip(names::objects(&mut body, "candidates")?) {
+    let (mut candidates, mut searches) = (Vec::new(), 0);
+    for (position, mut item) in (0_u64..).zip(names::objects(&mut body, "candidates")?) {
+        searches += item.take("groundingMetadata").as_ref().map_or(0, queries);
         candidates.push(candidate(item, position)?);
     }
     if candidates.is_empty() && blocked(&mut body)? {
@@ -76,8 +79,19 @@ pub(super) fn read(payload: Value) -> Result<Chunk, Unfit> {
         id: body.text("responseId")?.unwrap_or_default(),
         model: body.text("modelVersion")?.unwrap_or_default(),
         usage: body.take("usageMetadata").as_ref().and_then(usage::read),
+        web_searches: (searches > 0).then_some(searches),
         candidates,
     })
+}
+
+/// Google bills each query that is not empty.
+fn queries(grounding: &Value) -> u64 {
+    let queries = grounding.get("webSearchQueries").and_then(Value::as_array);
+    queries
+        .into_iter()
+        .flatten()
+        .filter(|query| query.as_str().is_some_and(|query| !query.is_empty()))
+        .count() as u64
 }
 
 /// Whether the prompt was held back: there are no candidates then.

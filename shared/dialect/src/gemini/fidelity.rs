@@ -50,12 +50,10 @@ pub const fn fidelity(facet: Facet) -> Fidelity {
         Facet::CacheMark => Dropped("the provider decides itself what it caches"),
         Facet::ParallelTools => Dropped("the model may call several tools in a turn"),
         Facet::SealedThought => Dropped("no other provider's model can read them"),
-        Facet::MinP
-        | Facet::RepetitionPenalty
-        | Facet::LogitBias
-        | Facet::User
-        | Facet::Metadata
-        | Facet::ServiceTier => Dropped(UNLIKE),
+        Facet::MinP | Facet::RepetitionPenalty | Facet::LogitBias | Facet::User | Facet::Metadata => {
+            Dropped(UNLIKE)
+        }
+        Facet::ServiceTier => Dropped(crate::extras::tier::ONLY_IF_PRICED),
         Facet::StoredMedia => Refused(STORED),
     }
 }

@@ -18,6 +18,7 @@ pub struct Reader {
     started: bool,
     id: String,
     usage: Option<Usage>,
+    web_searches: Option<u64>,
     choices: BTreeMap<u32, Growing>,
 }
 
@@ -70,7 +71,9 @@ impl Reader {
             let growing = choices.entry(candidate.index);
             growing.or_insert_with_key(|choice| Growing::new(id, *choice)).take(candidate, events);
         }
-        if let Some(usage) = chunk.usage.filter(|usage| self.usage != Some(*usage)) {
+        self.web_searches = self.web_searches.max(chunk.web_searches);
+        let usage = chunk.usage.map(|usage| Usage { web_searches: self.web_searches, ..usage });
+        if let Some(usage) = usage.filter(|usage| self.usage != Some(*usage)) {
             self.usage = Some(usage);
             events.push(Event::Usage(usage));
         }

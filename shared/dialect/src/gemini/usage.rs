@@ -1,9 +1,11 @@
 //! What an answer used, as this API counts: thoughts beside the candidates, and results of built-in tools beside the
 //! prompt.
 
+use base::ServiceTier;
 use serde_json::{Map, Value, json};
 
 use crate::canon::Usage;
+use crate::extras::tier;
 
 /// No call uses so many tokens. A server that lost count would empty any budget.
 const SENSELESS: u64 = 1_000_000_000;
@@ -28,11 +30,15 @@ pub(crate) fn read(value: &Value) -> Option<Usage> {
     Some(Usage {
         input,
         cached: counted("cachedContentTokenCount")?.map(|cached| cached.min(input)),
-        cache_written: None,
-        input_audio: audio(fields, "promptTokensDetails").map(|sound| sound.min(input)),
+        input_audio: modality(fields, "promptTokensDetails", "AUDIO").map(|sound| sound.min(input)),
         output,
         thinking: thoughts.map(|thoughts| thoughts.min(output)),
-        output_audio: audio(fields, "candidatesTokensDetails").map(|sound| sound.min(output)),
+        output_audio: modality(fields, "candidatesTokensDetails", "AUDIO").map(|sound| sound.min(output)),
+        output_image: modality(fields, "candidatesTokensDetails", "IMAGE").map(|image| image.min(output)),
+        service_tier: ["serviceTier", "trafficType"]
+            .into_iter()
+            .find_map(|name| tier::served(fields.get(name)?.as_str()?)),
+        ..Usage::default()
     })
 }
 
@@ -46,15 +52,15 @@ fn count(fields: &Map<String, Value>, name: &str) -> Result<Option<u64>, Sensele
     }
 }
 
-fn audio(fields: &Map<String, Value>, name: &str) -> Option<u64> {
+fn modality(fields: &Map<String, Value>, name: &str, modality: &str) -> Option<u64> {
     let entries = fields.get(name)?.as_array()?;
-    let sound = entries.iter().filter(|entry| entry.get("modality").is_some_and(|kind| kind == "AUDIO"));
-    sound.filter_map(|entry| entry.get("tokenCount")?.as_u64()).reduce(u64::saturating_add)
+    let matching = entries.iter().filter(|entry| entry.get("modality").is_some_and(|kind| kind == modality));
+    matching.filter_map(|entry| entry.get("tokenCount")?.as_u64()).reduce(u64::saturating_add)
 }
 
 /// Writes a `usageMetadata`. What was written to a cache has no name here and is a part of the prompt.
 pub(super) fn write(usage: &Usage) -> Value {
-    let Usage { input, cached, cache_written: _, input_audio, output, thinking, output_audio } = usage;
+    let Usage { input, cached, input_audio, output, thinking, output_audio, output_image, .. } = usage;
     let said = output.saturating_sub(thinking.unwrap_or(0));
     let mut fields = Map::new();
     let mut put =
@@ -64,13 +70,19 @@ pub(super) fn write(usage: &Usage) -> Value {
     put("totalTokenCount", Some(usage.total().into()));
     put("cachedContentTokenCount", cached.map(Value::from));
     put("thoughtsTokenCount", thinking.map(Value::from));
-    put("promptTokensDetails", input_audio.map(of_sound));
-    put("candidatesTokensDetails", output_audio.map(of_sound));
+    put("promptTokensDetails", details(&[("AUDIO", *input_audio)]));
+    put("candidatesTokensDetails", details(&[("AUDIO", *output_audio), ("IMAGE", *output_image)]));
+    let is_known = |tier: &ServiceTier| *tier <= ServiceTier::Priority;
+    put("serviceTier", usage.service_tier.filter(is_known).map(|tier| tier.as_str().into()));
     Value::Object(fields)
 }
 
-fn of_sound(tokens: u64) -> Value {
-    json!([{"modality": "AUDIO", "tokenCount": tokens}])
+fn details(counts: &[(&str, Option<u64>)]) -> Option<Value> {
+    let entry = |(modality, count): &(&str, Option<u64>)| {
+        Some(json!({"modality": modality, "tokenCount": (*count)?}))
+    };
+    let entries: Vec<_> = counts.iter().filter_map(entry).collect();
+    (!entries.is_empty()).then(|| entries.into())
 }
 
 #[cfg(test)]

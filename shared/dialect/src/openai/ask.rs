@@ -12,6 +12,7 @@ use serde_json::value::RawValue;
 use super::facts::{self, Facts};
 use super::features::{self, Off, Uses};
 use super::scan::{self, given, span};
+use crate::extras::{OPENAI_FIELDS, PricedFields};
 pub use operations::scan_call;
 
 const CHAT: &[&str; 22] = &[
@@ -78,6 +79,8 @@ pub struct Ask {
     pub uses: Uses,
     /// What bounds the input.
     pub facts: Facts,
+    /// Fields that affect its price.
+    pub priced: PricedFields,
     spans: Spans,
 }
 
@@ -126,7 +129,7 @@ pub struct Patch<'a> {
 /// # Errors
 /// [`BadRequest`] when the body is not JSON or a field that we read has the wrong type.
 pub fn scan_chat(body: &Bytes) -> Result<Ask, BadRequest> {
-    let [n_predict, n_cmpl, best_of, fields @ ..] = scan::object(body, CHAT)?;
+    let ([n_predict, n_cmpl, best_of, fields @ ..], priced) = scan::object_and(body, CHAT, OPENAI_FIELDS)?;
     no_synonyms(&[("n_predict", n_predict, "max_tokens"), ("n_cmpl", n_cmpl, "n")])?;
     let [model, messages, stream, options, max_tokens, max_completion, n, web, prediction, dear @ ..] =
         fields;
@@ -134,6 +137,8 @@ pub fn scan_chat(body: &Bytes) -> Result<Ask, BadRequest> {
     let name = model_name(body, model, &mut spans)?;
     let messages = given(messages).ok_or_else(|| missing("messages", "an array of messages"))?;
     let mut facts = facts::of_messages(body.len(), messages)?;
+    let ([tools, ..], mut priced) = (dear, PricedFields::of_openai(priced));
+    priced.add_chat(tools, web, facts.long_cache);
     let (uses, dear) = features::of(body, dear, n, &facts);
     facts.tools = uses.tools;
     spans.dear = dear;
@@ -141,6 +146,9 @@ pub fn scan_chat(body: &Bytes) -> Result<Ask, BadRequest> {
     facts.unbounded = facts.unbounded.or(extra);
     let include_usage = stream_options(body, options, &mut spans)?;
     let caps = [cap("max_tokens", max_tokens)?, cap("max_completion_tokens", max_completion)?];
+    for (name, cap) in ["max_tokens", "max_completion_tokens"].into_iter().zip(caps) {
+        priced.add_cap(name, cap, None);
+    }
     spans.caps = cap_spans(body, [max_tokens, max_completion], caps);
     Ok(Ask {
         model: name,
@@ -150,6 +158,7 @@ pub fn scan_chat(body: &Bytes) -> Result<Ask, BadRequest> {
         choices: choices(n)?.max(candidates(best_of)?),
         uses,
         facts,
+        priced,
         spans,
     })
 }
@@ -159,7 +168,7 @@ pub fn scan_chat(body: &Bytes) -> Result<Ask, BadRequest> {
 /// # Errors
 /// [`BadRequest`] when the body is not JSON or a field that we read has the wrong type.
 pub fn scan_embeddings(body: &Bytes) -> Result<Ask, BadRequest> {
-    let [model, input] = scan::object(body, EMBEDDINGS)?;
+    let ([model, input], priced) = scan::object_and(body, EMBEDDINGS, OPENAI_FIELDS)?;
     let mut spans = Spans { start: first_brace(body), ..Spans::default() };
     let name = model_name(body, model, &mut spans)?;
     let input = filled(input).ok_or_else(|| missing("input", "a text or an array of texts"))?;
@@ -174,6 +183,7 @@ pub fn scan_embeddings(body: &Bytes) -> Result<Ask, BadRequest> {
         choices: 1,
         uses: Uses::default(),
         facts: Facts { bytes: body.len(), ..Facts::default() },
+        priced: PricedFields::of_openai(priced),
         spans,
     })
 }

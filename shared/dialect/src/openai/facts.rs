@@ -13,6 +13,7 @@ use serde_json::value::RawValue;
 use super::BadRequest;
 use super::ask::wrong;
 use super::sound::{self, Sounds};
+use crate::extras::is_hour_mark;
 
 /// Tokens that a template may add to a call: a default system prompt, dates, the generation prompt.
 const TEMPLATE: u64 = 256;
@@ -37,6 +38,8 @@ pub struct Facts {
     pub files: usize,
     /// How many of the body's bytes all of these take.
     pub media_bytes: usize,
+    /// Whether a message or a part asks to be cached for one hour.
+    pub long_cache: bool,
     /// Whether tools are offered.
     pub tools: bool,
     /// The part of the call that has no bound at any model, when one has none: parts that are not known, searches
@@ -109,12 +112,16 @@ fn wide(bytes: usize) -> u64 {
 struct Message<'a> {
     #[serde(borrow, default)]
     content: Option<&'a RawValue>,
+    #[serde(borrow, default)]
+    cache_control: Option<&'a RawValue>,
 }
 
 #[derive(Deserialize)]
 struct Part<'a> {
     #[serde(borrow, default, rename = "type")]
     kind: Option<Cow<'a, str>>,
+    #[serde(borrow, default)]
+    cache_control: Option<&'a RawValue>,
 }
 
 /// Facts of a chat call with these `messages` in a body of `bytes` bytes.
@@ -128,6 +135,7 @@ pub(super) fn of_messages(bytes: usize, messages: &RawValue) -> Result<Facts, Ba
         return Err(BadRequest::field("messages", "is empty; send at least one message".to_owned()));
     }
     let mut facts = Facts { bytes, messages: list.len(), ..Facts::default() };
+    facts.long_cache = list.iter().any(|message| is_hour_mark(message.cache_control));
     for content in list.iter().filter_map(|message| message.content) {
         if content.get().starts_with('[') {
             count_parts(content, &mut facts)?;
@@ -141,6 +149,7 @@ fn count_parts(content: &RawValue, facts: &mut Facts) -> Result<(), BadRequest> 
     let parts: Vec<&RawValue> = serde_json::from_str(content.get()).map_err(bad)?;
     for raw in parts.iter().filter(|part| part.get().starts_with('{')) {
         let part: Part<'_> = serde_json::from_str(raw.get()).map_err(bad)?;
+        facts.long_cache |= is_hour_mark(part.cache_control);
         match part.kind.as_deref() {
             Some("text" | "refusal") => {}
             Some("image_url") => {

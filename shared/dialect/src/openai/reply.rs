@@ -1,10 +1,11 @@
 //! Whole answers: whether a 2xx holds an answer at all, and what it says it used. The bytes themselves pass untouched.
 
-use base::{Tokens, Usage};
+use base::{Since, Tokens, Usage};
 use serde::Deserialize;
 use serde_json::value::RawValue;
 
 use super::error::{UpstreamError, upstream_error};
+use crate::extras::tier;
 
 /// A 2xx that holds no answer.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -29,6 +30,8 @@ struct Reply<'a> {
     data: Option<&'a RawValue>,
     #[serde(borrow, default)]
     usage: Option<&'a RawValue>,
+    #[serde(borrow, default)]
+    service_tier: Option<&'a RawValue>,
 }
 
 #[derive(Deserialize)]
@@ -53,7 +56,8 @@ pub fn check_chat(body: &[u8]) -> Result<Option<Usage>, BadReply> {
         let ended = choice.finish_reason.is_some_and(|reason| reason.get() != "\"\"");
         ended || choice.message.is_some_and(|message| says_something(message.get()))
     };
-    if choices.iter().any(answered) { Ok(reply.usage.and_then(usage)) } else { Err(BadReply::Empty) }
+    let usage = reply.usage.and_then(usage).map(|usage| at_tier(usage, reply.service_tier));
+    if choices.iter().any(answered) { Ok(usage) } else { Err(BadReply::Empty) }
 }
 
 /// Checks an answer to an embeddings call and reads its usage.
@@ -140,6 +144,8 @@ struct Details<'a> {
     audio_tokens: Option<&'a RawValue>,
     #[serde(borrow, default)]
     reasoning_tokens: Option<&'a RawValue>,
+    #[serde(borrow, default)]
+    image_tokens: Option<&'a RawValue>,
 }
 
 impl<'a> Details<'a> {
@@ -171,8 +177,15 @@ pub(super) fn usage(raw: &RawValue) -> Option<Usage> {
         output: Tokens(output),
         reasoning: part(output, &[written.reasoning_tokens]),
         audio_output: part(output, &[written.audio_tokens]),
+        image_output: Since(part(output, &[written.image_tokens])),
         ..Usage::default()
     })
+}
+
+/// `usage` with the tier that the `service_tier` beside it names.
+pub(super) fn at_tier(usage: Usage, service_tier: Option<&RawValue>) -> Usage {
+    let word = service_tier.and_then(|raw| serde_json::from_str::<&str>(raw.get()).ok());
+    Usage { service_tier: Since(word.and_then(tier::served)), ..usage }
 }
 
 fn count(raw: Option<&RawValue>) -> Option<u64> {

@@ -124,6 +124,7 @@ pub(super) fn usage(raw: &RawValue, tokens_per_s: Option<u32>) -> Option<Usage> 
         cached_input: part("input", "cached_tokens").min(input),
         audio_input: Tokens(heard).min(input),
         audio_output: part("output", "audio_tokens").min(output),
+        image_output: part("output", "image_tokens").min(output).into(),
         ..Usage::of_text(input, output)
     })
 }

@@ -20,6 +20,15 @@ pub(crate) fn object<'a, const N: usize>(
     body: &'a [u8],
     names: &'static [&'static str; N],
 ) -> Result<Fields<'a, N>, BadRequest> {
+    object_and(body, names, &[]).map(|(fields, [])| fields)
+}
+
+/// As [`object`], and reads `more` names in the same pass.
+pub(crate) fn object_and<'a, const N: usize, const M: usize>(
+    body: &'a [u8],
+    names: &'static [&'static str; N],
+    more: &'static [&'static str; M],
+) -> Result<(Fields<'a, N>, Fields<'a, M>), BadRequest> {
     let text = std::str::from_utf8(body).map_err(|error| {
         BadRequest::body(format!("the body is not UTF-8 (byte {}); send JSON as UTF-8", error.valid_up_to()))
     })?;
@@ -27,7 +36,8 @@ pub(crate) fn object<'a, const N: usize>(
     if text.trim_start().as_bytes().first() != Some(&b'{') {
         return Err(BadRequest::body("the body must be one JSON object, such as {\"model\": …}".to_owned()));
     }
-    fields(text, names)?.map_err(|error| BadRequest::body(format!("the body is not valid JSON: {error}")))
+    fields_and(text, names, more)?
+        .map_err(|error| BadRequest::body(format!("the body is not valid JSON: {error}")))
 }
 
 /// Reads `names` of the object that `text` is. The outer error is a field given twice.
@@ -35,8 +45,16 @@ pub(super) fn fields<'a, const N: usize>(
     text: &'a str,
     names: &'static [&'static str; N],
 ) -> Result<Result<Fields<'a, N>, serde_json::Error>, BadRequest> {
+    Ok(fields_and(text, names, &[])?.map(|(fields, [])| fields))
+}
+
+fn fields_and<'a, const N: usize, const M: usize>(
+    text: &'a str,
+    names: &'static [&'static str; N],
+    more: &'static [&'static str; M],
+) -> Result<serde_json::Result<(Fields<'a, N>, Fields<'a, M>)>, BadRequest> {
     let mut deserializer = serde_json::Deserializer::from_str(text);
-    let found = deserializer.deserialize_map(Top { names }).and_then(|found| {
+    let found = deserializer.deserialize_map(Top { names, more }).and_then(|found| {
         deserializer.end()?;
         Ok(found)
     });
@@ -45,7 +63,7 @@ pub(super) fn fields<'a, const N: usize>(
             name,
             "is given more than once, or with other capitals; send it once".to_owned(),
         )),
-        Ok(Found { values, .. }) => Ok(Ok(values)),
+        Ok(Found { values, more, .. }) => Ok(Ok((values, more))),
         Err(error) => Ok(Err(error)),
     }
 }
@@ -61,30 +79,33 @@ pub(crate) fn span(whole: &[u8], part: &RawValue) -> Range<usize> {
     start..start.saturating_add(part.get().len())
 }
 
-struct Found<'a, const N: usize> {
+struct Found<'a, const N: usize, const M: usize> {
     values: Fields<'a, N>,
+    more: Fields<'a, M>,
     repeated: Option<&'static str>,
 }
 
-struct Top<const N: usize> {
+struct Top<const N: usize, const M: usize> {
     names: &'static [&'static str; N],
+    more: &'static [&'static str; M],
 }
 
-impl<'de, const N: usize> Visitor<'de> for Top<N> {
-    type Value = Found<'de, N>;
+impl<'de, const N: usize, const M: usize> Visitor<'de> for Top<N, M> {
+    type Value = Found<'de, N, M>;
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("a JSON object")
     }
 
     fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<Self::Value, A::Error> {
-        let mut found = Found { values: [None; N], repeated: None };
-        while let Some(key) = map.next_key_seed(Key { names: self.names })? {
+        let mut found = Found { values: [None; N], more: [None; M], repeated: None };
+        while let Some(key) = map.next_key_seed(Key { names: self.names, more: self.more })? {
             let value: &RawValue = map.next_value()?;
             let (index, is_exact) = key.unzip();
-            let slot = index.and_then(|index| found.values.get_mut(index));
+            let slot = index.and_then(|index| found.values.iter_mut().chain(&mut found.more).nth(index));
             if is_exact == Some(false) || slot.is_some_and(|slot| slot.replace(value).is_some()) {
-                found.repeated = index.and_then(|index| self.names.get(index).copied());
+                found.repeated =
+                    index.and_then(|index| self.names.iter().chain(self.more).nth(index).copied());
             }
         }
         Ok(found)
@@ -93,11 +114,12 @@ impl<'de, const N: usize> Visitor<'de> for Top<N> {
 
 /// Tells which of the fields a key is; unescapes it first, so that no spelling of a key slips by. Also whether it is spelt exactly so:
 /// servers written in Go take any capitals, and two letters beyond ASCII for `s` and `k`.
-struct Key<const N: usize> {
-    names: &'static [&'static str; N],
+struct Key {
+    names: &'static [&'static str],
+    more: &'static [&'static str],
 }
 
-impl<'de, const N: usize> DeserializeSeed<'de> for Key<N> {
+impl<'de> DeserializeSeed<'de> for Key {
     type Value = Option<(usize, bool)>;
 
     fn deserialize<D: Deserializer<'de>>(self, deserializer: D) -> Result<Self::Value, D::Error> {
@@ -105,7 +127,7 @@ impl<'de, const N: usize> DeserializeSeed<'de> for Key<N> {
     }
 }
 
-impl<const N: usize> Visitor<'_> for Key<N> {
+impl Visitor<'_> for Key {
     type Value = Option<(usize, bool)>;
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -117,6 +139,7 @@ impl<const N: usize> Visitor<'_> for Key<N> {
         let found = self
             .names
             .iter()
+            .chain(self.more)
             .enumerate()
             .find(|(_at, field)| field.eq_ignore_ascii_case(folded.as_deref().unwrap_or(key)));
         Ok(found.map(|(at, field)| (at, *field == key)))

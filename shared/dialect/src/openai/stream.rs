@@ -14,7 +14,7 @@ use serde::{Deserialize, Deserializer};
 use serde_json::value::RawValue;
 
 use super::error::{UpstreamError, upstream_error};
-use super::reply::{is_empty_list, usage};
+use super::reply::{at_tier, is_empty_list, usage};
 use super::scan::span;
 use crate::sse::{Data, Judged, read_event};
 
@@ -58,6 +58,8 @@ struct Chunk<'a> {
     choices: Option<&'a RawValue>,
     #[serde(borrow, default, deserialize_with = "present")]
     usage: Option<&'a RawValue>,
+    #[serde(borrow, default)]
+    service_tier: Option<&'a RawValue>,
 }
 
 /// A member that is there, be it null.
@@ -177,7 +179,7 @@ impl Meter {
         }
         self.finished = self.finished || finish_reason(payload);
         let Some(reported) = chunk.usage else { return Judged::Keep };
-        self.usage = usage(reported).or(self.usage);
+        self.usage = usage(reported).map(|usage| at_tier(usage, chunk.service_tier)).or(self.usage);
         let nothing = reported.get() == "null";
         match chunk.choices {
             _any if nothing && !self.hide_usage => Judged::Keep,

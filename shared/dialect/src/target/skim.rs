@@ -52,6 +52,8 @@ struct Candidate<'a> {
     content: Content<'a>,
     #[serde(rename = "finishReason", alias = "finish_reason")]
     reason: Option<IgnoredAny>,
+    #[serde(rename = "groundingMetadata", alias = "grounding_metadata")]
+    grounding: Option<IgnoredAny>,
 }
 
 #[derive(Deserialize)]
@@ -97,10 +99,11 @@ fn plain<'a>(reader: &Reader, payload: &'a str) -> Option<(Text<'a>, Option<&'a 
             (r#type == "content_block_delta" && reader.is_open(index)).then_some((delta, None))
         }
         Reader::Gemini(reader) => {
-            let Response { candidates: [Candidate { index, content, reason }], usage, error } =
+            let Response { candidates: [Candidate { index, content, reason, grounding }], usage, error } =
                 serde_json::from_str(payload).ok()?;
             let [text] = content.parts;
-            (error.is_none() && reason.is_none() && reader.is_open(index)).then_some((text, usage))
+            (error.is_none() && reason.is_none() && grounding.is_none() && reader.is_open(index))
+                .then_some((text, usage))
         }
     }
 }

@@ -147,8 +147,16 @@ fn a_patched_call_has_its_cap_however_it_is_spelt() {
             );
         }
         for api in [Api::Anthropic, Api::Gemini] {
-            let Some(native) = Native::scan(api, Place::default(), input) else { continue };
-            let patched = Native::scan(api, Place::default(), &native.patch(input, "up", Some(9))).unwrap();
+            let Some(native) = Native::scan(api, Place::default(), input, dialect::Unread::All) else {
+                continue;
+            };
+            let patched = Native::scan(
+                api,
+                Place::default(),
+                &native.patch(input, "up", Some(9)),
+                dialect::Unread::All,
+            )
+            .unwrap();
             assert!(scan_call(Operation::Chat, &patched.stand_in()).unwrap().cap.unwrap().0 <= 9);
         }
     });

@@ -255,10 +255,9 @@ fn answers() -> impl Strategy<Value = Answer> {
             input: plain + cached.unwrap_or(0) + cache_written.unwrap_or(0),
             cached,
             cache_written,
-            input_audio: None,
             output,
             thinking: thinks.then_some(output / 2),
-            output_audio: None,
+            ..Usage::default()
         },
     );
     (prop::collection::vec(part, 0..5), stop, usage, text()).prop_map(|(parts, stop, usage, id)| Answer {

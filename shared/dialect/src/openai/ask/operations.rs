@@ -9,6 +9,7 @@ use super::{
     Ask, BadRequest, Facts, Spans, Uses, cap, cap_spans, choices, filled, first_brace, flag, given, missing,
     model_name, no_synonyms, scan, scan_chat, scan_embeddings, stream_options, wrong,
 };
+use crate::extras::{OPENAI_FIELDS, PricedFields};
 
 /// Tokens that a reranker's template may put around a query and a document; those that are chat models have instructions there.
 const PAIR: usize = 128;
@@ -47,27 +48,30 @@ fn plain(body: &Bytes, model: Option<&RawValue>, stream: Option<&RawValue>) -> R
         choices: 1,
         uses: Uses::default(),
         facts,
+        priced: PricedFields::default(),
         spans,
     })
 }
 
 /// Each prompt is answered `best_of` times, of which `n` are told and all are billed.
 fn completion(body: &Bytes) -> Result<Ask, BadRequest> {
-    let [model, stream, options, prompt, max_tokens, n, best_of, of_chats, n_predict, n_cmpl] = scan::object(
-        body,
-        &[
-            "model",
-            "stream",
-            "stream_options",
-            "prompt",
-            "max_tokens",
-            "n",
-            "best_of",
-            "max_completion_tokens",
-            "n_predict",
-            "n_cmpl",
-        ],
-    )?;
+    let ([model, stream, options, prompt, max_tokens, n, best_of, of_chats, n_predict, n_cmpl], priced) =
+        scan::object_and(
+            body,
+            &[
+                "model",
+                "stream",
+                "stream_options",
+                "prompt",
+                "max_tokens",
+                "n",
+                "best_of",
+                "max_completion_tokens",
+                "n_predict",
+                "n_cmpl",
+            ],
+            OPENAI_FIELDS,
+        )?;
     no_synonyms(&[
         ("max_completion_tokens", of_chats, "max_tokens"),
         ("n_predict", n_predict, "max_tokens"),
@@ -82,6 +86,9 @@ fn completion(body: &Bytes) -> Result<Ask, BadRequest> {
     ask.uses.choices = choices(n)?.max(best_of) > 1;
     ask.include_usage = stream_options(body, options, &mut ask.spans)?;
     ask.cap = cap("max_tokens", max_tokens)?;
+    ask.priced = PricedFields::of_openai(priced);
+    // With `echo`, a cap of 0 scores the prompt; one token comes nearest to that.
+    ask.priced.add_cap("max_tokens", ask.cap, Some(1));
     ask.spans.caps = cap_spans(body, [max_tokens, None], [ask.cap, None]);
     Ok(ask)
 }

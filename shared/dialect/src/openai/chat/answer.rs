@@ -4,6 +4,7 @@ use serde_json::{Map, Value, json};
 
 use super::{finish, said};
 use crate::canon::{Answer, Choice, Members, Part, Stop, ToolCall, Unfit, Usage};
+use crate::extras::tier;
 use crate::openai::{BadReply, check_chat};
 
 /// What a caller is told where the target did not say it.
@@ -39,13 +40,14 @@ fn read(body: &mut Members) -> Result<Answer, Unfit> {
         choices.push((item.count("index")?.unwrap_or(0), choice(&mut item)?));
     }
     choices.sort_by_key(|(index, _choice)| *index);
+    let service_tier = body.text("service_tier")?;
     Ok(Answer {
         id: body.text("id")?.unwrap_or_default(),
         model: body.text("model")?.unwrap_or_default(),
         created: body.take("created").as_ref().and_then(Value::as_u64),
         choices: choices.into_iter().map(|(_index, choice)| choice).collect(),
-        usage: body.take("usage").as_ref().and_then(usage),
-        service_tier: body.text("service_tier")?,
+        usage: body.take("usage").and_then(|value| usage(&value, service_tier.as_deref())),
+        service_tier,
     })
 }
 
@@ -97,7 +99,7 @@ pub(super) fn made_id(index: usize) -> String {
 }
 
 /// Reads a usage object, as strictly as what is billed.
-pub(super) fn usage(value: &Value) -> Option<Usage> {
+pub(super) fn usage(value: &Value, service_tier: Option<&str>) -> Option<Usage> {
     let raw = serde_json::value::to_raw_value(value).ok()?;
     let read = crate::openai::reply::usage(&raw)?;
     let some = |tokens: base::Tokens| Some(tokens.0).filter(|tokens| *tokens > 0);
@@ -109,12 +111,17 @@ pub(super) fn usage(value: &Value) -> Option<Usage> {
         output: read.output.0,
         thinking: some(read.reasoning),
         output_audio: some(read.audio_output),
+        output_image: some(read.image_output.0),
+        service_tier: service_tier.and_then(tier::served),
+        ..Usage::default()
     })
 }
 
 /// Writes a usage object.
 pub(super) fn usage_object(usage: &Usage) -> Value {
-    let Usage { input, cached, cache_written, input_audio, output, thinking, output_audio } = usage;
+    let Usage {
+        input, cached, cache_written, input_audio, output, thinking, output_audio, output_image, ..
+    } = usage;
     let mut prompt = Map::new();
     for (name, count) in
         [("cached_tokens", cached), ("cache_write_tokens", cache_written), ("audio_tokens", input_audio)]
@@ -122,7 +129,9 @@ pub(super) fn usage_object(usage: &Usage) -> Value {
         prompt.extend(count.map(|count| (name.to_owned(), count.into())));
     }
     let mut completion = Map::new();
-    for (name, count) in [("reasoning_tokens", thinking), ("audio_tokens", output_audio)] {
+    for (name, count) in
+        [("reasoning_tokens", thinking), ("audio_tokens", output_audio), ("image_tokens", output_image)]
+    {
         completion.extend(count.map(|count| (name.to_owned(), count.into())));
     }
     let mut whole =
@@ -155,7 +164,8 @@ pub fn write_answer(answer: &Answer, stamp: &Stamp<'_>) -> Vec<u8> {
     });
     if let Some(fields) = body.as_object_mut() {
         fields.extend(usage.as_ref().map(|usage| ("usage".to_owned(), usage_object(usage))));
-        fields.extend(service_tier.as_ref().map(|tier| ("service_tier".to_owned(), tier.as_str().into())));
+        let tier = service_tier.as_deref().or_else(|| usage.as_ref()?.service_tier.map(tier::openai_word));
+        fields.extend(tier.map(|tier| ("service_tier".to_owned(), tier.into())));
     }
     body.to_string().into_bytes()
 }

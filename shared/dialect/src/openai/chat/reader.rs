@@ -98,7 +98,9 @@ impl Reader {
             let number = number.ok_or_else(|| Unfit::new(item.path("index"), "is beyond all bounds"))?;
             self.choices.entry(number).or_default().add(number, &mut item, events)?;
         }
-        events.extend(chunk.take("usage").as_ref().and_then(usage).map(Event::Usage));
+        let tier = chunk.take("service_tier");
+        let tier = tier.as_ref().and_then(Value::as_str);
+        events.extend(chunk.take("usage").and_then(|value| usage(&value, tier)).map(Event::Usage));
         Ok(())
     }
 }

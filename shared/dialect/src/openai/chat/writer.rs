@@ -164,10 +164,11 @@ impl Writer {
         if self.include_usage
             && let Some(usage) = &self.usage
         {
-            let usage = usage_object(usage);
             let mut chunk = self.envelope();
+            let tier = usage.service_tier.map(crate::extras::tier::openai_word);
+            chunk.extend(tier.map(|tier| ("service_tier".to_owned(), tier.into())));
             chunk.insert("choices".to_owned(), json!([]));
-            chunk.insert("usage".to_owned(), usage);
+            chunk.insert("usage".to_owned(), usage_object(usage));
             event(&chunk, out);
         }
         out.extend_from_slice(b"data: [DONE]\n\n");

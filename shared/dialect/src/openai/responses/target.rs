@@ -37,7 +37,7 @@ pub(crate) const fn fidelity(facet: Facet) -> Fidelity {
         Facet::ToolFailed => Changed("the result's text begins with `error: `"),
         Facet::ThinkingBudget => Changed("as the effort that comes nearest"),
         Facet::ThinkingOff | Facet::ThinkingAdaptive => Dropped("the model thinks as it does by itself"),
-        Facet::ServiceTier => Dropped("the model's price is that of one class of service"),
+        Facet::ServiceTier => Dropped(crate::extras::tier::ONLY_IF_PRICED),
         Facet::ThoughtText | Facet::ThoughtSignature | Facet::SealedThought => {
             Dropped("earlier thoughts are not given back")
         }

@@ -7,6 +7,7 @@ use serde_json::Value;
 use crate::adapter::json::{count, items, text};
 use crate::adapter::{error_member, failure};
 use crate::canon::{Opening, Sequence, Stop, Usage};
+use crate::extras::tier;
 use crate::openai::StreamFault;
 
 /// Most items of which pieces came and that are not done, and the longest id of one in bytes.
@@ -120,6 +121,7 @@ fn usage(response: &Value) -> Option<Usage> {
         cache_written: count(usage, "/input_tokens_details/cache_write_tokens"),
         output: count(usage, "/output_tokens")?,
         thinking: count(usage, "/output_tokens_details/reasoning_tokens"),
+        service_tier: tier::served(text(response, "/service_tier")),
         ..Usage::default()
     })
 }

@@ -1,0 +1,277 @@
+//! Request fields that affect the price: what the server is sent, what the caller is told, and what is held and charged.
+
+use base::ServiceTier;
+use serde_json::{Value, json};
+
+use crate::tests::stage::{EVENTS, JSON, PRICE, Stage};
+
+const CHAT: &str = "/v1/chat/completions";
+const MESSAGES: &str = "/v1/messages";
+const GENERATE: &str = "/v1beta/models/m:generateContent";
+const LIMITS: &str = "output_cap: 50, context: 1000";
+
+/// A token in costs 1 nano-dollar and a token out 10, so that 10 in and 2 out cost 30 at the standard tier.
+const TIERED: &str = "price: {input: 0.001, output: 0.01, web_search: 0.000001, \
+                      service_tiers: {flex: {times: 0.5}, priority: {times: 3}, fast: {times: 2}}}";
+
+#[tokio::test]
+async fn a_field_without_a_price_is_dropped_and_reported() {
+    let mut rig = Rig::start(PRICE).await;
+    let function = json!({"type": "function", "function": {"name": "web_search"}});
+    for (fields, lost, left) in [
+        (json!({"service_tier": "priority"}), "service_tier", json!({})),
+        (json!({"service_tier": "scale"}), "service_tier", json!({})),
+        (json!({"models": ["dear"]}), "models", json!({})),
+        (json!({"plugins": [{"id": "web"}]}), "plugins", json!({})),
+        (json!({"web_search_options": {}}), "web_search_options", json!({})),
+        (
+            json!({"extra_body": {"model": "dear", "x": 1}}),
+            "extra_body.model",
+            json!({"extra_body": {"x": 1}}),
+        ),
+        (json!({"max_tokens": 0}), "max_tokens", json!({"max_tokens": 50})),
+        (json!({"tools": [{"type": "browser_search"}, function]}), "tools[0]", json!({"tools": [function]})),
+        (json!({"tools": [{"type": "web_search"}], "tool_choice": "required"}), "tools[0]", json!({})),
+        (json!({"service_tier": "flex", "models": []}), "", json!({"service_tier": "flex", "models": []})),
+    ] {
+        let seen = rig.call(CHAT, &fields, completion(None)).await;
+        assert_eq!((seen.sent, seen.lost.as_str(), seen.cost), (request(CHAT, &left), lost, 30), "{fields}");
+    }
+}
+
+#[tokio::test]
+async fn anthropics_and_geminis_own_fields_without_a_price_are_dropped_too() {
+    let mut rig = Rig::start(&format!("{PRICE}, dialect: anthropic")).await;
+    let (search, bash) =
+        (json!({"type": "web_search_20250305", "name": "s"}), json!({"type": "bash_20250124"}));
+    let forced = json!({"tools": [bash, search], "tool_choice": {"type": "tool", "name": "s"}});
+    for (fields, lost, left) in [
+        (json!({"speed": "fast"}), "speed", json!({})),
+        (json!({"fallbacks": "default"}), "fallbacks", json!({})),
+        (json!({"tools": [{"type": "advisor_20260301", "model": "dear"}]}), "tools[0]", json!({})),
+        (forced, "tools[1] tool_choice", json!({"tools": [bash]})),
+        (
+            json!({"inference_geo": "us", "max_tokens": 0}),
+            "",
+            json!({"inference_geo": "us", "max_tokens": 0}),
+        ),
+    ] {
+        let seen = rig.call(MESSAGES, &fields, message(&json!({}))).await;
+        assert_eq!((seen.sent, seen.lost.as_str()), (request(MESSAGES, &left), lost), "{fields}");
+    }
+    let mut rig = Rig::start(&format!("{PRICE}, dialect: gemini")).await;
+    let capped = json!({"generationConfig": {"maxOutputTokens": 50}});
+    for (fields, lost, left) in [
+        (json!({"service_tier": "PRIORITY"}), "service_tier", json!({})),
+        (json!({"tools": {"google_search": {}}}), "tools[0].google_search", json!({})),
+        (
+            json!({"tools": [{"googleMaps": {}, "urlContext": {}}]}),
+            "tools[0].googleMaps",
+            json!({"tools": [{"urlContext": {}}]}),
+        ),
+        (json!({"generationConfig": {"maxOutputTokens": 0}}), "generationConfig.maxOutputTokens", capped),
+    ] {
+        let seen = rig.call(GENERATE, &fields, generated(&json!({}))).await;
+        assert_eq!((seen.sent, seen.lost.as_str()), (request(GENERATE, &left), lost), "{fields}");
+    }
+}
+
+#[tokio::test]
+async fn an_operator_can_refuse_unpriced_fields_and_allow_some() {
+    let mut rig = Rig::start(&format!("{PRICE}, request: {{unpriced: refuse, allow: [models]}}")).await;
+    let seen = rig.call(CHAT, &json!({"models": ["dear"]}), completion(None)).await;
+    assert_eq!((&seen.sent["models"], seen.lost.as_str()), (&json!(["dear"]), ""));
+    for path in [CHAT, MESSAGES] {
+        let body = request(path, &json!({"service_tier": "priority"})).to_string();
+        let refused = rig.stage.ask(rig.stage.post(path, body)).await;
+        assert!(refused.status == 400 && refused.text().contains("`service_tier` can change"), "{refused:?}");
+    }
+    assert!(rig.stage.is_unasked().await);
+}
+
+#[tokio::test]
+async fn a_priced_tier_is_sent_and_charged_as_the_response_names_it() {
+    let mut rig = Rig::start(TIERED).await;
+    for (path, asked, sent, served, cost) in [
+        (CHAT, json!("fast"), "fast", Some("priority"), 90),
+        (CHAT, json!("priority"), "priority", Some("default"), 30),
+        (CHAT, json!("flex"), "flex", Some("flex"), 15),
+        (CHAT, json!("auto"), "default", None, 30),
+        (CHAT, Value::Null, "default", None, 30),
+        (GENERATE, json!("priority"), "priority", Some("priority"), 90),
+    ] {
+        let seen = rig.call(path, &json!({"service_tier": asked}), completion(served)).await;
+        assert_eq!(
+            (&seen.sent["service_tier"], seen.lost.as_str(), seen.cost),
+            (&json!(sent), "", cost),
+            "{asked}"
+        );
+    }
+    let mut last = completion(Some("flex"));
+    last["choices"] = json!([{"index": 0, "delta": {"content": "a"}, "finish_reason": "stop"}]);
+    let seen = rig.stream(CHAT, &json!({"service_tier": "priority"}), &[last]).await;
+    assert_eq!((seen.cost, seen.tier), (15, Some(ServiceTier::Flex)));
+}
+
+#[tokio::test]
+async fn a_priced_tier_survives_conversion_in_both_directions() {
+    let response = json!({"status": "completed", "service_tier": "flex", "usage": {"input_tokens": 10, "output_tokens": 2},
+        "output": [{"type": "message", "content": [{"text": "a"}]}]});
+    let conversed = json!({"output": {"message": {"content": [{"text": "a"}]}}, "stopReason": "end_turn",
+        "serviceTier": {"type": "flex"}, "usage": {"inputTokens": 10, "outputTokens": 2}});
+    let gemini = generated(&json!({"serviceTier": "flex"}));
+    let completed = json!({"type": "response.completed", "response": response});
+    for (dialect, member, answer, event) in [
+        ("responses", "/service_tier", response, Some(completed)),
+        ("bedrock", "/serviceTier/type", conversed, None),
+        ("gemini", "/serviceTier", gemini.clone(), Some(gemini)),
+    ] {
+        let mut rig = Rig::start(&format!("{TIERED}, dialect: {dialect}")).await;
+        let fields = json!({"service_tier": "priority"});
+        let mut all = vec![rig.call(CHAT, &fields, answer).await];
+        if let Some(event) = event {
+            all.push(rig.stream(CHAT, &fields, &[event]).await);
+        }
+        for seen in all {
+            let sent = seen.sent.pointer(member);
+            assert_eq!(
+                (sent, seen.lost.as_str(), seen.cost),
+                (Some(&json!("priority")), "", 15),
+                "{dialect}"
+            );
+        }
+    }
+}
+
+#[tokio::test]
+async fn searches_fast_mode_long_caching_and_compaction_are_charged() {
+    let mut rig = Rig::start(&format!("{TIERED}, dialect: anthropic")).await;
+    let fields = json!({"speed": "fast", "tools": [{"type": "web_search_20250305", "name": "s"}]});
+    let first = json!({"speed": "fast", "cache_creation_input_tokens": 5, "cache_creation": {"ephemeral_1h_input_tokens": 4}});
+    let last = json!({"output_tokens": 2, "server_tool_use": {"web_search_requests": 3}, "iterations": [
+        {"type": "compaction", "input_tokens": 100, "output_tokens": 7}, {"type": "message", "input_tokens": 10, "output_tokens": 2}]});
+    let events = [
+        json!({"type": "message_start", "message": message(&first)}),
+        json!({"type": "message_delta", "delta": {"stop_reason": "end_turn"}, "usage": last}),
+        json!({"type": "message_stop"}),
+    ];
+    let whole = rig.call(MESSAGES, &fields, message(&merged(first, &last))).await;
+    for seen in [whole, rig.stream(MESSAGES, &fields, &events).await] {
+        assert_eq!((&seen.sent["speed"], &seen.sent["tools"][0]["max_uses"]), (&json!("fast"), &json!(5)));
+        assert_eq!(
+            (seen.lost.as_str(), seen.cost),
+            ("tools[0].max_uses", 2 * (110 + 1 + 4 * 2 + 9 * 10) + 3_000)
+        );
+    }
+}
+
+#[tokio::test]
+async fn geminis_images_and_allowed_searches_are_charged() {
+    let price = "price: {input: 0.001, output: 0.01, image_output: 0.1, web_search: 0.000001}";
+    let mut rig = Rig::start(&format!("{price}, dialect: gemini, request: {{allow: [web_search]}}")).await;
+    let mut answer = generated(&json!({"candidatesTokensDetails": [{"modality": "IMAGE", "tokenCount": 1}]}));
+    answer["candidates"][0]["groundingMetadata"] = json!({"webSearchQueries": ["a", "", "b"]});
+    let seen = rig.call(GENERATE, &json!({"tools": [{"googleSearch": {}}]}), answer).await;
+    assert_eq!((seen.lost.as_str(), seen.cost), ("", 10 + 10 + 100 + 2_000));
+}
+
+#[tokio::test]
+async fn each_extra_is_held_before_the_request_is_sent() {
+    let hour = json!({"type": "ephemeral", "ttl": "1h"});
+    let compact = |from| json!({"context_management": {"edits": [{"type": "compact_20260112", "trigger": {"value": from}}]}});
+    let price = "price: {input: 0.001, output: 0, web_search: 0.000001, service_tiers: {fast: {times: 2}}}";
+    let long = json!({"system": "x".repeat(2_000)});
+    for (fields, fits) in [
+        (compact(50_000), true),
+        (compact(500), false),
+        (json!({"speed": "fast"}), false),
+        (json!({"cache_control": hour}), false),
+        (json!({"tools": [{"type": "web_search_20250305", "max_uses": 1}]}), false),
+    ] {
+        let model = format!("{price}, {LIMITS}, dialect: anthropic");
+        let stage = Stage::with(&model, "http", 1_500, |_config| {}).await;
+        let body = request(MESSAGES, &merged(fields.clone(), &long)).to_string();
+        let answer = match fits {
+            true => stage.exchange(stage.post(MESSAGES, body), JSON, message(&json!({})).to_string()).await.0,
+            false => stage.ask(stage.post(MESSAGES, body)).await,
+        };
+        assert_eq!(answer.status, if fits { 200 } else { 402 }, "{fields}");
+    }
+}
+
+/// A model, and the number of its receipts.
+struct Rig {
+    stage: Stage,
+    receipts: usize,
+}
+
+/// One request as the server, the caller and the ledger saw it.
+struct Seen {
+    sent: Value,
+    /// The paths of the fields reported as lost, separated by blanks.
+    lost: String,
+    cost: u64,
+    tier: Option<ServiceTier>,
+}
+
+impl Rig {
+    async fn start(model: &str) -> Self {
+        let stage = Stage::start(&format!("{model}, {LIMITS}")).await;
+        // Below level 2 a peer's report has no tier, searches or cache lifetimes.
+        for world in [&stage.here, &stage.there] {
+            world.host.formats().raise(2);
+        }
+        Self { stage, receipts: 0 }
+    }
+
+    async fn call(&mut self, path: &str, fields: &Value, answer: Value) -> Seen {
+        self.exchange(path, &request(path, fields), JSON, answer.to_string()).await
+    }
+
+    async fn stream(&mut self, path: &str, fields: &Value, events: &[Value]) -> Seen {
+        let body = merged(request(path, fields), &json!({"stream": true}));
+        self.exchange(path, &body, EVENTS, events.iter().map(|event| format!("data: {event}\n\n")).collect())
+            .await
+    }
+
+    async fn exchange(&mut self, path: &str, body: &Value, kind: &str, answer: String) -> Seen {
+        let (told, sent) = self.stage.exchange(self.stage.post(path, body.to_string()), kind, answer).await;
+        assert_eq!(told.status, 200, "{told:?}");
+        self.receipts += 1;
+        let receipt = self.stage.receipt(self.receipts).await;
+        let lost = told.headers.get("x-portolan-lost").map_or("", |lost| lost.to_str().unwrap());
+        let paths: Vec<_> = lost.split("; ").filter_map(|loss| loss.split(' ').next()).collect();
+        let sent = serde_json::from_slice(sent.body()).unwrap();
+        Seen { sent, lost: paths.join(" "), cost: receipt.cost.0, tier: receipt.usage.service_tier.0 }
+    }
+}
+
+fn request(path: &str, fields: &Value) -> Value {
+    let plain = match path {
+        GENERATE => {
+            json!({"contents": [{"role": "user", "parts": [{"text": "hi"}]}], "generationConfig": {"maxOutputTokens": 5}})
+        }
+        _messages => json!({"model": "m", "max_tokens": 5, "messages": [{"role": "user", "content": "hi"}]}),
+    };
+    merged(plain, fields)
+}
+
+fn completion(tier: Option<&str>) -> Value {
+    json!({"choices": [{"index": 0, "message": {"role": "assistant", "content": "a"}, "finish_reason": "stop"}],
+        "service_tier": tier, "usage": {"prompt_tokens": 10, "completion_tokens": 2}})
+}
+
+fn message(usage: &Value) -> Value {
+    let usage = merged(json!({"input_tokens": 10, "output_tokens": 2}), usage);
+    json!({"type": "message", "content": [{"type": "text", "text": "a"}], "stop_reason": "end_turn", "usage": usage})
+}
+
+fn generated(usage: &Value) -> Value {
+    let usage = merged(json!({"promptTokenCount": 10, "candidatesTokenCount": 2}), usage);
+    json!({"candidates": [{"content": {"parts": [{"text": "a"}]}, "finishReason": "STOP"}], "usageMetadata": usage})
+}
+
+fn merged(mut object: Value, more: &Value) -> Value {
+    object.as_object_mut().unwrap().extend(more.as_object().unwrap().clone());
+    object
+}

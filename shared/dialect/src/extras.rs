@@ -1,0 +1,276 @@
+//! Request fields that raise the price, or change the model or the output cap: which ones a request has, and whether each
+//! is sent to a model.
+//!
+//! The fields are found during the scan that reads the request anyway. A field is sent if the model's price covers it or the
+//! model's policy allows it; otherwise it is dropped and reported, or the request is refused. Only a request that loses a
+//! field is rebuilt.
+
+mod find;
+mod rewrite;
+pub(crate) mod tier;
+
+use base::{PriceVersion, ServiceTier, Tokens};
+use bytes::Bytes;
+use wire::catalog::{Dialect, Model, TIER_FIELDS, Unpriced};
+
+use crate::canon::{Facet, Losses, Unfit};
+pub(crate) use find::{ANTHROPIC_FIELDS, GEMINI_FIELDS, OPENAI_FIELDS, asks_for_an_hour, is_hour_mark};
+use rewrite::Rewrite;
+
+/// The limit put on a search tool that has none.
+const DEFAULT_SEARCHES: u32 = 5;
+
+const DROPPED: &str = "the model has no price for it";
+const ZERO_CAP: &str = "some servers read 0 as no limit";
+const LIMITED: &str = "set to 5, because each search has a fee";
+const REFUSED: &str = "can change the price, the model or the output cap, and this model has no price for it; leave it \
+                       out, or ask your operator to price or allow it";
+
+/// The fields of one request that affect its price. Empty for most requests.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct PricedFields {
+    found: Vec<Field>,
+    long_cache: bool,
+    compaction_from: Option<Tokens>,
+    stored_input: bool,
+}
+
+/// The model that a request is written for.
+#[derive(Clone, Copy, Debug)]
+pub struct Destination<'a> {
+    /// The model, with the pricing that it inherits from its provider.
+    pub model: &'a Model,
+    /// Its price at the time of the request.
+    pub price: Option<&'a PriceVersion>,
+    /// Whether it is sent the caller's bytes. A converted request carries none of these fields but the service tier.
+    pub passes: bool,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+struct Field {
+    place: Place,
+    /// One of [`wire::catalog::GUARDED_FIELDS`].
+    policy: &'static str,
+    kind: Kind,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+enum Place {
+    /// A member of the body.
+    Member(&'static str),
+    /// A member of `extra_body`.
+    ExtraBody(String),
+    /// An entry of `tools`.
+    Tool(usize),
+    /// A member of an entry of `tools`.
+    InTool(usize, String),
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Kind {
+    /// A service tier.
+    Tier(ServiceTier),
+    /// A service tier that the provider's account settings choose.
+    AutoTier,
+    /// Searches with a fee, and their limit if the request gives one.
+    Search(Option<u32>),
+    /// Searches with a fee that the API cannot limit.
+    UnlimitedSearch,
+    /// A server tool without a fee, and the most results that it gives.
+    FreeTool(u32),
+    /// An output cap of zero, and its replacement.
+    ZeroCap(Option<u64>),
+    /// A dearer region. Dropping it would move the request's data.
+    Region,
+    /// So many attempts at other models.
+    Fallbacks(u32),
+    /// A server tool that no price can cover.
+    UnpricedTool,
+    /// Any other field that no price can cover.
+    Unpriced,
+}
+
+impl PricedFields {
+    /// Whether the provider adds stored input, which the body does not bound.
+    #[must_use]
+    pub const fn has_stored_input(&self) -> bool {
+        self.stored_input
+    }
+
+    /// The output cap that counts at `model`, given the one that the caller sent.
+    #[must_use]
+    pub fn cap(&self, given: Option<Tokens>, model: &Model) -> Option<Tokens> {
+        let zero = self.found.iter().find_map(|field| match field.kind {
+            Kind::ZeroCap(instead) if !field.is_allowed(model) => Some(instead.map(Tokens)),
+            _other => None,
+        });
+        zero.filter(|_| given == Some(Tokens(0))).unwrap_or(given)
+    }
+
+    /// The extras that the request can incur at `model`, if they have a price there.
+    #[must_use]
+    pub fn extras(&self, model: &Model, passes: bool) -> base::Extras {
+        let tier = self.tier().filter(|tier| passes || tier::member(model.dialect, *tier).is_some());
+        let is_removed = TIER_FIELDS.iter().any(|name| model.request.remove.contains(*name));
+        let mut extras = base::Extras {
+            service_tier: tier::set_by_operator(model).or(tier.filter(|_| !is_removed)),
+            implicit_tier: (model.dialect == Dialect::Anthropic).then_some(ServiceTier::Priority),
+            ..base::Extras::default()
+        };
+        if passes {
+            (extras.long_cache, extras.compaction_from) = (self.long_cache, self.compaction_from);
+            extras.unreported = model.dialect == Dialect::Openai;
+            self.found.iter().for_each(|field| field.add_to(&mut extras, field.is_allowed(model)));
+        }
+        extras
+    }
+
+    /// The caller's `body` without the fields that are not sent; `None` if it stays as it is.
+    ///
+    /// # Errors
+    /// [`Unfit`] names a field that the model's policy refuses.
+    pub fn filter(
+        &self,
+        body: &[u8],
+        to: Destination<'_>,
+        losses: &mut Losses,
+    ) -> Result<Option<Bytes>, Unfit> {
+        let mut rewrite = Rewrite::default();
+        for field in &self.found {
+            match (field.treatment(to), field.kind) {
+                (Unpriced::Refuse, _) => return Err(Unfit::new(field.place.path(), REFUSED)),
+                (Unpriced::Drop, Kind::ZeroCap(instead)) => {
+                    losses.drop(field.place.path(), ZERO_CAP);
+                    rewrite.replace(&field.place, instead);
+                }
+                // Conversion drops and reports the others by itself.
+                _any if !to.passes => {}
+                (Unpriced::Drop, _) => {
+                    losses.drop(field.place.path(), DROPPED);
+                    rewrite.replace(&field.place, None);
+                }
+                (Unpriced::Allow, Kind::AutoTier) if tier::must_pin(to) => {
+                    rewrite.replace(&field.place, None)
+                }
+                (Unpriced::Allow, Kind::Search(None)) if prices_searches(to.price) => {
+                    losses.drop(format!("{}.max_uses", field.place.path()), LIMITED);
+                    rewrite.limit(&field.place, DEFAULT_SEARCHES);
+                }
+                (Unpriced::Allow, _) => {}
+            }
+        }
+        rewrite.apply(body, losses)
+    }
+
+    /// The `body` that is sent, with the service tier that it still lacks: the requested one after a conversion, or the
+    /// standard one where the provider could otherwise choose a dearer one. `None` if it lacks none.
+    #[must_use]
+    pub fn with_tier(&self, body: &[u8], to: Destination<'_>, losses: &mut Losses) -> Option<Bytes> {
+        let has_unknown_tier = self.found.iter().any(|field| {
+            (field.policy, field.kind) == ("service_tier", Kind::Unpriced) && field.is_allowed(to.model)
+        });
+        let sent = self
+            .tiers()
+            .filter(|(field, _tier)| field.treatment(to) == Unpriced::Allow)
+            .max_by_key(|of| of.1);
+        let is_wanted = |(field, tier): &(&Field, ServiceTier)| {
+            prices_tier(to.price, *tier) || (*tier != ServiceTier::Standard && field.is_allowed(to.model))
+        };
+        let carried = sent
+            .filter(is_wanted)
+            .and_then(|(field, tier)| Some((field, tier::member(to.model.dialect, tier)?)));
+        let member = match carried {
+            _any if to.passes && (sent.is_some() || has_unknown_tier) => return None,
+            Some((field, member)) => {
+                losses.retract(if field.policy == "speed" {
+                    "speed"
+                } else {
+                    losses.field(Facet::ServiceTier)
+                });
+                member
+            }
+            None if tier::must_pin(to) => tier::PINNED,
+            None => return None,
+        };
+        rewrite::with_first_member(body, member)
+    }
+
+    fn tiers(&self) -> impl Iterator<Item = (&Field, ServiceTier)> {
+        self.found
+            .iter()
+            .filter_map(|field| if let Kind::Tier(tier) = field.kind { Some((field, tier)) } else { None })
+    }
+
+    /// The requested tier; of Anthropic's two fields, `speed`.
+    fn tier(&self) -> Option<ServiceTier> {
+        self.tiers().map(|(_field, tier)| tier).max()
+    }
+}
+
+impl Field {
+    fn is_allowed(&self, model: &Model) -> bool {
+        model.request.unpriced.of(self.policy) == Unpriced::Allow
+    }
+
+    fn treatment(&self, to: Destination<'_>) -> Unpriced {
+        let policy = to.model.request.unpriced.of(self.policy);
+        let is_covered = match self.kind {
+            Kind::Tier(ServiceTier::Standard | ServiceTier::Flex) | Kind::AutoTier | Kind::FreeTool(_) => {
+                true
+            }
+            Kind::Tier(tier) => prices_tier(to.price, tier),
+            Kind::Search(_) => prices_searches(to.price),
+            Kind::Region => policy == Unpriced::Drop,
+            Kind::UnlimitedSearch
+            | Kind::ZeroCap(_)
+            | Kind::Fallbacks(_)
+            | Kind::UnpricedTool
+            | Kind::Unpriced => false,
+        };
+        if is_covered { Unpriced::Allow } else { policy }
+    }
+
+    fn add_to(&self, extras: &mut base::Extras, is_allowed: bool) {
+        let add = |total: &mut u32, more| *total = total.saturating_add(more);
+        match self.kind {
+            Kind::Search(most) => {
+                add(&mut extras.web_searches, most.unwrap_or(DEFAULT_SEARCHES));
+                extras.searches_allowed = is_allowed;
+            }
+            Kind::UnlimitedSearch if is_allowed => {
+                add(&mut extras.web_searches, DEFAULT_SEARCHES);
+                extras.searches_allowed = true;
+            }
+            Kind::FreeTool(most) => add(&mut extras.tool_rounds, most),
+            Kind::UnpricedTool if is_allowed => add(&mut extras.tool_rounds, base::Extras::MOST_TOOL_ROUNDS),
+            Kind::Fallbacks(most) if is_allowed => add(&mut extras.fallbacks, most),
+            Kind::Tier(_)
+            | Kind::AutoTier
+            | Kind::UnlimitedSearch
+            | Kind::ZeroCap(_)
+            | Kind::Region
+            | Kind::Fallbacks(_)
+            | Kind::UnpricedTool
+            | Kind::Unpriced => {}
+        }
+    }
+}
+
+impl Place {
+    fn path(&self) -> String {
+        match self {
+            Self::Member(name) => (*name).to_owned(),
+            Self::ExtraBody(name) => format!("extra_body.{name}"),
+            Self::Tool(index) => format!("tools[{index}]"),
+            Self::InTool(index, name) => format!("tools[{index}].{name}"),
+        }
+    }
+}
+
+fn prices_tier(price: Option<&PriceVersion>, tier: ServiceTier) -> bool {
+    price.is_some_and(|price| price.service_price(tier).is_some())
+}
+
+fn prices_searches(price: Option<&PriceVersion>) -> bool {
+    price.is_some_and(|price| price.rates.web_search.is_some())
+}

@@ -1,0 +1,70 @@
+//! Service tiers in the words of each API.
+
+use base::ServiceTier;
+use serde_json::Value;
+use wire::catalog::{Dialect, Model, TIER_FIELDS};
+
+use super::Destination;
+
+/// The loss of a service tier that a converted request does not carry.
+pub(crate) const ONLY_IF_PRICED: &str = "unless the model's price has that tier";
+
+/// The member that keeps OpenAI from using the project's own default tier.
+pub(super) const PINNED: &str = r#""service_tier":"default""#;
+
+/// The tier that a request's or a response's word stands for; `None` if the word is unknown or leaves the choice open.
+pub(crate) fn of_word(word: &str) -> Option<ServiceTier> {
+    match word.to_ascii_lowercase().trim_start_matches("service_tier_") {
+        "default" | "standard" | "standard_only" | "on_demand" | "unspecified" => Some(ServiceTier::Standard),
+        "flex" | "on_demand_flex" => Some(ServiceTier::Flex),
+        "priority" | "fast" | "on_demand_priority" => Some(ServiceTier::Priority),
+        "ultrafast" => Some(ServiceTier::Ultrafast),
+        _other => None,
+    }
+}
+
+/// The tier that a response names. Prepaid capacity and other unknown tiers are charged as the standard one.
+pub(crate) fn served(word: &str) -> Option<ServiceTier> {
+    let is_named = !matches!(word, "" | "auto" | "TRAFFIC_TYPE_UNSPECIFIED");
+    is_named.then(|| of_word(word).unwrap_or(ServiceTier::Standard))
+}
+
+/// OpenAI's word for a tier.
+pub(crate) const fn openai_word(tier: ServiceTier) -> &'static str {
+    if matches!(tier, ServiceTier::Standard) { "default" } else { tier.as_str() }
+}
+
+/// The member by which a request of `dialect` asks for a tier; `None` if the API has no such tier.
+pub(super) const fn member(dialect: Dialect, tier: ServiceTier) -> Option<&'static str> {
+    use ServiceTier::{Fast, Flex, Priority, Ultrafast};
+    Some(match (dialect, tier) {
+        (Dialect::Openai | Dialect::Responses, Flex) => r#""service_tier":"flex""#,
+        (Dialect::Openai | Dialect::Responses, Priority) => r#""service_tier":"priority""#,
+        (Dialect::Openai | Dialect::Responses, Ultrafast) => r#""service_tier":"ultrafast""#,
+        (Dialect::Gemini, Flex) => r#""serviceTier":"flex""#,
+        (Dialect::Gemini, Priority) => r#""serviceTier":"priority""#,
+        (Dialect::Bedrock, Flex) => r#""serviceTier":{"type":"flex"}"#,
+        (Dialect::Bedrock, Priority) => r#""serviceTier":{"type":"priority"}"#,
+        (Dialect::Anthropic, Fast) => r#""speed":"fast""#,
+        _none => return None,
+    })
+}
+
+/// Whether a request without a tier must name the standard one: an OpenAI project can default to a dearer tier, which
+/// would be charged and not held.
+pub(super) fn must_pin(to: Destination<'_>) -> bool {
+    matches!(to.model.dialect, Dialect::Openai | Dialect::Responses)
+        && to.price.is_some_and(|price| price.service_tiers.iter().any(|of| of.tier != ServiceTier::Flex))
+}
+
+/// The tier that the model's `request.set` puts into every request.
+pub(super) fn set_by_operator(model: &Model) -> Option<ServiceTier> {
+    let of_field = |name: &&str| {
+        let value: Value = serde_json::from_str(model.request.set.get(*name)?).ok()?;
+        match (*name, value.get("type").unwrap_or(&value).as_str()?) {
+            ("speed", "fast") => Some(ServiceTier::Fast),
+            (_, word) => of_word(word),
+        }
+    };
+    TIER_FIELDS.iter().filter_map(of_field).max()
+}
