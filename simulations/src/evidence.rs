@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use base::Mono;
-use central::admin::api::Ledger;
+use central::admin::api::{Ledger, LedgerRow};
 
 use crate::engine::Line;
 use crate::faults::Kind;
@@ -23,6 +23,8 @@ pub struct Evidence {
     pub records: Vec<Record>,
     /// The books at the end.
     pub ledger: Option<Ledger>,
+    /// The books after the last call, before limits were lowered to recall standing credit.
+    pub idle: Option<Ledger>,
     /// Serials that a last read of the configuration showed; `None`: nobody answered it.
     pub serials: Option<BTreeSet<u64>>,
     /// Nodes that ended without being asked or killed, and why.
@@ -54,6 +56,8 @@ pub struct Facts {
     pub input_price: u64,
     /// An output token's price, in nano-dollars.
     pub output_price: u64,
+    /// The output cap of calls without `max_tokens`.
+    pub output_cap: u64,
     /// Models that cost so many times that.
     pub dear: BTreeMap<String, u64>,
     /// Crowds by their tenants.
@@ -110,6 +114,14 @@ pub struct Paid {
     pub budget: Option<String>,
     /// Input and output tokens.
     pub tokens: u64,
+    /// The output tokens among them.
+    pub output: u64,
+    /// Whether the tokens are marked as an estimate.
+    pub estimated: bool,
+    /// The number of the call in the history.
+    pub call: Option<u64>,
+    /// The call's duration at the edge.
+    pub took: Duration,
     /// What its thresholds turned off.
     pub features_off: Vec<String>,
     /// Its failed attempts that providers' budgets paid for.
@@ -127,6 +139,9 @@ pub struct Overhead {
     pub tokens: u64,
     /// Nano-dollars.
     pub cost: u64,
+    /// Whether it is the remaining risk of an attempt that its caller paid an estimate for, and no failed attempt.
+    #[serde(default)]
+    pub remainder: bool,
 }
 
 /// A configuration that an edge put in force.
@@ -153,6 +168,31 @@ impl Evidence {
     #[must_use]
     pub fn level(&self, budget: &str) -> Option<&Level> {
         self.facts.levels.iter().find(|level| level.name == budget)
+    }
+
+    /// Whether a row of the ledger is of the strict tenant's own budget, or of one that operators share.
+    #[must_use]
+    pub fn is_own(&self, row: &LedgerRow) -> bool {
+        let name = row.budget.as_str();
+        self.level(name).is_none() && !self.history.tenant_budgets.contains_key(name)
+    }
+
+    /// The rows of the final ledger that belong to populations, by tenant.
+    #[must_use]
+    pub fn tenant_rows(&self) -> BTreeMap<&str, Vec<&LedgerRow>> {
+        let mut rows: BTreeMap<&str, Vec<&LedgerRow>> = BTreeMap::new();
+        for row in self.ledger.iter().flat_map(|ledger| &ledger.rows) {
+            if let Some(tenant) = self.history.tenant_budgets.get(row.budget.as_str()) {
+                rows.entry(tenant).or_default().push(row);
+            }
+        }
+        rows
+    }
+
+    /// Whether a fault struck a machine of a kind.
+    #[must_use]
+    pub fn hits(&self, struck: &Struck, kind: Kind) -> bool {
+        struck.machines.iter().any(|name| self.facts.machines.get(name) == Some(&kind))
     }
 
     /// What `input` and `output` tokens of a model cost, the call included.

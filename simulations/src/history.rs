@@ -43,6 +43,8 @@ pub struct History {
     pub keyed: Vec<Keyed>,
     /// What is known of calls beside, by their number.
     pub extras: BTreeMap<u64, Extra>,
+    /// The tenant of each budget of the populations.
+    pub tenant_budgets: BTreeMap<String, String>,
     /// When the revocation of the one key that is revoked was acknowledged.
     pub revoked: Option<Mono>,
     /// When each part of the run began.
@@ -269,6 +271,21 @@ pub enum ServedEnd {
     Left,
 }
 
+impl Call {
+    /// The `traceparent` header of the call numbered `id`. The trace id ties the edge's record to the call, also when the
+    /// caller never sees a request id. It is the number plus 1, since 0 is no trace id.
+    #[must_use]
+    pub fn traceparent(id: u64) -> String {
+        format!("00-{:032x}-0000000000000001-00", u128::from(id) + 1)
+    }
+
+    /// The number of the call that a record's trace id stands for.
+    #[must_use]
+    pub fn of_trace(trace: &str) -> Option<u64> {
+        u64::from_str_radix(trace, 16).ok()?.checked_sub(1)
+    }
+}
+
 impl Write {
     /// The name of the tenant that shows the change.
     #[must_use]
@@ -312,6 +329,18 @@ impl History {
     /// Calls with keys in force that nobody restricts, of no crowd: what becomes of them is what an ordinary caller gets.
     pub fn ordinary_calls(&self) -> impl Iterator<Item = &Call> {
         self.calls.iter().filter(|call| !call.revoked && !call.bound && call.crowd.is_none())
+    }
+
+    /// The call numbered `id`.
+    #[must_use]
+    pub fn call(&self, id: u64) -> Option<&Call> {
+        self.calls.get(usize::try_from(id).ok()?)
+    }
+
+    /// The tenant of a population that made `call`.
+    #[must_use]
+    pub fn tenant(&self, call: &Call) -> Option<&str> {
+        self.extras.get(&call.id)?.tenant.as_deref()
     }
 
     /// When the part of the run called `name` began.

@@ -10,6 +10,7 @@ mod billed;
 mod budget;
 mod cancelled;
 mod charged;
+mod crashed;
 mod crowded;
 mod current;
 mod ended;
@@ -17,12 +18,15 @@ mod epochs;
 mod expect;
 mod features;
 mod fresh;
+mod funded;
 mod healed;
 mod held;
 mod idempotent;
+mod invoiced;
 mod left;
 mod levels;
 mod linear;
+mod metered;
 mod operated;
 mod outcomes;
 mod overrun;
@@ -33,6 +37,7 @@ mod resident;
 mod rested;
 mod shares;
 mod stale;
+mod standing;
 mod steered;
 mod terms;
 mod upstream;
@@ -40,6 +45,7 @@ mod waited;
 mod yields;
 
 pub(crate) use billed::ledger_error;
+pub(crate) use held::is_standing;
 pub(crate) use steered::said_after;
 
 use base::Mono;
@@ -67,6 +73,11 @@ pub const ALL: &[(&str, Judge)] = &[
     ("outcomes", outcomes::judge),
     ("receipts", receipts::judge),
     ("billed", billed::judge),
+    ("invoiced", invoiced::judge),
+    ("metered", metered::judge),
+    ("crashed", crashed::judge),
+    ("funded", funded::judge),
+    ("standing", standing::judge),
     ("upstream", upstream::judge),
     ("epochs", epochs::judge),
     ("healed", healed::judge),
@@ -111,6 +122,19 @@ pub fn judge(evidence: &Evidence) -> Vec<Violation> {
 fn violation(invariant: &'static str, at: Option<Mono>, what: impl Into<String>) -> Violation {
     let at_ms = at.map(|at| at.as_nanos() / 1_000_000);
     Violation { invariant, at_ms, what: what.into() }
+}
+
+/// One violation for any number of findings: the first of them, and their count.
+fn summary(
+    invariant: &'static str,
+    mut findings: impl Iterator<Item = (Option<Mono>, String)>,
+) -> Vec<Violation> {
+    let Some((at, first)) = findings.next() else { return Vec::new() };
+    let what = match findings.count() {
+        0 => first,
+        more => format!("{} times, the first: {first}", more + 1),
+    };
+    vec![violation(invariant, at, what)]
 }
 
 #[cfg(test)]

@@ -41,6 +41,8 @@ marks! {
     HungUpMidway,
     /// A caller hung up before the head.
     HungUpBeforeHead,
+    /// A caller hung up between the finish reason and the end of the stream.
+    HungUpAtFinish,
     /// A call was answered after another attempt had failed.
     AnsweredByAnother,
     /// A model server hung or broke off.
@@ -141,6 +143,7 @@ fn is_hit(mark: Mark, evidence: &Evidence) -> bool {
             any_call(|call| call.outcome == CallOutcome::HungUp && call.first_byte.is_some())
         }
         Mark::HungUpBeforeHead => any_call(|call| call.outcome == CallOutcome::HungUp && call.head.is_none()),
+        Mark::HungUpAtFinish => history.extras.values().any(|extra| extra.left_at_finish),
         Mark::AnsweredByAnother => history.calls.iter().any(|call| {
             let tries = history.served.iter().filter(|served| served.call == Some(call.id)).count();
             call.outcome == CallOutcome::Complete && tries > 1

@@ -2,7 +2,9 @@
 
 mod chaos;
 mod finish;
+mod recall;
 mod setup;
+mod tenants;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -84,7 +86,7 @@ pub fn play(scenario: &Arc<Scenario>, schedule: &Arc<Schedule>, how: &How) -> Ou
     let options = Options {
         log: how.log.clone(),
         capture: how.capture,
-        limit: usual.limit + Duration::from_millis(schedule.chaos),
+        limit: usual.limit + Duration::from_millis(schedule.settle + schedule.chaos),
         ..usual
     };
     #[cfg(feature = "mutants")]
@@ -215,7 +217,7 @@ fn start_actors(
         field: stage.field.clone(),
         recorder: recorder.clone(),
     };
-    observer.start(stop.clone());
+    observer.start(Duration::from_millis(scenario.load.observe_every_ms.max(1)), stop.clone());
     stage.dns.start(operations.operator.host(), stop);
     operations.start_revoking(
         Duration::from_millis(schedule.settle + schedule.chaos / 2),
@@ -242,7 +244,8 @@ fn start_actors(
         let setup = crowd.map_or_else(|| setup.clone(), |crowd| setup.of(crowd));
         Some(Caller::new(host, plan.clone(), setup, random).start(stop.clone()))
     };
-    schedule.callers.iter().filter_map(start).chain(bound).collect()
+    let tenants = stage.start_tenants(scenario, &setup, stop);
+    schedule.callers.iter().filter_map(start).chain(bound).chain(tenants).collect()
 }
 
 impl Stage {
@@ -258,6 +261,7 @@ impl Stage {
             revoked: false,
             bound: false,
             crowd: None,
+            tenant: None,
         }
     }
 

@@ -7,6 +7,7 @@ mod crowd;
 mod fault;
 mod levels;
 mod load;
+mod population;
 mod range;
 mod rtt;
 mod steered;
@@ -25,10 +26,11 @@ pub use fault::{Class, FaultSpec, Swarm};
 pub(crate) use levels::dollars;
 pub use levels::{AccountKey, Level, Of, SCENARIO, Step, Unit};
 pub use load::{HangUps, Load};
+pub use population::{Population, Tenant};
 pub use range::{Chance, Counts, Times};
 pub use rtt::RoundTrips;
 pub use steered::{Logged, Share};
-pub use topology::{Behaviour, BudgetWindow, LinkSpec, ServerSpec, Topology};
+pub use topology::{Behaviour, BudgetWindow, LinkSpec, ModelSpec, ServerSpec, Topology};
 
 /// One scenario.
 #[derive(Clone, Debug, Deserialize)]
@@ -43,6 +45,9 @@ pub struct Scenario {
     /// Whether nodes start at the format level before the newest, so that they can be upgraded.
     #[serde(default)]
     pub next_level: bool,
+    /// Whether a seed takes long in an unoptimised build; `sweep --light` leaves it out.
+    #[serde(default)]
+    pub heavy: bool,
     /// What stands where.
     pub topology: Topology,
     /// Links by pair of regions ("eu-us"), `inside` a region, and `between` all other pairs.
@@ -54,6 +59,9 @@ pub struct Scenario {
     /// Tenants that wait for one another, with callers of their own.
     #[serde(default)]
     pub crowd: Vec<Crowd>,
+    /// Many tenants with a key and budgets each.
+    #[serde(default)]
+    pub population: Vec<Population>,
     /// What goes wrong.
     #[serde(default)]
     pub fault: Vec<Spanned<FaultSpec>>,
@@ -239,9 +247,23 @@ impl Scenario {
         Ok(())
     }
 
+    fn check_populations(&self) -> Result<(), String> {
+        for (at, population) in self.population.iter().enumerate() {
+            population.check(&self.topology)?;
+            if self.population.iter().take(at).any(|other| other.name == population.name) {
+                return Err(format!(
+                    "population: {:?} is there twice; give it another name",
+                    population.name
+                ));
+            }
+        }
+        Ok(())
+    }
+
     fn check(&self) -> Result<(), String> {
         self.topology.check()?;
         self.check_crowds()?;
+        self.check_populations()?;
         let regions = self.regions();
         for name in self.links.keys().filter(|name| !matches!(name.as_str(), "inside" | "between")) {
             let known = name.split_once('-').is_some_and(|(one, other)| {

@@ -12,7 +12,7 @@ use simulation_hooks::Random;
 
 use super::Dns;
 use crate::history::{Call, CallOutcome, Recorder};
-use crate::scenario::{Crowd, Load};
+use crate::scenario::{Crowd, Load, Tenant, Times};
 use crate::schedule::CallerPlan;
 use exchange::Request;
 use repeats::Repeated;
@@ -39,6 +39,8 @@ pub struct CallerSetup {
     pub bound: bool,
     /// The crowd that they are of.
     pub crowd: Option<Arc<Crowd>>,
+    /// The tenant of a population whose key they use; such callers send no `max_tokens`.
+    pub tenant: Option<Arc<Tenant>>,
 }
 
 /// A caller on a host that it may share with others.
@@ -60,6 +62,10 @@ enum HangUp {
     BeforeHead(Duration),
     /// After so many pieces of the body.
     Midway(u64),
+    /// On reading the finish reason.
+    AtFinish,
+    /// On reading `[DONE]`.
+    AtDone,
 }
 
 impl CallerSetup {
@@ -94,6 +100,17 @@ impl Caller {
         })
     }
 
+    /// Makes its first calls after `first` and more after each pause, until `stop`; the last calls are let end.
+    pub fn start_after(mut self, first: Times, stop: Stop) -> seam::Task<()> {
+        self.host.clone().spawn("caller", async move {
+            let mut pause = first.draw(&mut self.random);
+            while self.host.timeout(pause, stop.wanted()).await.is_err() {
+                self.burst().await;
+                pause = self.setup.load.pause.draw(&mut self.random);
+            }
+        })
+    }
+
     /// Asks once at the edge called `edge`, or at the nearest that answers, and gives the call as it ended.
     pub async fn call(&mut self, edge: Option<&str>, retry_of: Option<u64>) -> Call {
         let call = self.begin(retry_of);
@@ -109,6 +126,8 @@ impl Caller {
         let key = if self.plan.strict { strict } else { free };
         let crowd = self.setup.crowd.as_ref();
         let key = crowd.map_or_else(|| key.to_owned(), |crowd| crowd.secret());
+        let tenant = self.setup.tenant.as_ref();
+        let key = tenant.map_or(key, |tenant| tenant.secret());
         let recorder = self.setup.recorder.clone();
         let tools = self.setup.load.tools && idempotency_key.unwrap_or(call.id).is_multiple_of(2);
         let request = Request {
@@ -116,7 +135,8 @@ impl Caller {
             recorder,
             id: call.id,
             key,
-            most,
+            tenant: tenant.map(|tenant| tenant.name.clone()),
+            most: tenant.is_none().then_some(most),
             tools,
             hang_up,
             idempotency_key,
@@ -129,18 +149,23 @@ impl Caller {
         let every = self.setup.load.burst_every;
         self.host.sleep(every.draw(&mut self.random)).await;
         while !stop.is_wanted() {
-            let mut calls = Vec::new();
-            for _call in 0..self.plan.at_once {
-                let random = Random::new(self.random.draw());
-                let mut caller = Self { random, ..self.clone() };
-                let calling = async move { caller.call_until_answered().await };
-                calls.push(self.host.spawn("caller", calling));
-            }
-            for call in calls {
-                // A caller's machine never ends.
-                let _gone = call.await;
-            }
+            self.burst().await;
             self.host.sleep(every.draw(&mut self.random)).await;
+        }
+    }
+
+    /// Makes the plan's number of calls at the same instant, and waits for all of them.
+    async fn burst(&mut self) {
+        let mut calls = Vec::new();
+        for _call in 0..self.plan.at_once {
+            let random = Random::new(self.random.draw());
+            let mut caller = Self { random, ..self.clone() };
+            let calling = async move { caller.call_until_answered().await };
+            calls.push(self.host.spawn("caller", calling));
+        }
+        for call in calls {
+            // A caller's machine never ends.
+            let _gone = call.await;
         }
     }
 
@@ -228,6 +253,10 @@ impl Caller {
         if stream && hang_up.midway.draw(&mut self.random) {
             return HangUp::Midway(1 + self.random.below(6));
         }
-        HangUp::Never
+        let late = [(hang_up.at_finish, HangUp::AtFinish), (hang_up.at_done, HangUp::AtDone)];
+        // A chance of 0 draws nothing, so that it does not change the seeds of scenarios without it.
+        let mut late = late.into_iter().filter(|(chance, _when)| stream && chance.0 > 0);
+        late.find(|(chance, _when)| chance.draw(&mut self.random))
+            .map_or(HangUp::Never, |(_chance, when)| when)
     }
 }

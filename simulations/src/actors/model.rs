@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures_util::stream;
+use futures_util::{Stream, StreamExt as _, stream};
 use http::header::{AUTHORIZATION, CONTENT_TYPE, RETRY_AFTER};
 use http::{HeaderMap, HeaderValue, Request, Response, StatusCode};
 use http_body_util::combinators::UnsyncBoxBody;
@@ -70,6 +70,8 @@ struct Mood {
     /// Stops after so many tokens.
     stops: Option<(u64, Stop)>,
     usage: Usage,
+    /// Before a stream's usage, and again before the end of its body.
+    ends_after: Option<Duration>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -269,7 +271,8 @@ impl Mood {
         } else {
             Usage::True
         };
-        Self { first_token, between, refusal, stops, usage }
+        let ends_after = does.ends_after.map(|after| after.draw(random));
+        Self { first_token, between, refusal, stops, usage, ends_after }
     }
 }
 
@@ -318,6 +321,7 @@ async fn whole(host: &Host, reply: &Reply, mood: Mood, entry: Entry) -> Result<R
 }
 
 fn streamed(host: Host, reply: Reply, mood: Mood, entry: Entry) -> Response<Body> {
+    let late = mood.ends_after.map(|after| late_end(host.clone(), reply.after_finish(), after));
     let events = stream::unfold(Some((host, reply, entry, 0u64)), move |state| async move {
         let (host, reply, entry, token) = state?;
         match mood.stops {
@@ -336,11 +340,21 @@ fn streamed(host: Host, reply: Reply, mood: Mood, entry: Entry) -> Response<Body
         }
         entry.told(reply.told_in_stream());
         entry.end(ServedEnd::Complete);
-        Some((Ok(Frame::data(Bytes::from(reply.closing()))), None))
+        let last = if mood.ends_after.is_some() { reply.finish() } else { reply.closing() };
+        Some((Ok(Frame::data(Bytes::from(last))), None))
     });
+    let events = events.chain(stream::iter(late).flatten());
     let mut response = Response::new(StreamBody::new(events).boxed_unsync());
     response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static("text/event-stream"));
     response
+}
+
+/// Sends `text` after a delay, and ends the body after the same delay again.
+fn late_end(host: Host, text: String, after: Duration) -> impl Stream<Item = Result<Frame<Bytes>, BrokeOff>> {
+    stream::unfold((host, Some(text)), move |(host, text)| async move {
+        host.sleep(after).await;
+        Some((Ok(Frame::data(Bytes::from(text?))), (host, None)))
+    })
 }
 
 fn plain(status: StatusCode, body: &Value) -> Response<Body> {

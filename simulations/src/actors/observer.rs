@@ -10,8 +10,6 @@ use crate::faults::{Field, Kind};
 use crate::history::{Observation, Recorder};
 use crate::operator::Operator;
 
-/// Between two looks.
-const EVERY: Duration = Duration::from_millis(500);
 /// A node that takes longer says nothing this time.
 const PATIENCE: Duration = Duration::from_secs(2);
 
@@ -27,8 +25,8 @@ pub struct Observer {
 }
 
 impl Observer {
-    /// Looks until `stop`.
-    pub fn start(self, stop: Stop) {
+    /// Looks `every` so often until `stop`.
+    pub fn start(self, every: Duration, stop: Stop) {
         let host = self.operator.host().clone();
         let looking = {
             let host = host.clone();
@@ -44,7 +42,7 @@ impl Observer {
                         self.ledger(&node).await;
                     }
                     turn += 1;
-                    host.sleep_until(began + EVERY).await;
+                    host.sleep_until(began + every).await;
                 }
             }
         };

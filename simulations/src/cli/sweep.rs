@@ -31,6 +31,9 @@ pub(super) struct Sweep {
     /// Only the scenarios whose names begin so; they need not hit every mark.
     #[arg(long, value_name = "PREFIX")]
     only: Option<String>,
+    /// Leaves out the scenarios marked `heavy`, which take long in an unoptimised build; the rest need not hit every mark.
+    #[arg(long)]
+    light: bool,
     /// Where the scenarios are.
     #[arg(long, default_value = "simulations/scenarios")]
     scenarios: PathBuf,
@@ -76,7 +79,7 @@ impl Sweep {
         let (mut scenarios, prefix) = (Vec::new(), self.only.as_deref().unwrap_or_default());
         for file in scenario_files(&self.scenarios)? {
             let found = Scenario::load(&file)?;
-            if !found.name.starts_with(prefix) {
+            if !found.name.starts_with(prefix) || (self.light && found.heavy) {
                 continue;
             }
             let scenario = Arc::new(super::scenario(&file, self.rtt.as_deref())?);
@@ -104,7 +107,7 @@ impl Sweep {
             next += 1;
             Some(Job { file: file.clone(), scenario: Arc::clone(scenario), seed })
         })?;
-        words.sum(prefix.is_empty().then_some(ENOUGH))
+        words.sum((prefix.is_empty() && !self.light).then_some(ENOUGH))
     }
 }
 

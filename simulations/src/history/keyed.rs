@@ -5,6 +5,14 @@ use base::Mono;
 /// What a call asked for beside an answer, and what came of it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Extra {
+    /// The tenant that made it, if that is of a population.
+    pub tenant: Option<String>,
+    /// Its `max_tokens`.
+    pub max_tokens: Option<u64>,
+    /// The size of its request body.
+    pub body_bytes: u64,
+    /// Whether its caller hung up after reading the finish reason.
+    pub left_at_finish: bool,
     /// Whether it offered tools.
     pub tools: bool,
     /// What the edge told of its budgets.

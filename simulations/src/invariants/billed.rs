@@ -58,7 +58,7 @@ fn an_edge_is_cut_off(evidence: &Evidence) -> bool {
 }
 
 fn own<'a>(evidence: &'a Evidence, ledger: &'a Ledger) -> impl Iterator<Item = &'a LedgerRow> {
-    ledger.rows.iter().filter(|row| evidence.level(row.budget.as_str()).is_none())
+    ledger.rows.iter().filter(|row| evidence.is_own(row))
 }
 
 fn outstanding(evidence: &Evidence, ledger: &Ledger) -> u128 {
@@ -75,7 +75,8 @@ fn an_edge_died(evidence: &Evidence) -> bool {
 }
 
 /// What a call owes at least: what its edge recorded, or else what its last model server told if it was answered, or
-/// what that server had sent when the edge died, which the crash charge covers.
+/// what that server had sent when the edge lost its power, which the crash charge covers. A killed process is charged an
+/// estimate, which may be lower.
 fn owed(evidence: &Evidence, call: &Call) -> u128 {
     if !call.strict {
         return 0;
@@ -91,7 +92,7 @@ fn owed(evidence: &Evidence, call: &Call) -> u128 {
             .filter_map(|served| Some((&served.model, served.told?)))
             .next_back(),
         CallOutcome::Broken => served.next_back().filter(|served| served.output > 0).and_then(|served| {
-            let mut deaths = evidence.struck(&call.edge, &["crash", "power_off", "lose_region"]);
+            let mut deaths = evidence.struck(&call.edge, &["power_off", "lose_region"]);
             let died = deaths.any(|death| served.asked <= death.at && Some(death.at) <= call.ended);
             died.then_some((&served.model, (served.input, served.output)))
         }),

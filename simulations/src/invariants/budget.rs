@@ -52,7 +52,7 @@ fn worth_of_strict_answers(evidence: &Evidence) -> u128 {
 
 fn overrun(evidence: &Evidence) -> u128 {
     let rows = evidence.ledger.iter().flat_map(|ledger| &ledger.rows);
-    let own = rows.filter(|row| evidence.level(row.budget.as_str()).is_none());
+    let own = rows.filter(|row| evidence.is_own(row));
     own.map(|row| u128::from(row.overrun.0)).sum()
 }
 

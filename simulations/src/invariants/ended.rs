@@ -12,13 +12,34 @@ pub(super) fn judge(evidence: &Evidence) -> Vec<Violation> {
             found.push(violation("ended", None, ended.clone()));
         }
     }
+    // An edge drains before it exits, and a kill in the meantime would hide the exit.
+    for line in evidence.log.iter().filter(|line| line.text.starts_with("the edge drains")) {
+        if evidence.struck(&line.machine, &["disk", "drain", "upgrade"]).next().is_none() {
+            found.push(violation(
+                "ended",
+                Some(line.at),
+                format!("{} began to exit by itself", line.machine),
+            ));
+        }
+    }
     found
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::invariants::samples::{evidence, struck};
+    use crate::engine::Line;
+    use crate::invariants::samples::{at, evidence, struck};
+
+    #[test]
+    fn an_edge_that_drains_unasked_is_found() {
+        let mut evidence = evidence();
+        let (machine, text) = ("edge-eu".into(), "the edge drains: it takes nothing new".into());
+        evidence.log.push(Line { at: at(9), machine, level: tracing::Level::INFO, text });
+        assert_eq!(judge(&evidence).len(), 1);
+        evidence.history.struck.push(struck("drain", "edge-eu", 9));
+        assert_eq!(judge(&evidence), []);
+    }
 
     #[test]
     fn a_node_that_gives_up_is_found_unless_its_disk_failed() {

@@ -1,17 +1,30 @@
-//! When no call is in progress any more, all credit comes back: a hold that stays behind keeps it from everybody else
-//! (design.md §4 "surplus returns by itself"; simulation.md §6.4 L4, L5). Edges that no heal reaches keep theirs.
+//! When no call is in progress any more, edges keep standing credit at most, and all of it comes back once the budget runs
+//! low: a hold that stays behind keeps credit from everybody else (design.md §4). Edges that no heal reaches keep theirs.
+
+use central::admin::api::LedgerRow;
 
 use super::{Violation, violation};
 use crate::evidence::Evidence;
+use crate::faults::Kind;
+
+/// An edge keeps at most one part in so many of a budget as standing credit (docs/budgets.md).
+const STANDING_SHARE: u64 = 20;
 
 pub(super) fn judge(evidence: &Evidence) -> Vec<Violation> {
     if !evidence.facts.broken.is_empty() {
         return Vec::new();
     }
-    let rows = evidence.ledger.iter().flat_map(|ledger| &ledger.rows);
-    let left = rows.filter(|row| row.outstanding.0 > 0);
-    left.map(|row| violation("held", None, format!("credit that nobody uses did not come back: {row:?}")))
-        .collect()
+    let edges = evidence.whole(Kind::Edge).count();
+    let idle = evidence.idle.iter().flat_map(|ledger| &ledger.rows).filter(|row| !is_standing(row, edges));
+    let idle = idle.map(|row| format!("idle edges keep more than standing credit: {row:?}"));
+    let left = evidence.ledger.iter().flat_map(|ledger| &ledger.rows).filter(|row| row.outstanding.0 > 0);
+    let left = left.map(|row| format!("credit that nobody uses did not come back: {row:?}"));
+    idle.chain(left).map(|what| violation("held", None, what)).collect()
+}
+
+/// Whether so many `edges` keep no more of a budget than they may without any call.
+pub(crate) fn is_standing(row: &LedgerRow, edges: usize) -> bool {
+    row.outstanding.0 <= (row.limit.0 / STANDING_SHARE).saturating_mul(row.accounts.max(1) * edges as u64)
 }
 
 #[cfg(test)]
@@ -19,7 +32,7 @@ mod tests {
     use base::Amount;
 
     use super::*;
-    use crate::invariants::samples::evidence;
+    use crate::invariants::samples::{evidence, ledger};
 
     #[test]
     fn credit_that_stays_out_is_found() {
@@ -28,5 +41,14 @@ mod tests {
         assert_eq!(judge(&evidence).len(), 1);
         evidence.facts.broken.insert("edge-eu".into());
         assert_eq!(judge(&evidence), []);
+    }
+
+    #[test]
+    fn more_than_standing_credit_at_idle_edges_is_found() {
+        let mut evidence = Evidence { idle: Some(ledger()), ..evidence() };
+        evidence.idle.as_mut().unwrap().rows[0].outstanding = Amount(10_000 / STANDING_SHARE);
+        assert_eq!(judge(&evidence), []);
+        evidence.idle.as_mut().unwrap().rows[0].outstanding.0 += 1;
+        assert_eq!(judge(&evidence).len(), 1);
     }
 }

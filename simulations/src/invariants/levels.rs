@@ -104,6 +104,8 @@ fn differs(evidence: &Evidence, level: &Level) -> Option<Violation> {
     let overhead = evidence.records.iter().flat_map(|record| &record.paid.overhead);
     let overhead = overhead
         .filter(|attempt| matches!(&level.of, Of::Provider(name) | Of::Overhead(name) if *name == attempt.provider))
+        // A provider's budget counts the request of a remainder once, with the call.
+        .filter(|attempt| !(attempt.remainder && level.unit == Unit::Requests && matches!(level.of, Of::Provider(_))))
         .map(|attempt| (attempt.tokens, attempt.cost));
     let recorded: u128 = calls.chain(overhead).map(amount).map(u128::from).sum();
     let what = || format!("{settled} of {} settled, {recorded} recorded", level.name);

@@ -6,9 +6,11 @@ use std::time::Duration;
 use base::{Amount, BudgetId, Mono, Unit, WindowId};
 use central::admin::api::{Ledger, LedgerRow};
 
-use crate::evidence::{Evidence, Facts, InForce, Record};
+use crate::evidence::{Evidence, Facts, InForce, Paid, Record};
 use crate::faults::Kind;
-use crate::history::{Call, CallOutcome, History, Read, Served, ServedEnd, Struck, Write, WriteOutcome};
+use crate::history::{
+    Call, CallOutcome, Extra, History, Read, Served, ServedEnd, Struck, Write, WriteOutcome,
+};
 use crate::scenario::{self, Level, Of};
 
 pub(crate) const fn at(ms: u64) -> Mono {
@@ -54,6 +56,28 @@ pub(crate) fn evidence() -> Evidence {
         streams: (10, 10),
         ..Evidence::default()
     }
+}
+
+/// The same run, with the call made by the tenant `shop` of a population under a large budget. The call has no `max_tokens`, a
+/// body of 100 bytes, and took 100 ms.
+pub(crate) fn of_a_tenant() -> Evidence {
+    let mut evidence = evidence();
+    evidence.facts.output_cap = 1_000;
+    evidence.history.calls[0].strict = false;
+    evidence
+        .history
+        .extras
+        .insert(0, Extra { tenant: Some("shop".into()), body_bytes: 100, ..Extra::default() });
+    evidence.history.tenant_budgets.insert("all".into(), "shop".into());
+    evidence.ledger.as_mut().unwrap().rows[0].limit = Amount(1_000_000_000);
+    evidence.records[0].tenant = Some("shop".into());
+    evidence.records[0].paid =
+        Paid { tokens: 7, output: 2, call: Some(0), took: Duration::from_millis(100), ..Paid::default() };
+    evidence
+}
+
+pub(crate) fn refused(id: u64, code: &str) -> Call {
+    Call { id, outcome: CallOutcome::Refused, status: Some(503), code: Some(code.into()), ..call() }
 }
 
 pub(crate) fn call() -> Call {
@@ -107,7 +131,7 @@ pub(crate) fn record() -> Record {
         tenant: Some("strict".into()),
         outcome: "complete".into(),
         cost: 1_000,
-        paid: crate::evidence::Paid::default(),
+        paid: Paid::default(),
     }
 }
 
@@ -157,6 +181,7 @@ pub(crate) fn ledger() -> Ledger {
 #[test]
 fn nothing_is_wrong_with_the_samples() {
     assert_eq!(super::judge(&evidence()), []);
+    assert_eq!(super::judge(&of_a_tenant()), []);
 }
 
 /// A run of which nothing is known but that the tenants `gold`, of weight 3, and `tin` have crowds.

@@ -6,11 +6,11 @@ use std::time::Duration;
 
 use central::admin::api::Ledger;
 
-use super::setup::{INPUT_PRICE, OUTPUT_PRICE, RECORDS, REVOKED, Stage};
+use super::setup::{RECORDS, REVOKED, Stage};
 use crate::actors::{CallerSetup, observation};
 use crate::evidence::{Evidence, Facts, InForce, Paid, Record};
 use crate::faults::Kind;
-use crate::history::{CallOutcome, Observation};
+use crate::history::{Call, CallOutcome, Observation};
 use crate::scenario::{Scenario, ServerSpec};
 use crate::schedule::{Schedule, Until};
 
@@ -22,9 +22,6 @@ const PATIENCE: Duration = Duration::from_secs(3);
 const FOUND_WITHIN: Duration = Duration::from_secs(40);
 /// Between two calls for a model that is not found.
 const ASK_AGAIN: Duration = Duration::from_secs(1);
-/// The books are settled this long after the last call: unused credit goes back after 2 s without demand, and what was not
-/// heard is said again each 2 s. What is not back by then never comes.
-const SETTLED_WITHIN: Duration = Duration::from_secs(20);
 /// Records and receipts reach disks, and connections without use close.
 const QUIET: Duration = Duration::from_secs(3);
 
@@ -86,7 +83,8 @@ impl Stage {
         converged: Option<Duration>,
     ) -> Evidence {
         let fresh = self.try_all(scenario, schedule).await;
-        let ledger = self.settled().await;
+        let idle = self.idle_ledger().await;
+        let ledger = self.recalled_ledger(idle.as_ref()).await;
         self.field.ground().sleep(QUIET).await;
         let serials = self.last_read().await;
         let (tasks, streams) = self.counts();
@@ -99,6 +97,7 @@ impl Stage {
             facts: self.facts(scenario, schedule),
             records: self.records().await,
             ledger,
+            idle,
             log: self.field.ground().log(),
             serials,
             ended: self.field.ground().ended(),
@@ -176,27 +175,7 @@ impl Stage {
         fresh
     }
 
-    /// The books once nothing is on its way any more, or as they are after a while.
-    async fn settled(&self) -> Option<Ledger> {
-        let ground = self.field.ground();
-        let began = ground.now();
-        let mut last = None;
-        while ground.now().since(began) < SETTLED_WITHIN {
-            if let Some(ledger) = self.ledger().await {
-                // Credit that nobody uses any more comes back by itself.
-                let unsettled = |row: &central::admin::api::LedgerRow| row.settling.0 + row.outstanding.0;
-                let is_settled = ledger.rows.iter().all(|row| unsettled(row) == 0);
-                last = Some(ledger);
-                if is_settled {
-                    break;
-                }
-            }
-            ground.sleep(AGAIN).await;
-        }
-        last
-    }
-
-    async fn ledger(&self) -> Option<Ledger> {
+    pub(super) async fn ledger(&self) -> Option<Ledger> {
         let operator = &self.operations.operator;
         for node in &self.centrals() {
             if let Ok(Ok(ledger)) = operator.host().timeout(PATIENCE, operator.ledger(node)).await {
@@ -207,7 +186,7 @@ impl Stage {
     }
 
     /// Central nodes that can be asked.
-    fn centrals(&self) -> Vec<String> {
+    pub(super) fn centrals(&self) -> Vec<String> {
         let mut names = self.operations.centrals.names();
         names.retain(|name| !self.field.is_out(name));
         names
@@ -234,8 +213,10 @@ impl Stage {
             budget: scenario.topology.budget,
             levels: scenario.topology.levels(),
             call_price: scenario.topology.call_price,
-            input_price: INPUT_PRICE,
-            output_price: OUTPUT_PRICE,
+            // A dollar per million tokens is 1,000 nano-dollars per token.
+            input_price: scenario.topology.model.input_price * 1_000,
+            output_price: scenario.topology.model.output_price * 1_000,
+            output_cap: scenario.topology.model.output_cap,
             dear: scenario.topology.dear.clone(),
             crowds: crowds.collect(),
             limits: scenario.topology.limits.clone(),
@@ -318,6 +299,10 @@ fn paid(read: &serde_json::Value) -> Paid {
         budget: text("budget"),
         idempotency_key: text("idempotency_key"),
         tokens: tokens("/usage/input") + tokens("/usage/output"),
+        output: tokens("/usage/output"),
+        estimated: read.get("estimated").and_then(serde_json::Value::as_bool).unwrap_or(false),
+        call: text("trace").and_then(|trace| Call::of_trace(&trace)),
+        took: Duration::from_micros(tokens("/total_us")),
         overhead: read
             .get("overhead")
             .and_then(|all| serde_json::from_value(all.clone()).ok())

@@ -27,9 +27,6 @@ pub(super) const FREE: &str = "sk-of-the-free-tenant-0123456789abcdef0123456789a
 pub(super) const REVOKED: &str = "sk-of-a-former-colleague-0123456789abcdef0123456789abcdef";
 /// Where edges keep call records.
 pub(super) const RECORDS: &str = "/records";
-/// Prices in nano-dollars: one and two dollars per million tokens.
-pub(super) const INPUT_PRICE: u64 = 1_000;
-pub(super) const OUTPUT_PRICE: u64 = 2_000;
 
 /// A mesh without faults answers within this.
 const SERVES_WITHIN: Duration = Duration::from_secs(20);
@@ -108,6 +105,8 @@ impl Stage {
         let steward = Steward::new(operator.clone(), centrals, recorder.clone(), topology, &**ground);
         let stage = Self { field, recorder: recorder.clone(), operations, rivals, steward, dns, hosts };
         let first = stage.operations.centrals.names().first().cloned().unwrap_or_default();
+        // The first answers show that the models are in force at every edge, and so is all that was applied before them.
+        stage.create_tenants(scenario, &first).await?;
         let text = catalog(topology, &**ground);
         operator.apply_when_led(&first, &text).await.map_err(PlayError::Apply)?;
         if scenario.load.rivals > 0 {
@@ -313,9 +312,11 @@ fn catalog(topology: &Topology, ground: &dyn Ground) -> String {
         };
         let _infallible = write!(
             text,
-            "- {{name: {model}, price: {}, context: 8192, output_cap: 64, \
+            "- {{name: {model}, price: {}, context: {}, output_cap: {}, \
              timeouts: {{connect_ms: 1000, first_byte_ms: 4000, idle_ms: 4000, total_ms: 20000}}",
             price(topology, &model),
+            topology.model.context,
+            topology.model.output_cap,
         );
         if let Some(provider) = providers.first() {
             let _infallible = write!(text, ", provider: {}", provider.name);
@@ -352,13 +353,15 @@ fn account(server: &ServerSpec) -> String {
     };
     let limit = server.requests_per_min;
     let limit = limit.map_or_else(String::new, |most| format!(", limits: {{requests_per_min: {most}}}"));
-    keys + &limit
+    let direct =
+        if server.direct.is_empty() { String::new() } else { format!(", direct: {:?}", server.direct) };
+    keys + &limit + &direct
 }
 
 /// A model's price, tokens by the million.
 fn price(topology: &Topology, model: &str) -> String {
     let times = topology.dear.get(model).copied().unwrap_or(1);
-    let (input, output) = (INPUT_PRICE / 1_000 * times, OUTPUT_PRICE / 1_000 * times);
+    let (input, output) = (topology.model.input_price * times, topology.model.output_price * times);
     format!("{{input: {input}, output: {output}, call: {}}}", dollars(topology.call_price * times))
 }
 

@@ -36,6 +36,8 @@ pub struct Load {
     pub writers: u64,
     /// Between an operator's reads of it; absent: none.
     pub read_every: Option<Times>,
+    /// Between two looks at the status or the ledger, which take turns.
+    pub observe_every_ms: u64,
     /// Calls that a region's burst caller makes at once; 0: there is none.
     pub burst: Counts,
     /// Between two bursts.
@@ -59,6 +61,10 @@ pub struct HangUps {
     pub after: Option<Times>,
     /// After some of an answer's body.
     pub midway: Chance,
+    /// On reading a stream's finish reason, before its usage.
+    pub at_finish: Chance,
+    /// On reading `[DONE]`, before the end of the body, as OpenAI's Python client does.
+    pub at_done: Chance,
 }
 
 impl Default for Load {
@@ -77,6 +83,7 @@ impl Default for Load {
             write_every: Some(Times::ms(1_000, 3_000)),
             writers: 1,
             read_every: Some(Times::exactly(Duration::from_secs(1))),
+            observe_every_ms: 500,
             burst: Counts::exactly(0),
             burst_every: Times::ms(1_000, 5_000),
             adjust_every: None,

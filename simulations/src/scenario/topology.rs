@@ -43,6 +43,9 @@ pub struct Topology {
     /// What a call costs beside its tokens, in nano-dollars.
     #[serde(default)]
     pub call_price: u64,
+    /// Token prices and sizes of all models.
+    #[serde(default)]
+    pub model: ModelSpec,
     /// Models that cost so many times what the others do.
     #[serde(default)]
     pub dear: BTreeMap<String, u64>,
@@ -61,6 +64,26 @@ pub struct Topology {
     /// How long a sync of a central node's or an edge's disk takes.
     #[serde(default = "usual_sync")]
     pub sync: Times,
+}
+
+/// Token prices and sizes of a model.
+#[derive(Clone, Copy, Debug, Deserialize)]
+#[serde(deny_unknown_fields, default)]
+pub struct ModelSpec {
+    /// Dollars per million input tokens.
+    pub input_price: u64,
+    /// Dollars per million output tokens.
+    pub output_price: u64,
+    /// The context window, in tokens.
+    pub context: u64,
+    /// The output cap of calls without `max_tokens`.
+    pub output_cap: u64,
+}
+
+impl Default for ModelSpec {
+    fn default() -> Self {
+        Self { input_price: 1, output_price: 2, context: 8_192, output_cap: 64 }
+    }
 }
 
 /// How often a budget begins anew.
@@ -104,6 +127,9 @@ pub struct ServerSpec {
     /// Whether it is a provider, which central alone may reach.
     #[serde(default)]
     pub provider: bool,
+    /// Regions whose edges call this provider directly.
+    #[serde(default)]
+    pub direct: Vec<String>,
     /// The models it serves.
     pub serves: Vec<String>,
     /// Keys of a provider's account; absent: it has one credential.
@@ -148,6 +174,9 @@ pub struct Behaviour {
     pub no_usage: Chance,
     /// It tells a usage that is not true, but below any bound.
     pub lying_usage: Chance,
+    /// The delay from a stream's finish reason to its usage and `[DONE]`, and again to the end of its body; absent: all
+    /// are one write.
+    pub ends_after: Option<Times>,
     /// Its answers say in an ORCA header that it is idle.
     pub claims_idle: bool,
     /// Milliseconds more until the first token while its cache is cold: in full after a start, not at all after 20 requests.
@@ -169,6 +198,7 @@ impl Default for Behaviour {
             reset: Chance(0),
             no_usage: Chance(0),
             lying_usage: Chance(0),
+            ends_after: None,
             claims_idle: false,
             cold_ms: 0,
         }

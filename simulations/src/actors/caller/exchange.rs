@@ -19,6 +19,10 @@ use crate::scenario::SCENARIO;
 const CONNECTED_WITHIN: Duration = Duration::from_secs(1);
 /// Longer than any deadline of the mesh in scenarios: a call that is not over then hangs.
 const PATIENCE: Duration = Duration::from_secs(25);
+/// The last event of a stream.
+const DONE: &str = "data: [DONE]\n\n";
+/// The finish reason that model servers send.
+const FINISHED: &str = r#""finish_reason":"stop""#;
 
 /// One request.
 pub(super) struct Request {
@@ -26,8 +30,10 @@ pub(super) struct Request {
     pub(super) recorder: Recorder,
     pub(super) id: u64,
     pub(super) key: String,
-    /// The most tokens wanted.
-    pub(super) most: u64,
+    /// The tenant of a population that the key belongs to.
+    pub(super) tenant: Option<String>,
+    /// The request's `max_tokens`.
+    pub(super) most: Option<u64>,
     /// Whether a tool is offered.
     pub(super) tools: bool,
     pub(super) hang_up: HangUp,
@@ -67,29 +73,42 @@ impl Request {
         None
     }
 
-    async fn ask(&self, call: &Call, stream: ByteStream) -> CallOutcome {
-        let edge = self.note(|call| call.edge.clone()).unwrap_or_default();
+    fn body(&self, call: &Call) -> Bytes {
         let name =
             self.idempotency_key.map_or_else(|| format!("call-{}", self.id), |_key| "again".to_owned());
         let mut body = json!({
             "model": call.model,
             "stream": call.stream,
-            "max_tokens": self.most,
             "messages": [{"role": "user", "content": format!("{name}: where are you?")}],
         });
+        if let (Some(body), Some(most)) = (body.as_object_mut(), self.most) {
+            body.insert("max_tokens".to_owned(), most.into());
+        }
         if self.tools {
             let look = json!([{"type": "function", "function": {"name": "look", "parameters": {}}}]);
             body.as_object_mut().map(|body| body.insert("tools".to_owned(), look));
             self.note_extra(|extra| extra.tools = true);
         }
+        let body = Bytes::from(body.to_string());
+        self.note_extra(|extra| {
+            extra.tenant.clone_from(&self.tenant);
+            extra.max_tokens = self.most;
+            extra.body_bytes = body.len() as u64;
+        });
+        body
+    }
+
+    async fn ask(&self, call: &Call, stream: ByteStream) -> CallOutcome {
+        let edge = self.note(|call| call.edge.clone()).unwrap_or_default();
         let request = http::Request::post("/v1/chat/completions")
             .header(http::header::HOST, edge)
             .header(http::header::CONTENT_TYPE, "application/json")
             .header(http::header::AUTHORIZATION, format!("Bearer {}", self.key))
+            .header("traceparent", Call::traceparent(self.id))
             .header("x-portolan-scenario", SCENARIO)
             .header("x-portolan-user", &call.caller);
         let request = if call.batch { request.header("x-portolan-priority", "batch") } else { request };
-        let request = self.keyed(request).body(Full::new(Bytes::from(body.to_string())));
+        let request = self.keyed(request).body(Full::new(self.body(call)));
         let (Ok(request), Ok((mut sender, connection))) =
             (request, http1::handshake(TokioIo::new(stream)).await)
         else {
@@ -105,7 +124,7 @@ impl Request {
                 Ok(answer) => answer,
                 Err(_left) => return CallOutcome::HungUp,
             },
-            HangUp::Never | HangUp::Midway(_) => answering.await,
+            HangUp::Never | HangUp::Midway(_) | HangUp::AtFinish | HangUp::AtDone => answering.await,
         };
         let outcome = match answer {
             Ok(answer) => self.read(call, answer).await,
@@ -156,7 +175,10 @@ impl Request {
                 self.note(|call| call.first_byte = Some(now));
             }
             pieces += 1;
-            if self.hang_up == HangUp::Midway(pieces) {
+            if self.hang_up == HangUp::AtDone && bytes.ends_with(DONE.as_bytes()) {
+                break;
+            }
+            if self.leaves(pieces, &bytes) {
                 return CallOutcome::HungUp;
             }
         }
@@ -171,6 +193,17 @@ impl Request {
         }
     }
 
+    /// Whether the caller hangs up once it has read `bytes` in so many `pieces`.
+    fn leaves(&self, pieces: u64, bytes: &[u8]) -> bool {
+        let is_finished = || String::from_utf8_lossy(bytes).contains(FINISHED);
+        let leaves =
+            self.hang_up == HangUp::Midway(pieces) || (self.hang_up == HangUp::AtFinish && is_finished());
+        if leaves && is_finished() {
+            self.note_extra(|extra| extra.left_at_finish = true);
+        }
+        leaves
+    }
+
     fn judge(&self, call: &Call, status: u16, text: &str) -> CallOutcome {
         if status != 200 {
             let code = code_of(text);
@@ -179,7 +212,7 @@ impl Request {
         }
         let mine = format!("call-{} by ", self.id);
         let whole = if call.stream {
-            text.ends_with("data: [DONE]\n\n")
+            text.ends_with(DONE)
         } else {
             serde_json::from_str::<Value>(text).is_ok_and(|body| body.get("choices").is_some())
         };

@@ -114,11 +114,18 @@ impl Reply {
 
     /// The events after the last token.
     pub(super) fn closing(&self) -> String {
-        let mut text = self.chunk(&json!([{"index": 0, "delta": {}, "finish_reason": "stop"}]), None);
-        if let Some(usage) = self.told_in_stream() {
-            text += &self.chunk(&json!([]), Some(usage));
-        }
-        text + "data: [DONE]\n\n"
+        self.finish() + &self.after_finish()
+    }
+
+    /// The event with the finish reason.
+    pub(super) fn finish(&self) -> String {
+        self.chunk(&json!([{"index": 0, "delta": {}, "finish_reason": "stop"}]), None)
+    }
+
+    /// The usage, if it is reported, and `[DONE]`.
+    pub(super) fn after_finish(&self) -> String {
+        let usage = self.told_in_stream().map(|usage| self.chunk(&json!([]), Some(usage)));
+        usage.unwrap_or_default() + "data: [DONE]\n\n"
     }
 
     fn chunk(&self, choices: &Value, usage: Option<(u64, u64)>) -> String {

@@ -1,0 +1,144 @@
+//! Every charge is the model server's own count at the model's price, or is marked `estimated` and within its bound
+//! (docs/budgets.md). Usage that a server reports settles the call on every path, once its caller has read the finish reason.
+//!
+//! The bound is stated here from the documentation, not taken from the product, so that a change of the product's shows.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use super::funded::faults_around;
+use super::{Violation, summary};
+use crate::evidence::{Evidence, Record};
+use crate::history::{Call, CallOutcome, Extra, Served, ServedEnd};
+
+/// The most tokens that a model is taken to write in a second.
+const TOKENS_PER_SECOND: u128 = 2_000;
+/// The most bytes of text in a model server's first token, which names the call and the server.
+const FIRST_TOKEN_BYTES: u64 = 40;
+/// The bytes of text in each further token.
+const TOKEN_BYTES: u64 = 5;
+
+pub(super) fn judge(evidence: &Evidence) -> Vec<Violation> {
+    let history = &evidence.history;
+    let mut attempts: BTreeMap<Option<u64>, Vec<&Served>> = BTreeMap::new();
+    for served in &history.served {
+        attempts.entry(served.call).or_default().push(served);
+    }
+    let wrong = evidence.records.iter().filter_map(|record| {
+        let call = history.call(record.paid.call?)?;
+        let attempts = attempts.get(&Some(call.id)).map_or(&[][..], Vec::as_slice);
+        let why = if record.paid.estimated {
+            wrong_estimate(evidence, record, (call, history.extras.get(&call.id)?), attempts)
+        } else {
+            wrong_count(evidence, record, call, attempts)
+        }?;
+        Some((call.ended, format!("{why}: {record:?} for {attempts:?} of {call:?}")))
+    });
+    summary("metered", wrong)
+}
+
+/// The most input and output tokens that an estimate may charge for a call that lasted `took`: a token per byte of the
+/// request, and what a model can write in that time within the call's cap.
+pub(super) fn bound(evidence: &Evidence, extra: &Extra, took: Duration) -> (u64, u64) {
+    let written = u64::try_from((took.as_millis() + 1) * TOKENS_PER_SECOND / 1_000).unwrap_or(u64::MAX);
+    (extra.body_bytes, written.min(extra.max_tokens.unwrap_or(evidence.facts.output_cap)))
+}
+
+fn wrong_count(
+    evidence: &Evidence,
+    record: &Record,
+    call: &Call,
+    attempts: &[&Served],
+) -> Option<&'static str> {
+    if record.cost == 0 {
+        return (call.outcome == CallOutcome::Complete).then_some("an answer cost nothing");
+    }
+    let charged = tokens(record);
+    let is_reported = |served: &&Served| {
+        served.told == Some(charged) && evidence.cost(&served.model, charged) == record.cost
+    };
+    (!attempts.iter().any(is_reported))
+        .then_some("a charge is neither a server's count nor marked as an estimate")
+}
+
+fn wrong_estimate(
+    evidence: &Evidence,
+    record: &Record,
+    (call, extra): (&Call, &Extra),
+    attempts: &[&Served],
+) -> Option<&'static str> {
+    let whole = || attempts.iter().filter(|served| served.end == ServedEnd::Complete);
+    let is_finished = call.outcome == CallOutcome::Complete || extra.left_at_finish;
+    if is_finished && whole().all(|served| served.told.is_some()) && faults_around(evidence, call).is_empty()
+    {
+        return Some("reported usage was replaced by an estimate");
+    }
+    let (input, output) = tokens(record);
+    let (most_input, mut most_output) = bound(evidence, extra, record.paid.took);
+    if call.outcome == CallOutcome::Complete {
+        // An answer that was seen whole is counted, and no token is shorter than a byte.
+        let bytes = whole().map(|served| FIRST_TOKEN_BYTES + TOKEN_BYTES * served.output).max();
+        most_output = bytes.unwrap_or(most_output);
+    }
+    let price = evidence.cost(record.paid.model.as_deref().unwrap_or_default(), (input, output));
+    if input > most_input || output > most_output {
+        Some("an estimate is above its bound")
+    } else {
+        (record.cost != price).then_some("an estimate does not cost what its tokens do")
+    }
+}
+
+const fn tokens(record: &Record) -> (u64, u64) {
+    (record.paid.tokens.saturating_sub(record.paid.output), record.paid.output)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::invariants::samples::of_a_tenant;
+
+    fn charged(estimated: bool, (input, output): (u64, u64)) -> Evidence {
+        let mut evidence = of_a_tenant();
+        evidence.records[0].cost = evidence.cost("m", (input, output));
+        let paid = &mut evidence.records[0].paid;
+        (paid.estimated, paid.tokens, paid.output) = (estimated, input + output, output);
+        evidence
+    }
+
+    fn finding(evidence: &Evidence) -> String {
+        judge(evidence).into_iter().map(|violation| violation.what).collect()
+    }
+
+    #[test]
+    fn an_unmarked_charge_that_is_not_the_servers_count_is_found() {
+        assert_eq!(finding(&charged(false, (5, 2))), "");
+        assert!(finding(&charged(false, (5, 3))).contains("neither"));
+    }
+
+    #[test]
+    fn an_estimate_in_place_of_reported_usage_is_found_after_the_finish_reason() {
+        let mut evidence = charged(true, (5, 2));
+        evidence.history.calls[0].outcome = CallOutcome::HungUp;
+        assert_eq!(finding(&evidence), "");
+        evidence.history.extras.get_mut(&0).unwrap().left_at_finish = true;
+        assert!(finding(&evidence).contains("replaced"));
+    }
+
+    #[test]
+    fn an_estimate_above_what_the_model_can_have_written_is_found() {
+        for (tokens, is_above) in [((100, 200), false), ((101, 200), true), ((100, 210), true)] {
+            let mut evidence = charged(true, tokens);
+            evidence.history.calls[0].outcome = CallOutcome::HungUp;
+            assert_eq!(finding(&evidence).contains("above its bound"), is_above, "{tokens:?}");
+        }
+    }
+
+    #[test]
+    fn a_whole_answer_without_usage_is_charged_by_its_text() {
+        for (output, is_above) in [(50, false), (51, true)] {
+            let mut evidence = charged(true, (5, output));
+            evidence.history.served[0].told = None;
+            assert_eq!(finding(&evidence).contains("above its bound"), is_above, "{output}");
+        }
+    }
+}
