@@ -140,6 +140,12 @@ impl Permit {
         is_held
     }
 
+    /// Frees the concurrency and stream slots of a call that has ended but is not settled yet.
+    pub(crate) fn release_slots(&mut self) {
+        self.places.release_slots();
+        self.model.iter_mut().for_each(Passes::release_slots);
+    }
+
     /// The call was made, and was one of so many tokens.
     pub(crate) fn settle(&mut self, tokens: Tokens) {
         self.places.settle(tokens.0);

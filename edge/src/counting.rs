@@ -8,13 +8,15 @@
 
 mod files;
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use arc_swap::ArcSwap;
-use base::Tokens;
+use base::{ModelName, Tokens};
 use bytes::Bytes;
 use dialect::openai::{self, Counted, Texts};
+use edge_core::estimate::Calibration;
 use edge_core::plan::Offer;
 use seam::{Host, Lock};
 use tokens::{Counts, Digest, Estimate, Tokenizer};
@@ -42,6 +44,9 @@ const REMEMBERED: usize = 1024;
 /// Counts that are remembered, some 80 bytes each.
 const COUNTS: usize = 16 * 1024;
 
+/// Models whose calibration is retained; beyond that all start again.
+const CALIBRATED_MODELS: usize = 16 * 1024;
+
 /// Counts calls. Cheap to clone; all clones remember the same.
 #[derive(Clone, Debug)]
 pub(crate) struct Counting(Arc<Shared>);
@@ -49,6 +54,7 @@ pub(crate) struct Counting(Arc<Shared>);
 #[derive(Debug)]
 struct Shared {
     counts: Lock<Counts>,
+    calibrations: Lock<BTreeMap<ModelName, Calibration>>,
     /// Tokenizers whose vocabulary was built, in the order of [`Tokenizer::BUILT_IN`]: the first use takes long.
     built: [AtomicBool; Tokenizer::BUILT_IN.len()],
     /// Tokenizers of files that models name.
@@ -79,6 +85,7 @@ impl Counting {
     pub(crate) fn new() -> Self {
         Self(Arc::new(Shared {
             counts: Lock::new(Counts::of(COUNTS)),
+            calibrations: Lock::default(),
             built: Default::default(),
             files: ArcSwap::default(),
             missing: ArcSwap::default(),
@@ -89,6 +96,23 @@ impl Counting {
     pub(crate) fn tokenizer(&self, model: &Model) -> Option<Tokenizer> {
         let name = model.tokenizer.as_deref()?;
         Tokenizer::named(name).or_else(|| self.0.files.load().find(name))
+    }
+
+    /// How the model's recent reported usage compares with the estimates.
+    pub(crate) fn calibration(&self, model: &ModelName) -> Calibration {
+        self.0.calibrations.lock().get(model).copied().unwrap_or_default()
+    }
+
+    /// Updates the model's calibration.
+    pub(crate) fn calibrate(&self, model: &ModelName, update: impl FnOnce(&mut Calibration)) {
+        let mut calibrations = self.0.calibrations.lock();
+        if let Some(calibration) = calibrations.get_mut(model) {
+            return update(calibration);
+        }
+        if calibrations.len() >= CALIBRATED_MODELS {
+            calibrations.clear();
+        }
+        update(calibrations.entry(model.clone()).or_default());
     }
 
     /// Whether a vocabulary is at hand.

@@ -213,7 +213,8 @@ impl Dispatcher {
             Ok(mut reply) => {
                 account.note(std::mem::take(&mut reply.notes));
                 account.keyed(reply.provider_key.take());
-                begin::begin(reply, call.flows(), telling.as_ref(), self.egress.answers()).await
+                begin::begin(reply, call.flows(), telling.as_ref(), self.egress.answers(), account.left())
+                    .await
             }
             Err(failed) => Err(failed),
         };

@@ -192,6 +192,14 @@ impl Passes {
         self.taken.iter().any(|(_level, taken, _entered)| Arc::ptr_eq(taken, gate))
     }
 
+    /// Frees the concurrency and stream slots of a call that has ended but is not settled yet.
+    pub(crate) fn release_slots(&mut self) {
+        for (_level, gate, entered) in &mut self.taken {
+            gate.lock().release_slots(entered);
+        }
+        self.hall.serve();
+    }
+
     /// The call was made, and was one of so many tokens as far as is known.
     pub(crate) const fn settle(&mut self, tokens: u64) {
         self.made = Some(tokens);

@@ -4,21 +4,24 @@
 //! goes whole, with its length. An event stream goes event by event, as its caller takes it: a slow caller slows the
 //! upstream. Silence is filled with comments between whole events, so that nothing on the way takes the connection for
 //! dead. A stream that breaks off, or that is ended because a strict budget holds no more for it, ends with an error event;
-//! no finish is ever invented. The account is closed when the answer ends, or, with what the upstream has told by then,
-//! when the caller is gone.
+//! no finish is ever invented. The account is closed when the answer ends; when the caller leaves first, it takes over the
+//! body to learn the usage. A caller who is charged an estimate finds it in the answer.
+
+mod closing;
 
 use std::pin::Pin;
 use std::sync::Arc;
 
-use base::{Code, Mono};
+use base::{Code, Mono, Usage};
 use bytes::Bytes;
 use dialect::gemini::Framing;
-use dialect::{Form, Translator, Untold};
-use egress::ReplyBody;
+use dialect::{Api, Form, Translator, Untold, estimated};
+use egress::{Left, ReplyBody};
 use http::header::{CACHE_CONTROL, CONTENT_TYPE, HeaderMap, HeaderName, HeaderValue};
 use http::{Response, StatusCode};
 use tokio::time::Sleep;
 use wire::call::Tail;
+use wire::catalog::Operation;
 use wire::ledger::Outcome;
 
 use crate::call::{Dispatching, Edge};
@@ -29,9 +32,13 @@ use crate::ingress::{Answer, End, Outlet};
 use crate::losses;
 use crate::rejection::{self, Rejection};
 use crate::settle::Account;
+use closing::Closing;
 
 /// Keeps nginx and its kin from holding a stream back.
 const X_ACCEL_BUFFERING: HeaderName = HeaderName::from_static("x-accel-buffering");
+
+/// Gives the usage that a whole answer is charged when that is an estimate.
+const USAGE: HeaderName = HeaderName::from_static("x-portolan-usage");
 
 /// The answer's head and body for the caller. Closes the account: now, at the end of the stream, or when it is dropped.
 ///
@@ -61,12 +68,12 @@ pub(crate) fn respond(
         Rest::Ended(tail) => {
             account.piece(start.len(), now);
             let told = debug::header(edge, &account, Some(&tail));
-            account.close(tail);
-            return Ok(head(status, headers, told, Answer::whole(start)));
+            let body = settle_whole(account, tail, start, &mut headers);
+            return Ok(head(status, headers, told, Answer::whole(body)));
         }
     };
     let told = debug::header(edge, &account, Some(&body.tail()));
-    let relay = Relay { form, start, body, translator, account, spoke: now, quiet: None };
+    let relay = Relay::new(start, body, translator, account, now);
     let (edge, flows) = (Arc::clone(edge), edge.flows.clone());
     let answer = Answer::flow(&flows, move |outlet| async move {
         if streams { relay.events(&edge, &outlet).await } else { relay.bytes(&edge, &outlet).await }
@@ -76,6 +83,23 @@ pub(crate) fn respond(
         keep_flowing(response.headers_mut());
     }
     Ok(response)
+}
+
+/// Closes the account of a whole answer, and returns the answer with the estimate if one is charged.
+fn settle_whole(mut account: Account, tail: Tail, body: Bytes, headers: &mut HeaderMap) -> Bytes {
+    let api = form(&account).api;
+    let has_usage = account.view().is_some_and(|open| match open.arrival.operation {
+        Operation::Embeddings => api == Api::Openai,
+        other => other.is_capped(),
+    });
+    account.count_whole(&body, &tail);
+    let Some(usage) = account.close(tail) else { return body };
+    headers.extend(usage_header(&usage).map(|value| (USAGE, value)));
+    has_usage.then(|| estimated::answer_with_usage(api, &body, &usage)).flatten().unwrap_or(body)
+}
+
+fn usage_header(usage: &Usage) -> Option<HeaderValue> {
+    format!("estimated; input={}; output={}", usage.input.0, usage.output.0).try_into().ok()
 }
 
 /// No model answered, so the call costs nothing, also where an old answer stands in.
@@ -116,7 +140,7 @@ pub(crate) fn respond_ahead(edge: &Arc<Edge>, mut dispatching: Dispatching, form
                 account.answered(status, now);
                 return match rest {
                     Rest::Flowing(body) => {
-                        let relay = Relay { form, start, body, translator, account, spoke: now, quiet: None };
+                        let relay = Relay::new(start, body, translator, account, now);
                         relay.events(&edge, &outlet).await
                     }
                     Rest::Ended(tail) => at_once(&edge, &outlet, account, start, tail).await,
@@ -179,7 +203,7 @@ fn head(status: u16, headers: HeaderMap, told: Option<HeaderValue>, answer: Answ
     response
 }
 
-/// An answer in progress. Dropped, it closes the account as the upstream stands: its caller is gone.
+/// An answer in progress. Dropped, it leaves its body to the account: its caller is gone.
 struct Relay {
     /// In which form its caller is told.
     form: Form,
@@ -189,12 +213,24 @@ struct Relay {
     /// Makes events into the caller's API, where the target speaks another.
     translator: Option<Box<Translator>>,
     account: Account,
+    closing: Closing,
     /// When something was last said.
     spoke: Mono,
     quiet: Option<Pin<Box<Sleep>>>,
 }
 
 impl Relay {
+    fn new(
+        start: Bytes,
+        body: ReplyBody,
+        translator: Option<Box<Translator>>,
+        account: Account,
+        now: Mono,
+    ) -> Self {
+        let (form, closing) = (form(&account), Closing::of(&account));
+        Self { form, start, body, translator, account, closing, spoke: now, quiet: None }
+    }
+
     async fn events(mut self, edge: &Edge, outlet: &Outlet) -> End {
         loop {
             let spoke = self.spoke;
@@ -211,6 +247,7 @@ impl Relay {
                 let last = self.failure(&last);
                 return self.stop(edge, outlet, [told, last]).await;
             }
+            let told = self.closing.pass(&events, told);
             if told.is_empty() {
                 self.spoke = spoke;
             } else {
@@ -233,8 +270,8 @@ impl Relay {
             self.account.piece(rest.len(), self.spoke);
         }
         let told = debug::comment(edge, &self.account, Some(&tail));
-        self.account.close(tail);
-        let rest = Some(rest).filter(|rest| !rest.is_empty());
+        let estimate = self.account.close(tail).filter(|_| last.is_none());
+        let rest = Some(self.closing.finish(rest, estimate)).filter(|rest| !rest.is_empty());
         for piece in [rest, told, last].into_iter().flatten() {
             outlet.send(piece).await;
         }
@@ -282,6 +319,7 @@ impl Relay {
     async fn end(mut self, edge: &Edge, outlet: &Outlet, [events, last]: [Bytes; 2], tail: Tail) -> End {
         let told = debug::comment(edge, &self.account, Some(&tail));
         self.account.close(tail);
+        let events = self.closing.flush(events);
         drop(self);
         let events = Some(events).filter(|events| !events.is_empty());
         for piece in [events, told, Some(last)].into_iter().flatten() {
@@ -334,8 +372,8 @@ fn cut(tail: Tail, code: Code) -> Tail {
 
 impl Drop for Relay {
     fn drop(&mut self) {
-        if self.account.view().is_some() {
-            self.account.close(self.body.tail());
+        if let Some(left) = self.account.left() {
+            *left = Left::Answering(Box::new(self.body.take()));
         }
     }
 }

@@ -1,16 +1,18 @@
 //! The account of one call: opened when it was admitted, closed exactly once, when its answer ended, when it failed, or
 //! when its caller left. Closing makes the receipt, gives back what was taken, counts and records the call.
 //!
-//! The charge follows what the upstream reported. Where it reported nothing and may have worked: what was partly sent
-//! is charged its input's bound and as much output as the bytes sent can hold; anything else what was held. A call that
-//! failed before its first byte costs its caller nothing, nor does one that its caller left before an upstream can have
-//! seen it.
+//! The charge is the usage that the upstream reported, or else an estimate of it; the hold's bound is never billed. A call
+//! that failed before its first byte costs its caller nothing, nor does one that its caller left before an upstream can
+//! have seen it.
 
 mod bill;
+mod estimate;
 mod instalments;
 mod leaving;
 mod metered;
+mod output;
 mod overhead;
+mod risk;
 mod trying;
 
 use std::sync::Arc;
@@ -44,6 +46,7 @@ use crate::thresholds;
 use bill::Bill;
 use metered::Metered;
 pub(crate) use metered::Stopped;
+use output::OutputText;
 use trying::Trying;
 
 /// Everything a call owes and is owed until it is closed. Dropped open, its caller is gone.
@@ -59,6 +62,8 @@ pub(crate) struct Open {
     permit: Permit,
     pub(crate) asked: Option<ModelName>,
     pub(crate) stream: bool,
+    /// Whether the client's stream ends with usage.
+    pub(crate) expects_usage: bool,
     pub(crate) bytes_in: u64,
     /// Features that it went without.
     pub(crate) off: Vec<&'static str>,
@@ -87,6 +92,10 @@ pub(crate) struct Open {
     paid: instalments::Paid,
     /// What its answer has cost so far, where that is watched.
     metered: Option<Metered>,
+    /// The answer's text so far, where the answer is text.
+    output: Option<OutputText>,
+    /// Whether the upstream finished its answer after the client had left.
+    finished_after_leaving: bool,
     /// Its answer was ended because a budget holds no more.
     pub(crate) stopped: Option<Stopped>,
     /// What its caller gets in place of its failure.
@@ -136,6 +145,8 @@ impl Account {
             edge: Arc::clone(edge),
             asked: call.model().parse().ok(),
             stream: call.stream(),
+            expects_usage: call.operation().is_capped()
+                && (call.form().api != Api::Openai || call.form().include_usage),
             bytes_in: call.len() as u64,
             off: thresholds::names(call.off()),
             arrival,
@@ -156,6 +167,8 @@ impl Account {
             sent: Sent::default(),
             paid: instalments::Paid::default(),
             metered: None,
+            output: None,
+            finished_after_leaving: false,
             stopped: None,
             stale: None,
         })))
@@ -224,8 +237,9 @@ impl Account {
             let now = open.edge.host.now();
             let overhead = open.overhead_bill(failed, now);
             open.tried(&failed.tail, now);
+            open.left = Left::Untold;
             if let Some(bill) = overhead {
-                open.pay_overhead(&bill, failed.failure.code);
+                open.pay_overhead(&bill, Outcome::Failed, Some(failed.failure.code));
             }
             if let Some((attempt, _)) = &open.attempt {
                 open.edge.metrics.failed(&attempt.path, failed);
@@ -269,6 +283,7 @@ impl Account {
             // No attempt follows, and the headers pin what the connection had read with them.
             open.arrival.headers = HeaderMap::new();
             open.metered = Metered::of(open);
+            open.count(&[]);
             if let Some((attempt, _)) = &open.attempt {
                 open.edge.metrics.answered(&attempt.path);
             }
@@ -291,10 +306,8 @@ impl Account {
     /// These events of the answer were written. The call is over when a strict budget holds no more for it.
     pub(crate) fn writes(&mut self, events: &Bytes, now: Mono) -> Option<&Stopped> {
         let open = self.0.as_deref_mut()?;
-        let metered = open.metered.as_mut()?;
-        if !metered.take(events) {
-            return None;
-        }
+        open.count(events);
+        let metered = open.metered.as_mut().filter(|metered| metered.is_due())?;
         let written = metered.written();
         let likely = open.attempt.as_ref().map(|(_, bound)| bound.likely).unwrap_or_default();
         let usage = open.with_pieces(Usage::of_text(likely, written), now);
@@ -304,12 +317,20 @@ impl Account {
         open.stopped.as_ref()
     }
 
-    /// The answer ended as `tail` says.
-    pub(crate) fn close(&mut self, tail: Tail) {
-        if let Some(open) = self.0.take() {
-            let ended = open.edge.host.now();
-            open.close(tail, ended);
-        }
+    /// Counts the text of a whole answer in the client's API, if `tail` has no final usage for it.
+    pub(crate) fn count_whole(&mut self, body: &[u8], tail: &Tail) {
+        let Some(open) = self.0.as_deref_mut().filter(|open| open.final_usage(tail).is_none()) else {
+            return;
+        };
+        let mut output = open.new_output();
+        open.output = dialect::estimated::answer_texts(body, |text| output.add(text)).then_some(output);
+    }
+
+    /// The answer ended as `tail` says. Returns the usage that is charged if that is an estimate.
+    pub(crate) fn close(&mut self, tail: Tail) -> Option<Usage> {
+        let open = self.0.take()?;
+        let ended = open.edge.host.now();
+        open.close(tail, ended)
     }
 
     /// There is no answer: the caller is told `code` with `status`.
@@ -331,26 +352,48 @@ impl Drop for Account {
 }
 
 const fn ended(outcome: Outcome, code: Code, reached_upstream: bool) -> Tail {
-    Tail { outcome, code: Some(code), usage: None, reached_upstream, hops: Vec::new() }
+    Tail::without_usage(outcome, Some(code), reached_upstream, Vec::new())
 }
 
 impl Open {
-    /// The call ended at `ended` as `tail` says.
-    fn close(mut self: Box<Self>, tail: Tail, ended: Mono) {
-        let bill = Bill::of(&self, &tail, ended);
+    /// Counts the text in whole `events` of the target's stream.
+    fn count(&mut self, events: &[u8]) {
+        let Some((attempt, _)) = &self.attempt else { return };
+        if !self.stream || !self.arrival.operation.is_capped() {
+            return;
+        }
+        let target = egress::target_of(attempt.candidate.model.dialect);
+        let mut output = self.output.take().unwrap_or_else(|| self.new_output());
+        target.written(events, |text| {
+            output.add(text);
+            self.metered.iter_mut().for_each(|metered| metered.add(text));
+        });
+        self.output = Some(output);
+    }
+
+    /// The call ended at `ended` as `tail` says. Returns the usage that is charged if that is an estimate.
+    fn close(mut self: Box<Self>, tail: Tail, ended: Mono) -> Option<Usage> {
+        let mut bill = Bill::of(&self, &tail, ended);
+        let risk = self.remaining_risk(&bill, &tail, ended);
+        self.calibrate(&tail, ended);
         self.tried(&tail, ended);
+        if let Some(risk) = risk {
+            bill.actual.retain(|(budget, _)| risk.actual.iter().all(|(paid, _)| paid != budget));
+            self.pay_overhead(&risk, tail.outcome, tail.code);
+        }
         let receipt = self.receipt(&bill, tail.outcome, tail.code);
         let Self { permit, overhead, paid, .. } = &mut *self;
         // Limits count overhead, too: they bound what one tenant's failing calls take from a provider's budgets.
         let answered = bill.usage.input.saturating_add(bill.usage.output).saturating_add(paid.tokens);
         permit.settle(overhead.iter().fold(answered, |sum, attempt| sum.saturating_add(attempt.tokens)));
-        let Some(hold) = permit.hold.take() else { return };
+        let hold = permit.hold.take()?;
         let receipt = hold.settle(receipt, &bill.actual);
         let closed = Closed { open: &self, receipt: &receipt, ended };
         self.make_known(&receipt);
         self.edge.metrics.closed(&closed);
         record::keep(&self.edge, &closed);
         spans::call(&self.edge, &closed);
+        bill.estimated.then_some(bill.usage)
     }
 
     /// Tells how the call ended to what learns of it.

@@ -5,6 +5,7 @@
 
 pub mod bound;
 pub mod deviation;
+pub mod estimate;
 pub mod generation;
 pub mod limits;
 pub mod plan;

@@ -196,6 +196,12 @@ impl Gate {
         self.settle(entered, u64::from(entered.ask.enters), tokens);
     }
 
+    /// Frees a call's concurrency and stream slots. Its tokens stay taken until [`Gate::leave`].
+    pub fn release_slots(&mut self, entered: &mut Entered) {
+        self.calls = self.calls.saturating_sub(std::mem::take(&mut entered.ask.enters).into());
+        self.streams = self.streams.saturating_sub(std::mem::take(&mut entered.ask.stream).into());
+    }
+
     /// A call that entered is not made: it took nothing.
     pub fn undo(&mut self, entered: &Entered) {
         self.settle(entered, 0, 0);

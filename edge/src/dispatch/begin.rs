@@ -1,13 +1,14 @@
 //! How an answer begins: whole, when it is no stream and of ordinary size, else with its first bytes still to come.
 
-use base::Code;
+use base::{Code, Tokens};
 use bytes::Bytes;
 use dialect::Translator;
-use egress::{Failed, Reply, ReplyBody, Room};
+use egress::{Failed, Left, Reply, ReplyBody, Room};
 use http::HeaderMap;
 use wire::call::{Failure, Tail};
 use wire::ledger::Outcome;
 
+use crate::relay::is_event_stream;
 use crate::translate::{MAX_WHOLE, Telling};
 
 /// An answer that is no stream is read to this size before a byte of it is sent on: until then another target may
@@ -35,6 +36,20 @@ pub(crate) enum Rest {
     Flowing(ReplyBody),
 }
 
+/// A body that is being read. Dropped unfinished, it goes to `left`, so that its usage can still be learned.
+struct Reading<'a> {
+    body: ReplyBody,
+    left: Option<&'a mut Left>,
+}
+
+impl Drop for Reading<'_> {
+    fn drop(&mut self) {
+        if let Some(left) = self.left.take() {
+            *left = Left::Answering(Box::new(self.body.take()));
+        }
+    }
+}
+
 /// Reads as much of an answer as may be read before it is sent on, and as there is room for; all of it where it is whole
 /// and has to be told in another API.
 ///
@@ -45,15 +60,32 @@ pub(super) async fn begin(
     stream: bool,
     telling: Option<&Telling>,
     room: &Room,
+    left: Option<&mut Left>,
 ) -> Result<Begun, Box<Failed>> {
-    let Reply { status, headers, mut body, provider_key: _told, notes: _noted } = reply;
+    let Reply { status, headers, body, provider_key: _told, notes: _noted } = reply;
+    let mut reading = Reading { body, left };
+    let begun = read((status, headers), &mut reading.body, stream, telling, room).await;
+    reading.left = None;
+    begun
+}
+
+async fn read(
+    (status, headers): (u16, HeaderMap),
+    body: &mut ReplyBody,
+    stream: bool,
+    telling: Option<&Telling>,
+    room: &Room,
+) -> Result<Begun, Box<Failed>> {
+    // Events without usage are relayed as a stream even if all are at hand, because the relay counts their text.
+    let lacks_usage = |tail: Tail| tail.usage.is_none_or(|usage| usage.input == Tokens(0));
+    let is_counted = stream && body.is_final() && is_event_stream(&headers) && lacks_usage(body.tail());
     let begun = |start, rest| Begun { status, headers, start, rest, translator: None };
-    if let Some(start) = body.take_whole() {
+    if !is_counted && let Some(start) = body.take_whole() {
         return ended(start, stream, telling, body.tail()).map(|(start, rest)| begun(start, rest));
     }
     if stream {
         let translator = telling.map(|telling| Box::new(telling.stream()));
-        return Ok(Begun { translator, ..begun(Bytes::new(), Rest::Flowing(body)) });
+        return Ok(Begun { translator, ..begun(Bytes::new(), Rest::Flowing(body.take())) });
     }
     let most = telling.map_or(GATHERED, |_told| MAX_WHOLE);
     let mut start = room.gather();
@@ -65,7 +97,7 @@ pub(super) async fn begin(
                         return Err(untold(Code::Overloaded, body.tail()));
                     }
                     let start = [start.finish(), piece].concat().into();
-                    return Ok(begun(start, Rest::Flowing(body)));
+                    return Ok(begun(start, Rest::Flowing(body.take())));
                 }
             }
             None => {
@@ -81,7 +113,7 @@ pub(super) async fn begin(
     }
     match telling {
         Some(_told) => Err(untold(Code::UpstreamInvalid, body.tail())),
-        None => Ok(begun(start.finish(), Rest::Flowing(body))),
+        None => Ok(begun(start.finish(), Rest::Flowing(body.take()))),
     }
 }
 

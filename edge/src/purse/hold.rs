@@ -10,9 +10,9 @@ use wire::ledger::{Receipt, ReceiptKind};
 use super::{Billed, Purse, Refusal, State};
 
 /// Credit held for one call, or for an admitted call that no budget pays for. Settle it once; dropped unsettled it is
-/// charged in full.
+/// released with an empty receipt, because a call that makes an attempt always settles its hold.
 #[derive(Debug)]
-#[must_use = "a hold that is dropped is charged in full"]
+#[must_use = "a hold that is dropped is released"]
 pub struct Hold {
     purse: Purse,
     request: RequestId,
@@ -94,10 +94,10 @@ impl Hold {
 impl Drop for Hold {
     fn drop(&mut self) {
         if self.held.is_some() {
-            let (receipt, whole) = (self.lost(), self.amounts());
-            tracing::warn!(request = %self.request, "a hold was never settled; it is charged in full");
+            let receipt = self.lost();
+            tracing::warn!(request = %self.request, "a hold was never settled; it is released");
             if let Some(held) = self.held.take() {
-                drop(self.purse.settle(held, receipt, &whole));
+                drop(self.purse.settle(held, receipt, &[]));
             }
         }
     }

@@ -59,14 +59,14 @@ async fn a_burst_raises_the_ceiling_before_it_reaches_it() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_dropped_hold_is_charged_in_full() {
+async fn a_dropped_hold_is_released_with_an_empty_receipt() {
     let world = World::new(100).await;
     let (hold, ()) = tokio::join!(world.hold(10), world.exchange());
     drop(hold.unwrap());
     world.settled().await;
     let batch = world.purse.batch(Incarnation(1), 0, 10).unwrap();
     assert_eq!(batch.receipts[0].outcome, Outcome::Lost);
-    assert_eq!(batch.receipts[0].charges[0].amount, Amount(10));
+    assert_eq!(batch.receipts[0].charges.iter().map(|charge| charge.amount.0).sum::<u64>(), 0);
     assert_eq!(world.purse.open_calls(), 0);
 }
 
@@ -116,9 +116,7 @@ async fn a_restart_without_central_spends_what_the_journal_proves_and_no_more() 
     let granted = ledger.lock().check().remove(0).granted;
     let rest = u64::try_from(granted).unwrap() - ceiling.0;
     let again = World { host: host.clone(), purse: purse.clone(), ledger, stopper, _keeping: keeping };
-    if rest > 0 {
-        drop(again.hold(rest).await.unwrap());
-    }
+    let _rest = if rest > 0 { Some(again.hold(rest).await.unwrap()) } else { None };
     assert!(again.hold(1).await.is_err());
     drop(hold);
 }

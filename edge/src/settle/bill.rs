@@ -1,19 +1,18 @@
-//! What a call comes to, from what its upstream reported or, where it reported nothing, from what bounds it.
+//! The bill of a call: its reported usage or an estimate, at the price that its hold was computed with.
 
-use base::{Amount, BudgetId, Mono, NanoUsd, PriceVersion, Tokens, Unit, Usage, WallMs};
+use base::{Amount, BudgetId, Code, Mono, NanoUsd, PriceVersion, Unit, Usage, WallMs};
 use wire::call::Tail;
-use wire::catalog::{Dialect, Operation};
+use wire::catalog::Operation;
 use wire::ledger::Outcome;
 
 use super::Open;
-use super::metered::Stopped;
 
 /// What a call comes to.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Bill {
-    /// What it used, reported or bounded.
+    /// What it used, reported or estimated.
     pub(super) usage: Usage,
-    /// Whether `usage` is a bound.
+    /// Whether `usage` is an estimate.
     pub(super) estimated: bool,
     /// Which version of the model's price it is computed with.
     pub(super) price_from: Option<WallMs>,
@@ -26,17 +25,7 @@ pub(super) struct Bill {
 impl Bill {
     /// The bill of a call that ended at `ended` as `tail` says.
     pub(super) fn of(open: &Open, tail: &Tail, ended: Mono) -> Self {
-        let bound = open.attempt.as_ref().map(|(_, bound)| bound);
         let operation = open.arrival.operation;
-        // Sound is priced by its characters or its seconds, which are counted here and which few servers report.
-        let is_measured = operation == Operation::Speech || operation.hears();
-        let input =
-            bound
-                .and_then(|bound| {
-                    if is_measured && bound.likely > Tokens(0) { Some(bound.likely) } else { bound.input }
-                })
-                .unwrap_or_default();
-        let output = bound.and_then(|bound| bound.output);
         let worked = match tail.outcome {
             Outcome::Complete | Outcome::Cut => true,
             Outcome::CallerGone if base::mutant!(ChargeDropped) => false,
@@ -47,51 +36,26 @@ impl Bill {
         if !worked {
             return Self::of_usage(open, Usage::default(), false, false);
         }
-        let reports_early =
-            open.attempt.as_ref().is_some_and(|(of, _)| of.candidate.model.dialect != Dialect::Openai);
-        match (tail.usage, &open.stopped) {
-            // Its output has a token for each byte since the last report, which may be more than the model could write.
-            (Some(so_far), stopped) if reports_early && open.stream && tail.outcome != Outcome::Complete => {
-                let most = stopped.as_ref().map(|stopped| stopped.written).max(output);
-                let usage =
-                    Usage { output: most.map_or(so_far.output, |most| most.min(so_far.output)), ..so_far };
-                Self::of_usage(open, open.with_pieces(usage, ended), true, true)
-            }
-            (Some(reported), _) => Self::of_usage(open, open.with_pieces(reported, ended), false, true),
-            (None, Some(Stopped { written, .. })) => {
-                let likely = bound.map(|bound| bound.likely).unwrap_or_default();
-                let usage = open.with_pieces(Usage::of_text(likely, *written), ended);
-                Self::of_usage(open, usage, true, true)
-            }
-            (None, None) if open.sent.pieces > 0 => {
-                // A byte-level tokenizer never puts more tokens into a text than it has bytes.
-                let sent = Tokens(open.sent.bytes);
-                let output = output.map_or(sent, |most| most.min(sent));
-                let usage = open.with_pieces(Usage::of_text(input, output), ended);
-                Self::of_usage(open, usage, true, true)
-            }
-            (None, None) => {
-                let usage = open.with_pieces(Usage::of_text(input, output.unwrap_or_default()), ended);
-                let pays = |id| open.payers().any(|payer| payer.id() == id);
-                let held = open.asks().iter().filter(|(id, _most)| pays(*id)).copied().collect();
-                Self { actual: held, ..Self::of_usage(open, usage, true, true) }
-            }
-        }
+        let reported = open.final_usage(tail);
+        let usage = reported.unwrap_or_else(|| open.estimated_usage(tail, ended));
+        Self::of_usage(open, open.with_pieces(usage, ended), reported.is_none(), true)
     }
 
-    /// The bill of an attempt that failed at `ended` and that its provider may charge for: what was reported, or else the most
-    /// that it can have cost.
-    pub(super) fn of_overhead(open: &Open, reported: Option<Usage>, ended: Mono) -> Option<Self> {
-        let (attempt, bound) = open.attempt.as_ref()?;
-        let most = Usage::of_text(bound.input.unwrap_or_default(), bound.output.unwrap_or_default());
-        let usage = open.with_pieces(reported.unwrap_or(most), ended);
-        let mut bill = Self::of_usage(open, usage, reported.is_none(), true);
-        if let Some(dearest) = bound.amount(Unit::NanoUsd).filter(|_| bill.estimated) {
-            bill.cost = NanoUsd(dearest.0);
-        }
+    /// The bill of an attempt that failed at `ended` and that its upstream may charge for: its reported usage, or else the
+    /// worst case.
+    pub(super) fn of_overhead(open: &Open, tail: &Tail, ended: Mono) -> Option<Self> {
+        let (attempt, _bound) = open.attempt.as_ref()?;
+        let mut bill = match tail.usage {
+            Some(reported) => Self::of_usage(open, open.with_pieces(reported, ended), false, true),
+            None => {
+                let stops = open.stream || tail.code == Some(Code::UpstreamUnreachable);
+                let (usage, cost) = open.worst_case(tail, stops, ended)?;
+                Self { cost, ..Self::of_usage(open, usage, true, true) }
+            }
+        };
         let payers = open.permit.payers.iter().filter(|payer| payer.pays_overhead(attempt));
         bill.actual =
-            payers.map(|payer| (payer.id(), amount(payer.budget.unit, &usage, bill.cost))).collect();
+            payers.map(|payer| (payer.id(), amount(payer.budget.unit, &bill.usage, bill.cost))).collect();
         Some(bill)
     }
 
@@ -105,7 +69,7 @@ impl Bill {
 }
 
 /// What one attempt comes to in a budget's unit.
-const fn amount(unit: Unit, usage: &Usage, cost: NanoUsd) -> Amount {
+pub(super) const fn amount(unit: Unit, usage: &Usage, cost: NanoUsd) -> Amount {
     match unit {
         Unit::Requests => Amount(1),
         Unit::Tokens => Amount(usage.input.saturating_add(usage.output).0),

@@ -6,8 +6,6 @@
 //! to its cap is not ended. What is not sent, such as hidden reasoning, is not seen; its bill is `debt`.
 
 use base::{BudgetId, Name, Tokens, Usage};
-use bytes::Bytes;
-use dialect::Target;
 use edge_core::spending::Spending;
 use tokens::Tokenizer;
 use wire::catalog::Mode;
@@ -33,8 +31,6 @@ const UNBUILT: usize = 64 * 1024;
 /// A stream whose strict budgets hold no more than its bounds.
 #[derive(Debug)]
 pub(super) struct Metered {
-    /// The API of its events.
-    target: Target,
     spending: Spending,
     counting: Counting,
     tokenizer: Tokenizer,
@@ -77,13 +73,16 @@ impl Metered {
         counting.build(&open.edge.host, &tokenizer);
         let spending = Spending::new(open.price().cloned(), held);
         let (counted, rest) = (Tokens(0), String::new());
-        let target = egress::target_of(attempt.candidate.model.dialect);
-        Some(Self { target, spending, counting, tokenizer, sure, counted, rest })
+        Some(Self { spending, counting, tokenizer, sure, counted, rest })
     }
 
-    /// More was written, in the target's API. Whether a count of it is due.
-    pub(super) fn take(&mut self, events: &Bytes) -> bool {
-        self.target.written(events, |text| self.rest.push_str(text));
+    /// More text was written.
+    pub(super) fn add(&mut self, text: &str) {
+        self.rest.push_str(text);
+    }
+
+    /// Whether enough text waits for a count.
+    pub(super) fn is_due(&self) -> bool {
         self.rest.len() >= AT_ONCE && (self.counting.is_built(&self.tokenizer) || self.rest.len() > UNBUILT)
     }
 

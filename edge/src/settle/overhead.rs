@@ -2,7 +2,7 @@
 //! answer that could not be used. The caller does not pay for it; the provider's budgets do, with a receipt of their own,
 //! and must hold anew before that provider is asked again. Without this, retries would overspend them.
 
-use base::{Code, Mono, Name, TenantName};
+use base::{Code, Mono, Name, TenantName, Usage};
 use edge_core::plan::Attempt;
 use egress::Failed;
 use telemetry::record::Overhead;
@@ -30,14 +30,15 @@ impl Account {
 }
 
 impl Open {
-    /// The bill of the attempt in progress, which failed; `None` when no provider can charge for it.
+    /// The bill of the attempt in progress, which failed; `None` when it reported no usage and no provider can charge for it.
     pub(super) fn overhead_bill(&self, failed: &Failed, now: Mono) -> Option<Bill> {
-        self.provider().filter(|_| may_be_billed(failed) && !base::mutant!(OverheadUnpaid))?;
-        Bill::of_overhead(self, failed.tail.usage, now)
+        let is_reported = failed.tail.usage.is_some_and(|usage| usage != Usage::default());
+        let is_billable = is_reported || (self.provider().is_some() && may_be_billed(failed));
+        Bill::of_overhead(self, &failed.tail, now).filter(|_| is_billable && !base::mutant!(OverheadUnpaid))
     }
 
-    /// Charges the last attempt to its provider's budgets.
-    pub(super) fn pay_overhead(&mut self, bill: &Bill, code: Code) {
+    /// Charges overhead of the last attempt to its provider's budgets, with a receipt of its own.
+    pub(super) fn pay_overhead(&mut self, bill: &Bill, outcome: Outcome, code: Option<Code>) {
         let receipt = Receipt {
             kind: ReceiptKind::Overhead,
             tenant: TenantName::mesh(),
@@ -46,10 +47,11 @@ impl Open {
             scenario: None,
             user: None,
             attempts: 1,
-            ..self.receipt(bill, Outcome::Failed, Some(code))
+            ..self.receipt(bill, outcome, code)
         };
         let tokens = bill.usage.input.saturating_add(bill.usage.output);
-        self.overhead.extend(self.provider().map(|provider| Overhead { provider, tokens, cost: bill.cost }));
+        let (cost, remainder) = (bill.cost, outcome != Outcome::Failed);
+        self.overhead.extend(self.provider().map(|provider| Overhead { provider, tokens, cost, remainder }));
         if let Some(hold) = &mut self.permit.hold {
             hold.settle_part(receipt, &bill.actual);
         }

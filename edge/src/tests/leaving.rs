@@ -1,4 +1,4 @@
-//! What callers pay who leave: nothing while no upstream has their call, what was held once one may have.
+//! What callers pay who leave: nothing while no upstream has their call, an estimate once one may have.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -78,7 +78,7 @@ async fn a_drain_waits_for_word_of_the_calls_that_were_left() {
 }
 
 #[tokio::test]
-async fn a_call_of_which_nobody_can_be_heard_is_charged_what_was_held_and_once() {
+async fn a_call_of_which_nobody_can_be_heard_is_charged_an_estimate_and_once() {
     for crowded in [false, true] {
         let host = Host::real();
         let tasks = Arc::new(Ending(Arc::clone(&host.parts().tasks)));

@@ -55,8 +55,8 @@ async fn a_caller_that_leaves_cancels_the_upstream_of_the_other_region() {
     pair.gone().await;
 
     let records = pair.here.records(2).await;
-    assert_eq!(hops(&records[0]), [("edge-here", "edge-there", json!("caller_gone"))]);
-    assert_eq!(hops(&records[1]), [("edge-here", "edge-there", json!(200))]);
+    assert_eq!(hops(&records[0]), [("edge-there", "remote-1", json!("caller_gone"))]);
+    assert_eq!(hops(&records[1]), [("edge-there", "remote-1", json!(200))]);
     let streamed = &records[1]["hops"][0];
     assert!(streamed["first_byte_us"].as_u64() > streamed["connected_us"].as_u64(), "{streamed}");
 }

@@ -32,6 +32,8 @@ pub(super) enum Act {
     Late,
     /// These events and the end.
     Events(&'static [&'static str]),
+    /// The first events; once told to [`Server::go_on`], the second ones and the end.
+    Paused(Vec<String>, Vec<String>),
     /// Events without end, as fast as they are taken.
     Flood,
     /// Nothing at all.
@@ -157,6 +159,14 @@ async fn serve(state: Arc<State>, request: Request<Incoming>) -> Result<Response
             }
             End::Whole
         }),
+        Act::Paused(first, second) => flow(open, |state, outlet| async move {
+            outlet.send(first.concat().into()).await;
+            state.go_on.subscribe().wait_for(|go_on| *go_on).await.unwrap();
+            for event in second {
+                outlet.send(event.into()).await;
+            }
+            End::Whole
+        }),
         Act::Flood => flow(open, |state, outlet| async move {
             let event: Bytes = word(&"x".repeat(16 * 1024)).into();
             loop {
@@ -174,7 +184,7 @@ pub(super) const COMPLETION: &str = r#"{"id":"c1","object":"chat.completion","cr
 
 const EMBEDDING: &str = r#"{"object":"list","data":[{"object":"embedding","index":0,"embedding":[0.5]}],"model":"tiny","usage":{"prompt_tokens":2,"total_tokens":2}}"#;
 
-const LAST: [&str; 3] = [
+pub(super) const LAST: [&str; 3] = [
     "data: {\"id\":\"c1\",\"object\":\"chat.completion.chunk\",\"choices\":[{\"index\":0,\"delta\":{},\"finish_reason\":\"stop\"}]}\n\n",
     "data: {\"id\":\"c1\",\"object\":\"chat.completion.chunk\",\"choices\":[],\"usage\":{\"prompt_tokens\":7,\"completion_tokens\":2,\"total_tokens\":9}}\n\n",
     "data: [DONE]\n\n",
@@ -191,7 +201,7 @@ fn json(status: u16, body: &'static str) -> Response<Answer> {
     response.body(Answer::whole(Bytes::from_static(body.as_bytes()))).unwrap()
 }
 
-fn word(word: &str) -> String {
+pub(super) fn word(word: &str) -> String {
     format!(
         "data: {{\"id\":\"c1\",\"object\":\"chat.completion.chunk\",\"choices\":[{{\"index\":0,\"delta\":{{\"content\":\"{word}\"}},\"finish_reason\":null}}]}}\n\n"
     )

@@ -61,8 +61,8 @@ async fn a_session_pays_response_by_response_until_its_budget_holds_no_other() {
 }
 
 #[tokio::test]
-async fn who_hangs_up_on_a_response_pays_what_it_used_or_else_its_bounds() {
-    for (is_told, cost) in [(true, 25), (false, 200)] {
+async fn who_hangs_up_on_a_response_pays_what_it_used_or_else_an_estimate() {
+    for is_told in [true, false] {
         let stage = Stage::start(&format!("{PRICE}, {LIVE}")).await;
         let (mut caller, mut server) = tokio::join!(connect(&stage, "/v1/realtime?model=m"), accept(&stage));
         say(&mut server, created()).await;
@@ -73,7 +73,12 @@ async fn who_hangs_up_on_a_response_pays_what_it_used_or_else_its_bounds() {
             say(&mut server, done(5, 2)).await;
         }
         drop(server);
-        assert_eq!(stage.receipt(1).await.cost.0, cost);
+        let receipt = stage.receipt(1).await;
+        if is_told {
+            assert_eq!((receipt.cost.0, receipt.estimated), (25, false));
+        } else {
+            assert_is_estimate(&receipt);
+        }
     }
 }
 
@@ -87,7 +92,12 @@ async fn a_session_keeps_its_model_and_pays_for_a_transcript_that_it_leaves() {
         .await;
     hear(&mut caller).await;
     drop((caller, server));
-    assert_eq!(stage.receipt(1).await.cost.0, 200);
+    assert_is_estimate(&stage.receipt(1).await);
+}
+
+/// Some output is charged, at most the cap of 10 tokens, and not the bound of the input.
+fn assert_is_estimate(receipt: &wire::ledger::Receipt) {
+    assert!(receipt.estimated && (10..=100).contains(&receipt.cost.0), "{receipt:?}");
 }
 
 #[tokio::test]

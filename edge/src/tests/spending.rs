@@ -94,7 +94,7 @@ async fn a_model_of_another_api_is_cancelled_too() {
 
 #[tokio::test]
 async fn b108_a_stream_that_ends_early_pays_for_more_than_its_first_report() {
-    for (lines, charged) in [(1, 1 + LINE.len() as u64), (4, 64)] {
+    for (lines, charged) in [(1, 1 + tokens::Estimate::of(LINE).0), (10, 64)] {
         let events = [
             serde_json::json!({"type": "message_start", "message": {"usage": {"input_tokens": 5, "output_tokens": 1}}}),
             serde_json::json!({"type": "content_block_start", "index": 0, "content_block": {"type": "text", "text": LINE.repeat(lines)}}),

@@ -12,7 +12,7 @@ use bytes::Bytes;
 use serde_json::{Value, json};
 use wire::catalog::{Dialect, Mapping, Operation};
 
-use crate::canon::{Answer, Call, Fidelity, Gather, Losses, Part, Sequence, Tool, ToolChoice, Unfit};
+use crate::canon::{Answer, Call, Event, Fidelity, Gather, Losses, Part, Sequence, Tool, ToolChoice, Unfit};
 use crate::openai::chat::{Stamp, write_answer};
 use crate::openai::responses::target as responses;
 use crate::openai::{BadReply, StreamFault, UpstreamError};
@@ -101,15 +101,31 @@ impl Adapter {
         if let Self::Mapped(mapping) = self { Some(mapping) } else { None }
     }
 
-    fn read_answer(&self, body: &[u8], stamp: &Stamp<'_>) -> Result<Answer, BadReply> {
-        let (body, mut said) = (json::parse(body)?, Sequence::default());
+    /// The usage in a body that is no answer, such as a response whose status is `failed`.
+    #[must_use]
+    pub fn usage_of_failure(&self, body: &[u8]) -> Option<base::Usage> {
+        let mut said = Sequence::default();
+        // The readers record usage before they reject a body.
+        drop(self.read_into(&json::parse(body).ok()?, "", &mut said));
+        said.events.iter().rev().find_map(|event| match event {
+            Event::Usage(usage) => Some(usage.as_billed()),
+            _other => None,
+        })
+    }
+
+    fn read_into(&self, body: &Value, id: &str, said: &mut Sequence) -> Result<(), StreamFault> {
         match self {
-            Self::Responses => responses::read_answer(&body, &mut said)?,
-            Self::Bedrock => bedrock::read_answer(&body, &mut said)?,
-            Self::Cohere => cohere::read_answer(&body, &mut said)?,
-            Self::Ollama => ollama::Reader::new(stamp.id).read(&body, &mut said)?,
-            Self::Mapped(mapping) => mapped::read_answer(mapping, &body, &mut said)?,
+            Self::Responses => responses::read_answer(body, said),
+            Self::Bedrock => bedrock::read_answer(body, said),
+            Self::Cohere => cohere::read_answer(body, said),
+            Self::Ollama => ollama::Reader::new(id).read(body, said),
+            Self::Mapped(mapping) => mapped::read_answer(mapping, body, said),
         }
+    }
+
+    fn read_answer(&self, body: &[u8], stamp: &Stamp<'_>) -> Result<Answer, BadReply> {
+        let mut said = Sequence::default();
+        self.read_into(&json::parse(body)?, stamp.id, &mut said)?;
         said.end();
         if !said.is_ended() {
             return Err(BadReply::Malformed);

@@ -11,6 +11,7 @@ pub mod array;
 mod bedrock;
 pub mod canon;
 mod cohere;
+pub mod estimated;
 pub mod eventstream;
 mod extras;
 pub mod gemini;

@@ -73,6 +73,19 @@ impl Target {
         }
     }
 
+    /// The usage in a body that is no answer, such as an error. It is parsed as the usage of an empty answer.
+    #[must_use]
+    pub fn usage_of_failure(self, body: &[u8]) -> Option<Usage> {
+        let (name, empty) = match self {
+            Self::Openai => ("usage", r#""choices":[{"finish_reason":"stop"}]"#),
+            Self::Anthropic => ("usage", r#""content":[],"stop_reason":"end_turn""#),
+            Self::Gemini => ("usageMetadata", r#""candidates":[{"finishReason":"STOP"}]"#),
+        };
+        let body: serde_json::Value = serde_json::from_slice(body).ok()?;
+        let answer = format!(r#"{{{empty},"{name}":{}}}"#, body.get(name)?);
+        self.check_answer(answer.as_bytes()).ok()?
+    }
+
     /// Checks vectors and reads their usage.
     ///
     /// # Errors

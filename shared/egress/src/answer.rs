@@ -13,7 +13,7 @@ use wire::ledger::Outcome;
 
 use crate::left::{Left, gone};
 use crate::spans::Serving;
-use crate::{Egress, Failed, Options, Payload, Reply};
+use crate::{Egress, Failed, Options, Payload, Reply, ReplyBody};
 
 /// When a node that leaves is replaced, nobody here knows; its neighbours take calls at once.
 const SOON_MS: u32 = 1_000;
@@ -23,7 +23,7 @@ type Inlet = mpsc::Sender<Bytes>;
 
 /// Serves one call, forwarded over `connection`, from this node's upstreams. The caller's reset, at any moment, cancels
 /// the upstream's work; no upstream is asked for a caller who has given this node up.
-/// One that was reset before an answer began is told how far the call came, in case its sender listens.
+/// A call that was reset still gets its tail, in case its sender listens.
 ///
 /// # Errors
 /// [`MeshError`] when the other node broke the protocol or is gone; the call is cancelled.
@@ -169,19 +169,29 @@ async fn pass_on(
     loop {
         let item = tokio::select! {
             biased;
-            error = &mut gone => return Err(error),
+            error = &mut gone => return cancel(body, error).await,
             item = body.next() => item,
         };
         let Some(item) = item else { break };
         // A caller that reads slowly holds the upstream back here.
+        let mut sending = std::pin::pin!(sender.send_data(item));
         tokio::select! {
             biased;
-            error = &mut gone => return Err(error),
-            sent = sender.send_data(item) => sent?,
+            error = &mut gone => {
+                let tail = cancel(body, error).await?;
+                // The tail cannot follow half a frame.
+                return sending.await.map(|()| tail);
+            }
+            sent = &mut sending => sent?,
         }
     }
     sender.end(Kind::MESSAGE_END).await?;
     Ok(body.tail())
+}
+
+/// Ends an answer whose caller is gone. One that only reset its own direction waits for the tail.
+async fn cancel(body: ReplyBody, error: MeshError) -> Result<Tail, MeshError> {
+    if matches!(error, MeshError::Reset) { Ok(body.leave(|_unsent| {}).await) } else { Err(error) }
 }
 
 async fn refuse(sender: &mut Sender, failed: Failed) -> Result<Tail, MeshError> {
@@ -207,12 +217,6 @@ async fn close(sender: &mut Sender, tail: &Tail) -> Result<(), MeshError> {
 fn untouched(code: Code, message: &str, retry_after_ms: Option<u32>) -> Failed {
     let failure =
         Failure { code, message: message.to_owned(), upstream_status: None, body: None, retry_after_ms };
-    let tail = Tail {
-        outcome: Outcome::Failed,
-        code: Some(code),
-        usage: None,
-        reached_upstream: false,
-        hops: Vec::new(),
-    };
+    let tail = Tail::without_usage(Outcome::Failed, Some(code), false, Vec::new());
     Failed { failure, tail, notes: Vec::new() }
 }

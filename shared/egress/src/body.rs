@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
-use base::{Code, Mono};
+use base::{Code, Mono, Since};
 use bytes::Bytes;
 use wire::call::{Hop, Tail};
 use wire::ledger::{Outcome, Usage};
@@ -17,6 +17,12 @@ use crate::forward::Forwarded;
 use crate::opaque::Opaque;
 use crate::pool::Shared;
 use crate::websocket::Uplink;
+
+/// How long the upstream's usage is awaited after its finish reason, once the client has left.
+const USAGE_WITHIN: Duration = Duration::from_secs(2);
+
+/// Most bytes that are read, without waiting, of a stream whose client left before the finish reason.
+const MAX_BUFFERED: usize = 256 * 1024;
 
 /// An answer's body. Of an event stream each item is one or more whole events. Dropping it before its end cancels the
 /// upstream's work.
@@ -30,6 +36,8 @@ pub struct ReplyBody {
 enum Kind {
     Local(Box<Local>),
     Forwarded(Box<Forwarded>),
+    /// The body was moved out by [`ReplyBody::take`].
+    Taken(Box<Tail>),
 }
 
 /// A body from one of this node's upstreams.
@@ -82,6 +90,7 @@ impl ReplyBody {
         let next = match &mut self.kind {
             Kind::Local(local) => local.poll_next(cx),
             Kind::Forwarded(forwarded) => forwarded.poll_next(cx),
+            Kind::Taken(_) => Poll::Ready(None),
         };
         if let Poll::Ready(Some(item)) = &next {
             self.bytes = self.bytes.saturating_add(u64::try_from(item.len()).unwrap_or(u64::MAX));
@@ -96,7 +105,7 @@ impl ReplyBody {
                 Flow::Whole(body, _usage) => body.take(),
                 Flow::Events(_) | Flow::Opaque(_) => None,
             },
-            Kind::Forwarded(_) => None,
+            Kind::Forwarded(_) | Kind::Taken(_) => None,
         }
     }
 
@@ -112,6 +121,7 @@ impl ReplyBody {
                 }
             }
             Kind::Forwarded(forwarded) => forwarded.uplink(),
+            Kind::Taken(_) => None,
         }
     }
 
@@ -121,19 +131,31 @@ impl ReplyBody {
         self.bytes
     }
 
-    /// The caller left: ends the call and tells how it went. An answer that already said why it ended is complete; what
-    /// it used may still come, and is awaited for `grace`. Any other is cancelled at once.
-    pub async fn leave(mut self, grace: Duration) -> Tail {
-        let (host, awaits) = match &self.kind {
-            Kind::Local(local) => (local.shared.host.clone(), local.awaits_usage()),
-            Kind::Forwarded(forwarded) => (forwarded.host().clone(), forwarded.awaits_usage()),
-        };
-        if awaits {
-            let rest = async { while self.next().await.is_some() {} };
-            // Late or not, what came by now counts.
-            let _late = host.timeout(grace, rest).await;
+    /// Moves the body out and leaves an ended one, for owners that implement `Drop`.
+    #[must_use]
+    pub fn take(&mut self) -> Self {
+        let ended = Self { kind: Kind::Taken(Box::new(self.tail())), bytes: self.bytes };
+        mem::replace(self, ended)
+    }
+
+    /// Whether [`Self::leave`] could learn nothing beyond [`Self::tail`].
+    #[must_use]
+    pub fn is_final(&self) -> bool {
+        match &self.kind {
+            Kind::Local(local) => local.events().is_none_or(Events::is_final),
+            Kind::Forwarded(forwarded) => forwarded.has_ended(),
+            Kind::Taken(_) => true,
         }
-        self.tail()
+    }
+
+    /// The caller left: ends the call and returns its tail, within 3 s. An answer past its finish reason is read on for its
+    /// usage; any other is cancelled at once. Items that were already under way go to `unsent`.
+    pub async fn leave(self, unsent: impl FnMut(&Bytes)) -> Tail {
+        match self.kind {
+            Kind::Local(local) => local.leave(unsent).await,
+            Kind::Forwarded(forwarded) => forwarded.leave(unsent).await,
+            Kind::Taken(tail) => *tail,
+        }
     }
 
     /// How the call went. Before the body's end: as if its caller left now.
@@ -142,6 +164,7 @@ impl ReplyBody {
         match &self.kind {
             Kind::Local(local) => local.tail(),
             Kind::Forwarded(forwarded) => forwarded.tail(),
+            Kind::Taken(tail) => (**tail).clone(),
         }
     }
 }
@@ -159,12 +182,44 @@ impl Local {
         next
     }
 
-    /// Whether the answer is whole but for what it used.
-    fn awaits_usage(&self) -> bool {
+    fn events(&self) -> Option<&Events> {
         match &self.content {
-            Flow::Whole(..) | Flow::Opaque(_) => false,
-            Flow::Events(events) => events.complete() && events.ended().is_none() && events.usage().is_none(),
+            Flow::Events(events) => Some(events),
+            Flow::Whole(..) | Flow::Opaque(_) => None,
         }
+    }
+
+    async fn leave(mut self: Box<Self>, mut unsent: impl FnMut(&Bytes)) -> Tail {
+        let (host, mut read) = (self.shared.host.clone(), 0_usize);
+        let draining = poll_fn(|cx| {
+            while let Some(events) = self.events().filter(|events| !events.is_final()) {
+                let awaits_usage = events.complete();
+                if !awaits_usage && read > MAX_BUFFERED {
+                    break;
+                }
+                match self.poll_next(cx) {
+                    Poll::Ready(Some(item)) => {
+                        read = read.saturating_add(item.len());
+                        unsent(&item);
+                    }
+                    Poll::Pending
+                        if self.events().is_some_and(|events| events.complete() && !events.is_final()) =>
+                    {
+                        return Poll::Pending;
+                    }
+                    Poll::Ready(None) | Poll::Pending => break,
+                }
+            }
+            Poll::Ready(())
+        });
+        // Late or not, the usage reported by then counts.
+        let _late = host.timeout(USAGE_WITHIN, draining).await;
+        while let Flow::Events(events) = &mut self.content
+            && let Some(item) = events.take_buffered()
+        {
+            unsent(&item);
+        }
+        self.tail()
     }
 
     fn came_to(&self) -> (Outcome, Option<Code>, Option<Usage>) {
@@ -191,7 +246,8 @@ impl Local {
         };
         let mut hops = self.hops.clone();
         hops.push(self.trial.hop(&self.shared.options.node, result, self.until()));
-        Tail { outcome, code, usage, reached_upstream: true, hops }
+        let unreported = self.events().filter(|_| outcome != Outcome::Complete).map(Events::unreported_bytes);
+        Tail { outcome, code, usage, reached_upstream: true, hops, unreported_bytes: Since(unreported) }
     }
 
     fn until(&self) -> Mono {

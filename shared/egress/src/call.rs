@@ -38,6 +38,8 @@ pub(crate) struct Attempt<'a> {
     pub(crate) call: &'a CallHead,
     pub(crate) body: &'a Payload,
     pub(crate) limits: Limits,
+    /// Whether an earlier attempt of the call failed.
+    pub(crate) is_retry: bool,
 }
 
 /// When an attempt reached what.
@@ -81,6 +83,10 @@ pub(crate) struct Ended {
     pub(crate) trial: Trial,
     /// Whether the upstream may have begun to work.
     pub(crate) reached: bool,
+    /// The usage that the upstream reported despite the failure.
+    pub(crate) usage: Option<Usage>,
+    /// Whether a reused connection closed without an answer, which a new connection may cure.
+    pub(crate) stale_connection: bool,
 }
 
 /// The same, before it is known how far the attempt came.
@@ -89,8 +95,10 @@ struct Miss {
     message: Cow<'static, str>,
     status: Option<u16>,
     said: Box<str>,
-    body: Option<Bytes>,
+    body: Option<Box<Bytes>>,
     wait_ms: Option<u32>,
+    usage: Option<Box<Usage>>,
+    stale_connection: bool,
 }
 
 impl Trial {
@@ -131,30 +139,38 @@ impl Trial {
 }
 
 impl Miss {
+    fn new(verdict: Verdict, message: impl Into<Cow<'static, str>>) -> Self {
+        let (message, said) = (message.into(), Box::default());
+        Self {
+            verdict,
+            message,
+            status: None,
+            said,
+            body: None,
+            wait_ms: None,
+            usage: None,
+            stale_connection: false,
+        }
+    }
+
     /// Nothing was handed on yet: what broke off may be had elsewhere.
     fn fault(fault: Fault) -> Self {
         let fault = if matches!(fault, Fault::Cut | Fault::Aborted) { Fault::Closed } else { fault };
-        Self {
-            verdict: of_fault(fault),
-            message: words(fault).into(),
-            status: None,
-            said: Box::default(),
-            body: None,
-            wait_ms: None,
-        }
+        Self::new(of_fault(fault), words(fault))
     }
 
     /// What says nothing about the instance's health.
     fn of_call(code: Code, message: impl Into<Cow<'static, str>>) -> Self {
-        let verdict = Verdict { code, health: Health::Unknown, elsewhere: code.elsewhere() };
-        Self {
-            verdict,
-            message: message.into(),
-            status: None,
-            said: Box::default(),
-            body: None,
-            wait_ms: None,
-        }
+        Self::new(Verdict { code, health: Health::Unknown, elsewhere: code.elsewhere() }, message)
+    }
+
+    /// A reused connection closed after the request was written. Healthy servers close idle connections at any moment.
+    fn stale_connection() -> Self {
+        Self { stale_connection: true, ..Self::of_call(Code::UpstreamUnreachable, words(Fault::Closed)) }
+    }
+
+    fn with_usage(self, usage: Option<Usage>) -> Self {
+        Self { usage: usage.map(Box::new), ..self }
     }
 
     fn no_token(why: &NoToken) -> Self {
@@ -163,7 +179,7 @@ impl Miss {
             NoToken::Unusable(_) | NoToken::Refused(..) => explain(verdict.code, String::new()),
             NoToken::Unavailable(_) => "the model's provider gave no access token; try again shortly".into(),
         };
-        Self { verdict, message, status: None, said: why.to_string().into(), body: None, wait_ms: None }
+        Self { said: why.to_string().into(), ..Self::new(verdict, message) }
     }
 
     /// Of a request with `proof`: without the secrets that the upstream repeated. A token that it refused in other words than a 401
@@ -174,15 +190,15 @@ impl Miss {
             proof.refused();
         }
         let text = |text: &str| String::from_utf8_lossy(&proof.scrubbed(text.as_bytes())).into_owned();
-        let body = self.body.as_ref().map(|body| proof.scrubbed(body));
+        let body = self.body.as_ref().map(|body| Box::new(proof.scrubbed(body)));
         Self { message: text(&self.message).into(), said: text(&self.said).into(), body, ..self }
     }
 
     /// This node holds as many answers as it can. The upstream did its work: asked again, it would do it twice.
     fn no_room(_full: Full) -> Self {
         let verdict = Verdict { code: Code::Overloaded, health: Health::Unknown, elsewhere: Elsewhere::No };
-        let message = "this node holds as many answers as it can; try again shortly".into();
-        Self { verdict, message, status: None, said: Box::default(), body: None, wait_ms: Some(SOON_MS) }
+        let message = "this node holds as many answers as it can; try again shortly";
+        Self { wait_ms: Some(SOON_MS), ..Self::new(verdict, message) }
     }
 }
 
@@ -196,9 +212,21 @@ impl Attempt<'_> {
         let trial = trial.clone();
         match exchanged {
             Ok((status, headers, content)) => Ok(Answer { status, headers, content, trial }),
-            Err(Miss { verdict, message, status, said, body, wait_ms }) => {
-                let (reached, said) = (trial.reached(), shown(&said));
-                Err(Box::new(Ended { verdict, message, status, said, body, wait_ms, trial, reached }))
+            Err(Miss { verdict, message, status, said, body, wait_ms, usage, stale_connection }) => {
+                let body = body.map(|body| *body);
+                let (reached, said, usage) = (trial.reached(), shown(&said), usage.map(|usage| *usage));
+                Err(Box::new(Ended {
+                    verdict,
+                    message,
+                    status,
+                    said,
+                    body,
+                    wait_ms,
+                    trial,
+                    reached,
+                    usage,
+                    stale_connection,
+                }))
             }
         }
     }

@@ -1,6 +1,7 @@
 //! One connection to an upstream. HTTP/1.1 is driven by whoever holds it, in the same task; HTTP/2, which several calls
 //! share, by a task of its own.
 
+use std::error::Error as _;
 use std::future::{Future, poll_fn};
 use std::pin::{Pin, pin};
 use std::task::{Context, Poll, Waker};
@@ -11,7 +12,7 @@ use bytes::Bytes;
 use http::{HeaderMap, Request, Response};
 use http_body::{Body as _, Frame};
 use hyper::body::Incoming;
-use hyper::client::conn::{http1, http2};
+use hyper::client::conn::{TrySendError, http1, http2};
 use hyper_util::rt::TokioIo;
 use seam::{ByteStream, Host};
 use upstream::Fault;
@@ -61,6 +62,8 @@ pub(crate) struct Unanswered {
     pub(crate) fault: Fault,
     /// Whether the connection just turned out to be closed, as a kept one may.
     pub(crate) closed: bool,
+    /// Whether the server provably did not process the request.
+    pub(crate) unprocessed: bool,
 }
 
 impl Connection {
@@ -103,7 +106,7 @@ impl Connection {
     /// Sends a request and waits for the head of its answer. Limits of time are the caller's.
     pub(crate) async fn send(&mut self, request: Request<Sending>) -> Result<Response<Incoming>, Unanswered> {
         match self {
-            Self::Two(sender) => sender.send_request(request).await.map_err(|error| unanswered(&error)),
+            Self::Two(sender) => sender.try_send_request(request).await.map_err(|error| unanswered(&error)),
             Self::One(one) => {
                 one.calls = one.calls.saturating_add(1);
                 let response = one.send(request).await?;
@@ -171,7 +174,7 @@ impl One {
             poll_driver(driver, cx);
             answer.as_mut().poll(cx)
         });
-        sent.await.map_err(|error| unanswered(error.error()))
+        sent.await.map_err(|error| unanswered(&error))
     }
 
     fn drive(&mut self, cx: &mut Context<'_>) {
@@ -207,10 +210,21 @@ impl Keep {
     }
 }
 
-fn unanswered(error: &hyper::Error) -> Unanswered {
+fn unanswered(failed: &TrySendError<Request<Sending>>) -> Unanswered {
+    let error = failed.error();
     let malformed = error.is_parse() || error.is_parse_status() || error.is_parse_too_large();
     let fault = if malformed { Fault::Malformed } else { Fault::Closed };
-    Unanswered { fault, closed: !malformed }
+    // hyper returns a request of which it wrote nothing.
+    Unanswered { fault, closed: !malformed, unprocessed: failed.message().is_some() || is_refused(error) }
+}
+
+/// Whether an HTTP/2 server refused the stream, or shut down gracefully before it (RFC 9113 §8.7).
+fn is_refused(error: &hyper::Error) -> bool {
+    let cause = error.source().and_then(|cause| cause.downcast_ref::<h2::Error>());
+    cause.filter(|cause| cause.is_remote()).is_some_and(|cause| {
+        let proof = if cause.is_go_away() { h2::Reason::NO_ERROR } else { h2::Reason::REFUSED_STREAM };
+        cause.reason() == Some(proof)
+    })
 }
 
 /// Runs HTTP/2's tasks on the host.

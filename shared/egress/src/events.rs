@@ -91,6 +91,11 @@ impl Events {
         }
     }
 
+    /// The next whole events that were read already.
+    pub(crate) fn take_buffered(&mut self) -> Option<Bytes> {
+        self.out.pop_front()
+    }
+
     /// When the first bytes came.
     pub(crate) const fn first_byte(&self) -> Option<Mono> {
         self.first_byte
@@ -101,6 +106,19 @@ impl Events {
         // The last report of an answer that is whole may still be on its way.
         let unfinished = self.transcoder.as_ref().filter(|_transcoder| !self.complete());
         self.meter.usage().or_else(|| unfinished?.usage())
+    }
+
+    /// Bytes of text after the latest report, each of which [`Self::usage`] counts as a token.
+    pub(crate) fn unreported_bytes(&self) -> u64 {
+        match &self.transcoder {
+            Some(transcoder) if self.meter.usage().is_none() => transcoder.unreported_bytes(),
+            Some(_) | None => self.meter.unreported_bytes(),
+        }
+    }
+
+    /// Whether no usage can follow: the end mark came, or the stream ended.
+    pub(crate) fn is_final(&self) -> bool {
+        self.source.is_none() || self.meter.done()
     }
 
     /// Whether the answer is whole.

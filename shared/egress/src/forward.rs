@@ -1,5 +1,7 @@
 //! A call to another node's upstreams, over the mesh: this end.
 
+use std::future::poll_fn;
+use std::mem;
 use std::pin::pin;
 use std::task::{Context, Poll, ready};
 
@@ -17,7 +19,7 @@ use wire::control::Opening;
 use wire::frame::{Kind, MAX_DATA};
 use wire::ledger::Outcome;
 
-use crate::left::{Asked, Left};
+use crate::left::{Asked, Left, WITHIN};
 use crate::source::{Limits, Timer};
 use crate::websocket::Uplink;
 use crate::{Egress, Exchange, Failed, Payload, Reply, ReplyBody, target_of};
@@ -37,8 +39,8 @@ pub(crate) struct Forwarded {
     limit: Limit,
     /// An item that may go on in the next frame.
     part: BytesMut,
-    /// The item handed on last; it tells whether the answer said why it ended.
-    last: Bytes,
+    /// The two items handed on last; a usage chunk may follow the one with the finish reason.
+    last: [Bytes; 2],
     stream: bool,
     target: Target,
     end: Option<Result<Tail, Code>>,
@@ -57,8 +59,8 @@ impl std::fmt::Debug for Limit {
 
 impl Egress {
     /// Has the node at the other end of `connection` serve `call`. Dropping the exchange, or this future, resets the
-    /// stream, which cancels the call there. The future dropped puts into `left` how far it came; of a call that may wait
-    /// for a place there, the other node is asked.
+    /// stream, which cancels the call there. The future dropped puts into `left` how far it came; of a call that was
+    /// sent, the other node is asked.
     ///
     /// # Errors
     /// [`Failed`] when no answer began: what the other node said, or that it could not be reached.
@@ -74,7 +76,7 @@ impl Egress {
             return Err(unreachable(false));
         }
         let host = &self.shared.host;
-        let mut ongoing = Ongoing { host, waits: call.place_ms > 0, sent: false, streams: None, left };
+        let mut ongoing = Ongoing { host, sent: false, streams: None, left };
         let limits = Limits::new(&call.timeouts, host.now());
         let (stream, target) = (call.stream && call.operation.has_events(), target_of(call.dialect));
         let opened = host.timeout(limits.connect, connection.open(Opening::Call)).await;
@@ -99,7 +101,7 @@ impl Egress {
             Ok(Ok(Begun::Failed(failed))) => Err(failed),
             Ok(Ok(Begun::Reply(head, notes))) => {
                 let limit = Limit { timer: Timer::new(host.clone()), limits };
-                let (part, last) = (BytesMut::new(), Bytes::new());
+                let (part, last) = (BytesMut::new(), [Bytes::new(), Bytes::new()]);
                 let (sender, uplink) = if call.operation == Operation::Realtime {
                     (None, Some(uplink(host, sender)))
                 } else {
@@ -123,8 +125,6 @@ enum Begun {
 /// A call at another node until its exchange is decided. Dropped before that, its caller left.
 struct Ongoing<'a> {
     host: &'a Host,
-    /// Whether it may wait for a place there.
-    waits: bool,
     /// Whether all of it was handed over; no upstream is asked before.
     sent: bool,
     streams: Option<(Sender, Receiver)>,
@@ -147,10 +147,9 @@ impl Drop for Ongoing<'_> {
         let Some(left) = self.left.take() else { return };
         *left = match self.streams.take() {
             // Only the direction to the other node is given up.
-            Some((_reset, receiver)) if self.sent && self.waits => {
+            Some((_reset, receiver)) if self.sent => {
                 Left::Asked(Box::new(Asked::new(self.host.clone(), receiver)))
             }
-            Some(_) if self.sent => Left::Untold,
             Some(_) | None => Left::untouched(),
         };
     }
@@ -233,7 +232,8 @@ impl Forwarded {
             match frame {
                 Poll::Ready(Ok(Some(frame))) => {
                     if let Some(item) = self.take(frame) {
-                        self.last = item.clone();
+                        let [before, last] = &mut self.last;
+                        *before = mem::replace(last, item.clone());
                         return Poll::Ready(Some(item));
                     }
                 }
@@ -268,7 +268,7 @@ impl Forwarded {
         }
         self.part.extend_from_slice(&payload);
         let ended = !full || sse::ends_event(&self.part);
-        ended.then(|| std::mem::take(&mut self.part).freeze())
+        ended.then(|| mem::take(&mut self.part).freeze())
     }
 
     fn finish(&mut self, end: Result<Tail, Code>) {
@@ -280,17 +280,28 @@ impl Forwarded {
         self.end = Some(end);
     }
 
-    pub(crate) const fn host(&self) -> &Host {
-        self.limit.timer.host()
+    pub(crate) const fn has_ended(&self) -> bool {
+        self.end.is_some()
     }
 
-    /// Whether the answer is whole but for its tail.
-    pub(crate) fn awaits_usage(&self) -> bool {
-        self.end.is_none() && self.is_whole()
+    /// Reads on to the tail. An unfinished answer is cancelled by resetting only the direction to the serving node, which
+    /// then sends its tail; a node of the first release resets its own direction instead, and no usage is learned.
+    pub(crate) async fn leave(mut self: Box<Self>, mut unsent: impl FnMut(&Bytes)) -> Tail {
+        if !self.is_whole() {
+            (self.sender, self.uplink) = (None, None);
+        }
+        let host = self.limit.timer.host().clone();
+        let draining = async {
+            while let Some(item) = poll_fn(|cx| self.poll_next(cx)).await {
+                unsent(&item);
+            }
+        };
+        let _late = host.timeout(WITHIN, draining).await;
+        self.tail()
     }
 
     fn is_whole(&self) -> bool {
-        self.stream && self.target.ends(&self.last)
+        self.stream && self.last.iter().rev().any(|events| self.target.ends(events))
     }
 
     pub(crate) fn tail(&self) -> Tail {
@@ -300,7 +311,7 @@ impl Forwarded {
             None if self.is_whole() => (Outcome::Complete, None),
             None => (Outcome::CallerGone, Some(Code::CallerGone)),
         };
-        Tail { outcome, code, usage: None, reached_upstream: true, hops: Vec::new() }
+        Tail::without_usage(outcome, code, true, Vec::new())
     }
 }
 
@@ -331,13 +342,7 @@ impl Failed {
             body: None,
             retry_after_ms: None,
         };
-        let tail = Tail {
-            outcome: Outcome::Failed,
-            code: Some(code),
-            usage: None,
-            reached_upstream: reached,
-            hops: Vec::new(),
-        };
+        let tail = Tail::without_usage(Outcome::Failed, Some(code), reached, Vec::new());
         Box::new(Self { failure, tail, notes: Vec::new() })
     }
 }

@@ -68,6 +68,8 @@ struct Kept {
     idle: Vec<Connection>,
     /// A dial ahead of need is under way, or failed a moment ago.
     not_before: Mono,
+    /// When a reused connection last closed under a request.
+    stale_at: Option<Mono>,
 }
 
 impl std::fmt::Debug for Kept {
@@ -196,6 +198,18 @@ impl Instance {
             }
         }
         None
+    }
+
+    /// Records that a reused connection closed under a request.
+    pub(crate) fn note_stale_connection(&self, now: Mono) {
+        self.run.kept.lock().stale_at = Some(now);
+    }
+
+    /// Whether that happened so recently that a retry should dial: the other idle connections may be closing too.
+    pub(crate) fn had_stale_connection(&self, now: Mono) -> bool {
+        /// Longer than a retry's back-off and the round trip to its edge.
+        const RECENT: Duration = Duration::from_secs(3);
+        self.run.kept.lock().stale_at.is_some_and(|at| now.since(at) < RECENT)
     }
 
     /// Takes back a connection whose answer was read to its end.

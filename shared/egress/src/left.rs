@@ -9,9 +9,11 @@ use wire::call::{Hop, Tail};
 use wire::frame::Kind;
 use wire::ledger::Outcome;
 
-/// How long the other node has to say how far a call came: a round trip, and a pause of its process. Its caller's hold
-/// waits for so long.
-const WITHIN: Duration = Duration::from_secs(3);
+use crate::ReplyBody;
+
+/// How long the other node has to send the tail of a call that was left: its wait for usage, and a round trip. The
+/// caller's hold waits for so long.
+pub(crate) const WITHIN: Duration = Duration::from_secs(3);
 
 /// How far a call came, for whoever drops its future.
 #[derive(Debug)]
@@ -20,6 +22,8 @@ pub enum Left {
     Told(Tail),
     /// The other node says in a moment.
     Asked(Box<Asked>),
+    /// An answer had begun; [`ReplyBody::leave`] gives its tail.
+    Answering(Box<ReplyBody>),
     /// Nobody says: an upstream may have begun to work.
     Untold,
 }
@@ -47,16 +51,14 @@ impl Asked {
     /// What the other node says; `None` when it does not within [`WITHIN`], as one of an older release.
     pub async fn heard(mut self) -> Option<Tail> {
         let heard = self.host.timeout(WITHIN, tail(&mut self.receiver)).await;
-        let Tail { usage, reached_upstream, hops, .. } = heard.ok()??;
         // It may have ended before it heard that its caller left.
-        Some(Tail { usage, ..gone(reached_upstream, hops) })
+        Some(Tail { outcome: Outcome::CallerGone, code: Some(Code::CallerGone), ..heard.ok()?? })
     }
 }
 
 /// The tail of a call whose caller left.
 pub(crate) const fn gone(reached_upstream: bool, hops: Vec<Hop>) -> Tail {
-    let (outcome, code) = (Outcome::CallerGone, Some(Code::CallerGone));
-    Tail { outcome, code, usage: None, reached_upstream, hops }
+    Tail::without_usage(Outcome::CallerGone, Some(Code::CallerGone), reached_upstream, hops)
 }
 
 /// The last frame of a call; what comes before it is no longer wanted.

@@ -4,9 +4,9 @@ use std::mem;
 use std::sync::Arc;
 use std::time::Duration;
 
-use base::{Blame, Code, Elsewhere, Mono};
+use base::{Blame, Code, Elsewhere, Mono, Since};
 use upstream::{Barred, Barrier};
-use wire::call::{CallHead, Failure, Hop, Note, Tail};
+use wire::call::{CallHead, Failure, Hop, Note, ServeAt, Tail};
 use wire::ledger::Outcome;
 
 use crate::call::{Answer, Attempt, Ended, Trial};
@@ -47,7 +47,9 @@ impl Egress {
     pub async fn serve(&self, call: CallHead, body: Payload, left: Option<&mut Left>) -> Exchange {
         let shared = &self.shared;
         let limits = Limits::new(&call.timeouts, shared.host.now());
-        let attempt = Attempt { shared, call: &call, body: &body, limits };
+        let mut attempt = Attempt { shared, call: &call, body: &body, limits, is_retry: call.attempt > 1 };
+        // A provider may bill the request, so its retry is left to the edge, which holds credit for it.
+        let mut may_redial = call.serve_at == ServeAt::Replicas;
         let mut tale = Tale::new(shared, &call, left);
         while tale.tried.instances.len() < shared.options.attempts {
             let now = shared.host.now();
@@ -72,7 +74,10 @@ impl Egress {
                 Err(ended) => ended,
             };
             let again = ended.verdict.elsewhere == Elsewhere::Yes && !body.is_spent();
-            tale.failed_at(instance, &ended);
+            if !(ended.stale_connection && mem::take(&mut may_redial)) {
+                tale.failed_at(instance, &ended);
+            }
+            attempt.is_retry = true;
             tale.note(ended);
             if !again {
                 break;
@@ -130,9 +135,10 @@ impl<'a> Tale<'a> {
             .as_ref()
             .is_some_and(|last| last.trial.key.is_some() && last.verdict.health.is_of_key());
         self.reached = ended.reached || (self.reached && !was_turned_away);
-        if ended.status.is_some() || !ended.said.is_empty() {
+        if ended.status.is_some() || !ended.said.is_empty() || ended.usage.is_some() {
             let hop = u16::try_from(self.hops.len()).unwrap_or(u16::MAX);
-            self.notes.push(Note { hop, status: ended.status, said: ended.said.to_string() });
+            let (said, usage) = (ended.said.to_string(), Since(ended.usage));
+            self.notes.push(Note { hop, status: ended.status, said, usage });
         }
         self.tell(&ended.trial, ended.status, ended.verdict.code);
         self.last = Some(ended);
@@ -162,6 +168,7 @@ impl<'a> Tale<'a> {
     fn end(mut self, place: &Place) -> Box<Failed> {
         self.decided();
         let now = self.shared.host.now();
+        let usage = self.last.as_ref().and_then(|last| last.usage);
         let failure = match (self.last.take(), place) {
             // The key that is back first tells more than the one that was tried last.
             (Some(ended), Place::Barred(barred)) if ended.verdict.health.is_of_key() => {
@@ -174,7 +181,7 @@ impl<'a> Tale<'a> {
             (None, place) => refused(place, now),
         };
         let (code, hops) = (Some(failure.code), mem::take(&mut self.hops));
-        let tail = Tail { outcome: Outcome::Failed, code, usage: None, reached_upstream: self.reached, hops };
+        let tail = Tail { usage, ..Tail::without_usage(Outcome::Failed, code, self.reached, hops) };
         Box::new(Failed { failure, tail, notes: mem::take(&mut self.notes) })
     }
 }

@@ -186,8 +186,13 @@ impl Shared {
     async fn ask(&self, lease: Lease, call: &CallHead, body: Bytes) -> Result<(), String> {
         let now = self.host.now();
         let mut trial = Trial::begin(&lease, now, None);
-        let attempt =
-            Attempt { shared: self, call, body: &body.into(), limits: Limits::new(&call.timeouts, now) };
+        let attempt = Attempt {
+            shared: self,
+            call,
+            body: &body.into(),
+            limits: Limits::new(&call.timeouts, now),
+            is_retry: false,
+        };
         attempt
             .run(lease, &mut trial)
             .await

@@ -110,7 +110,7 @@ pub struct CallRecord {
     pub hops: Vec<Attempt>,
 }
 
-/// What a failed attempt was charged to its provider's budgets.
+/// What an attempt was charged to its provider's budgets.
 #[derive(Clone, Debug, Serialize)]
 pub struct Overhead {
     /// Who may bill it.
@@ -119,6 +119,9 @@ pub struct Overhead {
     pub tokens: Tokens,
     /// Money.
     pub cost: NanoUsd,
+    /// Whether the attempt did not fail, and this is the worst case beyond the caller's estimate.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub remainder: bool,
 }
 
 /// Who asked.
@@ -383,7 +386,12 @@ mod tests {
             first_byte_us: None,
             total_us: 2,
         };
-        let note = Note { hop: 0, status: Some(500), said: "no".to_owned() };
+        let note = Note {
+            hop: 0,
+            status: Some(500),
+            said: "no".to_owned(),
+            usage: base::Since(Some(Usage::default())),
+        };
         let hops = vec![Attempt::new(&hop, Some(&note))];
         let record = serde_json::to_value(CallRecord { hops, ..record() }).unwrap();
         let fields =

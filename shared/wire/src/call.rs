@@ -1,11 +1,11 @@
 //! A forwarded call: one full-duplex stream. Towards the server: head, data, message end. Back: reply head, data,
-//! message end, tail; or a failure and a tail. Resetting the stream cancels the call; one that is reset before its answer began
-//! is answered by a tail alone, which older nodes do not send.
+//! message end, tail; or a failure and a tail. Resetting the stream cancels the call; a call that was reset still gets its
+//! tail, which nodes of the first release send only if the answer had not begun.
 //!
 //! A call travels in the target's dialect. The serving side sends whole events in each data frame of an event stream,
 //! so that the forwarding edge need not parse them.
 
-use base::{Code, ModelName, Name, Priority, RequestId, TenantName, Tokens};
+use base::{Code, ModelName, Name, Priority, RequestId, Since, TenantName, Tokens};
 use serde::{Deserialize, Serialize};
 
 use crate::catalog::{Dialect, Operation, Residency, Timeouts};
@@ -114,6 +114,21 @@ pub struct Tail {
     pub reached_upstream: bool,
     /// Attempts at the serving side, in order.
     pub hops: Vec<Hop>,
+    /// Of an unfinished stream: bytes of text after the upstream's last report. `usage` counts each as an output token.
+    pub unreported_bytes: Since<2, Option<u64>>,
+}
+
+impl Tail {
+    /// The tail of a call for which no usage was reported.
+    #[must_use]
+    pub const fn without_usage(
+        outcome: Outcome,
+        code: Option<Code>,
+        reached_upstream: bool,
+        hops: Vec<Hop>,
+    ) -> Self {
+        Self { outcome, code, usage: None, reached_upstream, hops, unreported_bytes: Since(None) }
+    }
 }
 
 /// What an upstream said to an attempt that came to nothing, for operators; never for callers.
@@ -125,6 +140,8 @@ pub struct Note {
     pub status: Option<u16>,
     /// Its words, shortened and without what looks like a secret; empty when it gave none.
     pub said: String,
+    /// The usage that it reported despite the failure.
+    pub usage: Since<2, Option<Usage>>,
 }
 
 /// One attempt at one upstream, or at a node of which nothing was heard about its upstreams.

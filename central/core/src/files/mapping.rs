@@ -116,13 +116,12 @@ fn pointers(fields: &mut Fields<'_, '_>, operation: Operation) -> Option<Pointer
             .map(|name| fields.optional(name, pointer));
     let (input_tokens, cached_tokens, output_tokens) = (input?, cached?, output?);
     let counts = input_tokens.is_some() || cached_tokens.is_some() || output_tokens.is_some();
-    for (name, given) in [("input_tokens", &input_tokens), ("output_tokens", &output_tokens)] {
-        if counts && operation != Operation::Embeddings && given.is_none() {
-            fields.missing(
-                name,
-                "is required with the other counts; without any, calls are charged their bounds",
-            );
-        }
+    if counts && operation != Operation::Embeddings && output_tokens.is_none() {
+        fields
+            .missing("output_tokens", "is required with the other counts; without any, tokens are estimated");
+    }
+    if cached_tokens.is_some() && input_tokens.is_none() {
+        fields.missing("input_tokens", "is required with `cached_tokens`, which are a part of it");
     }
     Some(Pointers {
         text: text?,

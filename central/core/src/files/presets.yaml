@@ -105,8 +105,8 @@ llama.cpp: {request: *older_cap}
 ollama: {request: *older_cap}
 tgi: {request: *older_cap}
 
-# These take one prompt: give the model's own chat template in mapping.turn and mapping.call. They tell no usage, so that calls are
-# charged their bounds.
+# These take one prompt: give the model's own chat template in mapping.turn and mapping.call. Counts that they do not
+# report are estimated.
 huggingface-generate:
   dialect: mapped
   request: {chat_path: /generate, stream_path: /generate_stream}
@@ -123,8 +123,13 @@ huggingface-generate:
         stop: "{{stop}}"
         frequency_penalty: "{{frequency_penalty}}"
         repetition_penalty: "{{repetition_penalty}}"
-    answer: {text: /generated_text, finish: /details/finish_reason}
-    stream: {framing: sse, text: /token/text, skip: /token/special, finish: /details/finish_reason}
+    answer: {text: /generated_text, finish: /details/finish_reason, output_tokens: /details/generated_tokens}
+    stream:
+      framing: sse
+      text: /token/text
+      skip: /token/special
+      finish: /details/finish_reason
+      output_tokens: /details/generated_tokens
     finish: {eos_token: stop, stop_sequence: stop, length: length}
     error: {message: /error, code: /error_type, status: {validation: 400, overloaded: 503}}
 # For models with the inputs of TensorRT-LLM's ensemble.

@@ -116,6 +116,12 @@ impl Transcoder {
         self.tally.usage(false)
     }
 
+    /// Bytes of text after the latest report, each of which [`Self::usage`] counts as a token.
+    #[must_use]
+    pub const fn unreported_bytes(&self) -> u64 {
+        self.tally.unreported(false)
+    }
+
     /// Why nothing more is read.
     #[must_use]
     pub const fn fault(&self) -> Option<&StreamFault> {

@@ -27,9 +27,14 @@ impl Tally {
         self.unreported = self.unreported.saturating_add(bytes);
     }
 
+    /// Bytes of text that the latest report does not cover; none once the answer is `whole`.
+    pub(crate) const fn unreported(&self, whole: bool) -> u64 {
+        if whole { 0 } else { self.unreported }
+    }
+
     /// The latest report; unless the answer is `whole`, with a token for each byte that it does not cover.
     pub(crate) fn usage(&self, whole: bool) -> Option<base::Usage> {
-        let more = if whole { 0 } else { self.unreported };
+        let more = self.unreported(whole);
         self.reported.map(|usage| Usage { output: usage.output.saturating_add(more), ..usage }.as_billed())
     }
 }

@@ -84,7 +84,9 @@ impl Counts {
         self.input = count(&at.input_tokens).or(self.input);
         self.cached = count(&at.cached_tokens).or(self.cached);
         self.output = count(&at.output_tokens).or(self.output);
-        Some(Usage { input: self.input?, cached: self.cached, output: self.output?, ..Usage::default() })
+        // Without a pointer the input is 0, for which the edge charges its estimate.
+        let input = if at.input_tokens.is_some() { self.input? } else { 0 };
+        Some(Usage { input, cached: self.cached, output: self.output?, ..Usage::default() })
     }
 }
 

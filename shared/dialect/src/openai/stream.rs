@@ -175,6 +175,7 @@ impl Meter {
 
     fn judge_chunk(&mut self, chunk: &Chunk<'_>, payload: &[u8]) -> Judged {
         if chunk.error.is_some() || chunk.object.is_some_and(|object| object.get() == "\"error\"") {
+            self.usage = chunk.usage.and_then(usage).or(self.usage);
             return self.stop(said(payload));
         }
         self.finished = self.finished || finish_reason(payload);

@@ -68,6 +68,15 @@ impl Meter {
         }
     }
 
+    /// Bytes of text after the latest report, each of which [`Self::usage`] counts as a token.
+    #[must_use]
+    pub fn unreported_bytes(&self) -> u64 {
+        match &self.0 {
+            Kind::Openai(_) | Kind::Typed(_) => 0,
+            Kind::Other(read) => read.skim.tallied(read.tally).unreported(read.reader.is_whole()),
+        }
+    }
+
     /// Whether the answer began; comments, pings and chunks without a choice do not begin it.
     #[must_use]
     pub fn started(&self) -> bool {

@@ -43,6 +43,20 @@ fn follow(target: Target, pieces: &[&str]) -> (Meter, String) {
 }
 
 #[test]
+fn usage_is_read_from_a_body_that_is_an_error() {
+    let expected = Some(Usage::of_text(Tokens(90), Tokens(30)));
+    for (target, usage) in [
+        (Target::Openai, r#""usage":{"prompt_tokens":90,"completion_tokens":30}"#),
+        (Target::Anthropic, r#""usage":{"input_tokens":90,"output_tokens":30}"#),
+        (Target::Gemini, r#""usageMetadata":{"promptTokenCount":90,"candidatesTokenCount":30}"#),
+    ] {
+        let body = format!(r#"{{"error":{{"message":"no"}},{usage}}}"#);
+        assert_eq!(target.usage_of_failure(body.as_bytes()), expected, "{target:?}");
+        assert_eq!(target.usage_of_failure(br#"{"error":{"message":"no"}}"#), None);
+    }
+}
+
+#[test]
 fn a_stream_goes_on_as_it_came_and_its_usage_is_taken() {
     let (meter, on) = follow(Target::Anthropic, &ANTHROPIC);
     assert_eq!(on, ANTHROPIC.concat());

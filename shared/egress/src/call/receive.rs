@@ -8,7 +8,7 @@ use bytes::Bytes;
 use dialect::kserve::{Side, grpc, rest};
 use dialect::openai::chat::Stamp;
 use dialect::openai::{BadReply, UpstreamError, results};
-use dialect::{Api, Meter, Target, Transcoder, msgpack};
+use dialect::{Adapter, Api, Meter, Target, Transcoder, msgpack};
 use http::header::{CONTENT_ENCODING, CONTENT_TYPE, HeaderMap, HeaderValue, RETRY_AFTER};
 use http::response::Parts;
 use upstream::{Fault, Health, of_fault, of_status, retry_after};
@@ -115,14 +115,9 @@ impl Attempt<'_> {
             Ok(()) => Ok(Content::Events(events)),
             Err(verdict) => {
                 let said = events.said().unwrap_or_default().to_owned();
-                Err(Miss {
-                    verdict,
-                    said: said.as_str().into(),
-                    message: explain(verdict.code, said),
-                    status: None,
-                    body: None,
-                    wait_ms: None,
-                })
+                let miss =
+                    Miss { said: said.as_str().into(), ..Miss::new(verdict, explain(verdict.code, said)) };
+                Err(miss.with_usage(events.usage()))
             }
         }
     }
@@ -150,10 +145,17 @@ impl Attempt<'_> {
         let Reading { mut source, transcoder, .. } = reading;
         trial.first_byte = source.first_byte();
         let instance = source.lease.instance();
-        let read =
-            read.and_then(|body| if transcoder.is_some() { Ok(body) } else { self.adapted(instance, body) });
-        let judged = read.and_then(|body| self.judge(&instance.spec, headers, body));
-        let (body, usage) = judged.inspect_err(|miss| source.lease.judge(miss.verdict.health))?;
+        let adapter = instance.spec.adapter.as_ref().filter(|_adapter| transcoder.is_none());
+        let judged = read.and_then(|raw| {
+            let body =
+                if transcoder.is_some() { Ok(raw.clone()) } else { self.adapted(instance, raw.clone()) };
+            body.and_then(|body| self.judge(&instance.spec, headers, body))
+                .map_err(|miss| miss.with_usage(self.usage_of_failure(adapter, &raw)))
+        });
+        let (body, usage) = judged.inspect_err(|miss| {
+            source.lease.judge(miss.verdict.health);
+            source.lease.settle(miss.usage.as_deref().copied());
+        })?;
         source.lease.judge(Health::Good);
         source.lease.settle(usage);
         source.finish();
@@ -220,6 +222,13 @@ impl Attempt<'_> {
         target_of(self.call.dialect)
     }
 
+    fn usage_of_failure(&self, adapter: Option<&Adapter>, body: &[u8]) -> Option<Usage> {
+        match adapter {
+            Some(adapter) => adapter.usage_of_failure(body),
+            None => self.target().usage_of_failure(body),
+        }
+    }
+
     /// A success that holds no answer.
     fn bad(&self, bad: BadReply, body: &[u8]) -> Miss {
         let error = match bad {
@@ -232,7 +241,7 @@ impl Attempt<'_> {
             .unwrap_or_else(|| of_fault(Fault::Malformed));
         let said = error.message.as_str().into();
         let message = explain(verdict.code, error.message);
-        Miss { verdict, message, status: Some(200), said, body: None, wait_ms: wait.map(wait_ms) }
+        Miss { status: Some(200), said, wait_ms: wait.map(wait_ms), ..Miss::new(verdict, message) }
     }
 
     /// Reads an answer that came as a failure.
@@ -254,7 +263,8 @@ impl Attempt<'_> {
         let meaning = error.as_ref().and_then(UpstreamError::meaning);
         let verdict = of_status(meant, meaning, wait).unwrap_or_else(|| of_fault(Fault::Malformed));
         source.lease.judge(verdict.health);
-        source.lease.settle(Some(Usage::default()));
+        let usage = said.and_then(|body| self.usage_of_failure(adapter.as_ref(), body));
+        source.lease.settle(Some(usage.unwrap_or_default()));
         let theirs = adapter.is_none() && error.is_some() && verdict.code.blame() == Blame::Caller;
         let words = error.map(|error| error.message).unwrap_or_default();
         let said = words.as_str().into();
@@ -264,7 +274,8 @@ impl Attempt<'_> {
             source.finish();
         }
         let wait_ms = wait.map(wait_ms);
-        Miss { verdict, message, status: Some(status), said, body: body.filter(|_body| theirs), wait_ms }
+        let body = body.filter(|_body| theirs).map(Box::new);
+        Miss { status: Some(status), said, body, wait_ms, ..Miss::new(verdict, message) }.with_usage(usage)
     }
 
     async fn read(&self, reading: &mut Reading) -> Result<Option<Bytes>, Miss> {

@@ -3,7 +3,6 @@
 use std::future::poll_fn;
 use std::pin::{Pin, pin};
 use std::task::Poll;
-use std::time::Duration;
 
 use base::{Code, Mono, Name};
 use bytes::Bytes;
@@ -22,9 +21,6 @@ use crate::payload::{Progress, Sending};
 use crate::source::{Feed, Timer};
 use crate::websocket::{self, Message};
 use crate::{Credential, Payload, Tls, Upstream, grpc, messages, request};
-
-/// For how long a request and its peer's close may cross on the way: a round trip around the world, and some.
-const CROSSING: Duration = Duration::from_millis(500);
 
 /// What is sent, to whom, and as who.
 #[derive(Clone, Copy)]
@@ -141,9 +137,8 @@ impl Attempt<'_> {
         })
     }
 
-    /// Sends the request and waits for the answer's head. A kept connection that turns out to be closed within
-    /// [`CROSSING`] is replaced by a new one: its peer closed it before it saw the request. One that
-    /// closes later may have been worked on, and billed.
+    /// Sends the request and waits for the answer's head. It is sent again within the same attempt only when a reused
+    /// connection provably did not process it. Any other request may have been worked on, and billed.
     async fn send(
         &self,
         errand: Errand<'_>,
@@ -151,8 +146,10 @@ impl Attempt<'_> {
         trial: &mut Trial,
     ) -> Result<(Response<Feed>, Mono), Miss> {
         let instance = errand.lease.instance();
-        let mut kept = instance
-            .reuse(self.now(), self.shared.keeping)
+        let may_reuse = !(self.is_retry && instance.had_stale_connection(self.now()));
+        let mut kept = may_reuse
+            .then(|| instance.reuse(self.now(), self.shared.keeping))
+            .flatten()
             .filter(|kept| kept.is_shared() || !errand.body.is_arriving());
         loop {
             let reused = kept.is_some();
@@ -177,10 +174,15 @@ impl Attempt<'_> {
             let (sent, unsent) = progress.map_or((now, 0), |progress| *progress.state.lock());
             match answer.map_err(Miss::fault)? {
                 Ok(response) => return Ok((response, sent)),
-                Err(gone)
-                    if gone.closed && reused && self.now() <= now + CROSSING && !errand.body.is_spent() =>
-                {
+                Err(gone) if gone.unprocessed => {
                     trial.connected = None;
+                    if !reused || errand.body.is_spent() {
+                        return Err(Miss::fault(gone.fault));
+                    }
+                }
+                Err(gone) if gone.closed && reused && !errand.body.is_spent() => {
+                    instance.note_stale_connection(self.now());
+                    return Err(Miss::stale_connection());
                 }
                 // Servers hang up on an upload that is too large for them, and are none the worse for it.
                 Err(_gone) if unsent > 0 => {
@@ -206,7 +208,7 @@ impl Attempt<'_> {
         }
         let answer =
             grpc::answer(response, upstream, upstream.streams(self.call), self.shared.options.max_reply);
-        Box::pin(answer).await.map_err(|fault| Unanswered { fault, closed: false })
+        Box::pin(answer).await.map_err(|fault| Unanswered { fault, closed: false, unprocessed: false })
     }
 
     /// The same on a connection that serves this call alone.

@@ -95,9 +95,9 @@ async fn b109_leaving_after_the_finish_is_no_failure() {
         let mut reply = ask(&egress, true).await.unwrap();
         reply.body.next().await.unwrap();
         let begun = net.host().now();
-        let tail = reply.body.leave(Duration::from_millis(500)).await;
+        let tail = reply.body.leave(|_unsent| {}).await;
         assert_eq!((tail.outcome, tail.usage.is_some()), (Outcome::Complete, known));
-        assert!(net.host().now().since(begun) < Duration::from_millis(510));
+        assert!(net.host().now().since(begun) < Duration::from_millis(2_010));
         assert_eq!(egress.instances()[0].outstanding, 0);
     }
 }
@@ -109,7 +109,7 @@ async fn leaving_before_the_finish_waits_for_nothing() {
     let mut reply = ask(&egress(&net.host(), &[&fake]), true).await.unwrap();
     reply.body.next().await.unwrap();
     let begun = net.host().now();
-    assert_eq!(reply.body.leave(Duration::from_millis(500)).await.outcome, Outcome::CallerGone);
+    assert_eq!(reply.body.leave(|_unsent| {}).await.outcome, Outcome::CallerGone);
     assert_eq!(net.host().now(), begun);
     fake.left().await;
 }

@@ -28,24 +28,36 @@ async fn a_connection_closed_at_rest_is_not_handed_out() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_connection_that_dies_under_the_request_is_replaced_silently() {
-    let net = network::Memory::new();
-    let fake =
-        Fake::start(&net, |request| if request == 1 { vec![Step::Close] } else { vec![ok(ANSWER)] }).await;
-    ask_twice(&fake, &net, Duration::from_millis(1)).await;
-    assert_eq!((fake.connections(), fake.requests().len()), (2, 3));
+async fn a_connection_that_dies_under_the_request_is_a_recorded_attempt_and_a_new_one_is_tried() {
+    for worked_ms in [0, 300, 600] {
+        let net = network::Memory::new();
+        let dies = move || vec![Step::Wait(Duration::from_millis(worked_ms)), Step::Close];
+        let fake =
+            Fake::start(&net, move |request| if request == 1 { dies() } else { vec![ok(ANSWER)] }).await;
+        let egress = egress(&net.host(), &[&fake]);
+        read(ask(&egress, false).await.unwrap()).await;
+        let (_body, tail) = read(ask(&egress, false).await.unwrap()).await;
+        assert_eq!(hops(&tail), [("a", Err(Code::UpstreamUnreachable)), ("a", Ok(200))]);
+        assert_eq!((fake.connections(), fake.requests().len()), (2, 3));
+    }
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_request_that_may_have_been_worked_on_is_not_sent_again_unseen() {
+async fn a_request_that_a_provider_may_have_worked_on_is_not_sent_again_unseen() {
     let net = network::Memory::new();
-    let late = || vec![Step::Wait(Duration::from_millis(600)), Step::Close];
-    let fake = Fake::start(&net, move |request| if request == 1 { late() } else { vec![ok(ANSWER)] }).await;
-    let egress = egress(&net.host(), &[&fake]);
-    read(ask(&egress, false).await.unwrap()).await;
-    let failed = ask(&egress, false).await.unwrap_err();
+    let fake =
+        Fake::start(&net, |request| if request == 1 { vec![Step::Close] } else { vec![ok(ANSWER)] }).await;
+    let egress = Egress::new(&net.host(), options());
+    egress.install(vec![Upstream { at: ServeAt::Provider, ..upstream("a", &fake) }]);
+    let ask = async |attempt| {
+        let head = CallHead { serve_at: ServeAt::Provider, attempt, ..call(false) };
+        egress.serve(head, Bytes::from_static(BODY.as_bytes()).into(), None).await
+    };
+    read(ask(1).await.unwrap()).await;
+    let failed = ask(1).await.unwrap_err();
     assert_eq!((failed.failure.code, failed.tail.reached_upstream), (Code::UpstreamUnreachable, true));
     assert_eq!(fake.requests().len(), 2);
+    assert_eq!(read(ask(2).await.unwrap()).await.0, ANSWER, "the provider is not taken out");
 }
 
 /// llama.cpp closes after 5 s at rest or 100 calls, and says so.

@@ -240,9 +240,9 @@ async fn the_other_node_says_how_far_a_call_came_that_was_left_in_its_line_or_be
     assert_eq!((tail.reached_upstream, hops(&tail)), (true, vec![("a", Err(Code::CallerGone))]));
     host.timeout(Duration::from_secs(1), fake.left()).await.unwrap();
 
-    // Of a call that may not wait nobody is asked.
-    let left = leave(&host, &connection, 0, || asked(3)).await;
-    assert!(matches!(left, Left::Untold), "{left:?}");
+    // The same of a call that may not wait.
+    let unqueued = asked_of(leave(&host, &connection, 0, || asked(3)).await);
+    assert!(unqueued.heard().await.expect("it says so").reached_upstream);
 }
 
 #[tokio::test]
@@ -316,8 +316,32 @@ async fn leaving_after_the_finish_still_learns_what_was_used() {
     while !got.ends_with(FINISH.as_bytes()) {
         got.extend(reply.body.next().await.unwrap());
     }
-    let tail = reply.body.leave(Duration::from_secs(5)).await;
+    let tail = reply.body.leave(|_unsent| {}).await;
     assert_eq!((tail.outcome, tail.usage.is_some()), (Outcome::Complete, true));
+}
+
+#[tokio::test]
+async fn leaving_a_stream_at_a_node_that_sends_no_tail_ends_without_usage() {
+    let host = Host::real();
+    let ([near, far], expect) = (pair(&host, &host), Expect::role(base::Role::Edge));
+    let at = far.local_addr().unwrap();
+    let (connection, other) = tokio::join!(near.connect(at, &expect, Purpose::Calls), far.accept());
+    let (connection, other) = (connection.unwrap(), other.unwrap());
+    // Drops the stream once it is reset, as the first release does.
+    let older = async {
+        let (_opening, mut sender, mut receiver) = other.accept_stream().await.unwrap();
+        let head = ::wire::call::ReplyHead { status: 200, headers: Vec::new(), provider_key: None };
+        sender.send(::wire::frame::Kind::REPLY_HEAD, &head).await.unwrap();
+        sender.send_data(Bytes::from_static(TEXT.as_bytes())).await.unwrap();
+        while let Ok(Some(_frame)) = receiver.recv().await {}
+    };
+    let leaving = async {
+        let mut reply = forward(&host, &connection, true).await.unwrap();
+        reply.body.next().await.unwrap();
+        reply.body.leave(|_unsent| {}).await
+    };
+    let ((), tail) = tokio::join!(older, leaving);
+    assert_eq!((tail.usage, tail.reached_upstream, tail.code), (None, true, Some(Code::MeshUnreachable)));
 }
 
 #[tokio::test]

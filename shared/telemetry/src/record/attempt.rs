@@ -1,7 +1,7 @@
 //! One attempt as operators read it, in a record and in the debug header: with the stable codes that callers get, not with
 //! the names that nodes use among themselves.
 
-use base::Code;
+use base::{Code, Usage};
 use serde::{Serialize, Serializer};
 use wire::call::{Hop, Note};
 
@@ -25,6 +25,9 @@ pub struct Attempt {
     /// What the upstream said to a failed attempt, at most 300 characters, without what looks like a secret.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub message: Option<String>,
+    /// The usage that the upstream reported for a failed attempt.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub usage: Option<Usage>,
     /// Until a connection was in hand.
     pub connected_us: u32,
     /// Until the first byte of the body; absent when none came.
@@ -45,6 +48,7 @@ impl Attempt {
             status: hop.result.ok().or_else(|| note?.status),
             code: hop.result.err(),
             message: said.map(str::to_owned),
+            usage: note.and_then(|note| note.usage.0),
             connected_us: hop.connected_us,
             first_byte_us: hop.first_byte_us,
             total_us: hop.total_us,

@@ -376,6 +376,7 @@ fn tail() -> Tail {
         usage: Some(usage()),
         reached_upstream: true,
         hops: vec![hop(Err(Code::UpstreamUnreachable)), hop(Ok(200))],
+        unreported_bytes: base::Since(None),
     }
 }
 

@@ -1,0 +1,123 @@
+//! The usage that a request is charged when its upstream's report is missing or partial.
+//!
+//! The estimate is of what the model really read and generated. It never exceeds the bounds of the hold, except where a
+//! model was stopped for ignoring its cap.
+
+use std::time::Duration;
+
+use base::{Mono, Tokens, Usage};
+use edge_core::bound::Bound;
+use edge_core::estimate::Calibration;
+use wire::call::Tail;
+use wire::catalog::{Dialect, Operation};
+use wire::ledger::Outcome;
+
+use super::Open;
+use super::output::OutputText;
+
+impl Open {
+    /// The usage in `tail`, if it covers the whole request.
+    pub(super) fn final_usage(&self, tail: &Tail) -> Option<Usage> {
+        let reports_early = self.stream && self.dialect().is_some_and(|dialect| dialect != Dialect::Openai);
+        tail.usage.filter(|usage| !self.lacks_input(usage) && (!reports_early || self.is_finished(tail)))
+    }
+
+    /// Whether the upstream finished its answer, whether or not the client stayed for it.
+    pub(super) fn is_finished(&self, tail: &Tail) -> bool {
+        tail.outcome == Outcome::Complete || self.finished_after_leaving
+    }
+
+    /// The usage of an attempt that ended at `ended` without a final report.
+    pub(super) fn estimated_usage(&self, tail: &Tail, ended: Mono) -> Usage {
+        let Some((attempt, bound)) = &self.attempt else { return tail.usage.unwrap_or_default() };
+        let calibration = self.edge.counting.calibration(&attempt.candidate.model.name);
+        let (elapsed, input) = match self.paid.last {
+            Some((at, input)) => (ended.since(at), input),
+            None => (self.upstream_time(tail, ended), estimated_input(bound, &calibration)),
+        };
+        let output = match (tail.usage, &self.output) {
+            (Some(partial), _) => self.output_since(&partial, tail, &calibration),
+            (None, Some(text)) => text.tokens(&calibration),
+            // A stream sends its output as it is generated, so one that sent nothing has none.
+            (None, None) if self.stream && self.times.head.is_none() => Tokens(0),
+            (None, None) => calibration.output_after(elapsed),
+        };
+        let capped = bound.output.map_or(output, |cap| cap.min(output));
+        let output = self.stopped.as_ref().map_or(capped, |stopped| stopped.written.max(capped));
+        match tail.usage.filter(|partial| !self.lacks_input(partial)) {
+            Some(partial) => Usage { output, reasoning: partial.reasoning.min(output), ..partial },
+            None => Usage::of_text(input, output),
+        }
+    }
+
+    /// Calibrates the model's estimates by a complete answer with reported usage.
+    pub(super) fn calibrate(&self, tail: &Tail, ended: Mono) {
+        let Some((attempt, bound)) = &self.attempt else { return };
+        let is_sample = self.is_finished(tail) && self.arrival.operation != Operation::Realtime;
+        let Some(usage) = self.final_usage(tail).filter(|usage| is_sample && usage.input > Tokens(0)) else {
+            return;
+        };
+        // Reasoning may be hidden, and a client that left early has not received all the text.
+        let is_visible = usage.reasoning == Tokens(0) && tail.outcome == Outcome::Complete;
+        let text = self.output.as_ref().filter(|_| is_visible).map(OutputText::estimate);
+        let elapsed = self.upstream_time(tail, ended);
+        self.edge.counting.calibrate(&attempt.candidate.model.name, |calibration| {
+            if bound.likely_is_whole && bound.images == 0 {
+                calibration.observe_input(bound.likely, usage.input);
+            }
+            if let Some(estimated) = text {
+                calibration.observe_output(estimated, usage.output);
+            }
+            if usage.output > Tokens(0) {
+                calibration.observe_speed(usage.output, elapsed);
+            }
+        });
+    }
+
+    /// An empty count of the answer's text.
+    pub(super) fn new_output(&self) -> OutputText {
+        let counting = &self.edge.counting;
+        let tokenizer =
+            self.attempt.as_ref().and_then(|(attempt, _)| counting.tokenizer(&attempt.candidate.model));
+        OutputText::new(tokenizer.filter(|tokenizer| counting.is_built(tokenizer)))
+    }
+
+    /// How long the upstream had the request: by the serving node's last hop, which excludes queueing, else by this node.
+    pub(super) fn upstream_time(&self, tail: &Tail, ended: Mono) -> Duration {
+        match tail.hops.last() {
+            Some(hop) => Duration::from_micros(hop.total_us.saturating_sub(hop.connected_us).into()),
+            None => {
+                let busy_ms = self.trying.map_or(0, |trying| trying.busy_ms(ended));
+                Duration::from_millis(busy_ms.into())
+            }
+        }
+    }
+
+    /// The last reported output plus the tokens of the text after that report.
+    fn output_since(&self, partial: &Usage, tail: &Tail, calibration: &Calibration) -> Tokens {
+        let empty = OutputText::new(None);
+        let text = self.output.as_ref().unwrap_or(&empty);
+        // A mesh at level 1 does not carry the number. Anthropic's API reports only before and after all text.
+        let assumed = if self.dialect() == Some(Dialect::Anthropic) { text.bytes() } else { 0 };
+        let unreported = tail.unreported_bytes.0.unwrap_or(assumed).min(partial.output.0);
+        Tokens(partial.output.0 - unreported).saturating_add(text.tokens_of(unreported, calibration))
+    }
+
+    /// Whether a report has only the output, as a mapping without `input_tokens` gives it.
+    fn lacks_input(&self, usage: &Usage) -> bool {
+        usage.input == Tokens(0)
+            && self.dialect() == Some(Dialect::Mapped)
+            && self.arrival.operation.is_capped()
+    }
+
+    fn dialect(&self) -> Option<Dialect> {
+        self.attempt.as_ref().map(|(attempt, _)| attempt.candidate.model.dialect)
+    }
+}
+
+/// Calibration applies to text only: speech is priced by exact characters, and media by configured sizes.
+fn estimated_input(bound: &Bound, calibration: &Calibration) -> Tokens {
+    let is_text = bound.likely_is_whole && bound.images == 0;
+    let input = if is_text { calibration.input(bound.likely) } else { bound.likely };
+    bound.input.map_or(input, |most| most.min(input))
+}

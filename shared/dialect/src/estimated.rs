@@ -1,0 +1,255 @@
+//! Answers without reported usage: reads their text for counting, and writes the estimated usage into them.
+//!
+//! Everything here works on bytes in the client's API. Only the usage member changes; it gets `"estimated": true`.
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+use std::sync::LazyLock;
+
+use base::Usage;
+use bytes::Bytes;
+use memchr::memmem::{self, Finder};
+use serde_json::value::RawValue;
+use serde_json::{Value, json};
+
+use crate::{Api, Target};
+
+/// Top-level members that hold the model's output, in any API.
+const OUTPUT_ROOTS: [&str; 5] = ["choices", "content", "candidates", "output", "text"];
+
+/// Members whose string value the model generated.
+const TEXT_MEMBERS: [&str; 8] =
+    ["content", "text", "reasoning_content", "reasoning", "thinking", "refusal", "arguments", "name"];
+
+const DONE: &[u8] = b"data: [DONE]";
+
+static INPUT_COUNTS: LazyLock<[Finder<'static>; 3]> =
+    LazyLock::new(|| ["\"prompt_tokens\"", "\"input_tokens\"", "\"promptTokenCount\""].map(Finder::new));
+
+type Members<'a> = BTreeMap<String, &'a RawValue>;
+
+/// Passes each generated text of a whole answer to `take`. Returns false when the body has no member that holds output.
+pub fn answer_texts(body: &[u8], mut take: impl FnMut(&str)) -> bool {
+    let Ok(members) = serde_json::from_slice::<Members<'_>>(body) else { return false };
+    let mut found = false;
+    for root in OUTPUT_ROOTS {
+        let Some(value) = members.get(root).and_then(|raw| raw.get().parse().ok()) else { continue };
+        texts(root, &value, &mut take);
+        found = true;
+    }
+    found
+}
+
+fn texts(name: &str, value: &Value, take: &mut impl FnMut(&str)) {
+    match value {
+        Value::String(text) if TEXT_MEMBERS.contains(&name) => take(text),
+        // Tool arguments in Anthropic's and Gemini's APIs.
+        Value::Object(_) if matches!(name, "input" | "args") => take(&value.to_string()),
+        Value::Object(members) if name != "logprobs" => {
+            // Some servers send the same reasoning under both names.
+            let repeated = members.get("reasoning_content").is_some_and(Value::is_string);
+            let members = members.iter().filter(|(name, _value)| !repeated || *name != "reasoning");
+            members.for_each(|(name, value)| texts(name, value, take));
+        }
+        Value::Array(items) => items.iter().for_each(|item| texts(name, item, take)),
+        Value::Null | Value::Bool(_) | Value::Number(_) | Value::String(_) | Value::Object(_) => {}
+    }
+}
+
+/// Whether `events` of a target's stream report a nonzero input count. Quotes inside JSON strings are escaped, so generated
+/// text cannot match.
+#[must_use]
+pub fn reports_usage(target: Target, events: &[u8]) -> bool {
+    let [openai, anthropic, gemini] = &*INPUT_COUNTS;
+    let finder = match target {
+        Target::Openai => openai,
+        Target::Anthropic => anthropic,
+        Target::Gemini => gemini,
+    };
+    finder.find_iter(events).any(|at| {
+        let rest = events.get(at + finder.needle().len()..).unwrap_or_default().trim_ascii_start();
+        matches!(rest.strip_prefix(b":").map(<[u8]>::trim_ascii_start), Some([b'1'..=b'9', ..]))
+    })
+}
+
+/// Whether `events` contain the event that carries a stream's final usage or, in OpenAI's API, follows it.
+#[must_use]
+pub fn closes(api: Api, events: &[u8]) -> bool {
+    let has = |marker: &str| memmem::find(events, marker.as_bytes()).is_some();
+    match api {
+        Api::Openai => done_at(events).is_some(),
+        Api::Anthropic => has("\"message_delta\""),
+        Api::Gemini => has("\"finishReason\""),
+        Api::Responses => has("\"response.completed\"") || has("\"response.incomplete\""),
+    }
+}
+
+/// A whole answer with `usage`; `None` when the body is not a JSON object.
+#[must_use]
+pub fn answer_with_usage(api: Api, body: &[u8], usage: &Usage) -> Option<Bytes> {
+    let name = if api == Api::Gemini { "usageMetadata" } else { "usage" };
+    with_member(body, name, usage_object(api, usage).to_string().as_bytes()).map(Bytes::from)
+}
+
+/// The closing `events` of a stream with `usage`; `None` when they have no place for it. `earlier` are the events before
+/// them, from which a new chunk takes the stream's id.
+#[must_use]
+pub fn events_with_usage(api: Api, earlier: &[u8], events: &[u8], usage: &Usage) -> Option<Bytes> {
+    let patched = objects(events).into_iter().rev().find_map(|span| {
+        let patched = event_with_usage(api, events.get(span.clone())?, usage)?;
+        spliced(events, span, &patched)
+    });
+    patched
+        .or_else(|| with_usage_chunk(earlier, events, usage).filter(|_| api == Api::Openai))
+        .map(Bytes::from)
+}
+
+/// The payload with `usage`, if it is the kind of event that carries usage.
+fn event_with_usage(api: Api, payload: &[u8], usage: &Usage) -> Option<Bytes> {
+    let members: Members<'_> = serde_json::from_slice(payload).ok()?;
+    let member = |name: &str| members.get(name).map(|raw| raw.get());
+    match api {
+        Api::Openai if member("usage")?.starts_with('{') => answer_with_usage(api, payload, usage),
+        Api::Anthropic if member("type")? == "\"message_delta\"" => answer_with_usage(api, payload, usage),
+        Api::Gemini => answer_with_usage(api, payload, usage),
+        Api::Responses => {
+            let response = answer_with_usage(api, member("response")?.as_bytes(), usage)?;
+            with_member(payload, "response", &response).map(Bytes::from)
+        }
+        Api::Openai | Api::Anthropic => None,
+    }
+}
+
+/// OpenAI's events with a usage chunk before `[DONE]`. Some SDKs reject a chunk whose id differs from the stream's.
+fn with_usage_chunk(earlier: &[u8], events: &[u8], usage: &Usage) -> Option<Vec<u8>> {
+    let at = done_at(events)?;
+    let last = |events: &[u8]| serde_json::from_slice::<Value>(events.get(objects(events).pop()?)?).ok();
+    let last = last(events).or_else(|| last(earlier)).unwrap_or_default();
+    let copied = ["id", "object", "created", "model"].map(|name| Some((name, last.get(name)?.clone())));
+    let own = [("choices", json!([])), ("usage", usage_object(Api::Openai, usage))];
+    let chunk: Value = copied.into_iter().flatten().chain(own).collect();
+    spliced(events, at..at, format!("data: {chunk}\n\n").as_bytes())
+}
+
+/// The offset of the `[DONE]` event that ends `events`.
+fn done_at(events: &[u8]) -> Option<usize> {
+    let events = events.trim_ascii_end();
+    events.strip_suffix(DONE).or_else(|| events.strip_suffix(b"data:[DONE]")).map(<[u8]>::len)
+}
+
+fn usage_object(api: Api, usage: &Usage) -> Value {
+    let (input, output) = (usage.input.0, usage.output.0);
+    let total = input.saturating_add(output);
+    match api {
+        Api::Openai => {
+            json!({"prompt_tokens": input, "completion_tokens": output, "total_tokens": total, "estimated": true})
+        }
+        Api::Anthropic => json!({"input_tokens": input, "output_tokens": output, "estimated": true}),
+        Api::Gemini => json!({
+            "promptTokenCount": input, "candidatesTokenCount": output, "totalTokenCount": total, "estimated": true,
+        }),
+        Api::Responses => json!({
+            "input_tokens": input, "input_tokens_details": {"cached_tokens": 0},
+            "output_tokens": output, "output_tokens_details": {"reasoning_tokens": 0},
+            "total_tokens": total, "estimated": true,
+        }),
+    }
+}
+
+/// The spans of the top-level JSON objects in server-sent events, or in part of a JSON array.
+fn objects(events: &[u8]) -> Vec<Range<usize>> {
+    let (mut spans, mut at) = (Vec::new(), 0);
+    while let Some(offset) = events.get(at..).and_then(|rest| memchr::memchr(b'{', rest)) {
+        let start = at + offset;
+        let rest = events.get(start..).unwrap_or_default();
+        let mut values = serde_json::Deserializer::from_slice(rest).into_iter::<&RawValue>();
+        let Some(Ok(object)) = values.next() else { break };
+        at = start + object.get().len();
+        spans.push(start..at);
+    }
+    spans
+}
+
+/// A JSON object with the member `name` set to `value`, and all other bytes unchanged.
+fn with_member(object: &[u8], name: &str, value: &[u8]) -> Option<Vec<u8>> {
+    let members: Members<'_> = serde_json::from_slice(object).ok()?;
+    if let Some(old) = members.get(name).map(|raw| raw.get()) {
+        let start = old.as_ptr().addr().checked_sub(object.as_ptr().addr())?;
+        return spliced(object, start..start + old.len(), value);
+    }
+    let end = memchr::memrchr(b'}', object)?;
+    let comma = if members.is_empty() { "" } else { "," };
+    spliced(object, end..end, &[format!("{comma}\"{name}\":").as_bytes(), value].concat())
+}
+
+fn spliced(bytes: &[u8], span: Range<usize>, new: &[u8]) -> Option<Vec<u8>> {
+    Some([bytes.get(..span.start)?, new, bytes.get(span.end..)?].concat())
+}
+
+#[cfg(test)]
+mod tests {
+    use base::Tokens;
+
+    use super::*;
+
+    fn usage() -> Usage {
+        Usage::of_text(Tokens(8), Tokens(2))
+    }
+
+    #[test]
+    fn only_generated_text_is_counted_in_each_api() {
+        for (body, expected) in [
+            (
+                r#"{"model":"m","choices":[{"message":{"role":"assistant","content":"a","reasoning":"b","reasoning_content":"b"},"logprobs":{"content":[{"text":"no"}]}}]}"#,
+                "ab",
+            ),
+            (r#"{"content":[{"type":"text","text":"a"},{"input":{"q":1},"name":"f"}]}"#, r#"a{"q":1}f"#),
+            (r#"{"candidates":[{"content":{"role":"model","parts":[{"text":"a"}]}}]}"#, "a"),
+            (r#"{"tools":[{"name":"no"}],"output":[{"content":[{"text":"a"}]}]}"#, "a"),
+        ] {
+            let mut text = String::new();
+            assert!(answer_texts(body.as_bytes(), |more| text.push_str(more)));
+            assert_eq!(text, expected);
+        }
+        assert!(!answer_texts(br#"{"data":[{"b64_json":"AAAA"}]}"#, |text| panic!("{text}")));
+    }
+
+    #[test]
+    fn usage_is_added_or_replaced_and_other_bytes_stay() {
+        let told = r#"{"estimated":true,"input_tokens":8,"output_tokens":2}"#;
+        for (body, expected) in [
+            (r#"{"z": 1.50 }"#, format!(r#"{{"z": 1.50 ,"usage":{told}}}"#)),
+            (r#"{"usage": null, "a":1}"#, format!(r#"{{"usage": {told}, "a":1}}"#)),
+        ] {
+            assert_eq!(answer_with_usage(Api::Anthropic, body.as_bytes(), &usage()).unwrap(), expected);
+        }
+        assert_eq!(answer_with_usage(Api::Openai, b"plain text", &usage()), None);
+    }
+
+    #[test]
+    fn a_usage_chunk_with_the_streams_id_precedes_done() {
+        let earlier = b"data: {\"id\":\"c1\",\"choices\":[{\"delta\":{\"content\":\"{\"}}]}\n\n";
+        let events = events_with_usage(Api::Openai, earlier, b"data: [DONE]\n\n", &usage()).unwrap();
+        let usage = r#"{"completion_tokens":2,"estimated":true,"prompt_tokens":8,"total_tokens":10}"#;
+        assert_eq!(
+            events,
+            format!("data: {{\"choices\":[],\"id\":\"c1\",\"usage\":{usage}}}\n\ndata: [DONE]\n\n")
+        );
+    }
+
+    #[test]
+    fn the_last_element_of_a_gemini_array_gets_the_usage() {
+        let events = b",\r\n{\"candidates\":[{\"finishReason\":\"STOP\"}]}]";
+        assert!(closes(Api::Gemini, events));
+        let patched = events_with_usage(Api::Gemini, b"", events, &usage()).unwrap();
+        let array: Value = serde_json::from_slice(&[b"[{}", &patched[..]].concat()).unwrap();
+        assert_eq!(array[1]["usageMetadata"]["totalTokenCount"], 10);
+    }
+
+    #[test]
+    fn a_count_inside_text_or_of_zero_is_no_report() {
+        assert!(reports_usage(Target::Openai, br#"{"usage":{"prompt_tokens" : 7}}"#));
+        assert!(!reports_usage(Target::Openai, br#"{"usage":{"prompt_tokens":0}}"#));
+        assert!(!reports_usage(Target::Openai, br#"{"content":"\"prompt_tokens\":7"}"#));
+    }
+}
