@@ -174,6 +174,7 @@ fn receipt(n: u64) -> Receipt {
         attempts: 1,
         usage: Used { input: Tokens(5), ..Used::default() },
         estimated: false,
+        requested_model: base::Since(None),
         price_from: None,
         cost: NanoUsd(n),
         outcome: Outcome::Complete,

@@ -18,7 +18,7 @@ mod trying;
 use std::sync::Arc;
 use std::time::Duration;
 
-use base::{Blame, Code, ModelName, Mono, Name, Usage};
+use base::{Blame, Code, ModelName, Mono, Name, Since, Usage};
 use bytes::Bytes;
 use dialect::Api;
 use dialect::canon::Losses;
@@ -450,6 +450,7 @@ impl Open {
             outcome,
             code,
             charges: Vec::new(),
+            requested_model: Since(self.asked.clone()),
         }
     }
 

@@ -208,13 +208,16 @@ fn start(number: &str, ms: u64) -> String {
 
 fn receipt_row(edge: Name, receipt: Receipt) -> api::ReceiptRow {
     let dimensions = Dimensions::of(&receipt);
-    let timeless = Dimension::ALL.iter().filter(|one| !matches!(one, Dimension::Hour | Dimension::Day));
+    let timeless = Dimension::ALL
+        .iter()
+        .filter(|one| !matches!(one, Dimension::Hour | Dimension::Day | Dimension::RequestedModel));
     api::ReceiptRow {
         request: receipt.request.to_string(),
         at: receipt.at,
         edge,
         user: receipt.user.map(|user| user.to_string()),
         values: timeless.map(|one| (*one, some(dimensions.text(*one)))).collect(),
+        requested_model: receipt.requested_model.0,
         attempts: receipt.attempts,
         estimated: receipt.estimated,
         input: receipt.usage.input,
@@ -226,6 +229,10 @@ fn receipt_row(edge: Name, receipt: Receipt) -> api::ReceiptRow {
         audio_output: receipt.usage.audio_output,
         images: receipt.usage.images,
         busy_ms: receipt.usage.busy_ms,
+        cache_write_1h: receipt.usage.cache_write_1h.0,
+        image_output: receipt.usage.image_output.0,
+        web_searches: receipt.usage.web_searches.0,
+        service_tier: receipt.usage.service_tier.0,
         price_from: receipt.price_from,
         cost: receipt.cost,
         charges: receipt

@@ -37,6 +37,7 @@ fn receipt(n: u64) -> Receipt {
         attempts: 1,
         usage: wire::ledger::Usage { input: Tokens(5), ..wire::ledger::Usage::default() },
         estimated: false,
+        requested_model: base::Since(None),
         price_from: None,
         cost: NanoUsd(n),
         outcome: Outcome::Complete,

@@ -34,6 +34,7 @@ fn receipt(n: u64) -> Receipt {
         attempts: 1,
         usage: Usage::of_text(Tokens(1_234), Tokens(321)),
         estimated: false,
+        requested_model: base::Since(None),
         price_from: None,
         cost: NanoUsd(mixed % 9_000_000),
         outcome: Outcome::Complete,

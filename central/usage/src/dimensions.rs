@@ -3,7 +3,7 @@
 use std::fmt;
 use std::str::FromStr;
 
-use base::{Code, ModelName, Name, RegionName, TenantName};
+use base::{Code, ModelName, Name, RegionName, Since, TenantName};
 use rusqlite::Row;
 use serde::{Deserialize, Serialize};
 use wire::catalog::Operation;
@@ -23,7 +23,7 @@ pub enum Dimension {
     Key,
     /// The scenario that the caller said.
     Scenario,
-    /// What was asked for.
+    /// The model that served the call, or the requested name if none was tried.
     Model,
     /// The provider, when central served it.
     Provider,
@@ -45,6 +45,8 @@ pub enum Dimension {
     Hour,
     /// The day, UTC, in which the call ended.
     Day,
+    /// The name that the caller requested: a model, a group or a route.
+    RequestedModel,
 }
 
 impl Dimension {
@@ -55,6 +57,7 @@ impl Dimension {
         Self::Key,
         Self::Scenario,
         Self::Model,
+        Self::RequestedModel,
         Self::Provider,
         Self::ProviderKey,
         Self::Region,
@@ -76,6 +79,7 @@ impl Dimension {
             Self::Key => "key",
             Self::Scenario => "scenario",
             Self::Model => "model",
+            Self::RequestedModel => "requested_model",
             Self::Provider => "provider",
             Self::ProviderKey => "provider_key",
             Self::Region => "region",
@@ -124,13 +128,15 @@ pub struct Dimensions {
     pub(crate) operation: Option<Operation>,
     pub(crate) outcome: Outcome,
     pub(crate) code: Option<Code>,
+    pub(crate) requested_model: Since<2, Option<ModelName>>,
 }
 
 /// The columns of [`Dimensions`], in the order in which they are written and read.
-pub(crate) const COLUMNS: &str = "kind, tenant, app, key, model, provider, region, served_by, operation, outcome, code, provider_key, scenario";
+pub(crate) const COLUMNS: &str = "kind, tenant, app, key, model, provider, region, served_by, operation, outcome, code, provider_key, scenario, \
+     requested_model";
 
 /// How many columns these are.
-pub(crate) const COUNT: usize = 13;
+pub(crate) const COUNT: usize = 14;
 
 impl Dimensions {
     /// The receipt's.
@@ -150,6 +156,7 @@ impl Dimensions {
             operation: receipt.operation,
             outcome: receipt.outcome,
             code: receipt.code,
+            requested_model: receipt.requested_model.clone(),
         }
     }
 
@@ -169,6 +176,7 @@ impl Dimensions {
             self.code.map_or("", Code::as_str),
             self.provider_key.as_ref().map_or("", Name::as_str),
             self.scenario.as_ref().map_or("", Name::as_str),
+            self.text(Dimension::RequestedModel),
         ]
     }
 
@@ -189,6 +197,7 @@ impl Dimensions {
             operation: optional(&text(8)?, |text| word(text, &Operation::ALL, Operation::as_str))?,
             outcome: word(&text(9)?, &OUTCOMES, outcome)?,
             code: optional(&text(10)?, |text| word(text, Code::ALL, Code::as_str))?,
+            requested_model: Since(optional(&text(13)?, parsed)?),
         })
     }
 
@@ -201,6 +210,7 @@ impl Dimensions {
             Dimension::Key => self.key.as_str(),
             Dimension::Scenario => self.scenario.as_ref().map_or("", Name::as_str),
             Dimension::Model => self.model.as_ref().map_or("", ModelName::as_str),
+            Dimension::RequestedModel => self.requested_model.0.as_ref().map_or("", ModelName::as_str),
             Dimension::Provider => self.provider.as_ref().map_or("", Name::as_str),
             Dimension::ProviderKey => self.provider_key.as_ref().map_or("", Name::as_str),
             Dimension::Region => self.region.as_str(),

@@ -3,7 +3,10 @@
 
 use std::sync::Arc;
 
-use base::{Amount, BudgetId, Name, NanoUsd, RequestId, Revision, Tokens, UserHash, WallMs, WindowId};
+use base::{
+    Amount, BudgetId, Name, NanoUsd, RequestId, Revision, ServiceTier, Since, Tokens, UserHash, WallMs,
+    WindowId,
+};
 use rusqlite::{Connection, Row};
 use serde::{Deserialize, Serialize};
 use wire::ledger::{Charge, Receipt, Usage};
@@ -237,7 +240,9 @@ pub(crate) struct Found {
 pub(crate) fn select() -> String {
     format!(
         "SELECT place, taken, at, request, edges.name, attempts, estimated, input, cached_input, output, cost, charges,
-         cache_write, audio_input, reasoning, audio_output, images, busy_ms, price_from, user, {} FROM receipts JOIN dims ON dims.id = receipts.dims JOIN edges ON edges.id = receipts.edge",
+         cache_write, audio_input, reasoning, audio_output, images, busy_ms, price_from, user,
+         cache_write_1h, image_output, web_searches, service_tier, {}
+         FROM receipts JOIN dims ON dims.id = receipts.dims JOIN edges ON edges.id = receipts.edge",
         dimensions::COLUMNS
     )
 }
@@ -247,7 +252,7 @@ impl Found {
         let whole = |at: usize| -> Result<u64, StoreError> { Ok(row.get::<_, i64>(at)?.unsigned_abs()) };
         let edge: String = row.get(4)?;
         let edge = edge.parse().map_err(|_bad| StoreError::Damaged(format!("{edge:?} is no edge's name")))?;
-        let dims = Dimensions::read(row, 20)?;
+        let dims = Dimensions::read(row, 24)?;
         let charges: String = row.get(11)?;
         let usage = Usage {
             input: Tokens(whole(7)?),
@@ -259,7 +264,10 @@ impl Found {
             audio_output: Tokens(whole(15)?),
             images: row.get(16)?,
             busy_ms: row.get(17)?,
-            ..Usage::default()
+            cache_write_1h: Since(Tokens(whole(20)?)),
+            image_output: Since(Tokens(whole(21)?)),
+            web_searches: Since(row.get(22)?),
+            service_tier: Since(row.get::<_, Option<String>>(23)?.as_deref().and_then(ServiceTier::named)),
         };
         let (price_from, user): (Option<i64>, Option<i64>) = (row.get(18)?, row.get(19)?);
         let receipt = Receipt {
@@ -285,6 +293,7 @@ impl Found {
             outcome: dims.outcome,
             code: dims.code,
             charges: charges_of(&charges)?,
+            requested_model: dims.requested_model,
         };
         Ok(Self { place: row.get(0)?, taken: WallMs::from_millis(whole(1)?), edge, receipt })
     }

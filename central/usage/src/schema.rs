@@ -8,7 +8,7 @@ use rusqlite::Connection;
 use crate::StoreError;
 
 /// The format that this build writes.
-pub(crate) const FORMAT: i64 = 4;
+pub(crate) const FORMAT: i64 = 5;
 
 /// Bits of a place that count receipts of one entry. An entry is smaller than 16 MiB, a receipt larger than 16 bytes.
 pub(crate) const PLACE_BITS: u32 = 20;
@@ -83,8 +83,30 @@ ALTER TABLE receipts ADD COLUMN user INTEGER;
 CREATE INDEX receipts_user ON receipts (user, at) WHERE user IS NOT NULL;
 ";
 
+/// From format 4 to 5: the requested name is one of the dimensions, and a receipt has more priced kinds of usage.
+const REQUESTED_MODELS: &str = "
+ALTER TABLE dims RENAME TO dims_4;
+CREATE TABLE dims (
+    id INTEGER PRIMARY KEY,
+    kind TEXT NOT NULL, tenant TEXT NOT NULL, app TEXT NOT NULL, key TEXT NOT NULL, model TEXT NOT NULL,
+    provider TEXT NOT NULL, region TEXT NOT NULL, served_by TEXT NOT NULL, operation TEXT NOT NULL,
+    outcome TEXT NOT NULL, code TEXT NOT NULL, provider_key TEXT NOT NULL, scenario TEXT NOT NULL,
+    requested_model TEXT NOT NULL,
+    UNIQUE (
+        tenant, app, key, model, provider, region, served_by, operation, outcome, code, kind, provider_key, scenario,
+        requested_model
+    )
+);
+INSERT INTO dims SELECT *, '' FROM dims_4;
+DROP TABLE dims_4;
+ALTER TABLE receipts ADD COLUMN cache_write_1h INTEGER NOT NULL DEFAULT 0;
+ALTER TABLE receipts ADD COLUMN image_output INTEGER NOT NULL DEFAULT 0;
+ALTER TABLE receipts ADD COLUMN web_searches INTEGER NOT NULL DEFAULT 0;
+ALTER TABLE receipts ADD COLUMN service_tier TEXT;
+";
+
 /// What brings a database from each format to the next.
-const STEPS: [&str; 3] = [KINDS, PROVIDER_KEYS, SCENARIOS];
+const STEPS: [&str; 4] = [KINDS, PROVIDER_KEYS, SCENARIOS, REQUESTED_MODELS];
 
 const SUMS: [&str; 3] = ["hours", "base", "incoming"];
 
@@ -173,6 +195,31 @@ mod tests {
         let newer = Connection::open_in_memory().unwrap();
         newer.pragma_update(None, "user_version", FORMAT + 1).unwrap();
         assert_eq!(prepare(&mut { newer }), Err(StoreError::Newer { found: FORMAT + 1, known: FORMAT }));
+    }
+
+    #[test]
+    fn a_store_of_format_4_keeps_its_rows_which_have_no_requested_model() {
+        let mut connection = Connection::open_in_memory().unwrap();
+        first(&connection).unwrap();
+        STEPS.iter().take(3).for_each(|step| connection.execute_batch(step).unwrap());
+        connection
+            .execute_batch(
+                "INSERT INTO dims VALUES (7, 'call', 't', 'a', 'k', 'm', 'p', 'r', 's', 'chat', 'complete', '', 'one', 'two');
+                 INSERT INTO edges VALUES (1, 'e');
+                 INSERT INTO hours VALUES (3, 7, 2, 1, 1, 0, 9, 4, 5, 6);
+                 INSERT INTO receipts VALUES (1, 2, 3, zeroblob(16), 1, 7, 1, 0, 9, 0, 5, 6, '[]', 0, 0, 0, 0, 0, 0, NULL, 8);
+                 PRAGMA user_version = 4;",
+            )
+            .unwrap();
+        prepare(&mut connection).unwrap();
+        let view = crate::View(connection);
+        let (_edge, receipt) = view.receipts_of(base::RequestId(0), 9).unwrap().remove(0);
+        assert_eq!(receipt.usage, base::Usage::of_text(base::Tokens(9), base::Tokens(5)));
+        assert_eq!((receipt.requested_model.0, receipt.user), (None, Some(base::UserHash(8))));
+        let by = vec![crate::Dimension::Scenario, crate::Dimension::Model, crate::Dimension::RequestedModel];
+        let totals = view.totals(&crate::Question { by, limit: 9, ..crate::Question::default() }).unwrap();
+        assert_eq!(totals.groups[0].values, ["two", "m", ""]);
+        assert_eq!(totals.groups[0].total.cost, 6);
     }
 
     #[test]

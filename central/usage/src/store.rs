@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::fmt::Write as _;
 use std::path::{Path, PathBuf};
 
-use base::{Name, Revision, UserHash};
+use base::{Name, Revision, ServiceTier, UserHash};
 use rusqlite::{Connection, OpenFlags, OptionalExtension as _, params};
 use wire::ledger::{Charge, Receipt};
 
@@ -155,7 +155,7 @@ impl Known {
         let mut find = connection.prepare_cached(
             "SELECT id FROM dims WHERE kind = ? AND tenant = ? AND app = ? AND key = ? AND model = ? AND provider = ?
              AND region = ? AND served_by = ? AND operation = ? AND outcome = ? AND code = ? AND provider_key = ?
-             AND scenario = ?",
+             AND scenario = ? AND requested_model = ?",
         )?;
         let found = find.query_row(dims.columns(), |row| row.get(0));
         let id = match found.optional()? {
@@ -163,7 +163,7 @@ impl Known {
             None => {
                 let columns = dimensions::COLUMNS;
                 let insert =
-                    format!("INSERT INTO dims ({columns}) VALUES (?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?)");
+                    format!("INSERT INTO dims ({columns}) VALUES (?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?)");
                 connection.execute(&insert, dims.columns())?;
                 connection.last_insert_rowid()
             }
@@ -202,8 +202,9 @@ impl<'a> Insert<'a> {
     fn new(connection: &'a Connection, known: &'a mut Known) -> Result<Self, StoreError> {
         let statement = connection.prepare_cached(
             "INSERT INTO receipts (place, taken, at, request, edge, dims, attempts, estimated, input, cached_input,
-             output, cost, charges, cache_write, audio_input, reasoning, audio_output, images, busy_ms, price_from, user)
-             VALUES (?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?)",
+             output, cost, charges, cache_write, audio_input, reasoning, audio_output, images, busy_ms, price_from, user,
+             cache_write_1h, image_output, web_searches, service_tier)
+             VALUES (?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?)",
         )?;
         Ok(Self { connection, statement, known, charges: String::new() })
     }
@@ -236,6 +237,10 @@ impl<'a> Insert<'a> {
             usage.busy_ms,
             receipt.price_from.map(|from| number(from.as_millis())),
             receipt.user.map(user_number),
+            number(usage.cache_write_1h.0.0),
+            number(usage.image_output.0.0),
+            usage.web_searches.0,
+            usage.service_tier.0.map(ServiceTier::as_str),
         ])?;
         Ok(dims)
     }

@@ -265,8 +265,8 @@ impl Chosen {
 
 #[derive(Debug, Args)]
 pub(crate) struct Usage {
-    /// By what to take the totals apart: tenant, app, key, scenario, model, provider, `provider_key`, region, `served_by`,
-    /// operation, outcome, code, kind, hour, day
+    /// By what to take the totals apart: tenant, app, key, scenario, model, `requested_model`, provider, `provider_key`,
+    /// region, `served_by`, operation, outcome, code, kind, hour, day
     #[arg(long, value_name = "DIMENSION", value_delimiter = ',')]
     pub(crate) by: Vec<String>,
     #[command(flatten)]
@@ -305,9 +305,12 @@ pub(crate) struct Chosen {
     /// Calls of this end user, by the name that the application gave; totals of one come from receipts
     #[arg(long)]
     pub(crate) user: Option<String>,
-    /// Calls that asked for this model
+    /// Calls that this model served
     #[arg(long)]
     pub(crate) model: Option<String>,
+    /// Calls that requested this model, group or route
+    #[arg(long)]
+    pub(crate) requested_model: Option<String>,
     /// Calls that this provider served
     #[arg(long)]
     pub(crate) provider: Option<String>,

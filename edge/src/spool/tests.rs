@@ -122,6 +122,7 @@ pub(crate) fn receipt(number: u128) -> Receipt {
         attempts: 1,
         usage: Usage::default(),
         estimated: false,
+        requested_model: base::Since(None),
         price_from: None,
         cost: NanoUsd(0),
         outcome: Outcome::Complete,

@@ -6,8 +6,8 @@
 
 pub use base::Usage;
 use base::{
-    Amount, BudgetId, Code, Era, Incarnation, ModelName, Name, NanoUsd, RegionName, RequestId, TenantName,
-    UserHash, WallMs, WindowId,
+    Amount, BudgetId, Code, Era, Incarnation, ModelName, Name, NanoUsd, RegionName, RequestId, Since,
+    TenantName, UserHash, WallMs, WindowId,
 };
 use serde::{Deserialize, Serialize};
 
@@ -176,7 +176,7 @@ pub struct Receipt {
     pub scenario: Option<Name>,
     /// The end user that the caller named.
     pub user: Option<UserHash>,
-    /// What was asked for; empty on a crash charge.
+    /// The model of the last attempt, or the requested name if there was none; empty on a crash charge.
     pub model: Option<ModelName>,
     /// What was asked to be done.
     pub operation: Option<Operation>,
@@ -192,7 +192,7 @@ pub struct Receipt {
     pub attempts: u16,
     /// What it used.
     pub usage: Usage,
-    /// Whether `usage` is our bound because the upstream reported none.
+    /// Whether `usage` is an estimate because the upstream reported none, or only a part.
     pub estimated: bool,
     /// From when on the version of the model's price is in force that `cost` was computed with, the one in force when the
     /// call was admitted; `None`: the model had no price.
@@ -205,6 +205,8 @@ pub struct Receipt {
     pub code: Option<Code>,
     /// What each budget paid.
     pub charges: Vec<Charge>,
+    /// The name that the caller requested: a model, a group or a route.
+    pub requested_model: Since<2, Option<ModelName>>,
 }
 
 impl Receipt {
@@ -234,6 +236,7 @@ impl Receipt {
             outcome: Outcome::Lost,
             code: None,
             charges: Vec::new(),
+            requested_model: Since(None),
         }
     }
 }

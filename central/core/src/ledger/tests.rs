@@ -360,6 +360,7 @@ pub(super) fn batch(first: u64, charges: &[(u64, u64)]) -> ReceiptBatch {
         attempts: 1,
         usage: Usage::default(),
         estimated: false,
+        requested_model: base::Since(None),
         price_from: None,
         cost: NanoUsd(0),
         outcome: Outcome::Complete,

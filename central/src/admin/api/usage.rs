@@ -81,11 +81,14 @@ pub struct ReceiptRow {
     /// The hash of the end user that the caller named.
     #[serde(default)]
     pub user: Option<String>,
-    /// The value of each dimension but time; `None` where the call has none.
+    /// The name that the caller requested. It is not in `values`, where older clients accept only the keys they know.
+    #[serde(default)]
+    pub requested_model: Option<base::ModelName>,
+    /// The value of each other dimension but time; `None` where the call has none.
     pub values: BTreeMap<Dimension, Option<String>>,
     /// Attempts made.
     pub attempts: u16,
-    /// Whether the tokens are our bound because the upstream reported none.
+    /// Whether the tokens are an estimate because the upstream reported none, or only a part.
     pub estimated: bool,
     /// Input tokens, cached ones included.
     pub input: Tokens,
@@ -105,6 +108,18 @@ pub struct ReceiptRow {
     pub images: u32,
     /// Milliseconds that the answering attempt took, where the price counts them; else 0.
     pub busy_ms: u32,
+    /// Of `cache_write`: cached for one hour.
+    #[serde(default)]
+    pub cache_write_1h: Tokens,
+    /// Of `output`: generated images.
+    #[serde(default)]
+    pub image_output: Tokens,
+    /// Web searches that the provider ran.
+    #[serde(default)]
+    pub web_searches: u32,
+    /// The provider's service tier, if the request or the answer named one.
+    #[serde(default)]
+    pub service_tier: Option<base::ServiceTier>,
     /// From when on the version of the model's price is in force that `cost` was computed with; 0: from the beginning;
     /// `None`: the model had no price.
     pub price_from: Option<WallMs>,

@@ -20,6 +20,8 @@ const LONGEST: usize = 64 * 1024;
 const TOLD: usize = 300;
 /// The table and the view of it that tells each receipt once.
 const TABLES: &str = include_str!("receipts.sql");
+/// Adds the columns that a table of the first release lacks.
+const UPGRADE: &str = include_str!("upgrade.sql");
 
 /// Why the server did not do what it was asked. Never tells the password.
 #[derive(Debug, thiserror::Error)]
@@ -61,21 +63,46 @@ pub(super) struct Client {
     tls: Option<Tls>,
     /// Whether the server knows tokens of inserts.
     tokens: bool,
+    /// Whether the table may lack columns, whose values inserts then skip.
+    lacks_columns: bool,
 }
 
 impl Client {
     pub(super) fn new(host: &Host, options: ClickHouse, tls: Option<Tls>) -> Self {
-        Self { host: host.clone(), options, tls, tokens: false }
+        Self { host: host.clone(), options, tls, tokens: false, lacks_columns: false }
     }
 
-    /// Makes the table where there is none, and asks what the server knows.
+    /// Creates or upgrades the table, and asks what the server knows. A refused upgrade does not stop receipts.
     pub(super) async fn prepare(&mut self) -> Result<(), Denied> {
-        let tables = TABLES.replace("{table}", &self.table("")).replace("{view}", &self.table("_once"));
-        for statement in tables.split(";\n").filter(|statement| !statement.trim().is_empty()) {
-            self.ask("/", statement.to_owned().into()).await?;
-        }
+        self.execute(TABLES).await?;
+        self.lacks_columns = match self.upgrade().await {
+            Ok(()) => false,
+            Err(why @ Denied::Refused { .. }) => {
+                tracing::warn!(%why, "the ClickHouse table cannot be upgraded; receipts go without the newer columns");
+                true
+            }
+            Err(other) => return Err(other),
+        };
         let known = "SELECT count() FROM system.settings WHERE name = 'insert_deduplication_token' FORMAT TabSeparated";
         self.tokens = self.number(known.into()).await? > 0;
+        Ok(())
+    }
+
+    /// The view is replaced last, so its newest column shows a finished upgrade.
+    async fn upgrade(&self) -> Result<(), Denied> {
+        let ClickHouse { database, table, .. } = &self.options;
+        let upgraded = format!(
+            "SELECT count() FROM system.columns WHERE database = '{database}' AND table = '{table}_once' \
+             AND name = 'service_tier' FORMAT TabSeparated"
+        );
+        if self.number(upgraded).await? > 0 { Ok(()) } else { self.execute(UPGRADE).await }
+    }
+
+    async fn execute(&self, script: &str) -> Result<(), Denied> {
+        let script = script.replace("{table}", &self.table("")).replace("{view}", &self.table("_once"));
+        for statement in script.split(";\n").filter(|statement| !statement.trim().is_empty()) {
+            self.ask("/", statement.to_owned().into()).await?;
+        }
         Ok(())
     }
 
@@ -99,7 +126,10 @@ impl Client {
         for placed in &parcel.receipts {
             row::write(&mut body, (era, &batch), placed)?;
         }
-        let path = if self.tokens { format!("/?insert_deduplication_token={batch}") } else { "/".to_owned() };
+        let token = self.tokens.then(|| format!("insert_deduplication_token={batch}"));
+        let skip = self.lacks_columns.then(|| "input_format_skip_unknown_fields=1".to_owned());
+        let settings: Vec<String> = token.into_iter().chain(skip).collect();
+        let path = if settings.is_empty() { "/".to_owned() } else { format!("/?{}", settings.join("&")) };
         self.ask(&path, body.into()).await.map(drop)
     }
 

@@ -35,6 +35,11 @@ CREATE TABLE IF NOT EXISTS {table} (
     busy_ms UInt32,
     price_from_ms Nullable(UInt64),
     cost_nano UInt64,
-    charges String
+    charges String,
+    requested_model String,
+    cache_write_1h UInt64,
+    image_output UInt64,
+    web_searches UInt32,
+    service_tier String
 ) ENGINE = ReplacingMergeTree PARTITION BY toYYYYMM(day) ORDER BY (day, era, place);
 CREATE VIEW IF NOT EXISTS {view} AS SELECT * FROM {table} FINAL;

@@ -1,6 +1,6 @@
 //! A receipt as a row of the table: a line of JSON whose names are the table's columns.
 
-use base::{Era, WallMs};
+use base::{Era, ServiceTier, WallMs};
 use serde::Serialize;
 use time::OffsetDateTime;
 use usage_store::{Dimension, Dimensions, Placed};
@@ -45,6 +45,11 @@ struct Row<'a> {
     price_from_ms: Option<u64>,
     cost_nano: u64,
     charges: String,
+    requested_model: &'a str,
+    cache_write_1h: u64,
+    image_output: u64,
+    web_searches: u32,
+    service_tier: &'a str,
 }
 
 /// What a budget paid, within `charges`.
@@ -105,6 +110,11 @@ pub(super) fn write(
         price_from_ms: receipt.price_from.map(WallMs::as_millis),
         cost_nano: receipt.cost.0,
         charges: serde_json::to_string(&charges)?,
+        requested_model: of(Dimension::RequestedModel),
+        cache_write_1h: usage.cache_write_1h.0.0,
+        image_output: usage.image_output.0.0,
+        web_searches: usage.web_searches.0,
+        service_tier: usage.service_tier.0.map_or("", ServiceTier::as_str),
     };
     serde_json::to_writer(&mut *out, &row)?;
     out.push(b'\n');

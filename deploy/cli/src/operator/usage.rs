@@ -136,6 +136,7 @@ impl Query {
             ("scenario", &chosen.scenario),
             ("user", &chosen.user),
             ("model", &chosen.model),
+            ("requested_model", &chosen.requested_model),
             ("provider", &chosen.provider),
             ("provider_key", &chosen.provider_key),
             ("region", &chosen.region),

@@ -357,6 +357,7 @@ impl World {
             attempts: 1,
             usage: Usage::default(),
             estimated: false,
+            requested_model: base::Since(None),
             price_from: None,
             cost: NanoUsd(0),
             outcome: Outcome::Complete,

@@ -1,0 +1,7 @@
+ALTER TABLE {table}
+    ADD COLUMN IF NOT EXISTS requested_model String,
+    ADD COLUMN IF NOT EXISTS cache_write_1h UInt64,
+    ADD COLUMN IF NOT EXISTS image_output UInt64,
+    ADD COLUMN IF NOT EXISTS web_searches UInt32,
+    ADD COLUMN IF NOT EXISTS service_tier String;
+CREATE OR REPLACE VIEW {view} AS SELECT * FROM {table} FINAL;
