@@ -22,7 +22,6 @@ mod refusals;
 mod scores;
 mod server;
 mod serving;
-mod settling;
 mod sockets;
 mod spending;
 mod stage;

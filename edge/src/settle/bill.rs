@@ -94,6 +94,6 @@ impl Open {
         let most = attempt.candidate.model.timeouts.total_ms;
         let busy_ms =
             timed.map_or(0, |trying| trying.busy_ms(ended).min(most).saturating_sub(self.paid.busy_ms));
-        Usage { images: bound.images, busy_ms, ..usage }
+        bound.extras.complete(Usage { images: bound.images, busy_ms, ..usage })
     }
 }

@@ -30,9 +30,11 @@ impl Open {
         };
         let output = bound.output.map_or(output, |cap| cap.min(output));
         let reported = tail.usage.map(|usage| usage.input).filter(|input| *input > Tokens(0));
-        let input = reported.or(bound.input).unwrap_or(bound.likely);
+        let is_one_pass = bound.extras.input_passes(bound.input) == 1;
+        let input = reported.filter(|_| is_one_pass).or(bound.input).unwrap_or(bound.likely);
         let usage = self.with_pieces(Usage::of_text(input, output), ended);
-        let cost = self.price().map_or(NanoUsd(0), |price| price.upper_bound(&usage));
+        let costs = bound.extras.worst_cases(usage).filter_map(|most| Some(self.price()?.upper_bound(&most)));
+        let cost = costs.max().unwrap_or(NanoUsd(0));
         Some((usage, bound.cost.map_or(cost, |held| held.min(cost))))
     }
 

@@ -170,7 +170,7 @@ async fn what_only_anthropics_api_can_say_passes_byte_for_byte_both_ways() {
 #[tokio::test]
 async fn geminis_responses_pass_as_they_came_in_either_framing() {
     let stage = Stage::start(&format!("{PRICE}, dialect: gemini, output_cap: 9, context: 99")).await;
-    let event = r#"{"candidates":[{"content":{"parts":[{"text":"a"}]},"finishReason":"STOP","groundingMetadata":{"x":1.50}}]}"#;
+    let event = r#"{"candidates":[{"content":{"parts":[{"text":"a"}]},"finishReason":"STOP","groundingMetadata":{"x":1.50}}],"usageMetadata":{"promptTokenCount":1}}"#;
     for (query, expected) in [("?alt=sse", format!("data:{event}")), ("", format!("[{event}]"))] {
         let request = stage.post(
             &format!("/v1beta/models/m:streamGenerateContent{query}"),
