@@ -200,6 +200,10 @@ impl Dispatcher {
     ) -> Result<Begun, Box<Failed>> {
         let Outbound { head, body, losses, telling } = outbound;
         account.attempt(&leg.attempt, bound, losses);
+        if !account.record_intent(head.place_ms > 0) {
+            let why = "This node's disk cannot record the call. Send it again in a moment.";
+            return Err(Failed::given_up(Code::StorageFull, why, false));
+        }
         let mut flight = self.regions.begin(leg, &head);
         let asking = Asking { stream: route.stream(), session: route.course().session };
         let waiting = self.scores.begin(&leg.attempt.candidate, &head.tenant, asking);

@@ -34,6 +34,10 @@ use crate::rejection::{self, Rejection};
 use crate::settle::Account;
 use closing::Closing;
 
+/// How long a stream's end mark is delayed for the upstream's end. A client that has seen the mark counts the request as
+/// complete, so its receipt should be written first, in case the process dies.
+const TAIL_WITHIN: std::time::Duration = std::time::Duration::from_millis(100);
+
 /// Keeps nginx and its kin from holding a stream back.
 const X_ACCEL_BUFFERING: HeaderName = HeaderName::from_static("x-accel-buffering");
 
@@ -232,9 +236,11 @@ impl Relay {
     }
 
     async fn events(mut self, edge: &Edge, outlet: &Outlet) -> End {
+        let (mut ahead, mut end_mark) = (None, Bytes::new());
         loop {
             let spoke = self.spoke;
-            let Some(events) = self.next(edge, outlet).await else { break };
+            let next = if ahead.is_some() { ahead.take() } else { self.next(edge, outlet).await };
+            let Some(events) = next else { break };
             let told = match self.tell(&events) {
                 Ok(told) => told,
                 Err(untold) => return self.untold(edge, outlet, untold).await,
@@ -248,6 +254,15 @@ impl Relay {
                 return self.stop(edge, outlet, [told, last]).await;
             }
             let told = self.closing.pass(&events, told);
+            if has_end_mark(&told) {
+                match edge.host.timeout(TAIL_WITHIN, self.body.next()).await {
+                    Ok(None) => {
+                        end_mark = told;
+                        break;
+                    }
+                    more => ahead = more.ok().flatten(),
+                }
+            }
             if told.is_empty() {
                 self.spoke = spoke;
             } else {
@@ -271,8 +286,9 @@ impl Relay {
         }
         let told = debug::comment(edge, &self.account, Some(&tail));
         let estimate = self.account.close(tail).filter(|_| last.is_none());
-        let rest = Some(self.closing.finish(rest, estimate)).filter(|rest| !rest.is_empty());
-        for piece in [rest, told, last].into_iter().flatten() {
+        let [end_mark, rest] = [end_mark, self.closing.finish(rest, estimate)]
+            .map(|piece| Some(piece).filter(|piece| !piece.is_empty()));
+        for piece in [end_mark, rest, told, last].into_iter().flatten() {
             outlet.send(piece).await;
         }
         End::Whole
@@ -364,6 +380,12 @@ impl Relay {
         self.account.close(tail);
         end
     }
+}
+
+/// Whether these events end with the end mark of OpenAI's or Anthropic's API.
+fn has_end_mark(events: &[u8]) -> bool {
+    let events = events.trim_ascii_end();
+    events.ends_with(b"[DONE]") || events.ends_with(br#""message_stop"}"#)
 }
 
 fn cut(tail: Tail, code: Code) -> Tail {

@@ -8,6 +8,7 @@
 mod bill;
 mod estimate;
 mod instalments;
+mod intent;
 mod leaving;
 mod metered;
 mod output;
@@ -94,6 +95,8 @@ pub(crate) struct Open {
     metered: Option<Metered>,
     /// The answer's text so far, where the answer is text.
     output: Option<OutputText>,
+    /// When its progress is next recorded in the intent log.
+    progress_due: Mono,
     /// Whether the upstream finished its answer after the client had left.
     finished_after_leaving: bool,
     /// Its answer was ended because a budget holds no more.
@@ -168,6 +171,7 @@ impl Account {
             paid: instalments::Paid::default(),
             metered: None,
             output: None,
+            progress_due: Mono::ZERO,
             finished_after_leaving: false,
             stopped: None,
             stale: None,
@@ -241,6 +245,7 @@ impl Account {
             if let Some(bill) = overhead {
                 open.pay_overhead(&bill, Outcome::Failed, Some(failed.failure.code));
             }
+            open.end_intent();
             if let Some((attempt, _)) = &open.attempt {
                 open.edge.metrics.failed(&attempt.path, failed);
             }
@@ -307,6 +312,7 @@ impl Account {
     pub(crate) fn writes(&mut self, events: &Bytes, now: Mono) -> Option<&Stopped> {
         let open = self.0.as_deref_mut()?;
         open.count(events);
+        open.record_progress(now);
         let metered = open.metered.as_mut().filter(|metered| metered.is_due())?;
         let written = metered.written();
         let likely = open.attempt.as_ref().map(|(_, bound)| bound.likely).unwrap_or_default();

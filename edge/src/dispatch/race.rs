@@ -37,6 +37,8 @@ impl Dispatcher {
         account.failed(&Failed::given_up(Code::UpstreamTimeout, "Another region answered first.", true));
         if let Some((bound, open)) = route.bound(&second.attempt.candidate).zip(account.view()) {
             account.attempt(&second.attempt, *bound, open.losses.clone());
+            // It is answered already, so it goes on even if it cannot be recorded.
+            account.record_intent(false);
         }
         (*leg, *flight) = (second, its_flight);
         Ok(reply)

@@ -65,7 +65,6 @@ impl Hold {
     }
 
     /// The credit that it holds; `None` once it is settled.
-    #[expect(dead_code, reason = "attempts are not recorded yet")]
     pub(crate) const fn held(&self) -> Option<&Held> {
         self.held.as_ref()
     }

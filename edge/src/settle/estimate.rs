@@ -116,7 +116,7 @@ impl Open {
 }
 
 /// Calibration applies to text only: speech is priced by exact characters, and media by configured sizes.
-fn estimated_input(bound: &Bound, calibration: &Calibration) -> Tokens {
+pub(super) fn estimated_input(bound: &Bound, calibration: &Calibration) -> Tokens {
     let is_text = bound.likely_is_whole && bound.images == 0;
     let input = if is_text { calibration.input(bound.likely) } else { bound.likely };
     bound.input.map_or(input, |most| most.min(input))

@@ -51,9 +51,11 @@ impl Account {
             .copied()
             .filter(|(id, _most)| payers.iter().any(|payer| payer.id() == *id))
             .collect();
+        open.end_intent();
         let Some(hold) = &mut open.permit.hold else { return false };
         hold.settle_part(receipt, &bill.actual);
         thresholds::reached(call, &payers, open.caller.principal(), &edge.purse).refused.is_none()
             && (asks.is_empty() || hold.renew(&asks).await)
+            && open.record_intent(true)
     }
 }

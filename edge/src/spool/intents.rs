@@ -8,8 +8,6 @@
 //!
 //! Invariant: while the log on disk can be trusted, no request that holds credit is dispatched without a record in it.
 
-#![allow(dead_code, unused_imports, reason = "attempts are not recorded yet")]
-
 mod charge;
 mod files;
 mod recover;

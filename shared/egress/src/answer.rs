@@ -51,7 +51,7 @@ async fn serve(
     connection: &Connection,
     (sender, receiver): (&mut Sender, &mut Receiver),
 ) -> Result<Tail, MeshError> {
-    let (body, inlet) = match body(receiver, &egress.shared.options).await {
+    let (body, inlet) = match body(receiver, &egress.shared.options, &call.tenant).await {
         Ok(Ok(body)) => body,
         Ok(Err(refused)) => return refuse(sender, refused).await,
         Err(error) => return far(error, Left::untouched()),
@@ -90,8 +90,9 @@ pub async fn decline(mut sender: Sender) -> Result<(), MeshError> {
 async fn body(
     receiver: &mut Receiver,
     options: &Options,
+    tenant: &base::TenantName,
 ) -> Result<Result<(Payload, Option<Inlet>), Failed>, MeshError> {
-    let mut body = options.bodies.gather();
+    let mut body = options.bodies.share(tenant).gather();
     loop {
         let frame = receiver.recv().await?.ok_or(MeshError::Reset)?;
         match frame.kind {

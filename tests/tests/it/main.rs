@@ -4,6 +4,7 @@ mod budget;
 mod changes;
 mod compat;
 mod configuration;
+mod crashes;
 mod dialects;
 mod edges;
 mod failures;

@@ -2,6 +2,8 @@
 
 #![expect(clippy::unwrap_used, reason = "helpers of tests fail loudly, as tests do")]
 
+mod crashes;
+
 use std::net::SocketAddr;
 
 use base::{Epoch, KeyHash, Name, Priority, Revision, Stamp, WallMs};

@@ -1,0 +1,97 @@
+//! An edge that is killed with requests in flight: what they are charged, where that shows, and its refund.
+
+#![expect(clippy::unwrap_used, reason = "a helper's failure is the test's failure")]
+#![expect(clippy::indexing_slicing, reason = "a missing field is the test's failure")]
+
+use serde_json::{Value, json};
+use tests::client::post;
+use tests::configure::Story;
+use tests::faulty::{Fault, Faulty};
+use tests::mesh::{self, Mesh};
+use tests::until::until;
+
+const CHAT: &str = "/v1/chat/completions";
+/// The mock's 8 input and 3 output tokens, in nano-dollars. A request holds about $0.96.
+const ANSWER: u64 = 8 * 3_000 + 3 * 15_000;
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_killed_edge_charges_an_estimate_for_what_was_in_flight_and_one_command_refunds_it() {
+    let (mut mesh, faulty) = (Mesh::start(env!("CARGO_BIN_EXE_node")), Faulty::start().await);
+    let story = Story::new("crash").with(&format!(
+        "models: [{{name: large, price: {{input: 3, output: 15}}, context: 200000, output_cap: 64000, \
+         replicas: [{{name: a, region: eu, url: \"{}\"}}]}}]\n\
+         budgets: [{{name: of-tenant, tenant: crash, unit: usd, window: month, limit: 1000}}, \
+         {{name: of-key, key: crash-key, unit: usd, window: month, limit: 1000}}]",
+        faulty.url()
+    ));
+    story.apply(&mesh);
+    let (client, url, key) = (mesh.client(), mesh.plain("eu"), story.key());
+    let body =
+        |stream| json!({"model": "large", "stream": stream, "messages": [{"role": "user", "content": "Hi"}]});
+    let answered = async || {
+        let answer = client.post(&url, CHAT, &key, body(false).to_string()).await.ok()?;
+        (answer.status == 200).then_some(())
+    };
+    until("the model is served", &answered).await;
+    faulty.set(Fault::Held);
+    let mut streams = Vec::new();
+    for _stream in 0..3 {
+        streams.push(client.open(&url, post(CHAT, &key, body(true).to_string())).await.unwrap());
+    }
+    assert!(streams.iter().all(|stream| stream.status() == 200));
+    faulty.set(Fault::None);
+    answered().await.unwrap();
+    mesh::kill(mesh.edge("eu").pid);
+    mesh.restart("edge-eu");
+
+    let cost = charged(&mesh).await;
+    let life = asked(&mesh, &["ledger", "crashes", "--json"])["crashes"][0]["life"].to_string();
+    let refund = ["ledger", "refund", "edge-eu", "--life", &life, "--reason", "our outage"];
+    let told = mesh.operate(&refund).unwrap();
+    assert!(told.contains("of of-tenant") && told.contains("of of-key"), "{told}");
+    assert!(mesh.operate(&refund).unwrap().contains("no account changed"));
+    assert_eq!(spent(&mesh), [2 * ANSWER; 2], "{cost} was refunded");
+    let unknown = mesh.operate(&["ledger", "refund", "edge-eu", "--life", "99", "--reason", "a typo"]);
+    assert!(unknown.unwrap_err().contains("portolan ledger crashes"));
+}
+
+/// Waits for the crash's receipts, checks them against the budgets and the totals, and returns their cost.
+async fn charged(mesh: &Mesh) -> u64 {
+    let receipts = until("two answers and three crash receipts", async || {
+        let listed = asked(mesh, &["receipts", "--tenant", "crash", "--json"]);
+        Some(listed["receipts"].as_array()?.clone()).filter(|receipts| receipts.len() >= 5)
+    })
+    .await;
+    let costs = |kind: &str| -> Vec<u64> {
+        let of_kind = receipts.iter().filter(|one| one["values"]["kind"] == kind);
+        of_kind.map(|one| one["cost"].as_u64().unwrap()).collect()
+    };
+    assert_eq!(costs("call"), [ANSWER; 2]);
+    let crashed = costs("crash");
+    assert!(crashed.len() == 3 && crashed.iter().all(|cost| (1..2_000_000).contains(cost)), "{crashed:?}");
+    let cost: u64 = crashed.iter().sum();
+    until("the incarnation is closed", async || {
+        let budgets = asked(mesh, &["budgets", "--json"]);
+        let mut ours = budgets["budgets"].as_array()?.iter().filter(|row| is_ours(row));
+        ours.all(|row| row["held"] == 0).then_some(())
+    })
+    .await;
+    assert_eq!(spent(mesh), [2 * ANSWER + cost; 2]);
+    assert_eq!(asked(mesh, &["usage", "--tenant", "crash", "--json"])["rows"][0]["cost"], 2 * ANSWER + cost);
+    assert_eq!(asked(mesh, &["ledger", "crashes", "--json"])["crashes"][0]["cost"], cost);
+    cost
+}
+
+fn spent(mesh: &Mesh) -> Vec<u64> {
+    let budgets = asked(mesh, &["budgets", "--json"]);
+    let ours = budgets["budgets"].as_array().unwrap().iter().filter(|row| is_ours(row));
+    ours.map(|row| row["spent"].as_u64().unwrap()).collect()
+}
+
+fn is_ours(row: &Value) -> bool {
+    row["budget"] == "of-tenant" || row["budget"] == "of-key"
+}
+
+fn asked(mesh: &Mesh, command: &[&str]) -> Value {
+    serde_json::from_str(&mesh.operate(command).unwrap()).unwrap()
+}
