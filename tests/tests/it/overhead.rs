@@ -54,6 +54,42 @@ async fn failed_attempts_are_paid_by_the_providers_budgets_until_those_are_spent
     }
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_client_that_leaves_pays_an_estimate_and_the_providers_budget_the_remaining_risk() {
+    let (mesh, provider) = (Mesh::start(env!("CARGO_BIN_EXE_node")), Faulty::start().await);
+    let story = Story::new("leaver").with(&format!(
+        "providers: [{{name: vendor, base_url: \"{}\", credential: sk-provider}}]\n\
+         models: [{{name: large, provider: vendor, price: {{input: 0, output: 15}}, context: 200000, output_cap: 64000}}]\n\
+         routes: [{{name: best, strategy: ordered, targets: [large]}}]\n\
+         budgets:\n- {{name: vendor, provider: vendor, unit: usd, window: total, limit: 100}}\n\
+         - {{name: leaver, tenant: leaver, unit: usd, window: total, limit: 100}}",
+        provider.url(),
+    ));
+    story.apply(&mesh);
+    until("a call is served", async || call(&mesh, &story, "large").await).await;
+    provider.set(Fault::Silent);
+    let before = provider.calls();
+    tokio::select! {
+        biased;
+        answer = ask(&mesh, &story, "best") => panic!("answered with {}", answer.status),
+        () = until("the provider has the call", async || (provider.calls() > before).then_some(())) => {}
+    }
+
+    let of_route = until("both receipts", async || {
+        Some(receipts(&mesh, &["--requested-model", "best"])).filter(|found| found.len() == 2)
+    })
+    .await;
+    let [charged, overhead] =
+        ["call", "overhead"].map(|kind| of_route.iter().find(|one| one["values"]["kind"] == kind).unwrap());
+    let cost = |receipt: &Value| receipt["cost"].as_u64().unwrap();
+    assert_eq!((&charged["requested_model"], &charged["values"]["model"]), (&json!("best"), &json!("large")));
+    assert!(charged["estimated"] == true && cost(charged) < 5 * CENT, "{charged}");
+    assert_eq!(cost(charged) + cost(overhead), 96 * CENT, "the provider may finish the whole answer");
+    assert_eq!(settled(&mesh, "vendor") - settled(&mesh, "leaver"), cost(overhead));
+    let usage = mesh.operate(&["usage", "--by", "requested_model,model", "--format", "csv"]).unwrap();
+    assert!(usage.contains("\nbest,large,1,"), "{usage}");
+}
+
 /// A route over two failing models of a provider, whose budget pays for two attempts, to a model that answers.
 fn catalog(name: &str, fault: Fault, scope: &str, (provider, own): (&Faulty, &Faulty)) -> String {
     let priced = "price: {input: 0, output: 0, call: 0.01}, context: 8192, output_cap: 64";
