@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use base::{Amount, Name};
+use base::{Amount, Incarnation, Name};
 use central_core::Command;
 use seam::{Bound, Host, Late, Lock};
 use tokio::sync::{Notify, Semaphore};
@@ -20,6 +20,11 @@ const GATHER_AT_EASE: Duration = Duration::from_millis(45);
 
 /// Proposals under way at once: with a round trip of 200 ms, one each 25 ms.
 const AT_ONCE: usize = 8;
+/// Rows in one proposal: about 0.6 MiB, and at most three times that in the grants that answer it.
+const ROWS: usize = 8_192;
+
+/// Reports that wait. An edge may report for an incarnation that ended beside its current one.
+type Pending = BTreeMap<(Name, Incarnation), Report>;
 
 /// Collects reports and proposes them.
 #[derive(Debug)]
@@ -30,7 +35,7 @@ pub(super) struct Reports {
 
 #[derive(Debug, Default)]
 struct Waiting {
-    reports: Lock<BTreeMap<Name, Report>>,
+    reports: Lock<Pending>,
     some: Notify,
     /// One with calls that wait is among them.
     pressing: Notify,
@@ -47,9 +52,10 @@ impl Reports {
     pub(super) fn take(&self, edge: &Name, report: Report) {
         let is_pressing = report.rows.iter().any(|row| row.waiting > Amount::ZERO);
         let mut reports = self.waiting.reports.lock();
-        match reports.get_mut(edge) {
+        let key = (edge.clone(), report.incarnation);
+        match reports.get_mut(&key) {
             Some(known) => merge(known, report),
-            None => drop(reports.insert(edge.clone(), report)),
+            None => drop(reports.insert(key, report)),
         }
         drop(reports);
         self.waiting.some.notify_one();
@@ -66,13 +72,20 @@ async fn propose(host: Host, consensus: Consensus, waiting: Arc<Waiting>) {
         let (Ok(()) | Err(Late)) = host.timeout(GATHER_AT_EASE, waiting.pressing.notified()).await;
         host.sleep(GATHER).await;
         let Ok(slot) = Arc::clone(&slots).acquire_owned().await else { return };
-        let reports = std::mem::take(&mut *waiting.reports.lock());
+        let (reports, has_more) = {
+            let mut pending = waiting.reports.lock();
+            (take_batch(&mut pending), !pending.is_empty())
+        };
+        if has_more {
+            waiting.some.notify_one();
+            waiting.pressing.notify_one();
+        }
         if reports.is_empty() {
             continue;
         }
         let consensus = consensus.clone();
         drop(host.spawn("session-report", async move {
-            let command = Command::Reports(reports.into_iter().collect());
+            let command = Command::Reports(reports);
             if let Err(error) = consensus.propose(command).await {
                 tracing::debug!(%error, "counters of edges were not taken; the edges tell them again");
             }
@@ -81,25 +94,38 @@ async fn propose(host: Host, consensus: Consensus, waiting: Arc<Waiting>) {
     }
 }
 
+/// Takes the rows of one proposal: the oldest of each report, in equal shares.
+fn take_batch(pending: &mut Pending) -> Vec<(Name, Report)> {
+    let total: usize = pending.values().map(|report| report.rows.len()).sum();
+    let share = if total <= ROWS { ROWS } else { (ROWS / pending.len().max(1)).max(1) };
+    let mut batch = Vec::with_capacity(pending.len());
+    pending.retain(|(edge, _incarnation), report| {
+        let rows = report.rows.drain(..share.min(report.rows.len())).collect();
+        batch.push((edge.clone(), Report { era: report.era, incarnation: report.incarnation, rows }));
+        !report.rows.is_empty()
+    });
+    batch
+}
+
 /// Lays a newer report over one that waits.
 fn merge(known: &mut Report, newer: Report) {
-    if known.incarnation != newer.incarnation || known.era != newer.era {
+    if known.era != newer.era {
         *known = newer;
         return;
     }
-    for row in newer.rows {
-        let place =
-            |have: &&mut wire::ledger::UsageRow| have.budget == row.budget && have.window == row.window;
-        match known.rows.iter_mut().find(place) {
-            Some(have) => *have = row,
-            None => known.rows.push(row),
+    let mut rows: BTreeMap<_, _> =
+        newer.rows.into_iter().map(|row| ((row.budget, row.window), row)).collect();
+    for have in &mut known.rows {
+        if let Some(row) = rows.remove(&(have.budget, have.window)) {
+            *have = row;
         }
     }
+    known.rows.extend(rows.into_values());
 }
 
 #[cfg(test)]
 mod tests {
-    use base::{BudgetId, Era, Incarnation, WindowId};
+    use base::{BudgetId, Era, WindowId};
     use wire::ledger::UsageRow;
 
     use super::*;
@@ -123,7 +149,23 @@ mod tests {
         let mut known = report(1, &[(1, 10), (2, 20)]);
         merge(&mut known, report(1, &[(2, 25), (3, 30)]));
         assert_eq!(known, report(1, &[(1, 10), (2, 25), (3, 30)]));
-        merge(&mut known, report(2, &[(1, 1)]));
-        assert_eq!(known, report(2, &[(1, 1)]));
+        let restored = Report { era: Era(1), ..report(1, &[(1, 1)]) };
+        merge(&mut known, restored.clone());
+        assert_eq!(known, restored);
+    }
+
+    #[test]
+    fn a_large_report_is_proposed_in_parts_and_delays_no_other_edge() {
+        let key = |edge: &str| (edge.parse::<Name>().unwrap(), Incarnation(1));
+        let large = report(1, &(0..200_000).map(|budget| (budget, 1)).collect::<Vec<_>>());
+        let mut pending = Pending::from([(key("a"), large.clone()), (key("b"), report(1, &[(1, 1)]))]);
+        let mut first = take_batch(&mut pending);
+        assert_eq!(first.pop().unwrap().1, report(1, &[(1, 1)]));
+        let mut rows = first.pop().unwrap().1.rows;
+        while let Some((_edge, part)) = take_batch(&mut pending).pop() {
+            assert!(part.rows.len() <= ROWS);
+            rows.extend(part.rows);
+        }
+        assert_eq!(rows, large.rows);
     }
 }

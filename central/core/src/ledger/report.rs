@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use base::{Amount, BudgetId, Incarnation, Name, WallMs, WindowId};
 use wire::catalog::Window;
-use wire::ledger::{GrantRow, Grants, Report, UsageRow, WindowState};
+use wire::ledger::{GrantRow, Grants, Report, UsageRow, WindowState, standing_limit};
 
 use super::account::{Account, Holding, narrow};
 use super::share::{Claim, share};
@@ -72,7 +72,9 @@ impl Ledger {
             let is_late = |open| user != 0 && row.number < forgot && !book.knows((user, open), &holding);
             let open =
                 book.open(now).filter(|open| may_ask && book.has_room((user, *open)) && !is_late(*open));
-            if known || row.window != WindowId(0) || book.removed {
+            // Every row of a final report's page is acknowledged.
+            let is_page = !may_ask && row.number == u64::MAX;
+            if known || row.window != WindowId(0) || book.removed || is_page {
                 rows.insert((row.budget, row.window));
             }
             // A row of a window that ended asks for the one that is open, unless that has a row of its own.
@@ -189,12 +191,17 @@ impl Book {
             pool = lapsed.fold(pool, |pool, (_holding, holder)| pool.saturating_add(holder.unspent()));
         }
         let awards = share(pool, account.excess(limit), &claims);
-        for (holding, award) in holdings.iter().zip(awards) {
+        let remaining = claims.iter().fold(pool, |sum, claim| sum.saturating_add(claim.unspent));
+        let tolerated = standing_limit(self.budget.limit, remaining).0.saturating_mul(2);
+        for ((holding, claim), award) in holdings.iter().zip(&claims).zip(awards) {
             let Some(holder) = account.grant(holding, award.grant) else { continue };
             if award.grant >= holder.waiting {
                 holder.waiting = Amount::ZERO;
             }
-            if award.grant > Amount::ZERO || award.keep != holder.keep {
+            // An idle holder sends no reports. It is told when it has too much of what remains, and a recall is repeated to it
+            // in case the message was lost. Neither changes the ledger.
+            let is_reminded = !claim.fresh && (award.keep.is_some() || claim.unspent.0 > tolerated);
+            if award.grant > Amount::ZERO || award.keep != holder.keep || is_reminded {
                 holder.keep = award.keep;
                 let whom = (holding.edge.clone(), holding.incarnation);
                 answers.entry(whom).or_default().insert((id, window));
