@@ -5,6 +5,8 @@
 //! amount. Limits are this node's own and work without central; budgets are asked last, since what they hold others
 //! cannot spend.
 
+mod shortfall;
+
 use std::sync::Arc;
 
 use base::{Amount, BudgetId, Mono, Name, Tokens};
@@ -27,6 +29,7 @@ use crate::purse::{Billed, Hold, Refusal};
 use crate::routing::Route;
 use crate::snapshot::SharedGate;
 use crate::thresholds;
+use shortfall::{LoweredCap, Shortfall};
 
 /// Why a call may not be made now.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -62,6 +65,7 @@ impl Denied {
             Self::Budget(why, Some((budget, _most))) => {
                 let what = match why {
                     Refusal::Exceeded { .. } | Refusal::Reached { .. } => "budget",
+                    Refusal::Busy { .. } | Refusal::QueueFull { .. } => "queue",
                     Refusal::Unavailable { .. } | Refusal::Slow { .. } | Refusal::StorageFull => CREDIT,
                 };
                 (budget.scope.level(), what)
@@ -90,6 +94,8 @@ pub(crate) struct Permit {
     pub(crate) payers: Vec<Payer>,
     /// What its caller is told of its budgets.
     pub(crate) notices: Vec<HeaderValue>,
+    /// The output cap, if it was lowered to fit a budget.
+    pub(crate) lowered: Option<LoweredCap>,
     /// The tightest rates of its caller, as they stood when it was admitted.
     pub(crate) allowance: Allowance,
     /// Behind the gates of the node, the tenant, the application and the key.
@@ -127,7 +133,10 @@ impl Permit {
         call: &mut Call,
         route: &mut Route,
     ) -> bool {
-        let reached = thresholds::reached(call, route.payers(), caller.principal(), &edge.purse);
+        let mut reached = thresholds::reached(call, route.payers(), caller.principal(), &edge.purse);
+        if let Some(lowered) = &self.lowered {
+            lowered.apply(&mut reached);
+        }
         let Some(hold) = self.hold.as_mut().filter(|_| reached.refused.is_none()) else { return false };
         call.turn_off(&reached.economy.off);
         route.economize(call, &reached.economy);
@@ -171,9 +180,9 @@ pub(crate) async fn admit(
     let Passed { passes: mut places, allowance, over } = passed;
     route.leave_out_models(&over);
     let model = Some(places.split(Level::Model));
-    let (hold, asks, notices) = pay(edge, arrival, caller, call, route).await?;
+    let (hold, asks, notices, lowered) = pay(edge, arrival, caller, call, route).await?;
     let payers = route.payers().to_vec();
-    Ok(Permit { hold: Some(hold), asks, payers, notices, allowance, places, model })
+    Ok(Permit { hold: Some(hold), asks, payers, notices, lowered, allowance, places, model })
 }
 
 /// Has a call pass its limits. A stream waits for others to end, where that is all that it needs.
@@ -268,8 +277,8 @@ pub(crate) fn of_model(caller: &Caller, route: &Route, model: &Candidate) -> Opt
     Some(Wish { level: Level::Model, gate: Arc::clone(gate), ask })
 }
 
-/// What its budgets hold for a call, each with how much, and what its caller is told of them.
-type Paid = (Hold, Vec<(BudgetId, Amount)>, Vec<HeaderValue>);
+/// What its budgets hold for a call, each with how much, what its caller is told of them, and a lowered output cap.
+type Paid = (Hold, Vec<(BudgetId, Amount)>, Vec<HeaderValue>, Option<LoweredCap>);
 
 /// Has every budget hold the most that a call may need.
 async fn pay(
@@ -280,8 +289,9 @@ async fn pay(
     route: &mut Route,
 ) -> Result<Paid, Denied> {
     let (purse, principal) = (&edge.purse, caller.principal());
+    let mut shortfall = Shortfall::new(edge.host.now());
     loop {
-        let reached = thresholds::reached(call, route.payers(), principal, purse);
+        let mut reached = thresholds::reached(call, route.payers(), principal, purse);
         if let Some(refused) = reached.refused {
             if route.leave_out(refused.budget) {
                 continue;
@@ -290,29 +300,33 @@ async fn pay(
             let short = short(id, route.payers(), &route.asks());
             return Err(Denied::Budget(Refusal::Reached { budget: id, limit, spent, feature }, short));
         }
+        if let Some(lowered) = &shortfall.lowered {
+            lowered.apply(&mut reached);
+        }
         call.turn_off(&reached.economy.off);
         route.economize(call, &reached.economy);
-        let billed = Billed {
-            tenant: principal.tenant.clone(),
-            app: principal.app.clone(),
-            key: principal.key.clone(),
-            scenario: edge.scenarios.told(
-                &principal.tenant,
-                arrival.behalf.scenario.as_ref(),
-                edge.host.now(),
-            ),
-            user: arrival.behalf.named_user(),
-            region: route.region().clone(),
-        };
-        let asks = route.asks();
-        match purse.hold(arrival.request, billed, &asks).await {
-            Ok(hold) => return Ok((hold, asks, reached.notices)),
+        let (asks, queue) = (route.asks(), shortfall.queue(call, route, edge.host.now()));
+        match purse.hold_queued(arrival.request, billed(edge, arrival, caller, route), &asks, queue).await {
+            Ok(hold) => return Ok((hold, asks, reached.notices, shortfall.lowered)),
             Err(refusal) if budget(&refusal).is_some_and(|id| route.leave_out(id)) => {}
+            Err(refusal) if shortfall.retries(refusal, (call, route), purse, edge.host.now()) => {}
             Err(refusal) => {
                 let short = budget(&refusal).and_then(|id| short(id, route.payers(), &asks));
                 return Err(Denied::Budget(refusal, short));
             }
         }
+    }
+}
+
+fn billed(edge: &Edge, arrival: &Arrival, caller: &Caller, route: &Route) -> Billed {
+    let principal = caller.principal();
+    Billed {
+        tenant: principal.tenant.clone(),
+        app: principal.app.clone(),
+        key: principal.key.clone(),
+        scenario: edge.scenarios.told(&principal.tenant, arrival.behalf.scenario.as_ref(), edge.host.now()),
+        user: arrival.behalf.named_user(),
+        region: route.region().clone(),
     }
 }
 
@@ -329,6 +343,8 @@ const fn budget(refusal: &Refusal) -> Option<BudgetId> {
         Refusal::Exceeded { budget, .. }
         | Refusal::Reached { budget, .. }
         | Refusal::Unavailable { budget }
+        | Refusal::Busy { budget }
+        | Refusal::QueueFull { budget }
         | Refusal::Slow { budget } => Some(*budget),
         Refusal::StorageFull => None,
     }

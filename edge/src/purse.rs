@@ -1,20 +1,23 @@
 //! What calls spend from: the wallet, the spool, and the calls that wait, behind one lock that the usual hold does without.
 //!
 //! Decided here: nothing about money (that is `edge_core::wallet`), only who waits for what. A hold is decided without
-//! an await unless credit is short; no call waits for a disk to be written, since ceilings are raised ahead of use.
+//! an await unless credit is short; only the first call after an idle time waits for the disk, since ceilings are
+//! raised ahead of use.
 //! Every admitted call leaves exactly one receipt: a [`Hold`] that is dropped settles at its full amount.
 
 mod hold;
 mod keeper;
 mod session;
+mod waiters;
 
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::sync::{Arc, MutexGuard};
+use std::time::Duration;
 
 use base::{Amount, BudgetId, Mono, Name, RegionName, RequestId, TenantName, UserHash};
-use edge_core::wallet::{Decision, FastPath, Held, Partial, Refused, Stands, Taken, WaitId, Wallet, Why};
+use edge_core::wallet::{Decision, FastPath, Held, Partial, Refused, Room, Stands, Taken, Wallet, Why};
 use seam::{Host, Lock};
 use tokio::sync::{Notify, oneshot};
 use wal::WalError;
@@ -29,6 +32,7 @@ use crate::spool::{Spool, SpoolLog};
 pub use hold::Hold;
 use hold::Waiting;
 pub use keeper::Keeper;
+use waiters::Waiters;
 
 /// The money of one edge. Cheap to clone.
 #[derive(Clone, Debug)]
@@ -59,7 +63,7 @@ struct Shared {
 struct State {
     wallet: Wallet,
     spool: Spool,
-    waiting: BTreeMap<WaitId, oneshot::Sender<Result<Held, Refused>>>,
+    waiting: Waiters,
 }
 
 /// On whose bill a call is.
@@ -107,6 +111,16 @@ pub enum Refusal {
     /// Central could not be asked about a budget.
     Unavailable {
         /// Which.
+        budget: BudgetId,
+    },
+    /// Enough is left of a budget, but calls in progress or other edges hold it.
+    Busy {
+        /// The budget.
+        budget: BudgetId,
+    },
+    /// The tenant has too many calls that wait for credit.
+    QueueFull {
+        /// The budget that this one would wait for.
         budget: BudgetId,
     },
     /// Credit of a budget is there, but the disk was too slow to note in time that it may be spent.
@@ -163,7 +177,7 @@ impl Purse {
                 intents,
                 open: AtomicU32::new(0),
                 backlogged: AtomicBool::new(spool.is_full()),
-                state: Lock::new(State { wallet, spool, waiting: BTreeMap::new() }),
+                state: Lock::new(State { wallet, spool, waiting: Waiters::default() }),
                 journal: Notify::new(),
                 spool: Notify::new(),
                 link: Notify::new(),
@@ -180,7 +194,16 @@ impl Purse {
         self.change(|state| state.wallet.install(budgets));
     }
 
-    /// Takes a hold under each budget, all or none. Waits, at most a second, only when credit is short.
+    /// Removes the budgets of `removed`, then adds or replaces those of `changed`, at the cost of the change.
+    pub fn update_budgets<'a>(
+        &self,
+        changed: impl IntoIterator<Item = &'a Budget>,
+        removed: impl IntoIterator<Item = BudgetId>,
+    ) {
+        self.change(|state| state.wallet.update_budgets(changed, removed));
+    }
+
+    /// Takes a hold under each budget, all or none. Waits for a grant, but not for other calls to end.
     ///
     /// # Errors
     /// [`Refusal`] when a budget cannot pay.
@@ -190,9 +213,20 @@ impl Purse {
         payer: Billed,
         asks: &[(BudgetId, Amount)],
     ) -> Result<Hold, Refusal> {
-        let (held, waited) = match self.ask(asks)? {
+        self.hold_queued(request, payer, asks, Duration::ZERO).await
+    }
+
+    /// As [`Purse::hold`], and waits up to `queue` for credit that other calls hold.
+    pub(crate) async fn hold_queued(
+        &self,
+        request: RequestId,
+        payer: Billed,
+        asks: &[(BudgetId, Amount)],
+        queue: Duration,
+    ) -> Result<Hold, Refusal> {
+        let (held, waited) = match self.ask(&payer.tenant, asks)? {
             Asked::Held(held) => (held, false),
-            Asked::Waiting(waiting) => (waiting.answer().await?, true),
+            Asked::Waiting { waiting, for_credit } => (waiting.answer(queue).await?, for_credit),
         };
         Ok(Hold::new(self.clone(), request, payer, held, waited))
     }
@@ -200,6 +234,11 @@ impl Purse {
     /// The share of a budget that is spent, in thousandths, its limit and what is spent, as far as central said.
     pub(crate) fn used(&self, budget: BudgetId) -> Option<(u64, Amount, Amount)> {
         self.shared.fast.used(budget)
+    }
+
+    /// The capacity of an account, for a call whose hold did not fit.
+    pub(crate) fn room(&self, account: BudgetId, now: Mono) -> Room {
+        self.shared.state.lock().wallet.room(account, now)
     }
 
     /// How a call's budgets stand here. What is not configured any more is left out.
@@ -229,7 +268,7 @@ impl Purse {
         self.shared.open.load(Ordering::Relaxed)
     }
 
-    fn ask(&self, asks: &[(BudgetId, Amount)]) -> Result<Asked, Refusal> {
+    fn ask(&self, tenant: &TenantName, asks: &[(BudgetId, Amount)]) -> Result<Asked, Refusal> {
         let strict = asks.iter().any(|(_budget, amount)| *amount > Amount::ZERO);
         let no_room = strict && self.shared.spool_full.load(Ordering::Relaxed);
         if no_room || self.shared.backlogged.load(Ordering::Relaxed) {
@@ -246,19 +285,30 @@ impl Purse {
                 }
                 Asked::Held(held)
             }
-            Taken::Short(partial) => self.ask_wallet(partial, asks, now)?,
+            Taken::Short(partial) => self.ask_wallet(tenant, partial, asks, now)?,
         };
         self.count_opened();
         Ok(asked)
     }
 
-    fn ask_wallet(&self, partial: Partial, asks: &[(BudgetId, Amount)], now: Mono) -> Result<Asked, Refusal> {
+    fn ask_wallet(
+        &self,
+        tenant: &TenantName,
+        partial: Partial,
+        asks: &[(BudgetId, Amount)],
+        now: Mono,
+    ) -> Result<Asked, Refusal> {
         self.change(|state| match state.wallet.ask_after(partial, asks, now) {
             Decision::Held(held) => Ok(Asked::Held(held)),
+            Decision::Wait { id, .. } if !state.waiting.has_room(tenant) => {
+                let budget = state.wallet.give_up(id).map(|refused| refused.budget).unwrap_or_default();
+                Err(Refusal::QueueFull { budget })
+            }
             Decision::Wait { id, until } => {
                 let (answer, receiver) = oneshot::channel();
-                state.waiting.insert(id, answer);
-                Ok(Asked::Waiting(Waiting::new(self.clone(), id, until, receiver)))
+                state.waiting.insert(id, tenant, answer);
+                let waiting = Waiting::new(self.clone(), id, until, receiver);
+                Ok(Asked::Waiting { waiting, for_credit: state.wallet.lacks_credit(id) })
             }
             Decision::Refused(refused) => Err(self.refusal(refused)),
         })
@@ -304,6 +354,7 @@ impl Purse {
             Why::Exceeded { limit, spent, waited } => Refusal::Exceeded { budget, limit, spent, waited },
             Why::Journal if self.shared.journal_full.load(Ordering::Relaxed) => Refusal::StorageFull,
             Why::Journal => Refusal::Slow { budget },
+            Why::Busy => Refusal::Busy { budget },
             Why::Unavailable => Refusal::Unavailable { budget },
         }
     }
@@ -324,7 +375,11 @@ fn stood(payer: &Payer, needed: Amount, stands: Stands, now: Mono) -> Stood {
 #[derive(Debug)]
 enum Asked {
     Held(Held),
-    Waiting(Waiting),
+    /// Unless it waits `for_credit`, it waits only for the journal.
+    Waiting {
+        waiting: Waiting,
+        for_credit: bool,
+    },
 }
 
 impl State {
@@ -336,7 +391,7 @@ impl State {
                 return;
             }
             for (id, answer) in decided {
-                let unheard = match self.waiting.remove(&id) {
+                let unheard = match self.waiting.remove(id) {
                     Some(caller) => caller.send(answer).err(),
                     None => Some(answer),
                 };

@@ -3,6 +3,8 @@
 //! Pure but for one view that a task refreshes: which links stand and how long they take. Asked again after each
 //! failure.
 
+mod caps;
+
 use std::sync::Arc;
 use std::time::Duration;
 

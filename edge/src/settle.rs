@@ -60,7 +60,7 @@ pub(crate) struct Open {
     edge: Arc<Edge>,
     pub(crate) arrival: Arrival,
     pub(crate) caller: Caller,
-    permit: Permit,
+    pub(crate) permit: Permit,
     pub(crate) asked: Option<ModelName>,
     pub(crate) stream: bool,
     /// Whether the client's stream ends with usage.

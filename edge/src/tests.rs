@@ -22,6 +22,7 @@ mod refusals;
 mod scores;
 mod server;
 mod serving;
+mod shortfall;
 mod sockets;
 mod spending;
 mod stage;

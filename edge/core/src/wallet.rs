@@ -16,14 +16,19 @@
 //! Credit below a durable ceiling is put on offer, and most calls take it through the [`FastPath`], without the wallet.
 
 mod account;
+mod activity;
 mod allowance;
 mod central;
+mod deadlines;
 mod demand;
 mod fast_path;
+mod final_pages;
 mod held;
 mod journal;
 mod line;
 mod recalls;
+mod serve;
+mod terms;
 mod users;
 mod waiting;
 
@@ -32,29 +37,31 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use base::{Amount, BudgetId, Era, Incarnation, Mono, Name, WindowId};
-use wire::catalog::Budget;
+use base::{Amount, BudgetId, Era, Incarnation, Mono, WindowId};
 use wire::ledger::Charge;
 
 use account::Account;
+use activity::Activity;
+pub use deadlines::{Room, UNREACHABLE_AFTER};
 pub use fast_path::{FastPath, Partial, Taken};
 pub use journal::{Mark, Record, Recovered};
 pub use line::Facts;
 use line::Line;
 pub use recalls::Recalls;
+use terms::Configured;
 use users::Users;
 use waiting::Waiting;
 
 /// How often demand is measured and counters are reported when nothing presses.
 pub const TICK: Duration = Duration::from_millis(250);
-/// Without demand for this long, all unused credit goes back. With a tick and a grant's latency it is elsewhere within 2 s.
+/// Without demand for this long, all unused credit but the standing credit goes back. With a tick and a grant's latency it is elsewhere within 2 s.
 const IDLE: Duration = Duration::from_millis(1_500);
 /// Central's last answer is believed for this long when it says that nothing is left.
 const FRESH: Duration = Duration::from_secs(1);
-/// A call waits for credit this long at the least and at the most.
-const WAIT: (Duration, Duration) = (Duration::from_millis(300), Duration::from_secs(1));
-/// Calls waiting for credit at once; more are refused as if they had waited.
-const WAITERS: usize = 10_000;
+/// Calls waiting for credit at once; more are refused.
+pub const WAITERS: usize = 20_000;
+/// A report ends with the account that brings it to this many rows; the others follow in the next one.
+pub const REPORT_ROWS: usize = 4_096;
 
 /// All credit of one edge.
 #[derive(Debug, Default)]
@@ -70,12 +77,18 @@ pub struct Wallet {
     last: Option<Incarnation>,
     /// Whether a session with central stands.
     attached: bool,
-    /// By budget, or by end user's account of one.
-    lines: BTreeMap<BudgetId, Line>,
+    /// The time at which `attached` last changed, to within a tick.
+    session_since: Option<Mono>,
+    configured: Configured,
+    /// Budgets that were used, and end users' accounts of them.
+    lines: BTreeMap<BudgetId, Box<Line>>,
+    activity: Activity,
     fast: Arc<FastPath>,
     users: Users,
     /// Earlier incarnations, until central closed them.
     former: BTreeMap<Incarnation, Life>,
+    /// Large final reports of former incarnations.
+    pages: BTreeMap<Incarnation, final_pages::Pages>,
     waiting: Waiting,
     latency: Latency,
     /// Records the shell has not yet taken.
@@ -117,7 +130,7 @@ pub struct Held {
 }
 
 /// How a budget stands at this edge.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Stands {
     /// Credit that no call holds.
     pub free: Amount,
@@ -156,11 +169,11 @@ pub struct WaitId(u64);
 pub enum Decision {
     /// It has all it asked for.
     Held(Held),
-    /// It waits; [`Wallet::decided`] or, at `until`, [`Wallet::give_up`] has the answer.
+    /// It waits; [`Wallet::decided`] has the answer.
     Wait {
         /// Its place.
         id: WaitId,
-        /// When to give up.
+        /// The time of its first [`Wallet::review`].
         until: Mono,
     },
     /// It may not spend.
@@ -192,6 +205,8 @@ pub enum Why {
     Unavailable,
     /// Credit is there, but no ceiling that covers it could be made durable.
     Journal,
+    /// Enough is left of it, but calls in progress or other edges hold it.
+    Busy,
 }
 
 impl Wallet {
@@ -203,23 +218,6 @@ impl Wallet {
             wallet.former.insert(incarnation, life);
         }
         wallet
-    }
-
-    /// Takes the budgets of a new configuration. Budgets that are gone give their credit back.
-    pub fn install(&mut self, budgets: &BTreeMap<Name, Budget>) {
-        let wanted: BTreeMap<BudgetId, &Budget> =
-            budgets.values().map(|budget| (budget.id, budget)).collect();
-        for (id, line) in &mut self.lines {
-            match wanted.get(&id.budget()) {
-                Some(budget) => line.install(budget),
-                None => line.remove(),
-            }
-        }
-        self.users.install(wanted.values().copied());
-        for (id, budget) in wanted.into_iter().filter(|(_id, budget)| !budget.is_each_users()) {
-            self.lines.entry(id).or_default().install(budget);
-        }
-        self.settle_down();
     }
 
     /// Each budget's open window: credit granted and not returned, spent, held; of end users who are not forgotten.
@@ -239,7 +237,9 @@ impl Wallet {
     /// How a budget's open window stands here. `None`: it is not configured, or of a user who is not remembered.
     #[must_use]
     pub fn stands(&self, budget: BudgetId) -> Option<Stands> {
-        Some(self.lines.get(&budget)?.stands())
+        let unused =
+            || self.configured.of(budget).filter(|_terms| budget.user() == 0).map(|_terms| Stands::default());
+        self.lines.get(&budget).map(|line| line.stands()).or_else(unused)
     }
 
     /// The slow path: decides with all credit of the call's budgets in hand.
@@ -250,8 +250,7 @@ impl Wallet {
         }
         for (id, amount) in asks {
             if let Some(line) = self.lines.get_mut(id) {
-                line.withdraw();
-                line.demand.asked(*amount, now);
+                line.asked(*amount, now);
             }
         }
         if !self.is_barred(asks)
@@ -260,21 +259,14 @@ impl Wallet {
             return Decision::Held(self.take(asks, parts));
         }
         if self.waiting.len() >= WAITERS {
-            return Decision::Refused(self.why(asks, true));
+            return Decision::Refused(Refused { why: Why::Busy, ..self.why(asks) });
         }
         if base::mutant!(TakeNotUndone) {
             self.take_some(asks);
         }
-        let until = now + self.patience(asks);
-        let id = self.waiting.push(asks);
-        for (budget, amount) in asks {
-            if let Some(line) = self.lines.get_mut(budget) {
-                line.waiting.add(*amount);
-                line.plan(*budget, self.current, &mut self.outbox, &self.fast);
-            }
-        }
-        self.urgent = true;
-        Decision::Wait { id, until }
+        let id = self.waiting.push(asks, now);
+        self.enqueue(id, asks);
+        Decision::Wait { id, until: now + deadlines::REVIEW }
     }
 
     /// Settles a hold at what the call cost under each budget; a budget not named paid nothing. What exceeds the hold
@@ -304,27 +296,10 @@ impl Wallet {
         self.waiting.take_decided()
     }
 
-    /// Ends a wait at its deadline, or early. `None` when the answer is there already, or was taken.
+    /// Ends a wait early. `None` when the answer is there already, or was taken.
     pub fn give_up(&mut self, id: WaitId) -> Option<Refused> {
-        let waiter = self.waiting.remove(id)?;
-        let refused = self.why(&waiter.asks, true);
-        self.no_longer_waits(&waiter.asks);
-        Some(refused)
-    }
-
-    /// Measures demand, returns surplus and raises ceilings. Call it each [`TICK`].
-    pub fn tick(&mut self, now: Mono) {
-        let latency = self.latency.mean;
-        for line in self.lines.values_mut() {
-            line.tick(now, latency);
-            if self.attached {
-                line.give_back_surplus(now);
-            }
-        }
-        self.settle_down();
-        if self.attached {
-            self.forget(now);
-        }
+        let waiter = self.dequeue(id)?;
+        Some(self.why(&waiter.asks))
     }
 
     /// Whether something should be reported before the next tick.
@@ -342,7 +317,7 @@ impl Wallet {
     /// Whether no hold is open under any incarnation.
     #[must_use]
     pub fn is_quiet(&self) -> bool {
-        let lines = self.lines.values().all(Line::is_quiet);
+        let lines = self.lines.values().all(|line| line.is_quiet());
         lines && self.former.values().all(Life::is_quiet)
     }
 
@@ -350,37 +325,6 @@ impl Wallet {
     #[must_use]
     pub fn parts(held: &Held) -> &[Part] {
         &held.parts
-    }
-
-    /// How long a call waits for credit. A budget that central never spoke of yet has no measured latency.
-    fn patience(&self, asks: &[(BudgetId, Amount)]) -> Duration {
-        let (least, most) = WAIT;
-        let measured =
-            |(budget, _amount): &(BudgetId, Amount)| self.lines.get(budget).is_some_and(Line::was_answered);
-        let known = self.attached && self.latency.measured && asks.iter().all(measured);
-        if known { (self.latency.mean * 3 / 2).clamp(least, most) } else { most }
-    }
-
-    /// A refusal that no grant could change, as far as central's last answer tells.
-    fn refuse_at_once(&mut self, asks: &[(BudgetId, Amount)], now: Mono) -> Option<Refused> {
-        for (budget, amount) in asks {
-            let Some(line) = self.lines.get_mut(budget).filter(|line| line.is_configured()) else {
-                return Some(Refused { budget: *budget, why: Why::Unavailable });
-            };
-            if line.is_soft() {
-                if self.attached || line.bears(*amount, false) {
-                    continue;
-                }
-                line.demand.noticed(now);
-                return Some(Refused { budget: *budget, why: Why::Unavailable });
-            }
-            if line.is_hopeless(*amount, now) {
-                // Keep asking central, so that a new window or a raised limit is seen.
-                line.demand.noticed(now);
-                return Some(Refused { budget: *budget, why: line.exceeded(false) });
-            }
-        }
-        None
     }
 
     /// What a hold takes, when all of it is there.
@@ -406,18 +350,16 @@ impl Wallet {
             line.take(part.amount);
             if part.amount == Amount::ZERO {
                 line.uncover(asked(asks, part.budget));
-                self.urgent = true;
             }
-            line.plan(part.budget, self.current, &mut self.outbox, &self.fast);
+            self.plan(part.budget);
+            self.press(part.budget, part.amount == Amount::ZERO);
         }
         Held { incarnation, parts }
     }
 
     /// Whether an earlier call waits under one of these budgets and may hope.
     fn is_barred(&self, asks: &[(BudgetId, Amount)]) -> bool {
-        let bars =
-            |line: &Line| !line.is_soft() && line.waiting.largest().is_some_and(|largest| line.bars(largest));
-        asks.iter().any(|(budget, _amount)| self.lines.get(budget).is_some_and(bars))
+        asks.iter().any(|(budget, _amount)| self.lines.get(budget).is_some_and(|line| line.bars_any()))
     }
 
     fn part(&self, budget: BudgetId, amount: Amount) -> Option<Part> {
@@ -450,7 +392,7 @@ impl Wallet {
         if incarnation == self.current {
             if let Some(line) = self.lines.get_mut(&part.budget) {
                 line.settle(part, charge);
-                line.plan(part.budget, self.current, &mut self.outbox, &self.fast);
+                self.plan(part.budget);
             }
             return;
         }
@@ -469,61 +411,47 @@ impl Wallet {
 
     /// Serves calls that wait, if the end of a hold made room for one.
     fn serve_after(&mut self, held: &Held) {
-        if held.parts.iter().any(|part| self.lines.get(&part.budget).is_some_and(Line::may_serve)) {
-            self.serve();
+        if !self.waiting.is_empty() {
+            self.serve_under(held.parts.iter().map(|part| part.budget));
         }
     }
 
-    /// Gives credit to calls that wait, in their order, as far as it goes. A call that still waits lets smaller ones
-    /// pass only when central cannot give it what it lacks.
-    fn serve(&mut self) {
-        let mut barred = Vec::new();
-        let mut queue = self.waiting.take_queue();
-        queue.retain(|id, waiter| {
-            let first = waiter.asks.iter().all(|(budget, _amount)| !barred.contains(budget));
-            if first && let Some(parts) = self.fit(&waiter.asks) {
-                // What it takes is no longer waited for, or the ceiling would be raised for it twice.
-                self.no_longer_waits(&waiter.asks);
-                let held = self.take(&waiter.asks, parts);
-                self.waiting.decide(*id, Ok(held));
-                return false;
-            }
-            for (budget, amount) in &waiter.asks {
-                if self.lines.get(budget).is_some_and(|line| !line.is_soft() && line.bars(*amount)) {
-                    barred.push(*budget);
-                }
-            }
-            true
-        });
-        self.waiting.put_back(queue);
-    }
-
-    fn no_longer_waits(&mut self, asks: &[(BudgetId, Amount)]) {
-        for (budget, amount) in asks {
-            if let Some(line) = self.lines.get_mut(budget) {
-                line.waiting.remove(*amount);
-            }
-        }
-    }
-
-    /// Serves who waits, then gives back what must go, then plans records.
-    fn settle_down(&mut self) {
+    /// Serves waiting calls, then gives back the recalled credit of these accounts and plans their records.
+    fn settle_down(&mut self, accounts: &[BudgetId]) {
         self.serve();
-        for (id, line) in &mut self.lines {
-            line.give_back_recalled();
-            line.plan(*id, self.current, &mut self.outbox, &self.fast);
+        for id in accounts {
+            if let Some(line) = self.lines.get_mut(id) {
+                line.give_back_recalled();
+                self.plan(*id);
+            }
         }
     }
 
-    fn why(&self, asks: &[(BudgetId, Amount)], waited: bool) -> Refused {
+    /// Wakes a line that changed, and makes its records that are due.
+    fn plan(&mut self, id: BudgetId) {
+        if let Some(line) = self.lines.get_mut(&id) {
+            self.activity.wake(id, line);
+            line.plan(id, self.current, &mut self.outbox, &self.fast);
+        }
+    }
+
+    /// Has a line reported before the next tick, if that is `needed`.
+    fn press(&mut self, id: BudgetId, needed: bool) {
+        if needed {
+            self.urgent = true;
+            self.activity.press(id);
+        }
+    }
+
+    fn why(&self, asks: &[(BudgetId, Amount)]) -> Refused {
         let short = asks.iter().find(|(budget, amount)| self.part(*budget, *amount).is_none());
         let Some((budget, amount)) = short.or_else(|| asks.first()) else {
             return Refused { budget: BudgetId::default(), why: Why::Unavailable };
         };
         let why = match self.lines.get(budget) {
-            Some(line) if line.is_over_limit() => line.exceeded(waited),
+            Some(line) if line.is_over_limit() => line.exceeded(true),
             Some(line) if line.lacks_only_ceiling(*amount) => Why::Journal,
-            Some(line) if self.attached && !line.can_hope_for(*amount) => line.exceeded(waited),
+            Some(line) if self.attached && !line.can_hope_for(*amount) => Why::Busy,
             // Central said that there is enough, and did not give it: its leader may be lost.
             Some(_) | None => Why::Unavailable,
         };
@@ -573,5 +501,7 @@ mod economy;
 mod interleavings;
 #[cfg(test)]
 mod law;
+#[cfg(test)]
+mod scale;
 #[cfg(test)]
 mod tests;

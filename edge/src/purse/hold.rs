@@ -1,6 +1,8 @@
 //! A call's hold, and a call that waits for one. Both clean up after themselves when they are dropped.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
 
 use base::{Amount, BudgetId, Mono, RequestId};
 use edge_core::wallet::{Held, Refused, WaitId, Wallet};
@@ -133,6 +135,7 @@ impl State {
 pub(super) struct Waiting {
     purse: Purse,
     id: WaitId,
+    /// The time of its next review.
     until: Mono,
     answer: Option<oneshot::Receiver<Result<Held, Refused>>>,
 }
@@ -147,18 +150,28 @@ impl Waiting {
         Self { purse, id, until, answer: Some(answer) }
     }
 
-    /// The answer, at the deadline at the latest.
-    pub(super) async fn answer(mut self) -> Result<Held, Refusal> {
-        let late = self.purse.shared.host.sleep_until(self.until);
-        if let Some(answer) = &mut self.answer {
+    /// The answer. The wallet decides at each review whether the call goes on waiting; `queue` is the time that it may wait
+    /// for other calls to end.
+    pub(super) async fn answer(mut self, queue: Duration) -> Result<Held, Refusal> {
+        while let Some(answer) = &mut self.answer {
             tokio::select! {
                 biased;
-                answered = answer => if let Ok(answered) = answered {
+                answered = answer => {
+                    let Ok(answered) = answered else { break };
                     self.answer = None;
                     return answered.map_err(|refused| self.purse.no_hold(refused));
                 },
-                () = late => {}
+                () = self.purse.shared.host.sleep_until(self.until) => {}
             }
+            // No grant can be used while the journal's disk is full.
+            if self.purse.shared.journal_full.load(Ordering::Relaxed) {
+                return self.end().map_err(|_short| Refusal::StorageFull);
+            }
+            let now = self.purse.shared.host.now();
+            let Some(next) = self.purse.change(|state| state.wallet.review(self.id, queue, now)) else {
+                break;
+            };
+            self.until = next;
         }
         self.end()
     }
@@ -171,7 +184,7 @@ impl Waiting {
             return answered.map_err(|refused| self.purse.no_hold(refused));
         }
         let refused = self.purse.change(|state| {
-            state.waiting.remove(&self.id);
+            state.waiting.remove(self.id);
             state.wallet.give_up(self.id)
         });
         match refused {

@@ -51,13 +51,16 @@ impl Purse {
     }
 
     pub(crate) fn report(&self) -> Option<Report> {
-        let now = self.shared.host.now();
-        self.shared.state.lock().wallet.report(now)
+        let (now, wall) = (self.shared.host.now(), self.shared.host.wall());
+        self.change(|state| {
+            state.wallet.set_wall(now, wall);
+            state.wallet.final_page(now).or_else(|| state.wallet.report(now))
+        })
     }
 
     /// Last words that may be sent: all receipts of their incarnation are durable.
     pub(crate) fn finals(&self) -> Vec<FinalReport> {
-        let state = self.shared.state.lock();
+        let mut state = self.shared.state.lock();
         let with_count = |last_word: FinalReport| {
             let receipts = state.spool.count(last_word.incarnation)?;
             // Central charges what the rows claim beyond the receipts. A recovered incarnation's rows are its ceilings.
@@ -65,7 +68,8 @@ impl Purse {
                 if self.intents().is_recovered(last_word.incarnation) { Vec::new() } else { last_word.rows };
             Some(FinalReport { rows, receipts, ..last_word })
         };
-        state.wallet.finals().into_iter().filter_map(with_count).collect()
+        let whole: Vec<FinalReport> = state.wallet.finals().into_iter().filter_map(with_count).collect();
+        whole.into_iter().filter_map(|report| state.wallet.fit_final(report)).collect()
     }
 
     /// Incarnations with receipts, and the first position of each that central has not acknowledged.

@@ -89,11 +89,39 @@ async fn a_caller_who_leaves_the_queue_leaves_nothing_held() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn without_central_a_call_is_refused_within_a_second() {
+async fn without_an_answer_from_central_a_call_is_refused_after_eight_seconds() {
     let world = World::new(100).await;
     let start = world.host.now();
     assert_eq!(world.hold(10).await.unwrap_err(), Refusal::Unavailable { budget: BUDGET });
-    assert!(world.host.now().since(start) <= Duration::from_secs(1));
+    let took = world.host.now().since(start);
+    assert!((8_000..8_500).contains(&took.as_millis()), "{took:?}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_call_after_a_minute_of_rest_is_paid_from_standing_credit_without_central() {
+    let world = World::new(10_000).await;
+    let (first, ()) = tokio::join!(world.hold(100), world.exchange());
+    let first = first.unwrap();
+    assert!(first.waited());
+    drop(first.settle(receipt(1), &[(BUDGET, Amount(1))]));
+    world.host.sleep(Duration::from_secs(60)).await;
+    world.exchange().await;
+    assert_eq!(ceiling(&world.purse), Amount(1), "a crash charges nothing more");
+    world.purse.detached();
+    assert!(!world.hold(100).await.unwrap().waited());
+}
+
+#[tokio::test(start_paused = true)]
+async fn one_tenant_cannot_fill_the_queue() {
+    let world = World::new(100).await;
+    let asks = [(BUDGET, Amount(1))];
+    let queue = |tenant: &str| world.purse.ask(&tenant.parse().unwrap(), &asks);
+    let queued: Vec<_> = (0..10_000).map(|_call| queue("acme").unwrap()).collect();
+    assert_eq!(queue("acme").unwrap_err(), Refusal::QueueFull { budget: BUDGET });
+    assert!(queue("other").is_ok());
+    drop(queued);
+    assert!(queue("acme").is_ok());
+    assert_eq!(world.purse.open_calls(), 0);
 }
 
 #[tokio::test(start_paused = true)]

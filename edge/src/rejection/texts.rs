@@ -320,6 +320,18 @@ fn unpaid(refusal: &Refusal, short: Option<&(Arc<Budget>, Amount)>, wall: WallMs
             ),
         )
         .retry_after(SOON),
+        Refusal::Busy { .. } => Rejection::new(
+            Code::RateLimited,
+            format!(
+                "The budget {name} is not exhausted, but calls in progress or other nodes hold what is left of it. Nothing was spent; send the call again, or with a smaller `max_tokens`."
+            ),
+        )
+        .retry_after(SOON),
+        Refusal::QueueFull { .. } => Rejection::new(
+            Code::RateLimited,
+            "Too many calls of this tenant wait for credit at this node. Nothing was spent; send the call again in a moment.",
+        )
+        .retry_after(SOON),
         Refusal::Slow { .. } => Rejection::new(
             Code::BudgetUnavailable,
             format!(

@@ -72,6 +72,8 @@ pub struct CallRecord {
     pub code: Option<Code>,
     /// Features that thresholds of its budgets turned off.
     pub features_off: Vec<&'static str>,
+    /// The output cap in tokens, if it was lowered to fit a budget.
+    pub lowered_output_cap: Option<u64>,
     /// What the target's API could not carry of it, by the caller's names, and what became of it.
     pub lost: Vec<String>,
     /// The budget that refused it, or that holds no more for its stream.
@@ -439,6 +441,7 @@ mod tests {
             code: None,
             budget: None,
             features_off: Vec::new(),
+            lowered_output_cap: None,
             lost: Vec::new(),
             limit: None,
             identified_us: None,

@@ -1,5 +1,5 @@
 //! How long credit may be where nobody needs it: what docs/budgets.md states, in a whole simulated mesh. Credit that lies
-//! idle at one edge comes to a call at another before that is refused; an edge without calls gives all back; what an edge
+//! idle at one edge comes to a call at another before that is refused; an edge without calls keeps only standing credit; what an edge
 //! that vanished keeps charged is bounded, and comes back with it, or ends with the window.
 
 #![cfg(test)]
@@ -33,7 +33,7 @@ fn no_call_is_refused_while_credit_lies_idle_elsewhere() {
 }
 
 #[test]
-fn an_edge_without_calls_gives_all_its_credit_back() {
+fn an_edge_without_calls_gives_back_all_but_its_standing_credit() {
     run(&Options::seed(3), idle).unwrap();
 }
 
@@ -72,13 +72,16 @@ async fn idle(world: World) {
         assert_eq!(mesh.call("edge-eu", "cent").await, 200);
         world.sleep(20 * MS).await;
     }
-    let stopped = world.now();
-    assert!(mesh.row().await.outstanding > Amount(0));
-    while mesh.row().await.outstanding > Amount(0) {
-        world.sleep(20 * MS).await;
-    }
-    let took = world.now().since(stopped);
-    assert!(took <= IDLE + GRANT, "{took:?}");
+    world.sleep(IDLE + GRANT).await;
+    let standing = mesh.row().await.outstanding;
+    assert!((16 * CENT..=(LIMIT - 40 * CENT) / 20).contains(&standing.0), "{standing:?}");
+    world.sleep(60 * SECOND).await;
+    assert_eq!(mesh.row().await.outstanding, standing);
+
+    let without = "budgets: [{name: all, tenant: only, unit: usd, window: total, limit: 50, standing_ms: 0}]";
+    assert!(mesh.deployment.apply("central-eu", without).await.unwrap().changed);
+    world.sleep(SECOND).await;
+    assert_eq!(mesh.row().await.outstanding, Amount(0));
 }
 
 async fn vanished(world: World) {
@@ -94,8 +97,8 @@ async fn vanished(world: World) {
     world.sleep(SECOND).await;
     let row = mesh.row().await;
     let stranded = row.outstanding.saturating_add(row.orphaned).0;
-    // Demand for the horizon and a grant, and sixteen calls; an edge gives back what exceeds that by six tenths.
-    let most = (rate * 5 + rate / 2 + 16 * CENT) * 16 / 10;
+    // Demand for the horizon and a grant and sixteen calls, or standing credit; an edge gives back what exceeds that by six tenths.
+    let most = (rate * 5 + rate / 2 + 16 * CENT).max(LIMIT / 20) * 16 / 10;
     assert!(stranded <= most, "{stranded} of at most {most}");
 
     // All else is spent where an edge lives, and nothing of what is stranded.
@@ -125,8 +128,11 @@ async fn forgotten(world: World) {
     assert_eq!(mesh.call("edge-us", "half-dollar").await, 200);
     world.sleep(4 * SECOND).await;
     let row = mesh.row().await;
-    assert!(row.open && row.outstanding.saturating_add(row.orphaned) == Amount(0), "{row:?}");
-    assert!(row.left.0 + HALF_DOLLAR >= LIMIT, "a new window has all of its limit: {row:?}");
+    assert!(row.open && row.orphaned == Amount(0) && row.outstanding.0 <= LIMIT / 20, "{row:?}");
+    assert!(
+        row.left.0 + row.outstanding.0 + HALF_DOLLAR >= LIMIT,
+        "a new window has all of its limit: {row:?}"
+    );
 }
 
 struct Mesh {

@@ -24,9 +24,9 @@ const CALLS: usize = 60;
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn every_node_tells_what_the_ledger_says_whatever_it_lost() {
     let mut mesh = Mesh::start(env!("CARGO_BIN_EXE_node"));
-    let story = Story::new("billed")
-        .with(&model(&mesh))
-        .with("budgets: [{name: billed, key: billed-key, unit: usd, window: total, limit: 100}]");
+    let story = Story::new("billed").with(&model(&mesh)).with(
+        "budgets: [{name: billed, key: billed-key, unit: usd, window: total, limit: 100, standing_ms: 0}]",
+    );
     story.apply(&mesh);
     let central: Vec<String> =
         mesh.facts.nodes.iter().filter(|node| node.role == "central").map(|node| node.name.clone()).collect();

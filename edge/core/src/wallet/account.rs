@@ -64,7 +64,6 @@ impl Account {
         Self { granted: spent.saturating_add(returned), spent, returned, ..Self::default() }
     }
 
-    #[cfg(test)]
     pub(super) const fn granted(&self) -> Amount {
         self.granted
     }
@@ -103,11 +102,22 @@ impl Account {
     pub(super) fn is_forgettable(&self) -> bool {
         let is_settled =
             self.unspent() == Amount::ZERO && self.reserved == Amount::ZERO && self.flying.is_none();
+        is_settled && self.is_reported()
+    }
+
+    /// Whether central has acknowledged the current counters in a row that asks for nothing.
+    pub(super) fn is_reported(&self) -> bool {
         let all_is_told = self.told.is_some_and(|(row, _at)| {
-            let wants = row.want > Amount::ZERO || row.waiting > Amount::ZERO;
+            let wants = row.want > self.unspent() || row.waiting > Amount::ZERO;
             !wants && row.spent == self.spent && row.returned == self.returned
         });
-        is_settled && all_is_told && self.is_heard()
+        all_is_told && self.is_heard()
+    }
+
+    /// Whether the journal has the current counters, with a ceiling of exactly the amount in use.
+    pub(super) fn is_at_rest(&self) -> bool {
+        let level = Level { granted: self.granted, returned: self.returned, ceiling: self.used() };
+        self.flying.is_none() && self.durable == level
     }
 
     /// Central has heard this row, and knows of so much that was given back.
@@ -235,7 +245,7 @@ impl Account {
         Some(next)
     }
 
-    /// As [`Self::next_level`], with the ceiling lowered to what is used: nothing more will be held.
+    /// As [`Self::next_level`], with the ceiling lowered to what is used: a new hold needs another record first.
     pub(super) fn last_level(&mut self) -> Option<Level> {
         self.withdraw();
         let next = Level { granted: self.granted, returned: self.returned, ceiling: self.used() };

@@ -6,7 +6,7 @@ use wire::ledger::{FinalReport, Grants, Report};
 
 use super::account::{Account, Level};
 use super::journal::Mark;
-use super::{Life, Record, Wallet};
+use super::{Life, REPORT_ROWS, Record, Wallet};
 
 impl Wallet {
     /// The incarnation that new holds are taken under.
@@ -38,18 +38,16 @@ impl Wallet {
         let Some(life) = self.former.remove(&last) else { return false };
         (self.current, self.adopted, self.noted) = (Some(last), true, true);
         for ((budget, window), account) in life.accounts {
-            self.meet(&[(budget, Amount::ZERO)]);
-            self.lines.entry(budget).or_default().adopt(window, account);
+            self.line(budget).adopt(window, account);
         }
-        self.settle_down();
+        self.settle_down(&self.activity.active());
         true
     }
 
     /// A session stands on these terms. A new incarnation ends the one before.
     pub fn welcome(&mut self, welcome: &Welcome) {
         self.era = welcome.era;
-        self.attached = true;
-        self.fast.set_attached(true);
+        self.set_attached(true);
         self.urgent = true;
         let incarnation = welcome.incarnation;
         if self.current == Some(incarnation) || self.last >= Some(incarnation) {
@@ -67,12 +65,21 @@ impl Wallet {
 
     /// The session ended; another may come.
     pub fn detached(&mut self) {
-        self.attached = false;
-        self.fast.set_attached(false);
+        self.set_attached(false);
         self.latency.asked = None;
-        for line in self.lines.values_mut() {
-            line.detached();
+        for id in self.activity.active() {
+            if let Some(line) = self.lines.get_mut(&id) {
+                line.report_again();
+            }
         }
+    }
+
+    fn set_attached(&mut self, attached: bool) {
+        if std::mem::replace(&mut self.attached, attached) != attached {
+            self.session_since = None;
+        }
+        self.fast.set_attached(attached);
+        self.activity.rescan();
     }
 
     /// Takes no more holds for ever. Once [`Wallet::is_quiet`], the last word is the next of [`Wallet::finals`].
@@ -113,8 +120,11 @@ impl Wallet {
 
     /// Credit from central, in any order, any number of times.
     pub fn granted(&mut self, grants: &Grants, now: Mono) {
-        if grants.era != self.era || self.current != Some(grants.incarnation) {
+        if grants.era != self.era {
             return;
+        }
+        if self.current != Some(grants.incarnation) {
+            return self.page_answered(grants);
         }
         if let Some(asked) = self.latency.asked.take() {
             let took = now.since(asked);
@@ -124,21 +134,20 @@ impl Wallet {
         }
         for row in &grants.rows {
             // A user who was forgotten is met anew by a call only.
-            match self.lines.get_mut(&row.budget) {
-                Some(line) => line.granted(row, now),
-                None if row.budget.user() == 0 => {
-                    self.lines.entry(row.budget).or_default().granted(row, now);
-                }
-                None => {}
+            if row.budget.user() == 0 || self.lines.contains_key(&row.budget) {
+                self.line(row.budget).granted(row, now);
             }
         }
-        self.serve();
         for row in &grants.rows {
-            if let Some(line) = self.lines.get_mut(&row.budget) {
-                self.urgent |= line.ask_again();
-                line.give_back_recalled();
-                line.plan(row.budget, self.current, &mut self.outbox, &self.fast);
-            }
+            self.refuse_hopeless(row.budget, now);
+        }
+        self.serve_under(grants.rows.iter().map(|row| row.budget));
+        for row in &grants.rows {
+            let Some(line) = self.lines.get_mut(&row.budget) else { continue };
+            let again = line.ask_again();
+            line.give_back_recalled();
+            self.press(row.budget, again);
+            self.plan(row.budget);
         }
     }
 
@@ -148,12 +157,18 @@ impl Wallet {
         self.urgent = false;
         let incarnation = self.current.filter(|_current| self.noted)?;
         let first = self.users.first();
-        let mut rows = self.users.farewells();
-        for (budget, line) in &mut self.lines {
+        let mut rows = self.users.farewells(REPORT_ROWS / 2);
+        self.activity.begin_report(now);
+        while rows.len() < REPORT_ROWS
+            && let Some(budget) = self.activity.next_to_report()
+        {
             // Of a budget with one account nothing is ever forgotten.
             let number = if budget.user() == 0 { 0 } else { first };
-            line.rows((*budget, number), (now, self.latency.mean), &mut rows);
+            if let Some(line) = self.lines.get_mut(&budget) {
+                line.rows((budget, number), (now, self.latency.mean), &mut rows);
+            }
         }
+        self.urgent = rows.len() >= REPORT_ROWS || self.users.has_farewells();
         #[cfg(test)]
         self.forge(&mut rows);
         if rows.is_empty() {
@@ -188,6 +203,7 @@ impl Wallet {
 
     /// Central closed an incarnation for ever.
     pub fn closed(&mut self, incarnation: Incarnation) {
+        self.pages.remove(&incarnation);
         if self.former.remove(&incarnation).is_some() {
             self.outbox.push(Record::Closed(incarnation));
         }
@@ -213,6 +229,7 @@ impl Wallet {
                 }
                 if self.current == Some(*incarnation) {
                     (self.noted, self.urgent) = (true, true);
+                    self.activity.rescan();
                 }
             }
             Record::Over(incarnation) => {
@@ -234,15 +251,11 @@ impl Wallet {
             return;
         }
         let Some(line) = self.lines.get_mut(&mark.budget) else { return };
-        self.urgent |= line.written(mark.window, mark.level());
-        let serves = line.may_serve();
-        if serves {
-            self.serve();
-        }
-        if let Some(line) = self.lines.get_mut(&mark.budget) {
-            self.urgent |= line.ask_again();
-            line.plan(mark.budget, self.current, &mut self.outbox, &self.fast);
-        }
+        let returned = line.written(mark.window, mark.level());
+        self.serve_under(std::iter::once(mark.budget));
+        let again = self.lines.get_mut(&mark.budget).is_some_and(|line| line.ask_again());
+        self.press(mark.budget, returned || again);
+        self.plan(mark.budget);
     }
 
     /// All that the journal must hold, so that everything written before may be forgotten.

@@ -6,6 +6,8 @@ use std::time::Duration;
 
 use base::{Amount, Mono};
 
+use super::TICK;
+
 /// Credit covers holds for this long at most; beyond it, only what is really charged. It bridges a failover of
 /// central's leader (3.0 to 3.5 s measured over links of 200 ms).
 const BRIDGE_MS: u128 = 4_000;
@@ -15,6 +17,8 @@ const RICH: u64 = 20;
 const BURST: (u128, u128) = (2, 16);
 /// Percent of the limit left at which the bridge is whole, and at which it is nothing.
 const BRIDGE_FADES: (u128, u128) = (20, 3);
+/// The spending rate that sizes standing credit is averaged over this long, at the least and at the most.
+const AVERAGED: (Duration, Duration) = (Duration::from_secs(10), Duration::from_secs(60));
 
 /// Demand for one budget.
 #[derive(Debug, Default)]
@@ -28,6 +32,34 @@ pub(super) struct Demand {
     largest: Amount,
     measured: Option<Mono>,
     noticed: Option<Mono>,
+    /// The largest hold of the last tick that had calls.
+    latest: Amount,
+    /// The largest hold of the last minutes of use. It does not decay while no calls come.
+    peak: Amount,
+    spending: Spending,
+}
+
+/// A moving average of charges that keeps its value while nothing is charged.
+#[derive(Debug, Default)]
+struct Spending {
+    sum: u64,
+    /// The time that `sum` covers.
+    span: Duration,
+    updated: Option<Mono>,
+}
+
+impl Spending {
+    fn add(&mut self, charged: u128, now: Mono) {
+        let span = self.span.saturating_add(self.updated.replace(now).map_or(TICK, |at| now.since(at)));
+        self.span = span.min(AVERAGED.1);
+        let kept = u128::from(self.sum) * self.span.as_millis() / span.as_millis().max(1);
+        self.sum = narrow(kept.saturating_add(charged)).0;
+    }
+
+    /// The charges of `time` at this rate.
+    fn over(&self, time: Duration) -> u128 {
+        u128::from(self.sum).saturating_mul(time.as_millis()) / self.span.max(AVERAGED.0).as_millis()
+    }
 }
 
 impl Demand {
@@ -38,7 +70,8 @@ impl Demand {
 
     /// Calls asked for holds of `sum` in all, the last of them at `last`.
     pub(super) fn asked_together(&mut self, sum: Amount, largest: Amount, last: Mono) {
-        self.measured.get_or_insert(last);
+        self.latest = if self.held == 0 { largest } else { self.latest.max(largest) };
+        self.peak = self.peak.max(largest);
         self.held = self.held.saturating_add(u128::from(sum.0));
         self.largest = self.largest.max(largest);
         self.noticed(last);
@@ -56,14 +89,39 @@ impl Demand {
 
     /// Ends a measurement.
     pub(super) fn tick(&mut self, now: Mono) {
-        let Some(since) = self.measured.replace(now) else { return };
-        let ns = now.since(since).as_nanos().max(1);
+        let ns = self.measured.replace(now).map_or(TICK, |since| now.since(since).max(TICK)).as_nanos();
+        if self.charged > 0 {
+            self.spending.add(self.charged, now);
+        }
+        if self.held > 0 {
+            // Halves in three minutes of steady use.
+            self.peak = Amount(self.peak.0 - self.peak.0 / 1_024).max(self.latest);
+        }
         let rate = |sum: u128| sum.saturating_mul(1_000_000_000) / ns;
         self.holds = blend(self.holds, rate(self.held));
         self.charges = blend(self.charges, rate(self.charged));
         (self.held, self.charged) = (0, 0);
         // Halves in about 11 s, so that one huge call does not mark the budget for ever.
         self.largest = Amount(self.largest.0 - self.largest.0 / 64);
+    }
+
+    /// No ticks follow until the next use. The rates drop to the value that idle ticks would leave.
+    pub(super) fn pause(&mut self) {
+        (self.holds, self.charges, self.measured) = (self.holds.min(1), self.charges.min(1), None);
+    }
+
+    pub(super) const fn last_call(&self) -> Option<Mono> {
+        self.noticed
+    }
+
+    /// Credit to keep between calls, up to `most`: a burst of holds, and twice the charges of an `outage` of central. It is
+    /// zero when `most` does not cover one call.
+    pub(super) fn standing(&self, most: Amount, outage: Duration) -> Amount {
+        if outage.is_zero() || most < self.latest {
+            return Amount::ZERO;
+        }
+        let burst = u128::from(self.peak.0) * BURST.1;
+        narrow(burst.saturating_add(self.spending.over(outage).saturating_mul(2))).min(most)
     }
 
     /// Whether no call came by for `time`.

@@ -2,6 +2,7 @@
 //! Shown: a budget is used to its last unit, calls hardly wait while it is rich, and unused credit comes back.
 
 mod mesh;
+mod standing;
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -14,7 +15,7 @@ use wire::catalog::{Budget, Mode, Scope, Window};
 use wire::control::Welcome;
 use wire::ledger::{Grants, Report};
 
-use super::{Decision, Held, Record, Recovered, TICK, WaitId, Wallet};
+use super::{Decision, Held, Record, Recovered, TICK, WaitId, Wallet, Why};
 
 const BUDGET: BudgetId = BudgetId(1);
 const STEP: Duration = Duration::from_millis(1);
@@ -79,7 +80,8 @@ fn demand_that_moves_to_another_edge_finds_the_credit_there() {
     world.run(2_500);
     assert!(world.charged >= 1_790, "{} charged, {} refused", world.charged, world.refused);
     let row = world.ledger.check().remove(0);
-    assert_eq!(row.outstanding, Amount::ZERO, "idle credit came back");
+    let standing = 2 * (2_000 - world.charged) / 20;
+    assert!(row.outstanding.0 <= standing, "idle credit came back but for standing credit: {row:?}");
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -108,6 +110,8 @@ struct Edge {
     syncing: bool,
     /// Gone with its disk: it says and hears nothing more.
     lost: bool,
+    /// Without a session: messages are lost both ways.
+    cut: bool,
     reported: u64,
     waits: BTreeMap<WaitId, Call>,
 }
@@ -127,12 +131,15 @@ struct World {
     budget: Budget,
     ledger: Ledger,
     edges: Vec<Edge>,
+    /// The time that a call queues behind others.
+    queue: Duration,
     ms: u64,
     events: BTreeMap<(u64, u64), Event>,
     number: u64,
     served: u64,
     charged: u64,
     refused: u64,
+    reasons: Vec<Why>,
     waited: u64,
     /// Calls whose hold was on offer to the fast path.
     fast: u64,
@@ -167,18 +174,28 @@ impl World {
             let mut wallet = Wallet::new(Recovered::default());
             wallet.install(&budgets);
             wallet.welcome(&Welcome { level: 1, era: Era(0), incarnation: Incarnation(1) });
-            Edge { wallet, delay: *delay, syncing: false, lost: false, reported: 0, waits: BTreeMap::new() }
+            Edge {
+                wallet,
+                delay: *delay,
+                syncing: false,
+                lost: false,
+                cut: false,
+                reported: 0,
+                waits: BTreeMap::new(),
+            }
         };
         let edges = delays.iter().enumerate().map(edge).collect();
         Self {
             ledger,
             edges,
+            queue: Duration::from_secs(20),
             ms: 1,
             events: BTreeMap::new(),
             number: 0,
             served: 0,
             charged: 0,
             refused: 0,
+            reasons: Vec::new(),
             waited: 0,
             fast: 0,
             falsely_refused: 0,
@@ -186,6 +203,33 @@ impl World {
             last_admitted: 0,
             budget,
         }
+    }
+
+    fn reconfigure(&mut self, change: impl FnOnce(&mut Budget)) {
+        change(&mut self.budget);
+        self.ledger.set_budget(&self.budget);
+        for edge in &mut self.edges {
+            edge.wallet.update_budgets([&self.budget], []);
+        }
+    }
+
+    fn cut(&mut self, at: usize) {
+        self.edges[at].cut = true;
+        self.edges[at].wallet.detached();
+    }
+
+    fn attach(&mut self, at: usize) {
+        self.edges[at].cut = false;
+        self.edges[at].wallet.welcome(&Welcome { level: 1, era: Era(0), incarnation: Incarnation(1) });
+    }
+
+    /// Milliseconds until it is so; ten seconds at most.
+    fn time_until(&mut self, is_so: impl Fn(&Self) -> bool) -> u64 {
+        let began = self.ms;
+        while !is_so(self) && self.ms < began + 10_000 {
+            self.run(1);
+        }
+        self.ms - began
     }
 
     fn now(&self) -> Mono {
@@ -199,7 +243,7 @@ impl World {
 
     fn call(&mut self, at: usize, call: Call) {
         let now = self.now();
-        let open = self.edges[at].wallet.lines[&BUDGET].open();
+        let open = self.edges[at].wallet.lines.get(&BUDGET).and_then(|line| line.open());
         self.fast +=
             u64::from(open.is_some_and(|(_window, account)| account.allowance.left().0 >= call.hold));
         match self.edges[at].wallet.ask(&[(BUDGET, Amount(call.hold))], now) {
@@ -210,7 +254,7 @@ impl World {
                 let patience = u64::try_from(until.since(now).as_millis()).unwrap();
                 self.after(patience, Event::Late(at, id));
             }
-            Decision::Refused(_why) => self.again(at, call),
+            Decision::Refused(refused) => self.again(at, call, refused.why),
         }
         self.pump(at);
     }
@@ -220,8 +264,9 @@ impl World {
         self.after(call.time, Event::Settle(at, held, call));
     }
 
-    fn again(&mut self, at: usize, call: Call) {
+    fn again(&mut self, at: usize, call: Call, why: Why) {
         self.refused += 1;
+        self.reasons.push(why);
         let taken: u64 =
             self.edges.iter().map(|edge| if edge.lost { edge.unspent() } else { edge.held() }).sum();
         self.falsely_refused += u64::from((self.charged + taken) * 20 <= self.budget.limit.0 * 19);
@@ -247,6 +292,7 @@ impl World {
                 }
                 if self.ms.is_multiple_of(u64::try_from(TICK.as_millis()).unwrap()) {
                     let now = self.now();
+                    self.edges[at].wallet.set_wall(now, WallMs::from_millis(self.ms));
                     self.edges[at].wallet.tick(now);
                     self.report(at);
                 }
@@ -263,6 +309,7 @@ impl World {
             | Event::Late(at, _)
             | Event::Again(at, _)
                 if self.edges[at].lost => {}
+            Event::Grants(at, _) | Event::Report(at, _) if self.edges[at].cut => {}
             Event::Report(at, report) => self.after(COMMIT_MS, Event::Commit(vec![(at, report)])),
             Event::Commit(reports) => {
                 let named: Vec<_> = reports.into_iter().map(|(at, report)| (edge_name(at), report)).collect();
@@ -292,10 +339,11 @@ impl World {
                 self.pump(at);
             }
             Event::Late(at, id) => {
-                if let Some(call) = self.edges[at].waits.remove(&id) {
-                    assert!(self.edges[at].wallet.give_up(id).is_some());
-                    self.again(at, call);
+                let now = self.now();
+                if let Some(next) = self.edges[at].wallet.review(id, self.queue, now) {
+                    self.after(u64::try_from(next.since(now).as_millis()).unwrap(), Event::Late(at, id));
                 }
+                self.pump(at);
             }
             Event::Again(at, call) => self.call(at, call),
         }
@@ -307,7 +355,7 @@ impl World {
             let Some(call) = self.edges[at].waits.remove(&id) else { continue };
             match answer {
                 Ok(held) => self.admit(at, held, call),
-                Err(_why) => self.again(at, call),
+                Err(refused) => self.again(at, call, refused.why),
             }
         }
         if !self.edges[at].syncing && self.edges[at].wallet.has_records() {
@@ -323,7 +371,9 @@ impl World {
     fn report(&mut self, at: usize) {
         self.edges[at].reported = self.ms;
         let now = self.now();
-        if let Some(report) = self.edges[at].wallet.report(now) {
+        if !self.edges[at].cut
+            && let Some(report) = self.edges[at].wallet.report(now)
+        {
             self.after(self.edges[at].delay, Event::Report(at, report));
         }
     }

@@ -163,6 +163,8 @@ impl Wallet {
                 account.settle(part.amount, Amount::ZERO);
                 account.refill();
             }
+            // The line may have become dormant since the part was taken.
+            self.meet(&[(part.budget, part.amount)]);
         }
         self.serve_after(&held);
         self.ask_plain(&plain(asks), now)
@@ -171,9 +173,7 @@ impl Wallet {
     /// Makes the records that keep the ceilings of a hold's budgets ahead of use. Every settlement and tick does so, too.
     pub fn raise_ceilings(&mut self, held: &Held) {
         for part in &held.parts {
-            if let Some(line) = self.lines.get_mut(&part.budget) {
-                line.plan(part.budget, self.current, &mut self.outbox, &self.fast);
-            }
+            self.plan(part.budget);
         }
     }
 }

@@ -1,12 +1,13 @@
 //! One budget at this edge: the open window's account, those that close, and what central last said of the budget.
 
 mod offer;
+mod queue;
+mod standing;
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use base::{Amount, BudgetId, Incarnation, Mono, WindowId};
-use wire::catalog::{Budget, Mode, Window};
 use wire::ledger::{GrantRow, UsageRow, WindowState};
 
 use super::account::Account;
@@ -14,6 +15,7 @@ use super::demand::Demand;
 use super::fast_path::{FastPath, Listing};
 use super::journal::{Mark, Record};
 use super::recalls::Recalls;
+use super::terms::Terms;
 use super::waiting::Lacks;
 use super::{FRESH, IDLE, Part, Stands, TICK, Why};
 
@@ -40,6 +42,17 @@ pub(super) struct Line {
     pub(super) recalls: Recalls,
     facts: Option<Facts>,
     target: Amount,
+    /// Credit to keep while it is idle.
+    standing: Amount,
+    /// It is a user's, and there are too many of those to keep standing credit.
+    crowded: bool,
+    /// No call came lately and none waits, as of the last tick: nothing is on offer, and the ceiling is not raised.
+    idle: bool,
+    /// Ticks and reports skip it.
+    pub(super) dormant: bool,
+    /// The time at which it is woken if it is still dormant.
+    pub(super) timer: Option<Mono>,
+    starvation: queue::Starvation,
     /// When a row without a window was last sent, and what it asked for.
     introduced: Option<(Mono, Amount)>,
     /// Its number, while nothing that answers it came back: central may have granted what nobody here knows of.
@@ -51,18 +64,6 @@ pub(super) struct Line {
     /// The number that its first row had, and that of the last. An end user's line may have been here before, and forgotten:
     /// what central says of rows before the first is no news.
     numbers: (u64, u64),
-}
-
-#[derive(Debug, PartialEq, Eq)]
-struct Terms {
-    limit: Amount,
-    horizon: Duration,
-    /// The most that may be made without credit while central is silent; `None`: nothing ever is.
-    overdraft: Option<Amount>,
-    /// Calls that may take credit before the journal is asked again.
-    calls_ahead: u64,
-    /// Whether what is spent is a sum over many spans, and so says nothing beside the limit.
-    rolling: bool,
 }
 
 /// What central last said of the open window.
@@ -103,24 +104,20 @@ impl Line {
         (row, number.saturating_add(1))
     }
 
-    pub(super) fn install(&mut self, budget: &Budget) {
-        let horizon = Duration::from_millis(u64::from(budget.horizon_ms));
-        let overdraft = match budget.mode {
-            Mode::Strict => None,
-            Mode::Soft { overdraft } => Some(overdraft),
-        };
-        let calls_ahead = if budget.is_each_users() { CALLS_AHEAD.1 } else { CALLS_AHEAD.0 };
-        let rolling = matches!(budget.window, Window::Rolling { .. });
-        let terms = Some(Terms { limit: budget.limit, horizon, overdraft, calls_ahead, rolling });
-        if self.terms != terms {
-            // What central said of another limit holds no more.
-            (self.terms, self.facts) = (terms, self.facts.filter(|facts| facts.limit == budget.limit));
-        }
+    /// Takes the budget's terms; `None` removes it.
+    pub(super) fn configure(&mut self, terms: Option<&Terms>) {
+        self.terms = terms.cloned();
+        let Some(terms) = terms else { return self.close_open() };
+        // Central's answer about another limit no longer holds, and an idle line must ask for a new one.
+        self.facts = self.facts.filter(|facts| facts.limit == terms.limit);
+        self.report_again();
     }
 
-    pub(super) fn remove(&mut self) {
-        self.terms = None;
-        self.close_open();
+    /// A call asks the wallet for a hold.
+    pub(super) fn asked(&mut self, amount: Amount, now: Mono) {
+        self.withdraw();
+        self.demand.asked(amount, now);
+        self.idle = false;
     }
 
     pub(super) const fn is_configured(&self) -> bool {
@@ -151,26 +148,37 @@ impl Line {
         self.open().map_or(Amount::ZERO, |(_window, account)| account.available())
     }
 
+    /// Credit of the open window that is neither spent nor given back; holds included.
+    pub(super) fn unspent(&self) -> Amount {
+        self.open().map_or(Amount::ZERO, |(_window, account)| account.unspent())
+    }
+
+    /// The unspent credit, and the returns that central's last answer did not count yet.
+    fn own(&self) -> Amount {
+        let returning = self.open().map_or(Amount::ZERO, |(_window, account)| account.returning());
+        self.unspent().saturating_add(returning)
+    }
+
     /// Whether central said that more of a strict budget is spent than its limit, as after that was lowered. Credit
     /// that is still here, or that calls in progress leave, then pays for no new call.
     pub(super) fn is_over_limit(&self) -> bool {
-        let binds = self.terms.as_ref().is_some_and(|terms| terms.overdraft.is_none() && !terms.rolling);
+        let binds = self.terms.as_ref().is_some_and(|terms| terms.overdraft.is_none() && !terms.is_rolling());
         binds && self.facts.is_some_and(|facts| facts.spent > facts.limit)
     }
 
-    /// Whether nothing central could grant makes room for `amount`, as far as its last answer tells.
-    pub(super) fn is_hopeless(&self, amount: Amount, now: Mono) -> bool {
-        // What goes back just now comes into the pool, whatever central's last answer said of that.
-        let own =
-            |(_window, account): (WindowId, &Account)| account.unspent().saturating_add(account.returning());
-        let unspent = self.open().map_or(Amount::ZERO, own);
-        match (&self.facts, &self.terms) {
-            (Some(facts), _) if now.since(facts.at) < FRESH => {
-                self.is_over_limit() || amount > unspent.saturating_add(facts.left)
-            }
-            (_, Some(terms)) => amount > terms.limit.max(unspent),
-            (_, None) => true,
+    /// The most that this edge could hold with all credit of the budget, by central's last answer while that is fresh.
+    pub(super) fn attainable(&self, now: Mono) -> Amount {
+        match (self.facts.filter(|facts| now.since(facts.at) < FRESH), &self.terms) {
+            (Some(_), _) if self.is_over_limit() => Amount::ZERO,
+            (Some(facts), _) => self.own().saturating_add(facts.left),
+            (None, Some(terms)) => terms.limit.max(self.own()),
+            (None, None) => Amount::ZERO,
         }
+    }
+
+    /// Whether a strict budget cannot pay `amount`, whatever central grants and however calls in progress end.
+    pub(super) fn is_hopeless(&self, amount: Amount, now: Mono) -> bool {
+        !self.is_soft() && amount > self.attainable(now)
     }
 
     /// Whether central may be able to give what a call of `amount` lacks.
@@ -178,14 +186,11 @@ impl Line {
         self.facts.is_none_or(|facts| amount.saturating_sub(self.available()) <= facts.left)
     }
 
-    /// Whether a call that waits lacks credit here, and central may be able to give it.
-    pub(super) fn bars(&self, amount: Amount) -> bool {
-        amount > self.available() && self.can_hope_for(amount)
-    }
-
     /// Asks once more when calls still wait though central answered, and it may have more. Whether it does.
     pub(super) fn ask_again(&mut self) -> bool {
-        let again = self.waiting.least().is_some_and(|least| self.bars(least));
+        // While central has nothing, it grants as soon as credit comes back, and ticks repeat the request.
+        let again =
+            self.starved().is_none() && self.lacking().is_some_and(|amount| self.can_hope_for(amount));
         match &mut self.open {
             // One ask is under way already.
             Some((_window, account)) if account.asking => false,
@@ -201,8 +206,9 @@ impl Line {
         self.available() >= amount
     }
 
-    pub(super) const fn was_answered(&self) -> bool {
-        self.facts.is_some()
+    /// The time of central's last answer.
+    pub(super) fn answered(&self) -> Option<Mono> {
+        self.facts.map(|facts| facts.at)
     }
 
     /// Whether credit is there for the smallest of the calls that wait.
@@ -269,32 +275,34 @@ impl Line {
     }
 
     /// Measures demand and sets the target.
-    pub(super) fn tick(&mut self, now: Mono, latency: Duration) {
+    pub(super) fn tick(&mut self, now: Mono, latency: Duration, crowded: bool) {
         self.collect();
+        self.crowded = crowded;
+        self.idle = self.demand.is_idle(now, IDLE) && self.waiting.least().is_none();
         self.demand.tick(now);
         self.aim(now, latency);
     }
 
     /// Sets the target by what is known now.
     fn aim(&mut self, now: Mono, latency: Duration) {
+        self.standing = self.standing_target(now);
         let Some(terms) = &self.terms else { return };
         let (limit, left) = self.facts.map_or((terms.limit, terms.limit), |facts| (facts.limit, facts.left));
-        self.target = if self.demand.is_idle(now, IDLE) {
+        self.target = if self.demand.is_idle(now, IDLE) && self.waiting.least().is_none() {
             Amount::ZERO
         } else {
-            self.demand.target(latency, limit, left, terms.horizon)
+            self.demand.target(latency, limit, left, terms.horizon()).max(self.standing)
         };
     }
 
-    /// Gives back what nobody needs. While central is away nothing: what is held back then may not come again.
-    pub(super) fn give_back_surplus(&mut self, now: Mono) {
-        let idle = self.demand.is_idle(now, IDLE);
-        let target = self.target;
+    /// Gives back what exceeds the target, or the standing credit of an idle line. While central is away nothing: what is held back then may not come again.
+    pub(super) fn give_back_surplus(&mut self) {
+        let (idle, target, standing) = (self.idle, self.target, self.standing);
         let waits = self.waiting.least().is_some();
         let Some((_window, account)) = &mut self.open else { return };
         let available = account.available();
         if idle {
-            account.give_back(available);
+            account.give_back(available.saturating_sub(standing));
         } else if !waits && available.0 > scaled(target, 16) {
             account.give_back(Amount(available.0 - scaled(target, 12)));
         }
@@ -353,7 +361,7 @@ impl Line {
         let Some((_window, account)) = self.open() else { return Amount::ZERO };
         let (ahead, least) = self.ahead();
         let waits = self.waiting.least().is_some();
-        if self.resting || (!waits && account.usable() >= least) {
+        if self.resting || self.idle || (!waits && account.usable() >= least) {
             return Amount::ZERO;
         }
         account.used().saturating_add(ahead).saturating_add(self.waiting.sum())
@@ -361,7 +369,8 @@ impl Line {
 
     /// By how much the ceiling runs ahead of use, and by how little at least.
     fn ahead(&self) -> (Amount, Amount) {
-        self.demand.ahead(self.terms.as_ref().map_or(CALLS_AHEAD.0, |terms| terms.calls_ahead))
+        let is_user = self.terms.as_ref().is_some_and(|terms| terms.each_user);
+        self.demand.ahead(if is_user { CALLS_AHEAD.1 } else { CALLS_AHEAD.0 })
     }
 
     /// Takes central's word. Whether the row concerned anything this edge has or wants.
@@ -381,8 +390,9 @@ impl Line {
         let answers = |asked: u64| row.heard >= asked || row.granted == Amount::ZERO;
         let kept = open && self.account(row.window).is_none();
         self.unanswered = self.unanswered.filter(|asked| kept || !answers(*asked));
-        let mut begun = false;
+        let (mut begun, mut raised) = (false, false);
         if let Some(account) = self.account(row.window) {
+            raised = row.granted > account.granted();
             account.grant(row.granted);
             begun = std::mem::replace(&mut account.keep, row.keep).is_none() && row.keep.is_some();
             account.heard(row.heard, row.heard_returned);
@@ -391,6 +401,7 @@ impl Line {
         let is_open = self.open.as_ref().is_some_and(|(window, _account)| *window == row.window);
         if is_open && open {
             self.facts = Some(Facts { limit: row.limit, spent: row.spent, left: row.left, at: now });
+            self.starvation.answered(row.heard, raised, now);
             if begun {
                 self.recalls.begun();
             }
@@ -444,11 +455,12 @@ impl Line {
         self.aim(now, latency);
         let want = self.want();
         let waiting = self.lack();
-        let busy = !self.demand.is_idle(now, IDLE);
+        let busy = !self.demand.is_idle(now, IDLE) || self.waiting.least().is_some();
         if let Some((window, account)) = &mut self.open {
             let asks = want > account.unspent() || waiting > Amount::ZERO;
             let row = row(budget, *window, account, want, waiting);
             let row = account.number(row, &mut self.numbers.1);
+            self.starvation.reported(&row);
             rows.extend(due(account, row, now, (asks || busy).then_some(TICK)));
         } else if self.introduces(busy, want, now) {
             let first = row(budget, WindowId(0), &Account::default(), want, waiting);
@@ -488,13 +500,13 @@ impl Line {
         held.saturating_add(if enough { available } else { self.target })
     }
 
-    /// What the waiting call that lacks least lacks.
+    /// The credit that the next waiting call lacks.
     fn lack(&self) -> Amount {
-        self.waiting.least().map_or(Amount::ZERO, |least| least.saturating_sub(self.available()))
+        self.lacking().map_or(Amount::ZERO, |amount| amount.saturating_sub(self.available()))
     }
 
-    /// The session ended: everything is to be told again.
-    pub(super) fn detached(&mut self) {
+    /// Has every row sent again, as after the end of a session.
+    pub(super) fn report_again(&mut self) {
         self.introduced = None;
         let open = self.open.iter_mut().map(|(_window, account)| account);
         for account in open.chain(self.closing.values_mut()) {
@@ -515,6 +527,7 @@ impl Line {
         let mut accounts = std::mem::take(&mut self.closing);
         accounts.extend(self.open.take());
         (self.closed, self.facts, self.introduced, self.unanswered) = (None, None, None, None);
+        self.starvation = queue::Starvation::default();
         accounts
     }
 

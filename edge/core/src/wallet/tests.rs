@@ -53,14 +53,13 @@ fn a_budget_named_twice_is_held_for_the_sum_and_nothing_needs_no_hold() {
 #[test]
 fn a_call_waits_for_credit_and_is_refused_at_once_when_none_can_come() {
     let mut wallet = wallet();
-    let Decision::Wait { id, until } = wallet.ask(&[(ONE, Amount(5))], START) else { panic!("it waits") };
-    assert_eq!(until.since(START), Duration::from_secs(1), "nothing was measured yet");
+    assert!(matches!(wallet.ask(&[(ONE, Amount(5))], START), Decision::Wait { .. }));
     let report = wallet.report(START).unwrap();
     assert_eq!((report.rows[0].window, report.rows[0].waiting), (WindowId(0), Amount(5)));
 
     let nothing = GrantRow { spent: Amount(1_000), left: Amount::ZERO, exhausted: true, ..row(ONE, 0) };
     wallet.granted(&grants(nothing), START);
-    let refused = wallet.give_up(id).unwrap();
+    let refused = wallet.decided().remove(0).1.unwrap_err();
     assert_eq!(refused.why, Why::Exceeded { limit: Amount(1_000), spent: Amount(1_000), waited: true });
     let Decision::Refused(at_once) = wallet.ask(&[(ONE, Amount(5))], START) else { panic!("it is refused") };
     assert_eq!(at_once.why, Why::Exceeded { limit: Amount(1_000), spent: Amount(1_000), waited: false });
@@ -119,7 +118,7 @@ fn idle_credit_goes_back_but_is_told_only_once_durable() {
 
 #[test]
 fn an_ask_that_nobody_answered_is_told_again_though_nobody_wants_credit_any_more() {
-    let mut wallet = wallet();
+    let mut wallet = without_standing();
     let Decision::Wait { id, .. } = wallet.ask(&[(ONE, Amount(5))], START) else { panic!("it waits") };
     assert_eq!(wallet.report(START).unwrap().rows[0].waiting, Amount(5));
     // Central grants, and its answer is lost with the session; the call gives up and no other comes.
@@ -142,7 +141,7 @@ fn an_ask_that_nobody_answered_is_told_again_though_nobody_wants_credit_any_more
 
 #[test]
 fn an_ask_is_told_until_central_heard_it_though_it_answered_an_earlier_one() {
-    let mut wallet = wallet();
+    let mut wallet = without_standing();
     grant(&mut wallet, ONE, 10);
     let first = wallet.report(START).unwrap().rows[0];
     let Decision::Wait { id, .. } = wallet.ask(&[(ONE, Amount(50))], START) else { panic!("it waits") };
@@ -201,22 +200,30 @@ fn while_central_is_silent_a_soft_budget_is_overdrawn_only_so_far() {
     let mut wallet = wallet();
     wallet.install(&soft(Amount(10)));
     wallet.detached();
+    wallet.tick(START);
     drop(held(&mut wallet, &[(ONE, Amount(6))]));
-    let Decision::Refused(refused) = wallet.ask(&[(ONE, Amount(6))], START) else { panic!("it is refused") };
+    let Decision::Wait { id, .. } = wallet.ask(&[(ONE, Amount(6))], START) else {
+        panic!("central may be back soon")
+    };
+    let later = START + super::UNREACHABLE_AFTER;
+    assert_eq!(wallet.review(id, Duration::ZERO, later), None);
+    assert_eq!(wallet.decided()[0].1.as_ref().unwrap_err().why, Why::Unavailable);
+    let Decision::Refused(refused) = wallet.ask(&[(ONE, Amount(6))], later) else { panic!("it is refused") };
     assert_eq!(refused.why, Why::Unavailable);
     drop(held(&mut wallet, &[(ONE, Amount(4))]));
-    assert!(matches!(wallet.ask(&[(ONE, Amount(1))], START), Decision::Refused(_)));
+    assert!(matches!(wallet.ask(&[(ONE, Amount(1))], later), Decision::Refused(_)));
     wallet.welcome(&Welcome { level: 1, era: Era(0), incarnation: FIRST });
     drop(held(&mut wallet, &[(ONE, Amount(50))]));
     // A strict budget beside it is asked as ever.
     assert!(matches!(wallet.ask(&[(ONE, Amount(1)), (TWO, Amount(1))], START), Decision::Wait { .. }));
 }
 
-/// A wallet with a budget of which each user has an account.
+/// A wallet with a budget of which each user has an account, without standing credit.
 fn each() -> Wallet {
     let mut budgets = budgets();
     for budget in budgets.values_mut().filter(|budget| budget.id == ONE) {
         budget.scope = Scope::EachUser("acme".parse().unwrap(), None);
+        budget.credit.0.standing_ms = Some(0);
     }
     let mut wallet = wallet();
     wallet.install(&budgets);
@@ -318,6 +325,12 @@ fn users_beyond_a_bound_are_refused_and_idle_ones_take_no_memory() {
     let more = wallet.ask(&[(ONE.of_user(200_000), Amount(1))], START);
     assert!(matches!(more, Decision::Refused(super::Refused { why: Why::Unavailable, .. })));
     assert_eq!(wallet.users(), 100_000);
+    let other = Budget { scope: Scope::EachUser("other".parse().unwrap(), None), ..budget(BudgetId(3)) };
+    wallet.update_budgets([&other], []);
+    let Decision::Wait { id, .. } = wallet.ask(&[(other.id.of_user(1), Amount(1))], START) else {
+        panic!("another tenant's users have room")
+    };
+    assert!(wallet.give_up(id).is_some());
     wallet.tick(START + Duration::from_secs(3));
     assert_eq!(wallet.users(), 0);
 }
@@ -409,6 +422,27 @@ fn the_fast_path_stays_open_while_a_call_waits_and_leaves_it_its_credit() {
     assert!(wallet.decided()[0].1.is_ok());
 }
 
+#[test]
+fn calls_that_queue_behind_one_budget_leave_the_credit_of_a_shared_one_to_others() {
+    let mut wallet = wallet();
+    grant(&mut wallet, ONE, 10);
+    grant(&mut wallet, TWO, 100);
+    let asks = [(ONE, Amount(10)), (TWO, Amount(10))];
+    let first = held(&mut wallet, &asks);
+    let Decision::Wait { id, until } = wallet.ask(&asks, START) else { panic!("it waits") };
+    let asked = wallet.report(START).unwrap().rows[0];
+    wallet.granted(&grants(GrantRow { heard: asked.number, left: Amount::ZERO, ..row(ONE, 10) }), START);
+    assert!(wallet.review(id, Duration::from_secs(20), until).is_some());
+
+    wallet.granted(&grants(GrantRow { keep: Some(Amount::ZERO), ..row(TWO, 100) }), until);
+    assert_eq!(wallet.take_recalls()[&TWO].credit, Amount(90), "all that no call holds");
+    flush(&mut wallet);
+    wallet.granted(&grants(row(TWO, 100)), until);
+    drop(wallet.settle(first, &[]));
+    flush(&mut wallet);
+    assert!(wallet.decided()[0].1.is_ok());
+}
+
 pub(super) fn wallet() -> Wallet {
     let mut wallet = Wallet::new(Recovered::default());
     wallet.install(&budgets());
@@ -417,8 +451,19 @@ pub(super) fn wallet() -> Wallet {
     wallet
 }
 
+fn without_standing() -> Wallet {
+    let (mut wallet, mut one) = (wallet(), budget(ONE));
+    one.credit.0.standing_ms = Some(0);
+    wallet.update_budgets([&one], []);
+    wallet
+}
+
 fn budgets() -> BTreeMap<base::Name, Budget> {
-    let budget = |id: BudgetId| Budget {
+    [ONE, TWO].map(|id| (budget(id).name, budget(id))).into()
+}
+
+pub(super) fn budget(id: BudgetId) -> Budget {
+    Budget {
         id,
         name: format!("budget-{id}").parse().unwrap(),
         scope: Scope::Key("key".parse().unwrap()),
@@ -430,8 +475,7 @@ fn budgets() -> BTreeMap<base::Name, Budget> {
         thresholds: Vec::new(),
         horizon_ms: 60_000,
         credit: base::Since::default(),
-    };
-    [ONE, TWO].map(|id| (budget(id).name, budget(id))).into()
+    }
 }
 
 pub(super) fn row(budget: BudgetId, granted: u64) -> GrantRow {

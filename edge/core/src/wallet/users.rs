@@ -8,23 +8,25 @@
 use std::collections::BTreeMap;
 
 use base::{Amount, BudgetId, Mono};
-use wire::catalog::Budget;
 use wire::ledger::UsageRow;
 
 use super::Wallet;
 use super::line::Line;
 use super::recalls::Recalls;
 
-/// Users' accounts with calls in progress, or lately, at most; calls of more are refused.
-const USERS: usize = 100_000;
+/// Users' accounts of all budgets at most. A budget gets another only while it has fewer than are still free, so one budget
+/// has at most half of them and always leaves some to the others.
+const USERS: usize = 200_000;
+/// With this many accounts, users keep no standing credit, and so are forgotten as soon as they are idle.
+const CROWDED: usize = 50_000;
 
 /// What is known of users together.
 #[derive(Debug, Default)]
 pub(super) struct Users {
-    /// Budgets of which each user has an account.
-    budgets: BTreeMap<BudgetId, Budget>,
     /// Lines of users.
     kept: usize,
+    /// The same by budget.
+    by_budget: BTreeMap<BudgetId, usize>,
     /// From which number on a new line's rows are numbered: above those of every line that was forgotten.
     first: u64,
     /// What central is to be told of those that were forgotten.
@@ -34,21 +36,34 @@ pub(super) struct Users {
 }
 
 impl Users {
-    pub(super) fn install<'a>(&mut self, budgets: impl Iterator<Item = &'a Budget>) {
-        let each = budgets.filter(|budget| budget.is_each_users());
-        self.budgets = each.map(|budget| (budget.id, budget.clone())).collect();
-    }
-
     pub(super) const fn first(&self) -> u64 {
         self.first
     }
 
-    pub(super) fn farewells(&mut self) -> Vec<UsageRow> {
-        std::mem::take(&mut self.farewells)
+    pub(super) const fn is_crowded(&self) -> bool {
+        self.kept >= CROWDED
+    }
+
+    /// The number of users' lines of one budget.
+    pub(super) fn count(&self, budget: BudgetId) -> usize {
+        self.by_budget.get(&budget).copied().unwrap_or_default()
+    }
+
+    /// Takes up to `most` rows that tell central of forgotten users.
+    pub(super) fn farewells(&mut self, most: usize) -> Vec<UsageRow> {
+        self.farewells.drain(..most.min(self.farewells.len())).collect()
+    }
+
+    pub(super) const fn has_farewells(&self) -> bool {
+        !self.farewells.is_empty()
     }
 
     pub(super) fn take_recalls(&mut self) -> BTreeMap<BudgetId, Recalls> {
         std::mem::take(&mut self.recalls)
+    }
+
+    fn has_room(&self, account: BudgetId) -> bool {
+        account.user() == 0 || self.count(account.budget()) < USERS.saturating_sub(self.kept)
     }
 }
 
@@ -58,39 +73,53 @@ impl Wallet {
         self.users.kept
     }
 
-    /// Makes lines for users who call for the first time.
+    /// Wakes the lines of a call's accounts, and creates those of configured accounts that are used for the first time.
     pub(super) fn meet(&mut self, asks: &[(BudgetId, Amount)]) {
-        for (account, _amount) in asks.iter().filter(|(account, _amount)| account.user() != 0) {
-            if self.users.kept >= USERS || self.lines.contains_key(account) {
-                continue;
-            }
-            if let Some(budget) = self.users.budgets.get(&account.budget()) {
-                let mut line = Line::numbered(self.users.first);
-                line.install(budget);
-                self.lines.insert(*account, line);
-                self.users.kept += 1;
+        for (account, _amount) in asks {
+            if let Some(line) = self.lines.get_mut(account) {
+                self.activity.wake(*account, line);
+            } else if self.configured.of(*account).is_some() && self.users.has_room(*account) {
+                self.line(*account);
             }
         }
     }
 
-    /// Forgets users of whom nothing would be lost.
-    pub(super) fn forget(&mut self, now: Mono) {
-        let users = &mut self.users;
-        users.kept = 0;
-        self.lines.retain(|account, line| {
-            if account.user() == 0 {
-                return true;
+    /// The line of an account, awake. It is created if there is none.
+    pub(super) fn line(&mut self, account: BudgetId) -> &mut Line {
+        let line = self.lines.entry(account).or_insert_with(|| {
+            let is_user = account.user() != 0;
+            if is_user {
+                self.users.kept += 1;
+                *self.users.by_budget.entry(account.budget()).or_default() += 1;
             }
-            if !line.is_forgettable(now) {
-                users.kept += 1;
-                return true;
-            }
-            line.unlist(*account, &self.fast);
-            let (farewell, next) = line.farewell(*account);
-            users.farewells.extend(farewell);
-            line.recalls.note(*account, &mut users.recalls);
-            users.first = users.first.max(next);
-            false
+            self.activity.add(account);
+            // Of a budget with one account nothing is ever forgotten.
+            let mut line = Line::numbered(if is_user { self.users.first } else { 0 });
+            line.configure(self.configured.of(account));
+            Box::new(line)
         });
+        self.activity.wake(account, line);
+        line
+    }
+
+    /// Forgets an active line if it is a user's and nothing would be lost. Returns whether it did.
+    pub(super) fn forget(&mut self, account: BudgetId, now: Mono) -> bool {
+        let forgettable = |line: &Line| (self.attached || line.open().is_none()) && line.is_forgettable(now);
+        if account.user() == 0 || !self.lines.get(&account).is_some_and(|line| forgettable(line)) {
+            return false;
+        }
+        let Some(mut line) = self.lines.remove(&account) else { return false };
+        line.unlist(account, &self.fast);
+        self.activity.remove(account);
+        let (users, (farewell, next)) = (&mut self.users, line.farewell(account));
+        users.farewells.extend(farewell);
+        line.recalls.note(account, &mut users.recalls);
+        users.first = users.first.max(next);
+        users.kept = users.kept.saturating_sub(1);
+        match users.count(account.budget()) {
+            0 | 1 => users.by_budget.remove(&account.budget()),
+            count => users.by_budget.insert(account.budget(), count - 1),
+        };
+        true
     }
 }

@@ -1,8 +1,9 @@
 //! Calls that wait for credit, in the order of their arrival.
 
 use std::collections::BTreeMap;
+use std::ops::Bound;
 
-use base::{Amount, BudgetId};
+use base::{Amount, BudgetId, Mono};
 
 use super::{Held, Refused, WaitId};
 
@@ -18,6 +19,7 @@ pub(super) struct Waiting {
 #[derive(Debug)]
 pub(super) struct Waiter {
     pub(super) asks: Vec<(BudgetId, Amount)>,
+    pub(super) since: Mono,
 }
 
 impl Waiting {
@@ -25,10 +27,14 @@ impl Waiting {
         self.queue.len()
     }
 
-    pub(super) fn push(&mut self, asks: &[(BudgetId, Amount)]) -> WaitId {
+    pub(super) fn is_empty(&self) -> bool {
+        self.queue.is_empty()
+    }
+
+    pub(super) fn push(&mut self, asks: &[(BudgetId, Amount)], since: Mono) -> WaitId {
         let id = WaitId(self.next);
         self.next = self.next.saturating_add(1);
-        self.queue.insert(id, Waiter { asks: asks.to_vec() });
+        self.queue.insert(id, Waiter { asks: asks.to_vec(), since });
         id
     }
 
@@ -36,12 +42,12 @@ impl Waiting {
         self.queue.remove(&id)
     }
 
-    pub(super) fn take_queue(&mut self) -> BTreeMap<WaitId, Waiter> {
-        std::mem::take(&mut self.queue)
+    pub(super) fn get(&self, id: WaitId) -> Option<&Waiter> {
+        self.queue.get(&id)
     }
 
-    pub(super) fn put_back(&mut self, queue: BTreeMap<WaitId, Waiter>) {
-        self.queue = queue;
+    pub(super) fn ids(&self) -> Vec<WaitId> {
+        self.queue.keys().copied().collect()
     }
 
     pub(super) fn decide(&mut self, id: WaitId, answer: Result<Held, Refused>) {
@@ -56,24 +62,50 @@ impl Waiting {
 /// What waiting calls ask of one budget.
 #[derive(Debug, Default)]
 pub(super) struct Lacks {
+    calls: BTreeMap<WaitId, Amount>,
     amounts: BTreeMap<Amount, u32>,
     sum: u128,
 }
 
 impl Lacks {
-    pub(super) fn add(&mut self, amount: Amount) {
+    pub(super) fn add(&mut self, id: WaitId, amount: Amount) {
+        self.calls.insert(id, amount);
         let count = self.amounts.entry(amount).or_default();
         *count = count.saturating_add(1);
         self.sum = self.sum.saturating_add(u128::from(amount.0));
     }
 
-    pub(super) fn remove(&mut self, amount: Amount) {
+    pub(super) fn remove(&mut self, id: WaitId) {
+        let Some(amount) = self.calls.remove(&id) else { return };
+        if self.calls.is_empty() {
+            // An emptied map keeps its memory.
+            *self = Self::default();
+        }
         let Some(count) = self.amounts.get_mut(&amount) else { return };
         *count -= 1;
         if *count == 0 {
             self.amounts.remove(&amount);
         }
         self.sum = self.sum.saturating_sub(u128::from(amount.0));
+    }
+
+    pub(super) fn len(&self) -> usize {
+        self.calls.len()
+    }
+
+    /// The calls and their amounts, in the order of their arrival.
+    pub(super) fn calls(&self) -> impl Iterator<Item = (WaitId, Amount)> {
+        self.calls.iter().map(|(id, amount)| (*id, *amount))
+    }
+
+    pub(super) fn contains(&self, id: WaitId) -> bool {
+        self.calls.contains_key(&id)
+    }
+
+    /// The first call, or the one that came next after another.
+    pub(super) fn next(&self, after: Option<WaitId>) -> Option<(WaitId, Amount)> {
+        let from = after.map_or(Bound::Unbounded, Bound::Excluded);
+        self.calls.range((from, Bound::Unbounded)).next().map(|(id, amount)| (*id, *amount))
     }
 
     /// The smallest amount asked for; `None` when no call waits.

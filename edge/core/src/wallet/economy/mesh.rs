@@ -1,9 +1,11 @@
 //! The figures that docs/budgets.md states of twenty edges, 4 to 200 ms of round trip from central, under uneven demand that
 //! shifts: 1,000 calls a second, each holding two to four times what it costs for 0.1 to 0.9 s.
 
+use std::time::Duration;
+
 use base::Amount;
 
-use super::{BUDGET, COMMIT_MS, Call, World};
+use super::{BUDGET, COMMIT_MS, Call, Why, World};
 
 const EDGES: u64 = 20;
 /// One way, in milliseconds.
@@ -19,13 +21,16 @@ fn twenty_edges_use_a_budget_up_before_they_refuse() {
     world.exhaust();
     assert!(world.first_refusal >= Some(LIMIT / 1_000 * 999), "{:?}", world.first_refusal);
     assert!((LIMIT / 1_000 * 999..=LIMIT).contains(&world.charged), "{}", world.charged);
-    assert!(world.falsely_refused * 2_000 <= world.served, "{} of {}", world.falsely_refused, world.served);
+    assert_eq!(world.falsely_refused, 0);
+    assert!(world.reasons.iter().all(|why| matches!(why, Why::Exceeded { .. })), "the queue never stalls");
     assert!(world.fast * 100 >= world.served * 90, "{} of {} without the lock", world.fast, world.served);
 }
 
 #[test]
 fn an_edge_lost_with_its_disk_strands_only_its_own_credit() {
     let mut world = mesh();
+    // Calls queue for the lost edge's credit, since it may come back.
+    world.queue = Duration::from_secs(1);
     world.load(9_000);
     world.edges[0].lost = true;
     let stranded = world.edges[0].unspent();
@@ -36,8 +41,9 @@ fn an_edge_lost_with_its_disk_strands_only_its_own_credit() {
 }
 
 #[test]
-fn idle_credit_is_back_within_two_seconds() {
+fn without_standing_credit_idle_credit_is_back_within_two_seconds() {
     let mut world = mesh();
+    world.reconfigure(|budget| budget.credit.0.standing_ms = Some(0));
     world.load(5_000);
     let took = world.time_until(|world| world.ledger.check()[0].outstanding == Amount::ZERO);
     assert!(took <= 2_000, "{took} ms");
@@ -96,14 +102,5 @@ impl World {
         }
         self.load(6_000);
         self.run(10_000);
-    }
-
-    /// Milliseconds until it is so; ten seconds at most.
-    fn time_until(&mut self, is_so: impl Fn(&Self) -> bool) -> u64 {
-        let began = self.ms;
-        while !is_so(self) && self.ms < began + 10_000 {
-            self.run(1);
-        }
-        self.ms - began
     }
 }

@@ -1,5 +1,6 @@
 //! The checker's world: one ledger, some edges, a bad network, and dice.
 
+mod dice;
 mod quiet;
 
 use std::collections::BTreeMap;
@@ -18,6 +19,7 @@ use wire::ledger::{
 use super::super::{Decision, IDLE, Mutant, Settled};
 use super::auditor::{Auditor, EACH};
 use super::node::{Call, Node};
+use dice::Dice;
 
 /// A planted fault.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -261,7 +263,11 @@ impl World {
         let pause = if self.dice.below(6) == 0 { 2_000 } else { 50 };
         self.now = self.now + Duration::from_millis(pause + self.dice.below(400));
         if let Some(wallet) = &mut self.nodes[at].wallet {
+            wallet.set_wall(self.now, WallMs::from_millis(self.wall));
             wallet.tick(self.now);
+            for id in wallet.waiting.ids() {
+                wallet.review(id, Duration::from_secs(3), self.now);
+            }
             self.nodes[at].seen = self.now;
         }
     }
@@ -580,23 +586,5 @@ impl World {
             }
         }
         Ok(())
-    }
-}
-
-/// The generator `SplitMix64`.
-#[derive(Debug)]
-struct Dice(u64);
-
-impl Dice {
-    fn index(&mut self, len: usize) -> usize {
-        usize::try_from(self.below(len as u64)).unwrap()
-    }
-
-    fn below(&mut self, end: u64) -> u64 {
-        self.0 = self.0.wrapping_add(0x9E37_79B9_7F4A_7C15);
-        let mut mixed = self.0;
-        mixed = (mixed ^ (mixed >> 30)).wrapping_mul(0xBF58_476D_1CE4_E5B9);
-        mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94D0_49BB_1331_11EB);
-        (mixed ^ (mixed >> 31)) % end
     }
 }

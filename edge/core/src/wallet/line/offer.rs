@@ -32,7 +32,7 @@ impl Line {
 
     /// A call begins to wait only while the offer is withdrawn, so that later calls never take what it waits for.
     pub(super) fn offer(&mut self) {
-        if self.is_over_limit() {
+        if self.idle || self.is_over_limit() {
             return self.withdraw();
         }
         let awaited = self.waiting.sum();

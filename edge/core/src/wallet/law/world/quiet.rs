@@ -1,9 +1,11 @@
 //! The end of the checker's world: all faults end, and everything must settle.
 
-use base::Amount;
-use central_core::ledger::LeaseRow;
+use std::time::Duration;
 
-use super::World;
+use base::Amount;
+use central_core::ledger::{LeaseRow, Registered};
+
+use super::{Node, World};
 
 impl World {
     /// All faults end. Everything must settle: no hold left, unused credit back, every durable receipt billed. In half of
@@ -27,7 +29,14 @@ impl World {
             self.nodes[at].welcomed = false;
         }
         self.rounds(40)?;
-        self.check_idle()?;
+        self.check_idle(true)?;
+        for node in &mut self.nodes {
+            node.wallet.as_mut().unwrap().install(&self.budgets);
+        }
+        self.now = self.now + Duration::from_secs(24 * 3_600);
+        self.rounds(20)?;
+        self.check_idle(false)?;
+        self.check_dormant()?;
         for node in &mut self.nodes {
             node.wallet.as_mut().unwrap().retire();
         }
@@ -58,18 +67,37 @@ impl World {
         Ok(())
     }
 
-    /// Without demand no live edge keeps credit of a window that is open. (An ask may have been granted in the window before,
-    /// and the answer lost: that one is over.)
-    fn check_idle(&self) -> Result<(), String> {
+    /// Without demand a live edge keeps no credit of an open window but its standing credit, and after a day none. (An ask may
+    /// have been granted in the window before, and the answer lost: that one is over.)
+    fn check_idle(&self, standing: bool) -> Result<(), String> {
         let rows = self.ledger.check();
-        let is_open = |lease: &LeaseRow| {
-            rows.iter().any(|row| row.open && (row.budget, row.window) == (lease.budget, lease.window))
+        let is_excessive = |lease: &LeaseRow| {
+            let budget = self.budgets.values().find(|budget| budget.id == lease.budget);
+            let most = budget.filter(|_budget| standing).map_or(0, |budget| budget.limit.0 / 20);
+            let is_open =
+                rows.iter().any(|row| row.open && (row.budget, row.window) == (lease.budget, lease.window));
+            is_open && lease.unspent.0 > most
         };
-        let mut leases = self.ledger.leases();
-        match leases.find(|lease| lease.lives && lease.unspent > Amount::ZERO && is_open(lease)) {
+        match self.ledger.leases().find(|lease| lease.lives && is_excessive(lease)) {
             Some(lease) => Err(format!("nobody wants this, and it did not come back: {lease:?}")),
             None => Ok(()),
         }
+    }
+
+    /// Without demand no account is left for ticks to visit.
+    fn check_dormant(&self) -> Result<(), String> {
+        // Central does not answer a life that an operator gave up.
+        let is_busy = |node: &&Node| {
+            let wallet = node.wallet.as_ref().unwrap();
+            let again =
+                self.ledger.clone().register(&node.name, node.boot, wallet.to_resume(), wallet.last());
+            let lives = matches!(again, Registered::Welcome { incarnation, .. } if wallet.current() == Some(incarnation));
+            lives && wallet.active_accounts() > 0
+        };
+        if let Some(node) = self.nodes.iter().find(is_busy) {
+            return Err(format!("an idle edge still has work to do: {node:?}"));
+        }
+        Ok(())
     }
 
     fn check_quiet(&self) -> Result<(), String> {

@@ -1,0 +1,150 @@
+//! The lines that ticks and reports visit.
+//!
+//! A line is dormant once it has no calls, its ceiling is lowered and central has acknowledged its counters. It then costs no
+//! time, whatever credit it holds. It offers nothing to the fast path, so every use of it comes through the wallet and wakes it.
+//! A timer wakes it when its window ends or its standing credit expires.
+
+use std::collections::BTreeSet;
+use std::ops::Bound;
+use std::time::Duration;
+
+use base::{BudgetId, Mono, WallMs};
+
+use super::Wallet;
+use super::line::Line;
+
+/// Lines that timers wake in one tick, so that the end of a window, which many budgets share, is spread over time.
+const WOKEN_PER_TICK: usize = 1_024;
+/// Between ticks, reports visit all active lines at most this often.
+const SCAN_EACH: Duration = Duration::from_millis(50);
+
+/// Active lines, and the timers of dormant ones.
+#[derive(Debug, Default)]
+pub(super) struct Activity {
+    active: BTreeSet<BudgetId>,
+    timers: BTreeSet<(Mono, BudgetId)>,
+    /// Lines to report before the next tick.
+    pressing: BTreeSet<BudgetId>,
+    /// The position of a scan that a full report interrupted.
+    cursor: Option<Bound<BudgetId>>,
+    /// The start of the last scan; `None` when the next report must scan.
+    scanned: Option<Mono>,
+    /// A recent reading of both clocks.
+    wall: Option<(Mono, WallMs)>,
+}
+
+impl Activity {
+    pub(super) fn active(&self) -> Vec<BudgetId> {
+        self.active.iter().copied().collect()
+    }
+
+    pub(super) fn add(&mut self, id: BudgetId) {
+        self.active.insert(id);
+    }
+
+    pub(super) fn remove(&mut self, id: BudgetId) {
+        self.active.remove(&id);
+        self.pressing.remove(&id);
+    }
+
+    pub(super) fn wake(&mut self, id: BudgetId, line: &mut Line) {
+        if !std::mem::take(&mut line.dormant) {
+            return;
+        }
+        if let Some(at) = line.timer.take() {
+            self.timers.remove(&(at, id));
+        }
+        self.active.insert(id);
+    }
+
+    /// Puts a line into the next report, ahead of the others.
+    pub(super) fn press(&mut self, id: BudgetId) {
+        self.pressing.insert(id);
+    }
+
+    /// Makes the next report visit all active lines.
+    pub(super) const fn rescan(&mut self) {
+        self.scanned = None;
+    }
+
+    /// Starts a scan if one is due and none is in progress.
+    pub(super) fn begin_report(&mut self, now: Mono) {
+        if self.cursor.is_none() && self.scanned.is_none_or(|at| now.since(at) >= SCAN_EACH) {
+            (self.cursor, self.scanned) = (Some(Bound::Unbounded), Some(now));
+        }
+    }
+
+    pub(super) fn next_to_report(&mut self) -> Option<BudgetId> {
+        self.pressing.pop_first().or_else(|| {
+            let next = self.active.range((self.cursor?, Bound::Unbounded)).next().copied();
+            self.cursor = next.map(Bound::Excluded);
+            next
+        })
+    }
+}
+
+impl Wallet {
+    /// Tells the wall clock. It only times the report that asks whether a window has ended; central decides that.
+    pub const fn set_wall(&mut self, now: Mono, wall: WallMs) {
+        self.activity.wall = Some((now, wall));
+    }
+
+    /// Measures demand, returns surplus, and raises or lowers ceilings. Call it each [`super::TICK`].
+    pub fn tick(&mut self, now: Mono) {
+        self.session_since.get_or_insert(now);
+        if self.attached {
+            self.fire_timers(now);
+        }
+        let active = self.activity.active();
+        for id in &active {
+            let Some(line) = self.lines.get_mut(id) else { continue };
+            line.tick(now, self.latency.mean, id.user() != 0 && self.users.is_crowded());
+            if self.attached {
+                line.give_back_surplus();
+            }
+            if let Some(current) = self.current {
+                line.lower_idle_ceiling(*id, current, &mut self.outbox);
+            }
+        }
+        self.settle_down(&active);
+        for id in active {
+            if !self.forget(id, now) {
+                self.suspend(id, now);
+            }
+        }
+        self.activity.rescan();
+    }
+
+    /// The number of accounts that a tick visits.
+    #[must_use]
+    pub fn active_accounts(&self) -> usize {
+        self.activity.active.len()
+    }
+
+    fn fire_timers(&mut self, now: Mono) {
+        for _woken in 0..WOKEN_PER_TICK {
+            let Some((_at, id)) = self.activity.timers.first().copied().filter(|(at, _id)| *at <= now) else {
+                return;
+            };
+            self.activity.timers.pop_first();
+            if let Some(line) = self.lines.get_mut(&id) {
+                self.activity.wake(id, line);
+                line.report_again();
+            }
+        }
+    }
+
+    /// Makes a line dormant if it has nothing left to do. Without a session its report is left to a timer, which fires once
+    /// there is one.
+    fn suspend(&mut self, id: BudgetId, now: Mono) {
+        let Some(line) = self.lines.get_mut(&id).filter(|line| line.is_at_rest()) else { return };
+        if self.attached && !line.is_reported(id) {
+            return;
+        }
+        line.timer = if self.attached { line.next_timer(now, self.activity.wall) } else { Some(now) };
+        line.dormant = true;
+        line.demand.pause();
+        self.activity.timers.extend(line.timer.map(|at| (at, id)));
+        self.activity.remove(id);
+    }
+}

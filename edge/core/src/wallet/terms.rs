@@ -1,0 +1,139 @@
+//! The configured budgets, reduced to the fields that the wallet needs. A budget has no other state until it is used.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use base::{Amount, BudgetId, Name, WallMs, WindowId};
+use wire::calendar::Zone;
+use wire::catalog::{Budget, Mode, Window};
+
+use super::Wallet;
+
+/// Standing credit is kept this long after the last call.
+const RETENTION: Duration = Duration::from_secs(24 * 3_600);
+/// The same for an end user's account, of which an edge keeps a limited number.
+const USER_RETENTION: Duration = Duration::from_secs(3_600);
+/// The same for a budget of a minute, whose credit must be renewed with every window.
+const MINUTE_RETENTION: Duration = Duration::from_secs(600);
+
+/// The settings of one budget.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct Terms {
+    pub(super) limit: Amount,
+    /// The most that may be spent without credit while central is silent; `None` for a strict budget.
+    pub(super) overdraft: Option<Amount>,
+    pub(super) each_user: bool,
+    horizon_ms: u32,
+    standing_ms: u32,
+    window: Window,
+    /// `None` is UTC.
+    zone: Option<Arc<Zone>>,
+}
+
+impl Terms {
+    pub(super) fn horizon(&self) -> Duration {
+        Duration::from_millis(self.horizon_ms.into())
+    }
+
+    /// The outage of central that standing credit is sized for.
+    pub(super) fn standing(&self) -> Duration {
+        Duration::from_millis(self.standing_ms.into())
+    }
+
+    /// The time after the last call for which standing credit is kept.
+    pub(super) fn retention(&self) -> Duration {
+        match (self.window == Window::Minute, self.each_user) {
+            (true, _) => MINUTE_RETENTION,
+            (false, true) => USER_RETENTION,
+            (false, false) => RETENTION,
+        }
+    }
+
+    /// Whether the spent amount is a sum over many spans, and so cannot be compared with the limit.
+    pub(super) const fn is_rolling(&self) -> bool {
+        matches!(self.window, Window::Rolling { .. })
+    }
+
+    pub(super) fn window_end(&self, window: WindowId) -> Option<WallMs> {
+        self.window.end(window, self.zone.as_deref().unwrap_or(&Zone::default()))
+    }
+}
+
+/// The settings of all budgets.
+#[derive(Debug, Default)]
+pub(super) struct Configured {
+    terms: BTreeMap<BudgetId, Terms>,
+    /// Time zones by name, shared by the budgets that use them.
+    zones: BTreeMap<String, Arc<Zone>>,
+}
+
+impl Configured {
+    /// The terms of an account; `None` unless its budget exists and has accounts of that kind.
+    pub(super) fn of(&self, account: BudgetId) -> Option<&Terms> {
+        self.terms.get(&account.budget()).filter(|terms| terms.each_user == (account.user() != 0))
+    }
+
+    /// Returns whether the terms changed.
+    fn put(&mut self, budget: &Budget) -> bool {
+        let terms = Terms {
+            limit: budget.limit,
+            overdraft: match budget.mode {
+                Mode::Strict => None,
+                Mode::Soft { overdraft } => Some(overdraft),
+            },
+            each_user: budget.is_each_users(),
+            horizon_ms: budget.horizon_ms,
+            standing_ms: budget.standing_ms(),
+            window: budget.window,
+            zone: (budget.zone != Zone::default()).then(|| self.share(&budget.zone)),
+        };
+        self.terms.insert(budget.id, terms.clone()) != Some(terms)
+    }
+
+    fn share(&mut self, zone: &Zone) -> Arc<Zone> {
+        if let Some(known) = self.zones.get(&zone.name).filter(|known| ***known == *zone) {
+            return Arc::clone(known);
+        }
+        let shared = Arc::new(zone.clone());
+        self.zones.insert(zone.name.clone(), Arc::clone(&shared));
+        shared
+    }
+}
+
+impl Wallet {
+    /// Takes all budgets of a configuration. Budgets that are gone give their credit back.
+    pub fn install(&mut self, budgets: &BTreeMap<Name, Budget>) {
+        let wanted: BTreeSet<BudgetId> = budgets.values().map(|budget| budget.id).collect();
+        let known = self.configured.terms.keys().copied();
+        let removed: Vec<BudgetId> = known.filter(|id| !wanted.contains(id)).collect();
+        self.update_budgets(budgets.values(), removed);
+    }
+
+    /// Removes the budgets of `removed`, then adds or replaces those of `changed`. The cost is that of the change, except
+    /// that a change to a per-user budget in use visits all users' accounts.
+    pub fn update_budgets<'a>(
+        &mut self,
+        changed: impl IntoIterator<Item = &'a Budget>,
+        removed: impl IntoIterator<Item = BudgetId>,
+    ) {
+        let configured = &mut self.configured;
+        let mut budgets: Vec<BudgetId> =
+            removed.into_iter().filter(|id| configured.terms.remove(id).is_some()).collect();
+        budgets.extend(changed.into_iter().filter(|budget| configured.put(budget)).map(|budget| budget.id));
+        let of_users: BTreeSet<BudgetId> =
+            budgets.iter().copied().filter(|id| self.users.count(*id) > 0).collect();
+        let mut accounts: Vec<BudgetId> =
+            budgets.into_iter().filter(|id| self.lines.contains_key(id)).collect();
+        if !of_users.is_empty() {
+            let users = self.lines.range(BudgetId::default().of_user(1)..).map(|(account, _line)| *account);
+            accounts.extend(users.filter(|account| of_users.contains(&account.budget())));
+        }
+        for account in &accounts {
+            if let Some(line) = self.lines.get_mut(account) {
+                line.configure(self.configured.of(*account));
+            }
+        }
+        self.settle_down(&accounts);
+    }
+}

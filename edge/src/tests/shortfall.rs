@@ -1,0 +1,117 @@
+//! Calls whose worst-case hold does not fit their budget. The model writes up to 64,000 tokens at $15 a million, and a call to it
+//! costs 45 micro-dollars.
+
+use std::time::Duration;
+
+use base::{Amount, NanoUsd, Price, Rates, Since, Tokens, Unit};
+use futures_util::future::join_all;
+use seam::Bound;
+use wire::catalog::{Budget, CreditPolicy, WhenShort, Window};
+
+use super::caller::Answered;
+use super::server::{Act, Server};
+use super::world::World;
+use crate::fixtures;
+
+const CHAT: &str = r#"{"model":"tiny","messages":[{"role":"user","content":"hi"}]}"#;
+const TOKEN: u64 = 15_000;
+const DOLLAR: u64 = 1_000_000_000;
+
+#[tokio::test]
+async fn five_dollars_serve_twenty_calls_at_once_with_their_full_cap() {
+    let (answers, caps) = burst(5 * DOLLAR, WhenShort::Queue, 5, |waiting| waiting == 15).await;
+    assert!(answers.iter().all(|answer| answer.status == 200 && notice(answer).is_none()));
+    assert_eq!(caps, [64_000; 20]);
+}
+
+#[tokio::test]
+async fn calls_that_queue_for_long_or_may_not_queue_share_the_budget_with_lower_caps() {
+    for policy in [WhenShort::Auto, WhenShort::LowerCap] {
+        // The first five hold all but 50 cents until a call with a lowered cap has joined them.
+        let (answers, caps) = burst(53 * DOLLAR / 10, policy, 6, |_waiting| true).await;
+        assert!(answers.iter().all(|answer| answer.status == 200), "{policy:?}");
+        let lowered = caps.iter().filter(|cap| **cap < 64_000).count();
+        assert_eq!(answers.iter().filter_map(notice).count(), lowered);
+        assert!(lowered > 0 && caps[..5] == [64_000; 5] && caps.iter().all(|cap| *cap >= 4_096), "{caps:?}");
+    }
+}
+
+#[tokio::test]
+async fn a_budget_smaller_than_one_hold_lowers_the_cap_and_says_so() {
+    let server = Server::start(&seam::Host::real(), Act::Complete).await;
+    let (world, _central) = world(&server, DOLLAR / 2, WhenShort::Auto).await;
+    let answer = world.caller().chat(CHAT).await;
+    assert_eq!(
+        (answer.status.as_u16(), notice(&answer)),
+        (200, Some("all; did=lower_cap; output_cap=16666"))
+    );
+    assert_eq!(server.asked()[0]["max_tokens"], 16_666);
+    assert_eq!(world.records(1).await[0]["lowered_output_cap"], 16_666);
+}
+
+#[tokio::test]
+async fn a_budget_refuses_only_when_it_pays_for_no_useful_answer() {
+    let server = Server::start(&seam::Host::real(), Act::Complete).await;
+    let (world, _central) = world(&server, 70 * TOKEN, WhenShort::Auto).await;
+    let caller = world.caller();
+    for served in 1..=3 {
+        assert_eq!(caller.chat(CHAT).await.status, 200);
+        world.receipts(served).await;
+    }
+    assert_eq!(caller.chat(CHAT).await.error(), (402, "budget_exceeded".to_owned()));
+    assert_eq!(caps(&server), [70, 67, 64]);
+}
+
+#[tokio::test]
+async fn a_budget_that_only_queues_never_lowers_a_cap() {
+    let server = Server::start(&seam::Host::real(), Act::Complete).await;
+    let (world, _central) = world(&server, DOLLAR / 2, WhenShort::Queue).await;
+    assert_eq!(world.caller().chat(CHAT).await.error(), (402, "budget_exceeded".to_owned()));
+}
+
+/// Twenty calls at once. The server answers once it has `started` of them and the number of waiting calls is as wanted.
+async fn burst(
+    limit: u64,
+    policy: WhenShort,
+    started: usize,
+    is_wanted: impl Fn(usize) -> bool,
+) -> (Vec<Answered>, Vec<u64>) {
+    let server = Server::start(&seam::Host::real(), Act::Late).await;
+    let (world, _central) = world(&server, limit, policy).await;
+    let caller = world.caller();
+    let release = async {
+        let waiting = || world.edge.purse.room(base::BudgetId(1), world.host.now()).waiting;
+        while server.asked().len() < started || !is_wanted(waiting()) {
+            world.host.sleep(Duration::from_millis(5)).await;
+        }
+        server.go_on();
+    };
+    let calls = async { tokio::join!(join_all((0..20).map(|_call| caller.chat(CHAT))), release).0 };
+    (world.host.timeout(Duration::from_secs(30), calls).await.unwrap(), caps(&server))
+}
+
+async fn world(server: &Server, limit: u64, when_short: WhenShort) -> (World, Bound<()>) {
+    let budget = Budget {
+        window: Window::Total,
+        limit: Amount(limit),
+        credit: Since(CreditPolicy { when_short, standing_ms: None }),
+        ..fixtures::budget("all", Unit::NanoUsd)
+    };
+    let world = World::start(&server.url, |_, catalog| {
+        catalog.budgets.insert(budget.name.clone(), budget.clone());
+        let model = catalog.models.get_mut("tiny").unwrap();
+        model.output_cap = Some(Tokens(64_000));
+        model.price = Some(Price::flat(Rates { output: NanoUsd(15 * DOLLAR), ..Rates::default() }));
+    })
+    .await;
+    let central = world.fund(&budget);
+    (world, central)
+}
+
+fn caps(server: &Server) -> Vec<u64> {
+    server.asked().iter().map(|asked| asked["max_tokens"].as_u64().unwrap()).collect()
+}
+
+fn notice(answer: &Answered) -> Option<&str> {
+    answer.headers.get("x-portolan-budget").map(|value| value.to_str().unwrap())
+}
