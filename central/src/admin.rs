@@ -13,6 +13,7 @@ mod members;
 mod reads;
 mod refused;
 mod regions;
+mod staging;
 mod taken;
 mod usage;
 
@@ -41,7 +42,10 @@ use crate::status::Overview;
 use crate::usage::Usage;
 use refused::Refused;
 
-/// Largest request, in bytes: files that one entry of the log can still hold.
+/// Largest request with files, in bytes. `portolan get` prints about 110 MiB for the largest number of keys and budgets.
+const LARGEST_FILES: usize = 256 * 1024 * 1024;
+
+/// Largest other request, in bytes.
 const LARGEST: usize = 16 * 1024 * 1024;
 
 /// How long a handshake may take.
@@ -66,6 +70,8 @@ pub(crate) struct Door {
     pub(crate) metrics: Arc<Metrics>,
     pub(crate) usage: Usage,
     pub(crate) regions: Arc<Regions>,
+    /// Held while large files are read, which takes about twenty times their size in memory.
+    pub(crate) large_files: tokio::sync::Mutex<()>,
 }
 
 /// Who asks, as the certificate names them.
@@ -92,8 +98,8 @@ fn routes(door: Arc<Door>) -> Router {
         .route("/v1/refusals/{request}", get(explained::refusal))
         .route("/v1/usage", get(usage::totals))
         .route("/v1/receipts", get(usage::receipts))
-        .route("/v1/plan", post(catalog::plan))
-        .route("/v1/apply", post(catalog::apply))
+        .route("/v1/plan", post(catalog::plan).layer(DefaultBodyLimit::max(LARGEST_FILES)))
+        .route("/v1/apply", post(catalog::apply).layer(DefaultBodyLimit::max(LARGEST_FILES)))
         .route("/v1/rollback", post(catalog::roll_back))
         .route("/v1/keys/{name}/revoke", post(catalog::revoke))
         .route("/v1/level", post(catalog::raise_level))

@@ -26,6 +26,12 @@ use crate::usage::clickhouse::Shipped;
 /// Between two looks at what changes by itself.
 const LOOK: Duration = Duration::from_secs(1);
 
+/// The gauges of budgets are refreshed at this many budgets a second, so that their share of a processor stays small.
+const BUDGETS_PER_LOOK: usize = 5_000;
+
+/// Gauges of this many budgets are set before other tasks get a turn.
+const BUDGETS_AT_ONCE: usize = 500;
+
 /// What is looked at.
 #[derive(Debug)]
 pub(crate) struct Watched {
@@ -111,8 +117,14 @@ impl Metrics {
 
     /// Looks at the log, the links, the ledger and the usage store until `stop`.
     pub(crate) async fn watch(self: Arc<Self>, host: Host, watched: Watched, stop: Stop) {
+        let mut skipped = 0;
         while !stop.is_wanted() {
-            self.look(&watched).await;
+            self.look(&watched);
+            skipped += 1;
+            if skipped > watched.consensus.read(|state| state.catalog().budgets.len()) / BUDGETS_PER_LOOK {
+                self.look_at_budgets(&watched.consensus).await;
+                skipped = 0;
+            }
             tokio::select! {
                 biased;
                 () = stop.wanted() => {}
@@ -150,7 +162,7 @@ impl Metrics {
         counted.clickhouse_lost.inc_by(shipped.lost.saturating_sub(counted.clickhouse_lost.get()));
     }
 
-    async fn look(&self, watched: &Watched) {
+    fn look(&self, watched: &Watched) {
         let Watched { consensus, sessions, links, usage, egress, shipped } = watched;
         self.usage(usage);
         self.look_at_keys(egress);
@@ -166,12 +178,15 @@ impl Metrics {
         self.counted.log_entries.set(signed(standing.last.0.saturating_sub(standing.purged.0)));
         self.counted.sessions.set(i64::try_from(sessions.count()).unwrap_or(i64::MAX));
         self.epoch(consensus.read(State::epoch));
-        let rows = books::rows(consensus).await;
         for (node, rtt) in links.rtts() {
             self.counted.link(&node, rtt);
         }
+    }
+
+    /// A budget has gauges from its first use in a window.
+    async fn look_at_budgets(&self, consensus: &Consensus) {
         let mut seen = BTreeSet::new();
-        for row in rows.into_iter().filter(|row| row.open) {
+        for row in books::rows(consensus).await.into_iter().filter(|row| row.open) {
             let granted = u64::try_from(row.granted.saturating_sub(row.returned)).unwrap_or(u64::MAX);
             let levels = BudgetLevels {
                 limit: row.limit,
@@ -182,6 +197,9 @@ impl Metrics {
             };
             self.counted.budget(&row.name, &levels);
             seen.insert(row.name);
+            if seen.len().is_multiple_of(BUDGETS_AT_ONCE) {
+                tokio::task::yield_now().await;
+            }
         }
         let mut known = self.budgets.lock();
         known.difference(&seen).for_each(|gone| self.counted.forget_budget(gone));

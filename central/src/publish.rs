@@ -8,17 +8,16 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use base::{Mono, Stamp};
-use bytes::Bytes;
 use central_core::Effect;
 use seam::{Host, Lock, Stop};
 use tokio::sync::{mpsc, watch};
-use wire::catalog::Catalog;
+use wire::catalog::{Change, Object, ObjectId};
 use wire::control::ToEdge;
 
 use crate::consensus::{Consensus, Event};
 use crate::metrics::Metrics;
 use crate::relay::Relay;
-use crate::sessions::{Sessions, encoded};
+use crate::sessions::Sessions;
 
 /// Between two proofs of life; an edge that misses three looks for another node, and shall have it within a second.
 const PULSE: Duration = Duration::from_millis(250);
@@ -28,25 +27,6 @@ const CONFIRM: Duration = Duration::from_secs(1);
 
 /// How long a majority's word counts, from when it was asked for. Edges are bound to configuration for a minute or more.
 const TRUSTED: Duration = Duration::from_millis(2_500);
-
-/// The last whole configuration as a message, made once for all edges.
-#[derive(Debug, Default)]
-pub(crate) struct Snapshots {
-    last: Lock<Option<(Stamp, Bytes)>>,
-}
-
-impl Snapshots {
-    /// `catalog` as a message; `None` when it is too large for one.
-    pub(crate) fn get(&self, catalog: &Arc<Catalog>, stamp: Stamp) -> Option<Bytes> {
-        if let Some((_stamp, made)) = self.last.lock().as_ref().filter(|(made, _bytes)| *made == stamp) {
-            return Some(made.clone());
-        }
-        let objects = catalog.objects().collect();
-        let made = encoded(&ToEdge::Snapshot { stamp, epoch: catalog.epoch, objects })?;
-        *self.last.lock() = Some((stamp, made.clone()));
-        Some(made)
-    }
-}
 
 /// Carries effects.
 #[derive(Debug)]
@@ -116,7 +96,9 @@ impl Publisher {
                 self.sessions.send(&edge, &ToEdge::Closed { incarnation });
             }
             Effect::Published { stamp, from, epoch, changes } => {
-                self.relay.refresh();
+                if changes.iter().any(affects_upstreams) {
+                    self.relay.refresh();
+                }
                 self.sessions.published(stamp, from, epoch, changes);
                 self.metrics.epoch(epoch);
                 return Some(stamp);
@@ -135,6 +117,14 @@ impl Publisher {
         }
         None
     }
+}
+
+const fn affects_upstreams(change: &Change) -> bool {
+    matches!(
+        change,
+        Change::Put(Object::Provider(_) | Object::Model(_))
+            | Change::Remove(ObjectId::Provider(_) | ObjectId::Model(_))
+    )
 }
 
 /// When a majority last confirmed the state, and what was newest in it.

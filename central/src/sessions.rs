@@ -8,6 +8,7 @@
 mod reports;
 mod serve;
 mod table;
+mod update;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -21,10 +22,10 @@ use wire::catalog::Change;
 use wire::control::{ToEdge, Welcome};
 
 use crate::consensus::Consensus;
-use crate::publish::Snapshots;
 use reports::Reports;
 pub(crate) use table::Attached;
-use table::Table;
+use table::{Outgoing, Table};
+use update::{Delta, Update};
 
 /// How long an edge may take to say hello, and its registration to commit.
 const HELLO_WITHIN: Duration = Duration::from_secs(5);
@@ -42,7 +43,6 @@ pub(crate) struct Sessions {
 struct Shared {
     host: Host,
     consensus: Consensus,
-    snapshots: Snapshots,
     table: Lock<Table>,
     reports: Reports,
     /// Whether this node is in contact with a majority: only then may it serve sessions.
@@ -60,7 +60,6 @@ impl Sessions {
             shared: Arc::new(Shared {
                 host: host.clone(),
                 consensus: consensus.clone(),
-                snapshots: Snapshots::default(),
                 table: Lock::default(),
                 reports,
                 current,
@@ -79,26 +78,18 @@ impl Sessions {
             return self.shared.table.lock().end(edge, boot, last);
         }
         let Some(have) = self.shared.table.lock().waiting(edge, boot) else { return };
-        let (start, given) = self.shared.consensus.read(|state| {
+        let (update, given) = self.shared.consensus.read(|state| {
             let given = table::Given {
                 catalog: state.catalog_stamp(),
                 epoch: state.epoch(),
                 nodes: state.nodes_stamp(),
             };
-            (Start::of(state, have), given)
+            (first_update(state, have), given)
         });
-        let configuration = match start {
-            Start::Nothing => Some(None),
-            Start::Step(delta) => encoded(&delta).map(Some),
-            Start::Whole(catalog, stamp) => self.shared.snapshots.get(&catalog, stamp).map(Some),
-        };
-        let Some(configuration) = configuration else {
-            let last = encoded(&unavailable("the configuration cannot be sent")).unwrap_or_default();
-            return self.shared.table.lock().end(edge, boot, last);
-        };
         let nodes = self.shared.consensus.read(nodes_message);
-        let messages = [encoded(&ToEdge::Welcome(welcome)), encoded(&nodes), configuration];
-        self.shared.table.lock().begin(edge, boot, given, messages.into_iter().flatten());
+        let messages = [encoded(&ToEdge::Welcome(welcome)), encoded(&nodes)].into_iter().flatten();
+        let messages = messages.map(Outgoing::Message).chain(update.map(Outgoing::Update));
+        self.shared.table.lock().begin(edge, boot, given, messages);
     }
 
     /// Announces the mesh's format level to the edges attached here, and ends the sessions of those that do not support it.
@@ -142,11 +133,11 @@ impl Sessions {
 
     /// Hands a change of configuration to every edge attached here.
     pub(crate) fn published(&self, stamp: Stamp, from: Epoch, epoch: Epoch, changes: Vec<Change>) {
-        let Some(delta) = encoded(&ToEdge::Delta { stamp, from, epoch, changes }) else { return };
         let (catalog, whole_stamp) =
             self.shared.consensus.read(|state| (state.shared_catalog(), state.catalog_stamp()));
-        let whole = || Some((self.shared.snapshots.get(&catalog, whole_stamp)?, whole_stamp, catalog.epoch));
-        self.shared.table.lock().published((stamp, from, epoch), &delta, &whole);
+        let result = (whole_stamp == stamp).then(|| Arc::clone(&catalog));
+        let delta = Delta { stamp, from, epoch, steps: vec![Arc::new(changes)], result };
+        self.shared.table.lock().published(&delta, &Update::Whole(catalog, whole_stamp));
     }
 
     /// Hands the list of nodes to every edge attached here.
@@ -169,8 +160,7 @@ impl Sessions {
         if let (Some(superseded), Some(unavailable)) = (superseded, unavailable) {
             self.shared.table.lock().end_outdated(&boots, &superseded, &unavailable);
         }
-        let whole = || Some((self.shared.snapshots.get(&catalog, stamp)?, stamp, catalog.epoch));
-        self.shared.table.lock().whole(&whole);
+        self.shared.table.lock().whole(&Update::Whole(catalog, stamp));
         self.nodes_changed();
     }
 
@@ -210,25 +200,16 @@ impl Sessions {
     }
 }
 
-/// What an edge's first configuration is.
-enum Start {
-    Nothing,
-    Step(ToEdge),
-    Whole(Arc<wire::catalog::Catalog>, Stamp),
-}
-
-impl Start {
-    fn of(state: &State, have: Option<(Stamp, Epoch)>) -> Self {
-        let (stamp, epoch) = (state.catalog_stamp(), state.epoch());
-        let delta = have.and_then(|(stamp, epoch)| Some((epoch, state.delta(stamp, epoch)?)));
-        match delta {
-            Some((have, _none)) if have == epoch => Self::Nothing,
-            Some((from, _missed)) if base::mutant!(RevocationLost) => {
-                Self::Step(ToEdge::Delta { stamp, from, epoch, changes: Vec::new() })
-            }
-            Some((from, changes)) => Self::Step(ToEdge::Delta { stamp, from, epoch, changes }),
-            None => Self::Whole(state.shared_catalog(), stamp),
+/// The update that brings an edge from the configuration it has to the one in force; `None` when it is up to date.
+fn first_update(state: &State, have: Option<(Stamp, Epoch)>) -> Option<Update> {
+    let (stamp, epoch, catalog) = (state.catalog_stamp(), state.epoch(), state.shared_catalog());
+    match have.and_then(|(stamp, epoch)| Some((epoch, state.delta(stamp, epoch)?))) {
+        Some((have, _none)) if have == epoch => None,
+        Some((from, steps)) => {
+            let steps = if base::mutant!(RevocationLost) { Vec::new() } else { steps };
+            Some(Update::Delta(Delta { stamp, from, epoch, steps, result: Some(catalog) }))
         }
+        None => Some(Update::Whole(catalog, stamp)),
     }
 }
 
@@ -245,6 +226,7 @@ const fn message_stamp(message: &ToEdge) -> Stamp {
         | ToEdge::Closed { .. }
         | ToEdge::Superseded
         | ToEdge::Level(_)
+        | ToEdge::Part(_)
         | ToEdge::Unavailable { .. } => Stamp { era: base::Era(0), revision: base::Revision(0) },
         ToEdge::Current { stamp } => *stamp,
     }
@@ -259,7 +241,7 @@ fn unavailable(why: &str) -> ToEdge {
     ToEdge::Unavailable { why: why.to_owned() }
 }
 
-/// A message as bytes. Failing is a fault of ours, or a configuration beyond the largest message.
+/// A message as bytes. Failing is a fault of ours.
 pub(crate) fn encoded(message: &ToEdge) -> Option<bytes::Bytes> {
     match wire::codec::encode(message) {
         Ok(bytes) => Some(bytes.into()),

@@ -212,7 +212,9 @@ impl Overview {
             (state.shared_catalog(), status)
         });
         let models = catalog.models.values().map(model_row).collect();
-        api::Status { models, budgets: budgets(&catalog, &rows), ..status }
+        // The work is interrupted only when the process ends.
+        let budgets = self.host.compute(move || budgets(&catalog, &rows)).await.unwrap_or_default();
+        api::Status { models, budgets, ..status }
     }
 
     /// The central node or attached edge that keeps the mesh from using `level`, and why.
@@ -343,8 +345,8 @@ fn model_row(model: &Model) -> api::ModelRow {
 }
 
 fn budgets(catalog: &Arc<Catalog>, rows: &[LedgerRow]) -> Vec<api::BudgetRow> {
-    let open = |budget: &Budget| rows.iter().find(|row| row.budget == budget.id && row.open);
-    catalog.budgets.values().map(|budget| budget_row(budget, open(budget))).collect()
+    let open: BTreeMap<_, _> = rows.iter().filter(|row| row.open).map(|row| (row.budget, row)).collect();
+    catalog.budgets.values().map(|budget| budget_row(budget, open.get(&budget.id).copied())).collect()
 }
 
 fn budget_row(budget: &Budget, row: Option<&LedgerRow>) -> api::BudgetRow {

@@ -5,6 +5,7 @@
 //! [`session`]'s; how a snapshot is kept on disk is [`saved`]'s. A process whose identity was taken by a newer one ends
 //! with [`LinkError::Superseded`].
 
+mod assembly;
 mod level;
 mod pump;
 pub(crate) mod saved;

@@ -1,17 +1,17 @@
-//! What an edge counts, with handles resolved when configuration changes.
+//! What an edge counts, with handles created at first use: a model, tenant or budget without traffic has no series.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use arc_swap::ArcSwap;
-use base::{Code, ModelName, Mono, TenantName, Tokens};
+use base::{Amount, BudgetId, Code, ModelName, Mono, SharedMap, TenantName, Tokens};
 use edge_core::bound::Bound;
 use edge_core::deviation::Deviation;
 use edge_core::plan::Path;
 use egress::Failed;
 use seam::Lock;
 use telemetry::metrics::{EdgeMetrics, ModelMetrics, Path as Route, TenantMetrics};
-use wire::catalog::{Catalog, Model, Operation};
+use wire::catalog::{Budget, Catalog, Operation};
 use wire::ledger::{Outcome, Receipt};
 
 use crate::admission::{Denied, Permit};
@@ -25,22 +25,47 @@ use crate::settle::Closed;
 #[derive(Debug)]
 pub(crate) struct Counters {
     edge: EdgeMetrics,
-    handles: ArcSwap<Handles>,
+    /// Only configured names become labels; callers can make up others.
+    catalog: ArcSwap<Catalog>,
+    /// By model and operation; without a model for calls that came to none.
+    models: Handles<(Option<ModelName>, Operation), ModelMetrics>,
+    tenants: Handles<TenantName, TenantMetrics>,
+    /// The budgets that have gauges.
+    budgets: Lock<BTreeSet<BudgetId>>,
     /// How far what is thought of models' input is from what they bill; of models that are configured.
     deviations: Lock<BTreeMap<ModelName, Deviation>>,
 }
 
-#[derive(Debug, Default)]
-struct Handles {
-    models: BTreeMap<ModelName, BTreeMap<Operation, ModelMetrics>>,
-    /// Of calls that came to no model.
-    nowhere: BTreeMap<Operation, ModelMetrics>,
-    tenants: BTreeMap<TenantName, TenantMetrics>,
+/// Handles that are read without a lock and created at first use.
+#[derive(Debug)]
+struct Handles<K, V>(ArcSwap<SharedMap<K, Arc<V>>>);
+
+impl<K: Ord + Clone, V> Handles<K, V> {
+    /// The handle for `key`. Racing calls of `create` give handles to the same series.
+    fn get_or_create(&self, key: &K, create: impl FnOnce() -> Option<V>) -> Option<Arc<V>> {
+        if let Some(handle) = self.0.load().get(key) {
+            return Some(Arc::clone(handle));
+        }
+        let handle = Arc::new(create()?);
+        self.0.rcu(|known| {
+            let mut next = SharedMap::clone(known);
+            next.insert(key.clone(), Arc::clone(&handle));
+            next
+        });
+        Some(handle)
+    }
 }
 
 impl Counters {
     pub(crate) fn new(edge: EdgeMetrics) -> Self {
-        Self { edge, handles: ArcSwap::default(), deviations: Lock::default() }
+        Self {
+            edge,
+            catalog: ArcSwap::default(),
+            models: Handles(ArcSwap::default()),
+            tenants: Handles(ArcSwap::default()),
+            budgets: Lock::default(),
+            deviations: Lock::default(),
+        }
     }
 
     /// The metrics themselves.
@@ -48,18 +73,32 @@ impl Counters {
         &self.edge
     }
 
-    /// Resolves handles for what a configuration names.
-    pub(crate) fn resolve(&self, catalog: &Catalog) {
-        let offered = |model: &Model| {
-            model.operations.iter().map(|one| (*one, self.edge.model(&model.name, *one))).collect()
-        };
-        let tenants = catalog.tenants.keys();
-        self.deviations.lock().retain(|name, _| catalog.models.contains_key(name));
-        self.handles.store(Arc::new(Handles {
-            models: catalog.models.values().map(|model| (model.name.clone(), offered(model))).collect(),
-            nowhere: Operation::ALL.map(|operation| (operation, self.edge.no_model(operation))).into(),
-            tenants: tenants.map(|name| (name.clone(), self.edge.tenant(name))).collect(),
-        }));
+    /// Takes note of the names that may become labels.
+    pub(crate) fn configure(&self, catalog: &Catalog) {
+        let old = self.catalog.swap(Arc::new(catalog.clone()));
+        if old.models != catalog.models {
+            self.deviations.lock().retain(|name, _| catalog.models.contains_key(name));
+        }
+    }
+
+    fn model(&self, name: &ModelName, operation: Operation) -> Option<Arc<ModelMetrics>> {
+        self.models.get_or_create(&(Some(name.clone()), operation), || {
+            let is_offered = self.catalog.load().models.get(name)?.operations.contains(&operation);
+            is_offered.then(|| self.edge.model(name, operation))
+        })
+    }
+
+    fn tenant(&self, name: &TenantName) -> Option<Arc<TenantMetrics>> {
+        self.tenants.get_or_create(name, || Some(self.edge.tenant(name)))
+    }
+
+    /// A call came to no attempt.
+    fn unattempted(&self, asked: Option<&ModelName>, operation: Operation, outcome: Outcome) {
+        let nowhere =
+            || self.models.get_or_create(&(None, operation), || Some(self.edge.no_model(operation)));
+        if let Some(model) = asked.and_then(|model| self.model(model, operation)).or_else(nowhere) {
+            model.refused(outcome);
+        }
     }
 
     /// Sets what is only looked at when somebody asks.
@@ -76,13 +115,17 @@ impl Counters {
         self.edge.instances_out.set(signed(edge.dispatcher.instances_out()));
         let (budgets, receipts) = edge.purse.standing();
         self.edge.spool_pending.set(signed(receipts as u64));
-        for (id, [granted, spent, held]) in budgets {
-            if let Some(budget) = snapshot.budgets().values().find(|budget| budget.id == id) {
-                self.edge.budget(&budget.name).set(granted, spent, held);
-            }
-        }
-        for (id, recalls) in edge.purse.take_recalls() {
-            if let Some(budget) = snapshot.budgets().values().find(|budget| budget.id == id) {
+        let (recalls, mut shown) = (edge.purse.take_recalls(), self.budgets.lock());
+        shown.extend(
+            budgets.iter().filter(|(_id, amounts)| *amounts != [Amount::ZERO; 3]).map(|(id, _amounts)| *id),
+        );
+        let standing: BTreeMap<_, _> =
+            budgets.into_iter().filter(|(id, _amounts)| shown.contains(id)).collect();
+        let is_wanted = |budget: &&Budget| shown.contains(&budget.id) || recalls.contains_key(&budget.id);
+        for budget in snapshot.budgets().values().filter(is_wanted) {
+            let [granted, spent, held] = standing.get(&budget.id).copied().unwrap_or_default();
+            self.edge.budget(&budget.name).set(granted, spent, held);
+            if let Some(recalls) = recalls.get(&budget.id) {
                 let of = (budget.scope.level(), budget.unit);
                 self.edge.recalls.recalled(of, recalls.times, recalls.credit);
             }
@@ -135,9 +178,8 @@ impl Counters {
         known: &Known,
         outcome: Outcome,
     ) {
-        let handles = self.handles.load();
-        handles.refused(known.asked.as_ref(), operation, outcome);
-        if let Some(tenant) = caller.and_then(|caller| handles.tenants.get(&caller.principal().tenant)) {
+        self.unattempted(known.asked.as_ref(), operation, outcome);
+        if let Some(tenant) = caller.and_then(|caller| self.tenant(&caller.principal().tenant)) {
             tenant.refused(outcome);
         }
     }
@@ -145,14 +187,13 @@ impl Counters {
     /// A call's account was closed.
     pub(crate) fn closed(&self, closed: &Closed<'_>) {
         let (open, receipt) = (closed.open, closed.receipt);
-        let handles = self.handles.load();
-        if let Some(tenant) = handles.tenants.get(&receipt.tenant) {
+        if let Some(tenant) = self.tenant(&receipt.tenant) {
             tenant.ended(receipt.outcome, receipt.usage, receipt.cost);
         }
         let attempted = open.attempt.as_ref().map(|(attempt, _)| &attempt.candidate.model.name);
         let operation = open.arrival.operation;
-        let Some(model) = attempted.and_then(|model| handles.model(model, operation)) else {
-            handles.refused(open.asked.as_ref(), operation, receipt.outcome);
+        let Some(model) = attempted.and_then(|model| self.model(model, operation)) else {
+            self.unattempted(open.asked.as_ref(), operation, receipt.outcome);
             return;
         };
         let started = open.arrival.started;
@@ -160,7 +201,7 @@ impl Counters {
         model.ended(receipt.outcome, closed.ended.since(started), first_byte, open.times.longest_gap);
         model.settled(receipt.usage, receipt.cost);
         if let Some((attempt, bound)) = &open.attempt {
-            self.billed(&attempt.candidate.model.name, model, bound, receipt, closed.ended);
+            self.billed(&attempt.candidate.model.name, &model, bound, receipt, closed.ended);
         }
     }
 
@@ -178,21 +219,6 @@ impl Counters {
     }
 }
 
-impl Handles {
-    fn model(&self, model: &ModelName, operation: Operation) -> Option<&ModelMetrics> {
-        self.models.get(model)?.get(&operation)
-    }
-
-    /// A call came to no attempt. Names that callers make up become no labels.
-    fn refused(&self, asked: Option<&ModelName>, operation: Operation, outcome: Outcome) {
-        let model = asked.and_then(|model| self.model(model, operation));
-        let nowhere = self.nowhere.get(&operation);
-        if let Some(model) = model.or(nowhere) {
-            model.refused(outcome);
-        }
-    }
-}
-
 fn signed(number: u64) -> i64 {
     i64::try_from(number).unwrap_or(i64::MAX)
 }
@@ -202,5 +228,29 @@ const fn route(path: &Path) -> Route {
         Path::Local => Route::Local,
         Path::Peer(_) => Route::Peer,
         Path::Central(_) => Route::Relay,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::fixtures;
+
+    #[test]
+    fn a_series_appears_with_its_first_use_and_made_up_names_become_no_label() {
+        let counters = Counters::new(EdgeMetrics::new());
+        let page = || counters.edge().exposition().render(None).unwrap().text;
+        counters.configure(&fixtures::catalog());
+        assert!(!page().contains("model=") && !page().contains("tenant="), "{}", page());
+        for asked in ["tiny", "tiny", "made-up"] {
+            counters.unattempted(asked.parse().ok().as_ref(), Operation::Chat, Outcome::Failed);
+        }
+        let page = page();
+        assert!(page.contains(r#"calls_total{model="tiny",operation="chat",outcome="failed"} 2"#), "{page}");
+        assert!(
+            page.contains(r#"calls_total{model="(none)",operation="chat",outcome="failed"} 1"#),
+            "{page}"
+        );
+        assert!(!page.contains("made-up") && !page.contains(r#"operation="embeddings""#), "{page}");
     }
 }

@@ -347,13 +347,13 @@ async fn apply(edge: Arc<Edge>, egress: Egress, stop: Stop) {
     let mut last = None;
     while !stop.is_wanted() {
         let snapshot = edge.snapshots.load();
-        let now = (snapshot.stamp(), guidance.borrow_and_update().notice.latches.clone());
+        edge.metrics.configure(snapshot.catalog());
+        let now = (snapshot.serving_stamp(), guidance.borrow_and_update().notice.latches.clone());
         if last.as_ref() != Some(&now) {
             let (_, latches) = last.insert(now);
-            edge.metrics.resolve(snapshot.catalog());
             egress.install(upstreams::of(snapshot.catalog(), &edge.region, latches));
-            edge.hall.serve();
         }
+        edge.hall.serve();
         tokio::select! {
             biased;
             () = stop.wanted() => return,

@@ -3,6 +3,8 @@
 //! Decided here: what a key's hash leads to, what a name stands for, and how old the configuration is. A snapshot
 //! never changes; what must outlive one (limits in progress) is carried over to the next by name. Never here: where
 //! a configuration comes from, or whether it is kept on disk.
+//!
+//! A snapshot shares with its predecessor everything that a change leaves alone, so compiling costs in proportion to the change.
 
 mod callers;
 
@@ -12,11 +14,11 @@ use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
-use base::{Epoch, KeyHash, ModelName, Mono, Name, RegionName, Stamp};
+use base::{Epoch, KeyHash, ModelName, Mono, Name, RegionName, SharedMap, Stamp};
 use edge_core::plan::{Offer, Offers};
 use seam::Lock;
 use tokio::sync::watch;
-use wire::catalog::{Budget, Catalog};
+use wire::catalog::{Budget, Catalog, Scope};
 use wire::control::NodeAddr;
 
 use crate::payers::ModelBudgets;
@@ -29,9 +31,10 @@ pub struct Snapshot {
     stamp: Stamp,
     catalog: Catalog,
     callers: Callers,
-    offers: Offers,
-    model_budgets: ModelBudgets,
-    model_gates: BTreeMap<ModelName, SharedGate>,
+    serving_stamp: Stamp,
+    offers: Arc<Offers>,
+    model_budgets: Arc<ModelBudgets>,
+    model_gates: Arc<BTreeMap<ModelName, SharedGate>>,
 }
 
 impl Snapshot {
@@ -39,6 +42,12 @@ impl Snapshot {
     #[must_use]
     pub const fn stamp(&self) -> Stamp {
         self.stamp
+    }
+
+    /// The stamp of the last snapshot that changed a provider, model, group or route.
+    #[must_use]
+    pub const fn serving_stamp(&self) -> Stamp {
+        self.serving_stamp
     }
 
     /// Its version; 0 before the first.
@@ -55,7 +64,7 @@ impl Snapshot {
 
     /// All budgets, by name.
     #[must_use]
-    pub const fn budgets(&self) -> &BTreeMap<Name, Budget> {
+    pub const fn budgets(&self) -> &SharedMap<Name, Budget> {
         &self.catalog.budgets
     }
 
@@ -72,7 +81,7 @@ impl Snapshot {
     }
 
     /// Budgets of models and of providers.
-    pub(crate) const fn model_budgets(&self) -> &ModelBudgets {
+    pub(crate) fn model_budgets(&self) -> &ModelBudgets {
         &self.model_budgets
     }
 
@@ -84,8 +93,37 @@ impl Snapshot {
 
     /// Every name that callers may ask for.
     #[must_use]
-    pub const fn offers(&self) -> &Offers {
+    pub fn offers(&self) -> &Offers {
         &self.offers
+    }
+
+    /// Compiles the snapshot that follows this one.
+    fn successor(&self, stamp: Stamp, catalog: Catalog, home: &RegionName, now: Mono) -> Self {
+        let mut next = Self {
+            stamp,
+            callers: self.callers.successor(&self.catalog, &catalog, now),
+            serving_stamp: self.serving_stamp,
+            offers: Arc::clone(&self.offers),
+            model_budgets: Arc::clone(&self.model_budgets),
+            model_gates: Arc::clone(&self.model_gates),
+            catalog,
+        };
+        let (old, new) = (&self.catalog, &next.catalog);
+        if !old.has_same_serving(new) {
+            let models = new.models.values().map(|model| (model.name.clone(), model.limits));
+            next.model_gates = Arc::new(carry_over(models, &self.model_gates, now));
+            next.offers = Arc::new(Offers::compile(new, home));
+            next.serving_stamp = stamp;
+        }
+        let is_of_models = |budget: &Budget| {
+            matches!(budget.scope, Scope::Model(..) | Scope::Provider(_) | Scope::Overhead(_))
+        };
+        let changed =
+            || old.budgets.diff(&new.budgets).flat_map(|budget| budget.old.into_iter().chain(budget.new));
+        if old.groups != new.groups || changed().any(is_of_models) {
+            next.model_budgets = Arc::new(ModelBudgets::compile(new));
+        }
+        next
     }
 }
 
@@ -142,6 +180,11 @@ impl Snapshots {
         self.0.nodes.load_full()
     }
 
+    /// Whether a configuration of this stamp is at least as new as the one in force.
+    pub(crate) fn accepts(&self, stamp: Stamp) -> bool {
+        self.0.proved.load(Ordering::Relaxed) == i64::MIN || stamp >= self.load().stamp
+    }
+
     /// Puts a configuration in force that central proved current at `now`; returns false, and changes nothing, when
     /// it is older than the one in force. `catalog` is consistent: central checked it.
     pub fn install(&self, stamp: Stamp, catalog: Catalog, now: Mono) -> bool {
@@ -183,16 +226,10 @@ impl Snapshots {
     fn replace(&self, stamp: Stamp, catalog: Catalog, now: Mono, proved: i64) -> bool {
         // One at a time: the next snapshot takes over the gates of the one it replaces.
         let _turn = self.0.installing.lock();
-        let before = self.load();
-        if self.0.proved.load(Ordering::Relaxed) != i64::MIN && stamp < before.stamp {
+        if !self.accepts(stamp) {
             return false;
         }
-        let callers = Callers::compile(&catalog, &before.callers, now);
-        let offers = Offers::compile(&catalog, &self.0.home);
-        let model_budgets = ModelBudgets::compile(&catalog);
-        let models = catalog.models.values().map(|model| (model.name.clone(), model.limits));
-        let model_gates = carry_over(models, &before.model_gates, now);
-        let next = Snapshot { stamp, catalog, callers, offers, model_budgets, model_gates };
+        let next = self.load().successor(stamp, catalog, &self.0.home, now);
         self.0.current.store(Arc::new(next));
         self.0.proved.fetch_max(proved, Ordering::Relaxed);
         self.0.changes.send_modify(|count| *count += 1);
@@ -217,5 +254,7 @@ fn nanos(at: Mono) -> i64 {
     i64::try_from(at.as_nanos()).unwrap_or(i64::MAX)
 }
 
+#[cfg(test)]
+mod successors;
 #[cfg(test)]
 mod tests;

@@ -1,9 +1,11 @@
-//! The configuration: whether a whole of it is consistent, and what differs between two of them.
+//! The configuration: whether it is consistent, and whether it is within the size limits.
 
 mod check;
-mod diff;
+mod indexed;
+pub mod limits;
+pub(crate) mod references;
 mod speaks;
 pub(crate) mod url;
 
 pub use check::{Problem, check, unsealed};
-pub use diff::changes;
+pub use indexed::IndexedCatalog;

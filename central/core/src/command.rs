@@ -2,8 +2,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
+use std::sync::Arc;
 
-use base::{Epoch, ModelName, Name, NodeId, RegionName, WallMs};
+use base::{Epoch, ModelName, Name, NodeId, Only, RegionName, WallMs};
 use serde::{Deserialize, Serialize};
 use wire::catalog::{Change, DEFAULT_KEY, Replica};
 use wire::control::{Hello, NodeAddr};
@@ -96,6 +97,48 @@ pub enum Command {
     Steer(Steer),
     /// These are the placed replicas of a region that are ready, each with its model.
     Placed(RegionName, Vec<(ModelName, Replica)>),
+    /// One entry of a change of configuration that spans several.
+    Staged(Only<2, StagedChange>),
+}
+
+/// More changes than this in one entry are applied away from the tasks.
+const FEW_CHANGES: usize = 256;
+
+impl Command {
+    /// Whether applying the command may take more than a few milliseconds.
+    #[must_use]
+    pub fn is_slow(&self) -> bool {
+        if let Self::Batch(commands) = self {
+            return commands.iter().any(Self::is_slow);
+        }
+        matches!(self, Self::Rollback { .. } | Self::Staged(Only(StagedChange::Commit { .. })))
+            || matches!(self, Self::ChangeCatalog(change) if change.changes.len() > FEW_CHANGES)
+    }
+}
+
+/// One entry of a change of configuration that spans several.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum StagedChange {
+    /// Some of the changes. Parts may come in any order, and more than once.
+    Part {
+        /// A random number that identifies the change.
+        upload: u64,
+        /// The epoch that the change was made for.
+        base: Epoch,
+        /// The position of this part, from 0.
+        index: u32,
+        /// The changes of this part.
+        changes: Arc<Vec<Change>>,
+    },
+    /// Applies all parts in order, then `change`, as one epoch.
+    Commit {
+        /// The number that the parts carry.
+        upload: u64,
+        /// How many parts there are.
+        parts: u32,
+        /// The rest of the change.
+        change: CatalogChange,
+    },
 }
 
 /// Who registers.

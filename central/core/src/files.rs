@@ -20,12 +20,14 @@ mod serving;
 mod values;
 mod zones;
 
+use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
+use std::sync::Arc;
 
 use base::KeyHash;
 use serde::{Deserialize, Serialize};
-use settings::{Fault, Fields, Node, Value};
+use settings::{Fault, Fields, Node, Place, Value, redact};
 use wire::catalog::{Budget, Catalog, Object, ObjectId};
 
 use crate::KeyOf;
@@ -59,6 +61,18 @@ impl fmt::Debug for Credential {
     }
 }
 
+/// A set of hashes of revoked secrets.
+pub trait RevokedSecrets {
+    /// Whether the secret with this hash was ever revoked.
+    fn is_revoked(&self, hash: &KeyHash) -> bool;
+}
+
+impl RevokedSecrets for BTreeSet<KeyHash> {
+    fn is_revoked(&self, hash: &KeyHash) -> bool {
+        self.contains(hash)
+    }
+}
+
 /// What files say, each object well formed in itself.
 #[derive(Debug)]
 pub struct Parsed {
@@ -72,9 +86,26 @@ pub struct Parsed {
 /// Where an object was written.
 #[derive(Clone, Debug)]
 struct Origin {
-    file: String,
+    file: Arc<File>,
     path: String,
-    value: Value,
+    /// The object with the fields of its preset, if it names one.
+    expanded: Option<Arc<Value>>,
+}
+
+/// A file's name and tree.
+#[derive(Debug)]
+struct File {
+    name: String,
+    root: Value,
+}
+
+impl Origin {
+    fn place_of(&self, field: &str) -> Place {
+        match &self.expanded {
+            Some(value) => value.place_of(field),
+            None => self.file.root.place_of(&format!("{}.{field}", self.path)),
+        }
+    }
 }
 
 /// Reads files.
@@ -87,7 +118,7 @@ struct Origin {
 pub fn read(
     sources: &[Source],
     current: &Catalog,
-    revoked: &BTreeSet<KeyHash>,
+    revoked: &dyn RevokedSecrets,
     hash: &dyn Fn(&[u8]) -> KeyHash,
 ) -> Result<Parsed, Vec<Fault>> {
     read_at(wire::LEVEL, sources, current, revoked, hash)
@@ -101,7 +132,7 @@ pub fn read_at(
     level: u16,
     sources: &[Source],
     current: &Catalog,
-    revoked: &BTreeSet<KeyHash>,
+    revoked: &dyn RevokedSecrets,
     hash: &dyn Fn(&[u8]) -> KeyHash,
 ) -> Result<Parsed, Vec<Fault>> {
     let mut reading = Reading {
@@ -122,15 +153,15 @@ impl Parsed {
     pub fn place(&self, problem: &Problem) -> Fault {
         let Some(origin) = self.origins.get(&problem.object) else {
             let field = format!("{}: {}", problem.object, problem.field);
-            return Fault { file: String::new(), line: 0, column: 0, field, what: problem.what.clone() };
+            return Fault { file: String::new(), line: 0, column: 0, field, what: redact(&problem.what) };
         };
-        let at = origin.value.place_of(&problem.field);
+        let at = origin.place_of(&problem.field);
         Fault {
-            file: origin.file.clone(),
+            file: origin.file.name.clone(),
             line: at.line,
             column: at.column,
             field: format!("{}.{}", origin.path, problem.field),
-            what: problem.what.clone(),
+            what: redact(&problem.what),
         }
     }
 }
@@ -138,7 +169,7 @@ impl Parsed {
 struct Reading<'a> {
     level: u16,
     current: &'a Catalog,
-    revoked: &'a BTreeSet<KeyHash>,
+    revoked: &'a dyn RevokedSecrets,
     hash: &'a dyn Fn(&[u8]) -> KeyHash,
     parsed: Parsed,
     faults: Vec<Fault>,
@@ -150,7 +181,7 @@ type ReadObject = fn(&mut Fields<'_, '_>, &mut Extra<'_>) -> Option<Object>;
 /// What reading an object needs beside its own fields.
 struct Extra<'a> {
     current: &'a Catalog,
-    revoked: &'a BTreeSet<KeyHash>,
+    revoked: &'a dyn RevokedSecrets,
     hash: &'a dyn Fn(&[u8]) -> KeyHash,
     credentials: &'a mut Vec<Credential>,
     /// Budgets that the object has beside it.
@@ -182,24 +213,32 @@ impl Reading<'_> {
             return;
         }
         let mut faults = Vec::new();
-        let root = Node { file: &source.name, path: String::new(), value: &value };
+        let file = Arc::new(File { name: source.name.clone(), root: value });
+        let root = Node { file: &source.name, path: String::new(), value: &file.root };
         if let Some(mut fields) = Fields::open(&root, &mut faults) {
             let lists: Vec<_> =
                 LISTS.into_iter().map(|(name, read)| (name, fields.items(name), read)).collect();
             fields.finish();
             for (list, items, read) in lists {
                 for item in items {
-                    match presets::expand(list, &item, self.level) {
-                        Ok(value) => self.item(&Node { value: &value, ..item }, read, &mut faults),
-                        Err(fault) => faults.push(fault),
-                    }
+                    let expanded = match presets::expand(list, &item, self.level) {
+                        Ok(Cow::Borrowed(_as_written)) => None,
+                        Ok(Cow::Owned(value)) => Some(Arc::new(value)),
+                        Err(fault) => {
+                            faults.push(fault);
+                            continue;
+                        }
+                    };
+                    let origin = Origin { file: Arc::clone(&file), path: item.path.clone(), expanded };
+                    let value = origin.expanded.as_deref().unwrap_or(item.value);
+                    self.item(&Node { value, ..item }, &origin, read, &mut faults);
                 }
             }
         }
         self.faults.append(&mut faults);
     }
 
-    fn item(&mut self, item: &Node<'_>, read: ReadObject, faults: &mut Vec<Fault>) {
+    fn item(&mut self, item: &Node<'_>, origin: &Origin, read: ReadObject, faults: &mut Vec<Fault>) {
         let Some(mut fields) = Fields::open(item, faults) else { return };
         let mut extra = Extra {
             current: self.current,
@@ -212,15 +251,13 @@ impl Reading<'_> {
         let budgets = extra.budgets;
         fields.finish();
         let Some(object) = object else { return };
-        let origin =
-            Origin { file: item.file.to_owned(), path: item.path.clone(), value: item.value.clone() };
         match self.parsed.origins.get(&object.id()) {
             Some(first) => {
-                let at = first.value.at;
+                let at = first.place_of("");
                 let what = format!(
                     "{} is already given at {}:{}:{}; keep one",
                     object.id(),
-                    first.file,
+                    first.file.name,
                     at.line,
                     at.column
                 );

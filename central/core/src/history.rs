@@ -2,15 +2,22 @@
 //! can go back to what it was.
 
 use std::collections::VecDeque;
+use std::sync::Arc;
 
 use base::{Epoch, Stamp, WallMs};
-use serde::{Deserialize, Serialize};
-use wire::catalog::{Catalog, Change, Object};
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
+use wire::catalog::{Catalog, Change, Object, Provider};
 
 use crate::KeyOf;
 
 /// Epochs kept for rollback. A step holds only what it changed, so that this many are small.
 pub const KEPT_EPOCHS: usize = 64;
+
+/// Most memory that the epochs kept may take from level 2 on, in bytes. The newest epoch is kept whatever its size.
+const KEPT_BYTES: usize = 256 * 1024 * 1024;
+
+/// Memory of one change apart from its strings and lists, in bytes. A constant, so that all builds keep the same epochs.
+const CHANGE_BYTES: usize = 384;
 
 /// How one epoch came about.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -26,7 +33,7 @@ pub struct EpochRecord {
     /// Why.
     pub note: String,
     /// From the epoch before to this one.
-    pub forward: Vec<Change>,
+    pub forward: Arc<Vec<Change>>,
     /// From this one to the epoch before.
     pub back: Vec<Change>,
 }
@@ -34,36 +41,69 @@ pub struct EpochRecord {
 /// The epochs kept, oldest first, without gaps.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct History {
-    records: VecDeque<EpochRecord>,
+    records: VecDeque<Kept>,
+}
+
+/// A record with figures derived from it. Only the record is stored.
+#[derive(Clone, Debug, PartialEq, Eq)]
+struct Kept {
+    record: Arc<EpochRecord>,
+    bytes: usize,
+    /// The earlier forms of the providers that the epoch changed or removed.
+    providers: Arc<[Provider]>,
+}
+
+impl From<EpochRecord> for Kept {
+    fn from(record: EpochRecord) -> Self {
+        let changes = record.forward.len().saturating_add(record.back.len());
+        let bytes = wire::codec::decoded_size(&record).saturating_add(changes.saturating_mul(CHANGE_BYTES));
+        let providers = record.back.iter().filter_map(|change| match change {
+            Change::Put(Object::Provider(provider)) => Some(provider.clone()),
+            Change::Put(_) | Change::Remove(_) => None,
+        });
+        Self { providers: providers.collect(), bytes, record: Arc::new(record) }
+    }
+}
+
+impl Serialize for Kept {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        self.record.serialize(serializer)
+    }
+}
+
+impl<'de> Deserialize<'de> for Kept {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        EpochRecord::deserialize(deserializer).map(Self::from)
+    }
 }
 
 impl History {
     /// The epochs kept, oldest first.
     pub fn records(&self) -> impl DoubleEndedIterator<Item = &EpochRecord> {
-        self.records.iter()
+        self.records.iter().map(|kept| &*kept.record)
     }
 
-    /// The changes from epoch `have` to the newest; `None` when `have` is too old (or not ours).
+    /// The changes from epoch `have` to the newest, epoch by epoch; `None` when `have` is too old (or not ours).
     #[must_use]
-    pub fn since(&self, have: Epoch) -> Option<Vec<Change>> {
+    pub fn since(&self, have: Epoch) -> Option<Vec<Arc<Vec<Change>>>> {
         if have == self.newest() {
             return Some(Vec::new());
         }
         let next = Epoch(have.0.checked_add(1)?);
-        let start = self.records.iter().position(|record| record.epoch == next)?;
-        Some(self.records.iter().skip(start).flat_map(|record| record.forward.iter().cloned()).collect())
+        let start = self.records().position(|record| record.epoch == next)?;
+        Some(self.records().skip(start).map(|record| Arc::clone(&record.forward)).collect())
     }
 
     /// The epoch in force.
     #[must_use]
     pub fn newest(&self) -> Epoch {
-        self.records.back().map_or(Epoch(0), |record| record.epoch)
+        self.records().next_back().map_or(Epoch(0), |record| record.epoch)
     }
 
     /// The oldest epoch whose content can be made again.
     #[must_use]
     pub fn oldest(&self) -> Epoch {
-        Epoch(self.records.front().map_or(0, |record| record.epoch.0.saturating_sub(1)))
+        Epoch(self.records().next().map_or(0, |record| record.epoch.0.saturating_sub(1)))
     }
 
     /// The content of epoch `to`, going back from `newest`; `None` when it is not kept.
@@ -73,28 +113,60 @@ impl History {
             return None;
         }
         let mut catalog = newest.clone();
-        for record in self.records.iter().rev().take_while(|record| record.epoch > to) {
+        for record in self.records().rev().take_while(|record| record.epoch > to) {
             record.back.iter().cloned().for_each(|change| catalog.apply(change));
         }
         catalog.epoch = to;
         Some(catalog)
     }
 
-    /// Whether any epoch kept mentions a provider's key.
+    /// The newest earlier form of a provider that had this key.
     #[must_use]
-    pub fn mentions(&self, of: &KeyOf) -> bool {
-        self.records.iter().flat_map(|record| record.back.iter()).any(|change| match change {
-            Change::Put(Object::Provider(provider)) => {
-                provider.name == of.provider && provider.has_key(&of.key)
-            }
-            Change::Put(_) | Change::Remove(_) => false,
-        })
+    pub fn provider_with(&self, of: &KeyOf) -> Option<&Provider> {
+        let mut forms = self.records.iter().rev().flat_map(|kept| kept.providers.iter());
+        forms.find(|provider| provider.name == of.provider && provider.has_key(&of.key))
     }
 
     pub(crate) fn push(&mut self, record: EpochRecord) {
-        self.records.push_back(record);
+        self.records.push_back(record.into());
         while self.records.len() > KEPT_EPOCHS {
             self.records.pop_front();
         }
+    }
+
+    /// Drops the oldest epochs until the rest fit [`KEPT_BYTES`].
+    pub(crate) fn trim_to_size(&mut self) {
+        let mut bytes = self.records.iter().fold(0_usize, |sum, kept| sum.saturating_add(kept.bytes));
+        while bytes > KEPT_BYTES && self.records.len() > 1 {
+            bytes = bytes.saturating_sub(self.records.pop_front().map_or(0, |kept| kept.bytes));
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn large_epochs_are_dropped_oldest_first_and_the_newest_stays() {
+        let mut history = History::default();
+        let mut push = |epoch, bytes| {
+            history.push(EpochRecord {
+                epoch: Epoch(epoch),
+                stamp: Stamp::default(),
+                at: WallMs::default(),
+                by: String::new(),
+                note: String::new(),
+                forward: Arc::default(),
+                back: Vec::new(),
+            });
+            history.records.back_mut().unwrap().bytes = bytes;
+            history.trim_to_size();
+            history.records().map(|record| record.epoch.0).collect::<Vec<_>>()
+        };
+        assert_eq!(push(1, KEPT_BYTES / 2), [1]);
+        assert_eq!(push(2, KEPT_BYTES / 2), [1, 2]);
+        assert_eq!(push(3, 1), [2, 3]);
+        assert_eq!(push(4, KEPT_BYTES * 2), [4]);
     }
 }

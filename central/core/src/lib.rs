@@ -19,9 +19,9 @@ mod state;
 mod usage;
 
 pub use applied::{Applied, Effect, Refusal, Reply};
-pub use command::{CatalogChange, Command, Entry, KeyOf, LogMs, Registration, Sealed};
+pub use command::{CatalogChange, Command, Entry, KeyOf, LogMs, Registration, Sealed, StagedChange};
 pub use history::{EpochRecord, History, KEPT_EPOCHS};
 pub use registry::{EdgeNode, Registry};
 pub use shipping::Shipment;
-pub use state::State;
+pub use state::{Revoked, State};
 pub use usage::{Usage, UsageKey, UsageTotal};

@@ -1,5 +1,6 @@
 //! What files would change: object by object, field by field, and what would break.
 
+pub mod credentials;
 mod remarks;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -9,11 +10,14 @@ use base::{Epoch, RegionName};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use settings::Fault;
-use wire::catalog::{Auth, Catalog, Change, DEFAULT_KEY, Object, ObjectId, Provider, Scope};
+use wire::catalog::{Catalog, Change, Object, ObjectId};
 
 use crate::KeyOf;
-use crate::catalog::{Problem, changes, check, unsealed};
+use crate::catalog::{IndexedCatalog, Problem, references, unsealed};
 use crate::files::{Credential, Parsed, accounts, export_object};
+
+/// New objects whose fields a plan lists. Further new objects appear by name, since the files show their fields.
+const ADDED_IN_FULL: usize = 10_000;
 
 /// What files would change.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -33,7 +37,7 @@ pub struct Step {
     pub action: Action,
     /// The object, such as `model gpt-4o`.
     pub object: String,
-    /// Fields that differ; of a new object all.
+    /// Fields that differ; of a new object all, or none after the first 10,000 steps.
     pub fields: Vec<FieldChange>,
     /// Objects that would be left inconsistent, and other consequences an operator should know.
     pub warnings: Vec<String>,
@@ -73,6 +77,8 @@ pub struct Resolved {
     pub credentials: Vec<Credential>,
     /// Why it cannot be applied; empty when it can.
     pub faults: Vec<Fault>,
+    /// The configuration that would result.
+    pub next: IndexedCatalog,
 }
 
 /// What is known beside the configuration in force.
@@ -82,102 +88,110 @@ pub struct Known {
     pub regions: BTreeSet<RegionName>,
     /// Providers' keys whose credential is sealed in the state.
     pub sealed: BTreeSet<KeyOf>,
+    /// The providers that the sealed credentials were given for, including providers that were removed since.
+    pub bindings: credentials::Bindings,
+    /// A recent configuration. Only what differs from it is checked.
+    pub indexed: IndexedCatalog,
 }
 
 /// What applying `parsed` to `current` would do. With `prune`, objects that no file mentions go.
 #[must_use]
-pub fn resolve(current: &Catalog, parsed: Parsed, prune: bool, known: &Known) -> Resolved {
+pub fn resolve(current: &Catalog, mut parsed: Parsed, prune: bool, known: &Known) -> Resolved {
+    let next = known.indexed.successor(merged(current, std::mem::take(&mut parsed.objects), prune));
+    let credentials = std::mem::take(&mut parsed.credentials);
+    let problems =
+        next.problems().iter().cloned().chain(without_credential(current, &next, &credentials, known));
+    let faults: Vec<Fault> = problems.map(|problem| parsed.place(&problem)).collect();
+    drop(parsed);
+    let changes = current.changes_to(&next);
+    let plan = Plan {
+        base: current.epoch,
+        steps: steps(&changes, (current, &next), &known.regions, faults.is_empty()),
+        credentials: credentials.iter().map(|credential| credential.of.clone()).collect(),
+    };
+    Resolved { plan, changes, credentials, faults, next }
+}
+
+/// The configuration after `objects` are put into `current`.
+fn merged(current: &Catalog, objects: Vec<Object>, prune: bool) -> Catalog {
     let mut next =
         if prune { Catalog { epoch: current.epoch, ..Catalog::default() } } else { current.clone() };
     // A provider's limits are as its file says: one that it leaves out goes.
-    for object in &parsed.objects {
+    for object in &objects {
         if let Object::Provider(provider) = object {
             accounts::budgets_of(&provider.name).for_each(|id| next.apply(Change::Remove(id)));
         }
     }
-    for object in &parsed.objects {
-        next.apply(Change::Put(object.clone()));
-    }
-    keep_budget_numbers(current, &mut next);
-    next.keep_placed(current);
-    let sealed = |of: &KeyOf| {
-        // What is sealed cannot be checked against another scheme, and was not meant for another token endpoint.
-        let [before, after] =
-            [current, &next].map(|catalog| catalog.providers.get(&of.provider).map(|of| &of.auth));
-        let stays = known.sealed.contains(of) && (before.is_none() || before == after);
-        stays || parsed.credentials.iter().any(|credential| credential.of == *of)
-    };
-    let problems =
-        check(&next).into_iter().chain(unsealed(&next, sealed)).chain(unproven(current, &next, sealed));
-    let faults: Vec<Fault> = problems.map(|problem| parsed.place(&problem)).collect();
-    let changes = changes(current, &next);
-    let before: BTreeMap<ObjectId, Object> = current.objects().map(|object| (object.id(), object)).collect();
-    let step = |change: &Change| {
-        let mut step = step(change, &before, &next, faults.is_empty());
-        if let Change::Put(object) = change {
-            step.warnings.extend(remarks::of(object, &next, &known.regions));
-        }
-        step
-    };
-    let plan = Plan {
-        base: current.epoch,
-        steps: changes.iter().map(step).collect(),
-        credentials: parsed.credentials.iter().map(|credential| credential.of.clone()).collect(),
-    };
-    Resolved { plan, changes, credentials: parsed.credentials, faults }
-}
-
-/// Providers that have a scheme of authentication, or lose theirs, and no credential for that: a secret that signed requests
-/// would else be sent as it is.
-fn unproven(
-    current: &Catalog,
-    catalog: &Catalog,
-    sealed: impl Fn(&KeyOf) -> bool,
-) -> impl Iterator<Item = Problem> {
-    let has_one = move |provider: &Provider| {
-        DEFAULT_KEY.parse().is_ok_and(|key| sealed(&KeyOf { provider: provider.name.clone(), key }))
-    };
-    let needs_one = |of: &Provider| {
-        current.providers.get(&of.name).into_iter().chain([of]).any(|of| of.auth != Auth::Dialect)
-    };
-    let lacking =
-        catalog.providers.values().filter(move |of| needs_one(of) && of.keys.is_empty() && !has_one(of));
-    lacking.map(|provider| Problem {
-        object: ObjectId::Provider(provider.name.clone()),
-        field: "credential".to_owned(),
-        what: "is required where `auth` is new or changes; give it, or `keys`".to_owned(),
-    })
-}
-
-/// Files do not know budgets' numbers; without this, every budget would seem changed.
-fn keep_budget_numbers(current: &Catalog, next: &mut Catalog) {
-    for budget in next.budgets.values_mut() {
-        if let Some(known) = current.budgets.get(&budget.name) {
+    for mut object in objects {
+        // Files do not know budgets' numbers; without this, every budget would seem changed.
+        if let Object::Budget(budget) = &mut object
+            && let Some(known) = current.budgets.get(&budget.name)
+        {
             budget.id = known.id;
         }
+        next.apply(Change::Put(object));
+    }
+    next.keep_placed(current);
+    next
+}
+
+/// The providers' keys of `next` that need a credential and have none that they may use.
+fn without_credential(
+    current: &Catalog,
+    next: &Catalog,
+    given: &[Credential],
+    known: &Known,
+) -> Vec<Problem> {
+    let sealed = |of: &KeyOf| known.sealed.contains(of);
+    let usable = |of: &KeyOf| {
+        let before = known.bindings.get(of).or_else(|| current.providers.get(&of.provider));
+        let forms = before.zip(next.providers.get(&of.provider));
+        let stays = sealed(of) && forms.is_none_or(|(before, now)| credentials::carries_over(before, now));
+        stays || given.iter().any(|credential| credential.of == *of)
+    };
+    let mut problems = unsealed(next, usable);
+    problems.extend(credentials::lacking(current, next, sealed, usable));
+    problems
+}
+
+fn steps(
+    changes: &[Change],
+    (current, next): (&Catalog, &Catalog),
+    regions: &BTreeSet<RegionName>,
+    consistent: bool,
+) -> Vec<Step> {
+    let removed = changes.iter().filter_map(|change| match change {
+        Change::Remove(id) if !consistent => Some(references::target(id)),
+        Change::Remove(_) | Change::Put(_) => None,
+    });
+    let referrers = references::referrers(next, removed);
+    let mut cache = remarks::Cache::default();
+    let step = |(at, change): (usize, &Change)| match change {
+        Change::Put(object) => {
+            let mut step = put(current.object(&object.id()).as_ref(), object, at < ADDED_IN_FULL);
+            step.warnings.extend(remarks::of(object, next, regions, &mut cache));
+            step
+        }
+        Change::Remove(id) => removal(id, referrers.get(&references::target(id))),
+    };
+    changes.iter().enumerate().map(step).collect()
+}
+
+fn put(old: Option<&Object>, new: &Object, in_full: bool) -> Step {
+    Step {
+        action: if old.is_some() { Action::Change } else { Action::Add },
+        object: new.id().to_string(),
+        fields: if in_full || old.is_some() { fields(old, Some(new)) } else { Vec::new() },
+        warnings: old.and_then(|old| loses(old, new)).into_iter().collect(),
     }
 }
 
-fn step(change: &Change, before: &BTreeMap<ObjectId, Object>, next: &Catalog, consistent: bool) -> Step {
-    match change {
-        Change::Put(object) => {
-            let old = before.get(&object.id());
-            Step {
-                action: if old.is_some() { Action::Change } else { Action::Add },
-                object: object.id().to_string(),
-                fields: fields(old, Some(object)),
-                warnings: old.and_then(|old| loses(old, object)).into_iter().collect(),
-            }
-        }
-        Change::Remove(id) => {
-            let broken = if consistent { BTreeSet::new() } else { mentioned_by(next, id) };
-            Step {
-                action: Action::Remove,
-                object: id.to_string(),
-                fields: Vec::new(),
-                warnings: broken.into_iter().map(|user| format!("breaks {user}")).collect(),
-            }
-        }
+fn removal(id: &ObjectId, broken: Option<&BTreeSet<ObjectId>>) -> Step {
+    Step {
+        action: Action::Remove,
+        object: id.to_string(),
+        fields: Vec::new(),
+        warnings: broken.into_iter().flatten().map(|user| format!("breaks {user}")).collect(),
     }
 }
 
@@ -192,44 +206,6 @@ fn loses(old: &Object, new: &Object) -> Option<String> {
         }
         (Object::Model(old), Object::Model(new)) => remarks::reprices(old, new),
         (_old, _new) => None,
-    }
-}
-
-/// The objects of `catalog` that mention `id`.
-fn mentioned_by(catalog: &Catalog, id: &ObjectId) -> BTreeSet<ObjectId> {
-    catalog.objects().filter(|object| mentions(object, id)).map(|object| object.id()).collect()
-}
-
-fn mentions(object: &Object, id: &ObjectId) -> bool {
-    match (object, id) {
-        (Object::App(app), ObjectId::Tenant(tenant)) => app.tenant == *tenant,
-        (Object::Key(key), ObjectId::Tenant(tenant)) => key.tenant == *tenant,
-        (Object::Key(key), ObjectId::App(tenant, app)) => key.tenant == *tenant && key.app == *app,
-        (Object::Key(key), ObjectId::Model(name) | ObjectId::Group(name) | ObjectId::Route(name)) => {
-            key.models.iter().flatten().any(|model| model == name)
-        }
-        (Object::Model(model), ObjectId::Provider(provider)) => model.provider.as_ref() == Some(provider),
-        (Object::Group(group), ObjectId::Model(name)) => group.models.contains(name),
-        (Object::Route(route), ObjectId::Model(name) | ObjectId::Group(name)) => {
-            route.targets.iter().any(|target| target.model == *name)
-                || route.last_resort.as_ref() == Some(name)
-        }
-        (Object::Budget(budget), id) => match (&budget.scope, id) {
-            (Scope::Tenant(tenant) | Scope::EachUser(tenant, None), ObjectId::Tenant(gone)) => tenant == gone,
-            (Scope::App(tenant, app) | Scope::EachUser(tenant, Some(app)), ObjectId::App(of, gone)) => {
-                tenant == of && app == gone
-            }
-            (Scope::Key(key), ObjectId::Key(gone)) => key == gone,
-            (Scope::Scenario(tenant, _) | Scope::Model(Some(tenant), _), ObjectId::Tenant(gone)) => {
-                tenant == gone
-            }
-            (Scope::Model(_, model), ObjectId::Model(gone) | ObjectId::Group(gone)) => model == gone,
-            (Scope::Provider(provider) | Scope::Overhead(provider), ObjectId::Provider(gone)) => {
-                provider == gone
-            }
-            (_scope, _other) => false,
-        },
-        (_object, _other) => false,
     }
 }
 

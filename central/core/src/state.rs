@@ -4,21 +4,24 @@ mod catalog;
 mod crash;
 mod nodes;
 mod revoked;
+mod staged;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use base::{BudgetId, Epoch, Era, KeyHash, Name, Revision, Stamp, Unit, WallMs};
+use base::{BudgetId, Epoch, Era, Name, Revision, SharedMap, Since, Stamp, Unit, WallMs};
 use serde::{Deserialize, Serialize};
 use wire::catalog::{Budget, Catalog, Change, Scope, Window};
 use wire::control::NodeAddr;
 
+use crate::catalog::IndexedCatalog;
 use crate::claims::Claims;
 use crate::ledger::Ledger;
 use crate::regions::Regions;
 use crate::{
     Applied, Command, Effect, Entry, History, KeyOf, LogMs, Refusal, Registry, Reply, Sealed, Shipment, Usage,
 };
+pub use revoked::Revoked;
 
 /// The level that every release speaks, and at which every group begins.
 const FIRST_LEVEL: u16 = 1;
@@ -28,7 +31,7 @@ const FIRST_LEVEL: u16 = 1;
 pub struct State {
     era: Era,
     level: u16,
-    catalog: Arc<Catalog>,
+    catalog: IndexedCatalog,
     /// When the configuration last changed.
     catalog_stamp: Stamp,
     /// When the list of nodes last changed.
@@ -40,10 +43,12 @@ pub struct State {
     ledger: Ledger,
     usage: Usage,
     /// Hashes of keys that were revoked and have since gone from the configuration.
-    revoked: BTreeSet<KeyHash>,
+    revoked: revoked::Hashes,
     shipment: Shipment,
     claims: Claims,
     regions: Arc<Regions>,
+    /// Large changes of configuration whose parts are arriving.
+    uploads: Since<2, Vec<staged::Upload>>,
 }
 
 /// Numbers given to budgets. A budget that was removed and comes back with the same meaning gets its number again, and
@@ -51,7 +56,7 @@ pub struct State {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 struct BudgetNumbers {
     next: u64,
-    given: BTreeMap<Meaning, BudgetId>,
+    given: SharedMap<Meaning, BudgetId>,
 }
 
 /// When and where in the log an entry is applied.
@@ -96,7 +101,8 @@ impl State {
             Command::Receipts { edge, batch } => self.receipts(now, edge, batch, effects),
             Command::Final { edge, report } => self.close(now, edge, report, effects),
             Command::Bye { edge, boot } => self.bye(now, edge, *boot, effects),
-            Command::ChangeCatalog(change) => self.change_catalog(now, change, effects),
+            Command::ChangeCatalog(change) => self.change_catalog(now, [], change, effects),
+            Command::Staged(staged) => self.stage(now, staged, effects),
             Command::Rollback { base, to, by } => self.roll_back(now, (*base, *to), by, effects),
             Command::RaiseLevel { to } => self.raise_level(*to, effects),
             Command::SetMembers(members) => self.set_members(now, members, effects),
@@ -153,7 +159,13 @@ impl State {
     /// The configuration in force, to keep.
     #[must_use]
     pub fn shared_catalog(&self) -> Arc<Catalog> {
-        Arc::clone(&self.catalog)
+        Arc::clone(self.catalog.shared())
+    }
+
+    /// The configuration in force, with its indexes.
+    #[must_use]
+    pub const fn indexed_catalog(&self) -> &IndexedCatalog {
+        &self.catalog
     }
 
     /// The epoch in force.
@@ -234,9 +246,9 @@ impl State {
         self.shipment
     }
 
-    /// What changed since an edge's configuration; `None` when it needs the whole.
+    /// What changed since an edge's configuration, epoch by epoch; `None` when it needs the whole.
     #[must_use]
-    pub fn delta(&self, have: Stamp, epoch: Epoch) -> Option<Vec<Change>> {
+    pub fn delta(&self, have: Stamp, epoch: Epoch) -> Option<Vec<Arc<Vec<Change>>>> {
         let ours = have.era == self.era && have <= self.catalog_stamp && epoch <= self.catalog.epoch;
         if ours { self.history.since(epoch) } else { None }
     }
@@ -246,7 +258,7 @@ impl State {
     /// # Errors
     /// When the state cannot be encoded, which is a fault of ours.
     pub fn fingerprint(&self) -> Result<u64, wire::codec::CodecError> {
-        let bytes = wire::codec::encode(self)?;
+        let bytes = wire::codec::encode_state(self)?;
         // FNV-1a, 64 bits.
         let mix = |hash: u64, byte: &u8| (hash ^ u64::from(*byte)).wrapping_mul(0x0100_0000_01b3);
         Ok(bytes.iter().fold(0xcbf2_9ce4_8422_2325, mix))

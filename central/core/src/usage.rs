@@ -1,9 +1,7 @@
 //! Totals of what was used, from receipts that were applied for the first time. There are at most as many as keys times
 //! models, and one more per key for crash charges.
 
-use std::collections::BTreeMap;
-
-use base::{ModelName, Name, NanoUsd, TenantName, Tokens};
+use base::{ModelName, Name, NanoUsd, SharedMap, TenantName, Tokens};
 use serde::{Deserialize, Serialize};
 use wire::ledger::{Receipt, ReceiptKind};
 
@@ -38,7 +36,7 @@ pub struct UsageTotal {
 /// Totals by who used what.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Usage {
-    totals: BTreeMap<UsageKey, UsageTotal>,
+    totals: SharedMap<UsageKey, UsageTotal>,
 }
 
 impl Usage {
@@ -54,11 +52,12 @@ impl Usage {
             key: receipt.key.clone(),
             model: receipt.model.clone(),
         };
-        let total = self.totals.entry(key).or_default();
+        let mut total = self.totals.get(&key).copied().unwrap_or_default();
         total.calls = total.calls.saturating_add(u64::from(receipt.kind == ReceiptKind::Call));
         total.input = total.input.saturating_add(receipt.usage.input);
         total.cached_input = total.cached_input.saturating_add(receipt.usage.cached_input);
         total.output = total.output.saturating_add(receipt.usage.output);
         total.cost = total.cost.saturating_add(receipt.cost);
+        self.totals.insert(key, total);
     }
 }

@@ -3,36 +3,42 @@
 use std::sync::Arc;
 
 use axum::extract::State;
+use axum::response::{IntoResponse as _, Response};
 use axum::{Extension, Json};
 use base::{Epoch, KeyHash};
+use bytes::Bytes;
+use central_core::catalog::limits::{check_change, check_size};
 use central_core::files::{self, Credential};
-use central_core::plan::{Known, Plan, Resolved, resolve};
+use central_core::plan::{Known, Plan, Resolved, credentials, resolve};
 use central_core::{CatalogChange, Command, KeyOf, Sealed};
-use settings::Fault;
+use settings::{Fault, redact};
 use wire::catalog::{Catalog, Change, Object};
-use wire::codec::MAX_MESSAGE;
-use wire::control::ToEdge;
 
 use super::changing::Step;
 use super::refused::Refused;
 use super::taken::{Named, Whole};
 use super::{Answer, By, Door, Operator, Shared, api, parsed};
 
-pub(super) async fn plan(State(door): Shared, Whole(body): Whole) -> Answer<api::Planned> {
-    let asked: api::Files = parsed(&body)?;
+/// Requests above this size, in bytes, are read one at a time.
+const LARGE: usize = 1024 * 1024;
+
+pub(super) async fn plan(State(door): Shared, Whole(body): Whole) -> Result<Response, Refused> {
+    let _turn = door.turn_for(&body).await;
+    let asked = door.files(body).await?;
     let current = door.current().await?;
-    Ok(Json(match door.resolved(asked, &current).await? {
-        Ok(resolved) => {
-            let mut plan = resolved.plan;
-            let new = door.new_credentials(&resolved.credentials)?;
+    let (plan, faults, is_read) = match door.resolved(&asked, &current).await? {
+        Ok(Resolved { mut plan, credentials, faults, .. }) => {
+            let new = door.new_credentials(&credentials)?;
             plan.credentials = new.into_iter().map(|credential| credential.of).collect();
-            api::Planned { text: plan.to_string(), plan, faults: resolved.faults }
+            (plan, faults, true)
         }
-        Err(faults) => {
-            let plan = Plan { base: current.epoch, ..Plan::default() };
-            api::Planned { plan, text: String::new(), faults }
-        }
-    }))
+        Err(faults) => (Plan { base: current.epoch, ..Plan::default() }, faults, false),
+    };
+    door.compute(move || {
+        let text = if is_read { plan.to_string() } else { String::new() };
+        Json(api::Planned { plan, text, faults }).into_response()
+    })
+    .await
 }
 
 pub(super) async fn apply(
@@ -40,9 +46,10 @@ pub(super) async fn apply(
     Extension(by): By,
     Whole(body): Whole,
 ) -> Answer<api::Changed> {
-    let asked: api::Files = parsed(&body)?;
+    let _turn = door.turn_for(&body).await;
+    let asked = door.files(body).await?;
     let names: Vec<_> = asked.files.iter().map(|file| file.name.clone()).collect();
-    let applied = door.apply(&by, asked).await;
+    let applied = door.apply(&by, &asked).await;
     audit(&by, "apply", &names.join(" "), &applied);
     applied.map(Json)
 }
@@ -86,7 +93,9 @@ pub(super) fn audit(by: &Operator, action: &str, what: &str, done: &Result<api::
         Ok(done) => {
             tracing::info!(target: "audit", by, action, what, epoch = %done.epoch, changed = done.changed, "done");
         }
-        Err(refused) => tracing::warn!(target: "audit", by, action, what, why = refused.message(), "refused"),
+        Err(refused) => {
+            tracing::warn!(target: "audit", by, action, what = redact(what), why = refused.message(), "refused");
+        }
     }
 }
 
@@ -100,29 +109,44 @@ impl Door {
         Ok(self.consensus.read(central_core::State::shared_catalog))
     }
 
-    /// Reads files away from the tasks: they may be long.
-    async fn resolved(&self, asked: api::Files, current: &Arc<Catalog>) -> Result<Read, Refused> {
-        let current = Arc::clone(current);
-        let (revoked, known) = self.consensus.read(|state| {
-            let edges = state.registry().edges.values().filter(|edge| !edge.left);
-            let regions = edges.map(|edge| edge.region.clone()).collect();
-            (state.revoked(), Known { regions, sealed: state.credentials().keys().cloned().collect() })
-        });
-        let level = self.consensus.read(central_core::State::level);
-        let work = move || {
-            files::read_at(level, &asked.files, &current, &revoked, &sha256)
-                .map(|parsed| resolve(&current, parsed, asked.prune, &known))
-        };
-        self.host.compute(work).await.map_err(|_gone| Refused::internal("reading the files broke off"))
+    async fn turn_for(&self, body: &Bytes) -> Option<tokio::sync::MutexGuard<'_, ()>> {
+        if body.len() > LARGE { Some(self.large_files.lock().await) } else { None }
     }
 
-    async fn apply(&self, by: &Operator, asked: api::Files) -> Result<api::Changed, Refused> {
-        let asked = &asked;
+    async fn files(&self, body: Bytes) -> Result<Arc<api::Files>, Refused> {
+        self.compute(move || parsed(&body).map(Arc::new)).await?
+    }
+
+    /// Reads files away from the tasks: they may be long.
+    async fn resolved(&self, asked: &Arc<api::Files>, current: &Arc<Catalog>) -> Result<Read, Refused> {
+        let (asked, current) = (Arc::clone(asked), Arc::clone(current));
+        let (revoked, known, level) =
+            self.consensus.read(|state| (state.revoked(), known(state), state.level()));
+        self.compute(move || {
+            let parsed = files::read_at(level, &asked.files, &current, &revoked, &sha256)?;
+            let mut resolved = resolve(&current, parsed, asked.prune, &known);
+            resolved.faults.extend(check_size(&known.indexed, &resolved.next, level).err().map(|error| {
+                Fault {
+                    file: String::new(),
+                    line: 0,
+                    column: 0,
+                    field: String::new(),
+                    what: error.to_string(),
+                }
+            }));
+            Ok(resolved)
+        })
+        .await
+    }
+
+    async fn apply(&self, by: &Operator, asked: &Arc<api::Files>) -> Result<api::Changed, Refused> {
         self.changing(|current| async move {
-            let resolved = self.resolved(asked.clone(), &current).await?.unwrap_or_else(unread);
-            if !resolved.faults.is_empty() {
-                return Err(Refused::invalid("nothing was changed:", resolved.faults));
-            }
+            let resolved = match self.resolved(asked, &current).await? {
+                Ok(resolved) if resolved.faults.is_empty() => resolved,
+                Ok(Resolved { faults, .. }) | Err(faults) => {
+                    return Err(Refused::invalid("nothing was changed:", faults));
+                }
+            };
             let new = self.new_credentials(&resolved.credentials)?;
             let mut plan = resolved.plan;
             plan.credentials = new.iter().map(|credential| credential.of.clone()).collect();
@@ -133,7 +157,6 @@ impl Door {
                 let message = format!("planned on epoch {base}, but epoch {} is in force", current.epoch);
                 return Err(Refused::conflict(message));
             }
-            fits(&current, &resolved.changes)?;
             let change = CatalogChange {
                 base: current.epoch,
                 changes: resolved.changes,
@@ -141,7 +164,13 @@ impl Door {
                 by: by.0.clone(),
                 note: asked.note.clone(),
             };
-            Ok(Step::Propose(Command::ChangeCatalog(change), plan.to_string()))
+            let (level, next) = (self.consensus.read(central_core::State::level), resolved.next);
+            self.compute(move || {
+                drop(next);
+                check_change(&change, level)?;
+                Ok(Step::Propose(Command::ChangeCatalog(change), plan.to_string()))
+            })
+            .await?
         })
         .await
     }
@@ -149,7 +178,7 @@ impl Door {
     async fn revoke(&self, by: &Operator, name: &str) -> Result<api::Changed, Refused> {
         self.changing(|current| async move {
             let key = current.keys.get(name).cloned();
-            let mut key = key.ok_or_else(|| Refused::not_found(format!("no key {name}")))?;
+            let mut key = key.ok_or_else(|| Refused::not_found(format!("no key {}", redact(name))))?;
             if key.revoked {
                 return Ok(Step::Nothing(format!("key {name} is revoked already")));
             }
@@ -168,10 +197,12 @@ impl Door {
 
     async fn roll_back(&self, by: &Operator, to: Epoch) -> Result<api::Changed, Refused> {
         self.changing(|current| async move {
-            let content = self.consensus.read(|state| state.history().content(state.catalog(), to));
-            // A revoked key stays so, and a budget's number is its own: the rest must be as it was.
-            if content.is_some_and(|content| files::export(&content) == files::export(&current)) {
-                return Ok(Step::Nothing(format!("the content of epoch {to} is in force already")));
+            if let Some(content) = self.content(to).await? {
+                let (known, level) = self.consensus.read(|state| (known(state), state.level()));
+                let now = Arc::clone(&current);
+                if !self.compute(move || check_rollback(&now, content, &known, level)).await?? {
+                    return Ok(Step::Nothing(format!("the content of epoch {to} is in force already")));
+                }
             }
             let command = Command::Rollback { base: current.epoch, to, by: by.0.clone() };
             Ok(Step::Propose(command, format!("the content of epoch {to} is in force again")))
@@ -219,24 +250,37 @@ impl Door {
     }
 }
 
-fn unread(faults: Vec<Fault>) -> Resolved {
-    Resolved { plan: Plan::default(), changes: Vec::new(), credentials: Vec::new(), faults }
+fn known(state: &central_core::State) -> Known {
+    let edges = state.registry().edges.values().filter(|edge| !edge.left);
+    Known {
+        regions: edges.map(|edge| edge.region.clone()).collect(),
+        sealed: state.credentials().keys().cloned().collect(),
+        bindings: state.credential_bindings(),
+        indexed: state.indexed_catalog().clone(),
+    }
 }
 
-/// A configuration that no message can carry would reach no edge.
-fn fits(current: &Catalog, changes: &[Change]) -> Result<(), Refused> {
-    let mut next = current.clone();
-    changes.iter().cloned().for_each(|change| next.apply(change));
-    let (stamp, epoch) = (base::Stamp::default(), next.epoch);
-    let whole = ToEdge::Snapshot { stamp, epoch, objects: next.objects().collect() };
-    match wire::codec::encode(&whole) {
-        // Stamps and numbers grow by some bytes.
-        Ok(bytes) if bytes.len() < MAX_MESSAGE - MAX_MESSAGE / 64 => Ok(()),
-        Ok(_) | Err(_) => {
-            let message = "the whole configuration would exceed 16 MiB, more than an edge can be sent";
-            Err(Refused::invalid(message, Vec::new()))
-        }
+/// Checks a rollback to `content`, and tells whether it would change anything that files can say.
+fn check_rollback(current: &Catalog, content: Catalog, known: &Known, level: u16) -> Result<bool, Refused> {
+    // Placed replicas and budgets' numbers are not in the files.
+    let differs = |change: &Change| match change {
+        Change::Put(object) => current
+            .object(&object.id())
+            .is_none_or(|now| files::export_object(&now) != files::export_object(object)),
+        Change::Remove(_) => true,
+    };
+    if !current.changes_to(&content).iter().any(differs) {
+        return Ok(false);
     }
+    if let Some(of) = credentials::misdirected(&known.bindings, &content).next() {
+        return Err(Refused::conflict(format!(
+            "nothing was changed: in epoch {}, {of} has another origin or `auth` than its credential was given for; apply \
+             the provider as it was then, with its credential, and roll back again",
+            content.epoch
+        )));
+    }
+    check_size(&known.indexed, &known.indexed.successor(content), level)?;
+    Ok(true)
 }
 
 fn sha256(secret: &[u8]) -> KeyHash {

@@ -55,7 +55,7 @@ impl Door {
                 Step::Nothing(text) => return Ok(api::Changed { epoch, changed: false, text }),
             };
             let started = self.host.now();
-            match self.consensus.propose(command).await {
+            match self.propose_change(command).await {
                 Ok(Reply::Refused(Refusal::Conflict { .. })) => {}
                 Ok(reply) => {
                     self.metrics.proposed(self.host.now().since(started));
@@ -83,10 +83,25 @@ impl Door {
     {
         let Tried { base, text } = tried;
         let epoch = Epoch(base.0.saturating_add(1));
-        let content = self.consensus.read(|state| state.history().content(state.catalog(), epoch));
+        let content = self.content(epoch).await?;
         let content = content.ok_or_else(|| Refused::unknown("many other changes came after it"))?;
         let is_in_force = matches!(step(Arc::new(content)).await, Ok(Step::Nothing(_)));
         Ok(is_in_force.then_some(api::Changed { epoch, changed: true, text }))
+    }
+
+    /// The configuration of an epoch; `None` when it is not kept.
+    pub(super) async fn content(&self, epoch: Epoch) -> Result<Option<Catalog>, Refused> {
+        let (history, catalog) =
+            self.consensus.read(|state| (state.history().clone(), state.shared_catalog()));
+        self.compute(move || history.content(&catalog, epoch)).await
+    }
+
+    /// Runs work whose duration grows with the configuration away from the tasks.
+    pub(super) async fn compute<T: Send + 'static>(
+        &self,
+        work: impl FnOnce() -> T + Send + 'static,
+    ) -> Result<T, Refused> {
+        self.host.compute(work).await.map_err(|_gone| Refused::internal("the request's work was interrupted"))
     }
 
     fn changed(&self, reply: Reply, text: String) -> Result<api::Changed, Refused> {

@@ -56,7 +56,7 @@ fn explained(state: &Replicated, edge: &NodeAddr, refusal: Refusal) -> api::Refu
 
 fn budget(state: &Replicated, stood: Stood) -> api::RefusalBudget {
     let is_it = |budget: &&Budget| budget.id == stood.account.budget();
-    let configured = state.catalog().budgets.values().find(is_it);
+    let configured = state.catalog().budgets.get(&stood.name).filter(is_it);
     let user = stood.account.user();
     api::RefusalBudget {
         budget: stood.name,

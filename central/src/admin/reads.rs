@@ -4,25 +4,28 @@ use std::collections::BTreeMap;
 
 use axum::Json;
 use axum::extract::State;
-use axum::response::Response;
+use axum::response::{IntoResponse as _, Response};
 use base::{Amount, BudgetId, WindowId};
 use central_core::ledger::{LeaseRow, Ledger, LedgerRow};
 use central_core::{State as Replicated, files};
 
 use wire::catalog::{Budget, Mode};
 
+use super::refused::Refused;
 use super::{Answer, Shared, api};
 use crate::{books, status};
 
-pub(super) async fn status(State(door): Shared) -> Json<api::Status> {
-    Json(door.overview.status().await)
+pub(super) async fn status(State(door): Shared) -> Result<Response, Refused> {
+    let status = door.overview.status().await;
+    door.compute(move || Json(status).into_response()).await
 }
 
-pub(super) async fn catalog(State(door): Shared) -> Answer<api::Catalog> {
+pub(super) async fn catalog(State(door): Shared) -> Result<Response, Refused> {
     door.consensus.read_index().await?;
     let (catalog, credentials) =
         door.consensus.read(|state| (state.shared_catalog(), state.credentials().keys().cloned().collect()));
-    Ok(Json(api::Catalog { epoch: catalog.epoch, catalog: files::export(&catalog), credentials }))
+    let export = move || api::Catalog { epoch: catalog.epoch, catalog: files::export(&catalog), credentials };
+    door.compute(move || Json(export()).into_response()).await
 }
 
 pub(super) async fn epochs(State(door): Shared) -> Answer<Vec<api::EpochRow>> {
@@ -75,7 +78,7 @@ fn ledger_row(row: LedgerRow) -> api::LedgerRow {
     }
 }
 
-pub(super) async fn budgets(State(door): Shared) -> Answer<api::Budgets> {
+pub(super) async fn budgets(State(door): Shared) -> Result<Response, Refused> {
     door.consensus.read_index().await?;
     let rows = books::rows(&door.consensus).await.into_iter();
     let open: BTreeMap<_, _> = rows.filter(|row| row.open).map(|row| (row.budget, row)).collect();
@@ -86,18 +89,19 @@ pub(super) async fn budgets(State(door): Shared) -> Answer<api::Budgets> {
             add(of, holder(lease));
         }
     }
-    let budgets = door.consensus.read(|state| {
-        // The ledger's time stands still while no edge reports.
-        let now = state.ledger().now().max(door.host.wall());
+    // The ledger's time stands still while no edge reports.
+    let (catalog, now) =
+        door.consensus.read(|state| (state.shared_catalog(), state.ledger().now().max(door.host.wall())));
+    door.compute(move || {
         let account = |budget: &Budget| {
             let is_current = |row: &&LedgerRow| budget.window_end(row.window).is_none_or(|end| now < end);
             let row = open.get(&budget.id).filter(is_current);
             let since = row.map_or_else(|| budget.window_at(now), |row| row.window);
             account(budget, since, row, holders.remove(&(budget.id, since)).unwrap_or_default())
         };
-        state.catalog().budgets.values().map(account).collect()
-    });
-    Ok(Json(api::Budgets { budgets }))
+        Json(api::Budgets { budgets: catalog.budgets.values().map(account).collect() }).into_response()
+    })
+    .await
 }
 
 /// One account of a budget: its own, or an end user's.

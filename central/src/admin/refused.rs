@@ -3,6 +3,7 @@
 use axum::Json;
 use axum::response::{IntoResponse, Response};
 use central_core::Refusal;
+use central_core::catalog::limits::TooLarge;
 use central_core::ledger::Undecided;
 use http::StatusCode;
 use settings::Fault;
@@ -12,6 +13,9 @@ use super::api::Problem;
 use crate::consensus::{MemberError, ProposeError, ReadError};
 use crate::seal::SealError;
 use crate::usage::UsageError;
+
+/// Most faults in one audit line.
+const LOGGED_FAULTS: usize = 20;
 
 /// An answer that is not a success.
 #[derive(Debug)]
@@ -69,17 +73,26 @@ impl Refused {
         Self::new(StatusCode::INTERNAL_SERVER_ERROR, "internal", message)
     }
 
-    /// In words, for the audit line.
+    /// In words, for the audit line: the first faults, and nothing that looks like a secret.
     pub(super) fn message(&self) -> String {
-        let faults = self.problem.faults.iter().map(|fault| format!(" {fault};"));
-        let all: String = faults.collect();
-        format!("{}{}", self.problem.message, all.trim_end_matches(';'))
+        let faults = self.problem.faults.iter().take(LOGGED_FAULTS).map(|fault| format!(" {fault};"));
+        let mut listed: String = faults.collect();
+        if let more @ 1.. = self.problem.faults.len().saturating_sub(LOGGED_FAULTS) {
+            listed = format!("{listed} and {more} more");
+        }
+        settings::redact(&format!("{}{}", self.problem.message, listed.trim_end_matches(';')))
     }
 }
 
 impl IntoResponse for Refused {
     fn into_response(self) -> Response {
         (self.status, Json(self.problem)).into_response()
+    }
+}
+
+impl From<TooLarge> for Refused {
+    fn from(error: TooLarge) -> Self {
+        Self::invalid(format!("nothing was changed: {error}"), Vec::new())
     }
 }
 

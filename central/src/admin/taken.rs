@@ -3,10 +3,12 @@
 use axum::extract::rejection::{BytesRejection, PathRejection, QueryRejection};
 use axum::extract::{FromRequest, FromRequestParts, Path, Query, Request};
 use bytes::Bytes;
+use http::StatusCode;
 use http::request::Parts;
 use serde::de::DeserializeOwned;
 
 use super::refused::Refused;
+use super::{LARGEST, LARGEST_FILES};
 
 /// The whole body.
 #[derive(Debug)]
@@ -25,7 +27,19 @@ impl<S: Send + Sync> FromRequest<S> for Whole {
 
     async fn from_request(request: Request, state: &S) -> Result<Self, Refused> {
         let body = Bytes::from_request(request, state).await;
-        body.map(Self).map_err(|error: BytesRejection| Refused::unfit(error.status(), error.body_text()))
+        body.map(Self).map_err(|error: BytesRejection| {
+            let why = if error.status() == StatusCode::PAYLOAD_TOO_LARGE {
+                format!(
+                    "the request is too large: the limit is {} MiB for the files of one `plan` or `apply`, and {} MiB for \
+                     other requests; split the files and apply them one after the other",
+                    LARGEST_FILES >> 20,
+                    LARGEST >> 20
+                )
+            } else {
+                error.body_text()
+            };
+            Refused::unfit(error.status(), why)
+        })
     }
 }
 

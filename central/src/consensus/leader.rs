@@ -347,6 +347,10 @@ impl Consensus {
                 if !voters.contains(&to) {
                     return Err(MemberError::Unknown(to));
                 }
+                // openraft would give up the leadership first, and another member could win the election.
+                if to == self.standing().id {
+                    return Ok(());
+                }
                 let asked = self.raft().trigger().transfer_leader(to.0).await;
                 asked.map_err(|error| MemberError::Failed(error.to_string()))
             }

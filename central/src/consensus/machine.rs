@@ -14,7 +14,7 @@ use openraft::{EntryPayload, OptionalSend};
 use seam::{Host, Lock};
 use tokio::sync::{mpsc, watch};
 
-use central_core::{Effect, Reply, State};
+use central_core::{Applied, Effect, Entry, Reply, State};
 
 use crate::usage::Feed;
 
@@ -113,7 +113,9 @@ impl Machine {
         let (meta, state) = decoded.map_err(|bad| io::Error::new(io::ErrorKind::InvalidData, bad))?;
         let last = meta.last_log_id;
         self.clock.heard(state.clock(), self.host.now());
-        *self.current.lock() = Current { state, last, membership: meta.last_membership.clone() };
+        let next = Current { state, last, membership: meta.last_membership.clone() };
+        let old = std::mem::replace(&mut *self.current.lock(), next);
+        self.discard(old.state).await;
         self.saved = Some(meta);
         let revision = revision(last);
         self.outlets.feed.jumped(revision);
@@ -134,16 +136,40 @@ impl Machine {
         })?;
         self.clock.heard(entry.clock, self.host.now());
         let revision = Revision(log_id.index);
-        let applied = {
+        let at = entry.at;
+        let applied = if entry.command.is_slow() {
+            self.apply_to_copy(log_id, entry).await?
+        } else {
             let mut current = self.current.lock();
             current.last = Some(log_id);
             current.state.apply(revision, &entry)
         };
-        self.outlets.feed.effects(revision, entry.at, &applied.effects).await;
+        self.outlets.feed.effects(revision, at, &applied.effects).await;
         if !applied.effects.is_empty() {
             self.tell(Event::Applied { revision, effects: applied.effects }).await;
         }
         Ok(applied.reply)
+    }
+
+    /// Applies an entry to a copy of the state, away from the tasks and without the lock: readers that wait for the lock
+    /// block the threads that send heartbeats. Only this machine writes the state, so no change is lost meanwhile.
+    async fn apply_to_copy(&self, log_id: LogId, entry: Entry) -> io::Result<Applied> {
+        let mut state = self.current.lock().state.clone();
+        let work = move || (state.apply(Revision(log_id.index), &entry), state);
+        let done = self.host.compute(work).await;
+        let (applied, state) = done.map_err(|_gone| io::Error::other("applying an entry was interrupted"))?;
+        let old = {
+            let mut current = self.current.lock();
+            current.last = Some(log_id);
+            std::mem::replace(&mut current.state, state)
+        };
+        self.discard(old).await;
+        Ok(applied)
+    }
+
+    /// Frees a state away from the tasks.
+    async fn discard(&self, state: State) {
+        let _freed = self.host.compute(move || drop(state)).await;
     }
 }
 

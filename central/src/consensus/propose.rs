@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::{mpsc, oneshot, watch};
 use wire::regions::OrderKind;
 
-use central_core::{Command, Entry, Refusal, Reply};
+use central_core::{Command, Entry, Refusal, Reply, StagedChange};
 
 use super::clock::LogClock;
 use super::protocol::{LeaderAnswer, LeaderQuestion};
@@ -50,7 +50,9 @@ pub enum ProposeError {
     #[error("central is overloaded")]
     Overloaded,
     /// The command is larger than an entry may be.
-    #[error("the change is too large for one log entry ({0} bytes)")]
+    #[error(
+        "the change is too large for one log entry ({0} bytes; the limit is {MAX_ENTRY}); apply it in parts"
+    )]
     TooLarge(usize),
     /// The node has stopped.
     #[error("this central node has stopped: {0}")]
@@ -285,6 +287,7 @@ const fn is_idempotent(command: &Command) -> bool {
         ),
         // The second of two equal changes is a conflict, the second of two rollbacks another epoch.
         Command::Batch(_) | Command::ChangeCatalog(_) | Command::Rollback { .. } => false,
+        Command::Staged(staged) => matches!(staged.0, StagedChange::Part { .. }),
     }
 }
 

@@ -78,6 +78,7 @@ impl Parts {
             metrics: Arc::clone(&metrics),
             usage: usage.clone(),
             regions: Arc::clone(&regions),
+            large_files: tokio::sync::Mutex::default(),
         };
         let mut others = vec![
             host.spawn("publish", carrying.run(node.events, publisher)).bound(),

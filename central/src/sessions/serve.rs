@@ -6,7 +6,7 @@ use base::Name;
 use bytes::Bytes;
 use central_core::{Command, Effect, Entry, LogMs, Registration, Reply, State};
 use mesh::{Connection, MeshError, Receiver, Sender};
-use seam::{Bound, Late};
+use seam::{Bound, Host, Late};
 use tokio::sync::mpsc;
 use wire::control::{Hello, ToCentral, ToEdge};
 use wire::frame::Kind;
@@ -68,7 +68,11 @@ impl Sessions {
         }
         sender.set_priority(1);
         let (live, outgoing) = self.attach(connection, &hello);
-        let writer = self.shared.host.spawn("session-write", write(sender, outgoing)).bound();
+        let writer = self
+            .shared
+            .host
+            .spawn("session-write", write(self.shared.host.clone(), sender, outgoing))
+            .bound();
         let ended = self.run(&live, connection, hello, receiver, writer).await;
         tracing::info!(%edge, boot = live.boot, why = %ended, "an edge's session ended");
     }
@@ -160,10 +164,14 @@ async fn refuse(sender: &mut Sender, why: &str) {
 }
 
 /// Hands messages to the edge in order.
-async fn write(mut sender: Sender, mut outgoing: mpsc::Receiver<Outgoing>) -> End {
+async fn write(host: Host, mut sender: Sender, mut outgoing: mpsc::Receiver<Outgoing>) -> End {
     while let Some(next) = outgoing.recv().await {
         let sent = match next {
             Outgoing::Message(payload) => sender.send_frame(Kind::TO_EDGE, payload).await,
+            Outgoing::Update(update) => match update.send(&host, &mut sender).await {
+                Ok(()) => Ok(()),
+                Err(why) => return why,
+            },
             Outgoing::Last(payload) => {
                 return match say_last(&mut sender, payload).await {
                     Ok(()) => "it was told to go".to_owned(),

@@ -7,6 +7,8 @@ use bytes::Bytes;
 use tokio::sync::mpsc;
 use wire::control::{Health, MissingTokenizer};
 
+use super::update::{Delta, Update};
+
 /// Processes of one edge that may have a session at once: the newest, and one or more that do not know it yet.
 const PROCESSES: usize = 4;
 
@@ -15,6 +17,8 @@ const PROCESSES: usize = 4;
 pub(super) enum Outgoing {
     /// More may follow.
     Message(Bytes),
+    /// A configuration, which may take several messages.
+    Update(Update),
     /// The session ends behind it.
     Last(Bytes),
 }
@@ -59,9 +63,6 @@ struct Session {
     given: Option<Given>,
     told: Attached,
 }
-
-/// A whole configuration: its message, stamp and epoch.
-pub(super) type Whole = (Bytes, Stamp, Epoch);
 
 #[derive(Debug, Default)]
 pub(super) struct Table {
@@ -137,7 +138,7 @@ impl Table {
             }
             stays
         });
-        self.each(|_given| Some(announcement.clone()));
+        self.each(|_given| Some(Outgoing::Message(announcement.clone())));
     }
 
     pub(super) fn begin(
@@ -145,7 +146,7 @@ impl Table {
         edge: &Name,
         boot: u64,
         given: Given,
-        messages: impl Iterator<Item = Bytes>,
+        messages: impl Iterator<Item = Outgoing>,
     ) {
         let process = (edge.clone(), boot);
         let Some(session) = self.sessions.get_mut(&process) else { return };
@@ -160,7 +161,7 @@ impl Table {
         let live = self.of(edge).filter(|(_boot, session)| session.given.is_some());
         let boots: Vec<u64> = live.map(|(boot, _session)| boot).collect();
         for boot in boots {
-            self.hand(&(edge.clone(), boot), message.clone());
+            self.hand(&(edge.clone(), boot), Outgoing::Message(message.clone()));
         }
     }
 
@@ -169,9 +170,9 @@ impl Table {
     }
 
     /// Hands a message to one session; one that cannot take it is given up.
-    fn hand(&mut self, process: &(Name, u64), message: Bytes) {
+    fn hand(&mut self, process: &(Name, u64), message: Outgoing) {
         let Some(session) = self.sessions.get(process) else { return };
-        if session.queue.try_send(Outgoing::Message(message)).is_err() {
+        if session.queue.try_send(message).is_err() {
             tracing::warn!(edge = %process.0, "an edge does not read its session; it must attach anew");
             self.sessions.remove(process);
         }
@@ -205,37 +206,26 @@ impl Table {
     }
 
     /// Hands a step of the configuration on; an edge for which it does not fit gets the whole.
-    pub(super) fn published(
-        &mut self,
-        (stamp, from, epoch): (Stamp, Epoch, Epoch),
-        delta: &Bytes,
-        whole: &dyn Fn() -> Option<Whole>,
-    ) {
-        let mut made = None;
+    pub(super) fn published(&mut self, delta: &Delta, whole: &Update) {
         self.each(|given| {
-            if stamp <= given.catalog {
+            if delta.stamp <= given.catalog {
                 return None;
             }
-            if given.epoch == from {
-                (given.catalog, given.epoch) = (stamp, epoch);
-                return Some(delta.clone());
-            }
-            let (message, stamp, epoch) = made.get_or_insert_with(whole).clone()?;
-            (given.catalog, given.epoch) = (stamp, epoch);
-            Some(message)
+            let update = if given.epoch == delta.from { Update::Delta(delta.clone()) } else { whole.clone() };
+            (given.catalog, given.epoch) = update.version();
+            Some(Outgoing::Update(update))
         });
     }
 
     /// Hands the whole configuration to edges that have an older one.
-    pub(super) fn whole(&mut self, whole: &dyn Fn() -> Option<Whole>) {
-        let mut made = None;
+    pub(super) fn whole(&mut self, whole: &Update) {
+        let (stamp, epoch) = whole.version();
         self.each(|given| {
-            let (message, stamp, epoch) = made.get_or_insert_with(whole).clone()?;
             if stamp <= given.catalog {
                 return None;
             }
             (given.catalog, given.epoch) = (stamp, epoch);
-            Some(message)
+            Some(Outgoing::Update(whole.clone()))
         });
     }
 
@@ -245,17 +235,17 @@ impl Table {
                 return None;
             }
             given.nodes = stamp;
-            Some(message.clone())
+            Some(Outgoing::Message(message.clone()))
         });
     }
 
     /// Only an edge that was handed everything is up to date.
     pub(super) fn pulse(&mut self, newest: Stamp, message: &Bytes) {
-        self.each(|given| (given.newest() >= newest).then(|| message.clone()));
+        self.each(|given| (given.newest() >= newest).then(|| Outgoing::Message(message.clone())));
     }
 
     /// Asks for each live session's next message.
-    fn each(&mut self, mut message: impl FnMut(&mut Given) -> Option<Bytes>) {
+    fn each(&mut self, mut message: impl FnMut(&mut Given) -> Option<Outgoing>) {
         let mut messages = Vec::new();
         for (process, session) in &mut self.sessions {
             if let Some(next) = session.given.as_mut().and_then(&mut message) {
@@ -311,6 +301,8 @@ mod tests {
     fn next(outgoing: &mut mpsc::Receiver<Outgoing>) -> String {
         match outgoing.try_recv() {
             Ok(Outgoing::Message(bytes)) => String::from_utf8_lossy(&bytes).into_owned(),
+            Ok(Outgoing::Update(Update::Delta(_))) => "delta".into(),
+            Ok(Outgoing::Update(Update::Whole(..))) => "whole".into(),
             Ok(Outgoing::Last(bytes)) => format!("last {}", String::from_utf8_lossy(&bytes)),
             Err(mpsc::error::TryRecvError::Empty) => "nothing".into(),
             Err(mpsc::error::TryRecvError::Disconnected) => "ended".into(),
@@ -325,17 +317,30 @@ mod tests {
         let (_serial, mut edge) = attach(&mut table, 1);
         table.send(&name(), &Bytes::from_static(b"early"));
         assert_eq!(next(&mut edge), "nothing");
-        table.begin(&name(), 1, given(5, 2), std::iter::once(Bytes::from_static(b"welcome")));
+        table.begin(
+            &name(),
+            1,
+            given(5, 2),
+            std::iter::once(Outgoing::Message(Bytes::from_static(b"welcome"))),
+        );
         assert_eq!(next(&mut edge), "welcome");
 
-        let whole = || Some((Bytes::from_static(b"whole"), stamp(9), Epoch(5)));
-        table.published((stamp(5), Epoch(1), Epoch(2)), &DELTA, &whole);
+        let catalog = wire::catalog::Catalog { epoch: Epoch(5), ..Default::default() };
+        let whole = Update::Whole(catalog.into(), stamp(9));
+        let delta = |revision, from| Delta {
+            stamp: stamp(revision),
+            from: Epoch(from),
+            epoch: Epoch(from + 1),
+            steps: Vec::new(),
+            result: None,
+        };
+        table.published(&delta(5, 1), &whole);
         assert_eq!(next(&mut edge), "nothing");
-        table.published((stamp(6), Epoch(2), Epoch(3)), &DELTA, &whole);
+        table.published(&delta(6, 2), &whole);
         assert_eq!(next(&mut edge), "delta");
-        table.published((stamp(8), Epoch(4), Epoch(5)), &DELTA, &whole);
+        table.published(&delta(8, 4), &whole);
         assert_eq!(next(&mut edge), "whole");
-        table.published((stamp(9), Epoch(4), Epoch(5)), &DELTA, &whole);
+        table.published(&delta(9, 4), &whole);
         assert_eq!(next(&mut edge), "nothing");
         table.pulse(stamp(9), &Bytes::from_static(b"current"));
         assert_eq!(next(&mut edge), "current");

@@ -2,6 +2,7 @@
 
 #![expect(clippy::unwrap_used, reason = "helpers of tests fail loudly, as tests do")]
 
+mod configuration;
 mod levels;
 mod world;
 
@@ -94,7 +95,7 @@ async fn what_cannot_be_applied_changes_nothing_and_says_where() {
         (Method::DELETE, "/v1/members/1", json!(null), StatusCode::CONFLICT),
         (Method::POST, "/v1/keys/%ff/revoke", json!(null), StatusCode::BAD_REQUEST),
         (Method::DELETE, "/v1/members/one", json!(null), StatusCode::BAD_REQUEST),
-        (Method::POST, "/v1/plan", json!("x".repeat(17 << 20)), StatusCode::PAYLOAD_TOO_LARGE),
+        (Method::POST, "/v1/rollback", json!("x".repeat(17 << 20)), StatusCode::PAYLOAD_TOO_LARGE),
         (Method::POST, "/v1/level", json!({ "to": 99 }), StatusCode::CONFLICT),
     ] {
         let (status, problem) = world.refused(method, path, body).await;

@@ -25,8 +25,10 @@ use crate::failure::{Exit, Failure};
 const CONNECT: Duration = Duration::from_secs(3);
 /// Until it has answered; a commit through an election takes seconds.
 const ANSWER: Duration = Duration::from_secs(30);
-/// Largest answer.
-const LARGEST: usize = 64 * 1024 * 1024;
+/// The wait is a second longer for each this many bytes of the request: large files take long to send and to read.
+const BYTES_PER_SECOND: usize = 256 * 1024;
+/// Largest answer: twice the largest request, so that every configuration and its plan fit.
+const LARGEST: usize = 512 * 1024 * 1024;
 
 /// Speaks to the admin API.
 pub(crate) struct Admin {
@@ -148,6 +150,7 @@ impl Admin {
         body: Bytes,
     ) -> Result<(StatusCode, Bytes), Elsewhere> {
         let stream = self.host.timeout(CONNECT, self.connect(node)).await.map_err(late)??;
+        let patience = ANSWER + Duration::from_secs((body.len() / BYTES_PER_SECOND) as u64);
         let exchange = async {
             let (mut sender, connection) =
                 hyper::client::conn::http1::handshake(TokioIo::new(stream)).await?;
@@ -164,7 +167,7 @@ impl Admin {
             drop(connection);
             Ok::<_, Box<dyn Error + Send + Sync>>((head.status, body))
         };
-        self.host.timeout(ANSWER, exchange).await.map_err(late)?.map_err(|error| Elsewhere::from(&*error))
+        self.host.timeout(patience, exchange).await.map_err(late)?.map_err(|error| Elsewhere::from(&*error))
     }
 
     async fn connect(

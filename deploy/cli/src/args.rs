@@ -43,7 +43,13 @@ pub(crate) enum Command {
     /// Run a demo model server that speaks OpenAI
     Demo(Demo),
     /// Show nodes, links, leader, epochs, models and budgets
-    Status(Report),
+    Status {
+        /// List every row; by default a long list shows only its count and the rows that need attention
+        #[arg(long)]
+        all: bool,
+        #[command(flatten)]
+        report: Report,
+    },
     /// Show where central plans calls to go; with -f, what files would change and why they cannot be applied
     #[command(mut_arg("files", |files| files.required(false)), mut_arg("json", |json| json.conflicts_with("files")))]
     Plan {

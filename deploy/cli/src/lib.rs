@@ -45,7 +45,7 @@ fn run(arguments: Arguments) -> Outcome {
         Command::Central(arguments) => node::central(&arguments),
         Command::Up(arguments) => up::run(&arguments),
         Command::Demo(arguments) => node::demo(arguments),
-        Command::Status(report) => operator::status(&report),
+        Command::Status { all, report } => operator::status(&report, all),
         Command::Plan { files, report } if files.files.is_empty() => operator::regions::plan(&report),
         Command::Plan { files, report } => operator::plan(&files, &report.reach),
         Command::Regions(command) => operator::regions::run(command),

@@ -35,8 +35,8 @@ struct Facts {
     operator: std::path::PathBuf,
 }
 
-pub(crate) fn status(report: &Report) -> Outcome {
-    with(&report.reach, |admin| async move { status::show(&admin, report.json).await })
+pub(crate) fn status(report: &Report, all: bool) -> Outcome {
+    with(&report.reach, |admin| async move { status::show(&admin, report.json, all).await })
 }
 
 pub(crate) fn plan(files: &args::Files, reach: &Reach) -> Outcome {

@@ -52,7 +52,14 @@ async fn read(host: &Host, session: &Session, receiver: &mut Receiver) -> Ended 
         }
         let step = frame.decode::<ToEdge>().map_err(|error| error.to_string());
         match step.and_then(|message| session.incoming(message)) {
-            Ok(Step::On) => {}
+            Ok(Step::On) => {
+                if let Some(install) = session.take_installation() {
+                    if host.compute(install).await.is_err() {
+                        return Ended::Lost("installing the configuration was interrupted".to_owned());
+                    }
+                    session.installed();
+                }
+            }
             Ok(Step::Superseded) => return Ended::Superseded,
             Err(why) => return Ended::Lost(why),
         }

@@ -1,12 +1,16 @@
 //! The last snapshot on disk: whole or absent, checked, with the time at which central last proved it current.
 //!
-//! File: `PSNP`, format version, CRC32C of the rest (both big-endian u32), then the encoded contents.
+//! File at level 1: `PSNP`, format version, CRC32C of the rest (both big-endian u32), then the encoded contents. The first
+//! release reads only this form, so each change rewrites it. From level 2 on, changes are [`appended`].
+
+mod appended;
 
 use std::convert::Infallible;
 use std::future::Future;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use base::level::FIRST_LEVEL;
 use base::{Epoch, Stamp, WallMs};
 use bytes::{BufMut as _, Bytes, BytesMut};
 use seam::Host;
@@ -15,8 +19,10 @@ use wire::catalog::{Catalog, Change, Object};
 use wire::codec;
 use wire::control::NodeAddr;
 
+use super::assembly::add_budgets;
 use crate::purse::Purse;
 use crate::snapshot::Snapshots;
+use appended::Appender;
 
 const MAGIC: &[u8; 4] = b"PSNP";
 const VERSION: u32 = 1;
@@ -33,6 +39,29 @@ struct Saved {
     nodes: Vec<NodeAddr>,
 }
 
+/// The contents of the file, in either form.
+#[derive(Clone, Debug, PartialEq, Eq)]
+struct Contents {
+    stamp: Stamp,
+    proved: WallMs,
+    catalog: Catalog,
+    nodes: Vec<NodeAddr>,
+}
+
+impl From<Saved> for Contents {
+    fn from(saved: Saved) -> Self {
+        let mut catalog = Catalog { epoch: saved.epoch, ..Catalog::default() };
+        saved.objects.into_iter().for_each(|object| catalog.apply(Change::Put(object)));
+        Self { stamp: saved.stamp, proved: saved.proved, catalog, nodes: saved.nodes }
+    }
+}
+
+impl From<Contents> for Saved {
+    fn from(Contents { stamp, proved, catalog, nodes }: Contents) -> Self {
+        Self { stamp, epoch: catalog.epoch, proved, objects: catalog.objects().collect(), nodes }
+    }
+}
+
 /// Puts the snapshot on disk in force, if there is a good one.
 pub(super) async fn restore(host: &Host, path: &Path, snapshots: &Snapshots, purse: &Purse) {
     let bytes = match host.disk().read(path).await {
@@ -43,19 +72,15 @@ pub(super) async fn restore(host: &Host, path: &Path, snapshots: &Snapshots, pur
             return;
         }
     };
-    let Some(saved) = parse::<Saved>(&bytes) else {
+    let Some(saved) = appended::parse(&bytes).or_else(|| parse::<Saved>(&bytes).map(Contents::from)) else {
         tracing::warn!(path = %path.display(), "the last snapshot is damaged; waiting for central");
         return;
     };
-    let mut catalog = Catalog { epoch: saved.epoch, ..Catalog::default() };
-    for object in saved.objects {
-        catalog.apply(Change::Put(object));
-    }
     let age = host.wall().since(saved.proved);
-    if snapshots.restore(saved.stamp, catalog, host.now(), age) {
-        purse.install(snapshots.load().budgets());
+    if snapshots.restore(saved.stamp, saved.catalog.clone(), host.now(), age) {
+        add_budgets(purse, &Catalog::default(), &saved.catalog);
         snapshots.install_nodes(saved.nodes);
-        tracing::info!(epoch = %saved.epoch, age_s = age.as_secs(), "serving from the snapshot on disk");
+        tracing::info!(epoch = %saved.catalog.epoch, age_s = age.as_secs(), "serving from the snapshot on disk");
     }
 }
 
@@ -68,18 +93,23 @@ pub(super) fn keep(
     let (host, path, snapshots): (Host, PathBuf, Snapshots) =
         (host.clone(), path.to_owned(), snapshots.clone());
     async move {
-        let mut changes = snapshots.watch();
+        let (mut changes, mut appender) = (snapshots.watch(), None);
         loop {
             // A refresh is due or something changed; both are a reason to write.
             let _changed = host.timeout(REFRESH, changes.next()).await;
-            if let Err(error) = write(&host, &path, &snapshots).await {
+            if let Err(error) = write(&host, &path, &snapshots, &mut appender).await {
                 tracing::warn!(%error, path = %path.display(), "cannot write the snapshot down");
             }
         }
     }
 }
 
-async fn write(host: &Host, path: &Path, snapshots: &Snapshots) -> std::io::Result<()> {
+async fn write(
+    host: &Host,
+    path: &Path,
+    snapshots: &Snapshots,
+    appender: &mut Option<Appender>,
+) -> std::io::Result<()> {
     let snapshot = snapshots.load();
     if snapshot.epoch() == Epoch(0) {
         return Ok(());
@@ -88,19 +118,39 @@ async fn write(host: &Host, path: &Path, snapshots: &Snapshots) -> std::io::Resu
     if base::mutant!(AgeForgotten) {
         age = 0;
     }
-    let saved = Saved {
+    let contents = Contents {
         stamp: snapshot.stamp(),
-        epoch: snapshot.epoch(),
         proved: WallMs::from_millis(host.wall().as_millis().saturating_sub(age)),
-        objects: snapshot.catalog().objects().collect(),
+        catalog: snapshot.catalog().clone(),
         nodes: snapshots.nodes().to_vec(),
     };
-    store(host, path, &saved).await
+    if host.formats().in_force() == FIRST_LEVEL {
+        let bytes = encode_apart(host, move || format(&Saved::from(contents))).await?;
+        return replace(host, path, bytes).await;
+    }
+    *appender = Some(match appender.take() {
+        Some(open) => open.append(host, path, contents).await?,
+        None => Appender::create(host, path, contents).await?,
+    });
+    Ok(())
+}
+
+/// Encodes away from the tasks.
+async fn encode_apart(
+    host: &Host,
+    encode: impl FnOnce() -> Result<Bytes, codec::CodecError> + Send + 'static,
+) -> std::io::Result<Bytes> {
+    let encoded =
+        host.compute(encode).await.map_err(|_gone| std::io::Error::other("encoding was interrupted"))?;
+    encoded.map_err(std::io::Error::other)
 }
 
 /// Writes a file of this format, whole or not at all.
 pub(crate) async fn store(host: &Host, path: &Path, saved: &(impl Serialize + Sync)) -> std::io::Result<()> {
-    let bytes = format(saved).map_err(std::io::Error::other)?;
+    replace(host, path, format(saved).map_err(std::io::Error::other)?).await
+}
+
+async fn replace(host: &Host, path: &Path, bytes: Bytes) -> std::io::Result<()> {
     if let Some(dir) = path.parent() {
         host.disk().create_dir_all(dir).await?;
     }

@@ -8,10 +8,11 @@ use std::time::Duration;
 use base::{Epoch, Incarnation, Mono, Stamp};
 use seam::{Host, Lock, Stop};
 use tokio::sync::Notify;
-use wire::catalog::{Catalog, Change, Object};
+use wire::catalog::{Catalog, Change};
 use wire::control::{Health, Hello, MissingTokenizer, NodeAddr, ToCentral, ToEdge};
 
 use super::Distances;
+use super::assembly::{Assembly, Installer};
 use crate::counting::Counting;
 use crate::purse::Purse;
 use crate::snapshot::Snapshots;
@@ -34,6 +35,7 @@ pub(super) struct Session {
     snapshots: Snapshots,
     purse: Purse,
     counting: Counting,
+    installer: Installer,
     state: Lock<State>,
     level_raised: Notify,
 }
@@ -47,6 +49,9 @@ struct State {
     bye: bool,
     nodes: Stamp,
     applied: Option<(Stamp, Epoch)>,
+    assembly: Assembly,
+    /// A configuration that has arrived whole and is not yet in force.
+    assembled: Option<(Stamp, Catalog)>,
     sent: BTreeMap<Incarnation, Sent>,
     last_words: BTreeMap<Incarnation, Mono>,
     health_due: Mono,
@@ -82,6 +87,7 @@ impl Session {
         let boot = host.random_u64();
         let state = Lock::default();
         Self {
+            installer: Installer::new(&snapshots, &purse),
             host: host.clone(),
             boot,
             advertise,
@@ -123,6 +129,7 @@ impl Session {
         let mut state = self.state.lock();
         state.welcomed = false;
         state.missing = Arc::default();
+        state.assembly = Assembly::default();
         state.sent.clear();
         state.last_words.clear();
         drop(state);
@@ -155,7 +162,7 @@ impl Session {
         self.state.lock().heard = distances;
     }
 
-    /// Takes a message from central.
+    /// Takes a message from central. A configuration is in force only after [`Session::take_installation`].
     ///
     /// # Errors
     /// Why the session must end, in words.
@@ -169,7 +176,12 @@ impl Session {
                 drop(state);
                 tracing::info!(incarnation = %welcome.incarnation, level = welcome.level, "attached to central");
             }
-            ToEdge::Snapshot { stamp, epoch, objects } => self.snapshot(stamp, epoch, objects),
+            ToEdge::Part(part) => self.state.lock().assembly.part(&self.snapshots.load(), part.0)?,
+            ToEdge::Snapshot { stamp, epoch, objects } => {
+                let mut state = self.state.lock();
+                state.assembled =
+                    Some((stamp, state.assembly.snapshot(&self.snapshots.load(), epoch, objects)?));
+            }
             ToEdge::Delta { stamp, from, epoch, changes } => self.delta(stamp, from, epoch, changes)?,
             ToEdge::Nodes { stamp, nodes } => self.nodes(stamp, nodes),
             ToEdge::Grants(grants) => self.purse.granted(&grants),
@@ -264,38 +276,30 @@ impl Session {
         Health { in_flight: self.purse.open_calls(), draining: self.draining.is_wanted(), links }
     }
 
-    fn snapshot(&self, stamp: Stamp, epoch: Epoch, objects: Vec<Object>) {
-        let mut catalog = Catalog { epoch, ..Catalog::default() };
-        for object in objects {
-            catalog.apply(Change::Put(object));
-        }
-        self.install(stamp, catalog);
-    }
-
     fn delta(&self, stamp: Stamp, from: Epoch, epoch: Epoch, changes: Vec<Change>) -> Result<(), String> {
-        let current = self.snapshots.load();
+        let (current, mut state) = (self.snapshots.load(), self.state.lock());
         if current.stamp() >= stamp {
-            return Ok(());
+            // The installation of an earlier session finished after this one's hello.
+            state.assembly = Assembly::default();
+            state.applied = Some((current.stamp(), current.epoch()));
+        } else {
+            state.assembled = Some((stamp, state.assembly.delta(&current, (from, epoch), changes)?));
         }
-        if current.epoch() != from {
-            return Err(format!("a change builds on epoch {from}, but this edge is at {}", current.epoch()));
-        }
-        let mut catalog = current.catalog().clone();
-        for change in changes {
-            catalog.apply(change);
-        }
-        catalog.epoch = epoch;
-        self.install(stamp, catalog);
         Ok(())
     }
 
-    fn install(&self, stamp: Stamp, catalog: Catalog) {
-        let epoch = catalog.epoch;
-        if self.snapshots.install(stamp, catalog, self.host.now()) {
-            self.purse.install(self.snapshots.load().budgets());
-            self.state.lock().applied = Some((stamp, epoch));
-            tracing::info!(%epoch, "configuration in force");
-        }
+    /// The work that puts a configuration in force, if the last message completed one. It takes long for a large change,
+    /// and must end before the next message is taken.
+    pub(super) fn take_installation(&self) -> Option<impl FnOnce() + Send + use<>> {
+        let (stamp, catalog) = self.state.lock().assembled.take()?;
+        let (installer, now) = (self.installer.clone(), self.host.now());
+        Some(move || installer.install(stamp, &catalog, now))
+    }
+
+    /// Notes the configuration in force for the next message to central.
+    pub(super) fn installed(&self) {
+        let snapshot = self.snapshots.load();
+        self.state.lock().applied = Some((snapshot.stamp(), snapshot.epoch()));
     }
 
     fn nodes(&self, stamp: Stamp, nodes: Vec<NodeAddr>) {

@@ -170,6 +170,7 @@ impl Central {
         let objects = self.state.catalog().objects().collect();
         let step = edge.session.incoming(ToEdge::Snapshot { stamp, epoch, objects });
         assert_eq!(step, Ok(Step::On));
+        edge.session.take_installation().unwrap()();
     }
 
     /// Lets time pass and both ends speak, `rounds` quarters of a second.

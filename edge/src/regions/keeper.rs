@@ -94,7 +94,7 @@ impl Keeper {
 
     fn chart(&mut self, is_due: bool, now: Mono) {
         let (snapshot, guidance) = (self.edge.snapshots.load(), self.regions.guidance.borrow().clone());
-        let stamps = [snapshot.stamp(), guidance.schedule.table().stamp];
+        let stamps = [snapshot.serving_stamp(), guidance.schedule.table().stamp];
         if self.charted.replace(stamps) == Some(stamps) && !is_due {
             return;
         }

@@ -1,11 +1,10 @@
 //! Who holds which key, with everything that a call of theirs is held against, so that a call looks up once.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::hash::{BuildHasherDefault, Hasher};
 use std::sync::Arc;
 use std::time::Duration;
 
-use base::{KeyHash, ModelName, Mono, Name, Priority, TenantName};
+use base::{KeyHash, ModelName, Mono, Name, Priority, SharedMap, TenantName};
 use edge_core::limits::Gate;
 use seam::Lock;
 use wire::catalog::{Budget, Catalog, Key, Limits, Scope, Steering};
@@ -61,88 +60,177 @@ impl Principal {
 /// Budgets of a tenant's scenarios.
 pub(crate) type Scenarios = BTreeMap<Name, Vec<Arc<Budget>>>;
 
-#[expect(clippy::disallowed_types, reason = "looked up by a key's hash, and never iterated")]
-type ByHash = std::collections::HashMap<KeyHash, Arc<Principal>, BuildHasherDefault<FirstBytes>>;
-
-/// All holders, by the hash of their keys, and the gates that outlive a snapshot.
-#[derive(Debug, Default)]
+/// All holders, by the hash of their keys, and the indexes that tell which holders a change affects. Cheap to clone.
+#[derive(Clone, Debug, Default)]
 pub(super) struct Callers {
-    by_hash: ByHash,
-    tenant_gates: BTreeMap<TenantName, SharedGate>,
-    app_gates: BTreeMap<(TenantName, Name), SharedGate>,
-    key_gates: BTreeMap<Name, SharedGate>,
+    /// Comparing hashes early-out tells a guesser about the hash of the guess, never about a key.
+    by_hash: SharedMap<KeyHash, Arc<Principal>>,
+    tenant_gates: SharedMap<TenantName, SharedGate>,
+    app_gates: SharedMap<(TenantName, Name), SharedGate>,
+    key_gates: SharedMap<Name, SharedGate>,
+    keys_of_tenant: SharedMap<TenantName, SharedMap<Name, ()>>,
+    /// Budgets of tenants, apps, keys and end users, each list in order of names.
+    by_scope: SharedMap<Scope, Vec<Arc<Budget>>>,
+    scenarios: SharedMap<TenantName, Arc<Scenarios>>,
+}
+
+/// The holders that must be compiled again.
+#[derive(Default)]
+struct Affected<'a> {
+    tenants: BTreeSet<&'a TenantName>,
+    keys: BTreeSet<&'a Name>,
 }
 
 impl Callers {
-    /// Compiles a consistent catalog; gates of tenants and keys that stay are taken over with what is in progress.
-    pub(super) fn compile(catalog: &Catalog, before: &Self, now: Mono) -> Self {
-        let tenants = catalog.tenants.values().map(|tenant| (tenant.name.clone(), tenant.limits));
-        let apps = catalog.apps.iter().map(|(id, app)| (id.clone(), app.limits));
-        let keys = catalog.keys.values().map(|key| (key.name.clone(), key.limits));
-        let tenant_gates = carry_over(tenants, &before.tenant_gates, now);
-        let app_gates = carry_over(apps, &before.app_gates, now);
-        let key_gates = carry_over(keys, &before.key_gates, now);
-        let mut by_scope: BTreeMap<&Scope, Vec<Arc<Budget>>> = BTreeMap::new();
-        let mut scenarios: BTreeMap<&TenantName, Scenarios> = BTreeMap::new();
-        for budget in catalog.budgets.values() {
-            let shared = Arc::new(budget.clone());
-            if let Scope::Scenario(tenant, scenario) = &budget.scope {
-                let of_tenant = scenarios.entry(tenant).or_default();
-                of_tenant.entry(scenario.clone()).or_default().push(shared);
-            } else {
-                by_scope.entry(&budget.scope).or_default().push(shared);
+    /// The holders of the consistent catalog `new`, given that these are the holders of `old`. Gates that stay are taken over
+    /// with what is in progress.
+    pub(super) fn successor(&self, old: &Catalog, new: &Catalog, now: Mono) -> Self {
+        let (mut next, mut affected) = (self.clone(), Affected::default());
+        for tenant in old.tenants.diff(&new.tenants) {
+            set_gate(&mut next.tenant_gates, tenant.key, tenant.new.map(|new| new.limits), now);
+            affected.tenants.insert(tenant.key);
+        }
+        for app in old.apps.diff(&new.apps) {
+            set_gate(&mut next.app_gates, app.key, app.new.map(|new| new.limits), now);
+        }
+        for key in old.keys.diff(&new.keys) {
+            set_gate(&mut next.key_gates, key.key, key.new.map(|new| new.limits), now);
+            next.replace_key(key.old, key.new);
+            affected.keys.insert(key.key);
+        }
+        for budget in old.budgets.diff(&new.budgets) {
+            for (form, is_new) in [(budget.old, false), (budget.new, true)] {
+                let Some(form) = form else { continue };
+                next.set_budget(form, is_new, &mut affected);
             }
         }
-        let scenarios: BTreeMap<_, _> =
-            scenarios.into_iter().map(|(tenant, of_tenant)| (tenant, Arc::new(of_tenant))).collect();
-        let by_hash = catalog
-            .keys
-            .values()
-            .filter_map(|key| {
-                let tenant = catalog.tenants.get(&key.tenant)?;
-                let max_stale = u64::from(tenant.max_stale_s);
-                let principal = Principal {
-                    tenant: key.tenant.clone(),
-                    app: key.app.clone(),
-                    key: key.name.clone(),
-                    revoked: key.revoked,
-                    debug: key.debug,
-                    max_stale: Duration::from_secs(max_stale),
-                    idempotency_fallback: tenant.idempotency_fallback,
-                    weight: tenant.weight,
-                    steering: Arc::clone(&tenant.steering),
-                    priority: tenant.priority.max(key.priority),
-                    tenant_gate: Arc::clone(tenant_gates.get(&key.tenant)?),
-                    app_gate: Arc::clone(app_gates.get(&(key.tenant.clone(), key.app.clone()))?),
-                    key_gate: Arc::clone(key_gates.get(&key.name)?),
-                    budgets: paying(&by_scope, key),
-                    scenarios: scenarios.get(&key.tenant).cloned().unwrap_or_default(),
-                    models: key.models.as_ref().map(|models| models.iter().cloned().collect()),
-                };
-                Some((key.hash, Arc::new(principal)))
-            })
-            .collect();
-        Self { by_hash, tenant_gates, app_gates, key_gates }
+        let keys_of_tenant = next.keys_of_tenant.clone();
+        let of_tenants = affected.tenants.iter().filter_map(|tenant| keys_of_tenant.get(*tenant));
+        let mut keys = affected.keys;
+        keys.extend(of_tenants.flat_map(SharedMap::keys));
+        for key in keys.into_iter().filter_map(|name| new.keys.get(name)) {
+            match next.principal(new, key) {
+                Some(principal) => next.by_hash.insert(key.hash, Arc::new(principal)),
+                None => next.by_hash.remove(&key.hash),
+            };
+        }
+        next
     }
 
     pub(super) fn find(&self, hash: &KeyHash) -> Option<&Arc<Principal>> {
         self.by_hash.get(hash)
     }
+
+    /// Takes a key's old form out of the indexes and files the new one under its tenant.
+    fn replace_key(&mut self, old: Option<&Key>, new: Option<&Key>) {
+        if let Some(old) = old {
+            self.by_hash.remove(&old.hash);
+            update(&mut self.keys_of_tenant, &old.tenant, |keys| {
+                keys.remove(&old.name);
+                !keys.is_empty()
+            });
+        }
+        if let Some(new) = new {
+            update(&mut self.keys_of_tenant, &new.tenant, |keys| {
+                keys.insert(new.name.clone(), ());
+                true
+            });
+        }
+    }
+
+    /// Adds a budget to the list of its scope, or takes it out.
+    fn set_budget<'a>(&mut self, budget: &'a Budget, is_present: bool, affected: &mut Affected<'a>) {
+        match &budget.scope {
+            Scope::Model(..) | Scope::Provider(_) | Scope::Overhead(_) => return,
+            Scope::Scenario(tenant, scenario) => {
+                affected.tenants.insert(tenant);
+                return update(&mut self.scenarios, tenant, |scenarios| {
+                    let scenarios = Arc::make_mut(scenarios);
+                    if !set_listed(scenarios.entry(scenario.clone()).or_default(), budget, is_present) {
+                        scenarios.remove(scenario);
+                    }
+                    !scenarios.is_empty()
+                });
+            }
+            Scope::Key(key) => affected.keys.insert(key),
+            Scope::Tenant(tenant) | Scope::App(tenant, _) | Scope::EachUser(tenant, _) => {
+                affected.tenants.insert(tenant)
+            }
+        };
+        update(&mut self.by_scope, &budget.scope, |list| set_listed(list, budget, is_present));
+    }
+
+    fn principal(&self, catalog: &Catalog, key: &Key) -> Option<Principal> {
+        let tenant = catalog.tenants.get(&key.tenant)?;
+        Some(Principal {
+            tenant: key.tenant.clone(),
+            app: key.app.clone(),
+            key: key.name.clone(),
+            revoked: key.revoked,
+            debug: key.debug,
+            max_stale: Duration::from_secs(tenant.max_stale_s.into()),
+            idempotency_fallback: tenant.idempotency_fallback,
+            weight: tenant.weight,
+            steering: Arc::clone(&tenant.steering),
+            priority: tenant.priority.max(key.priority),
+            tenant_gate: Arc::clone(self.tenant_gates.get(&key.tenant)?),
+            app_gate: Arc::clone(self.app_gates.get(&(key.tenant.clone(), key.app.clone()))?),
+            key_gate: Arc::clone(self.key_gates.get(&key.name)?),
+            budgets: self.paying(key),
+            scenarios: self.scenarios.get(&key.tenant).cloned().unwrap_or_default(),
+            models: key.models.as_ref().map(|models| models.iter().cloned().collect()),
+        })
+    }
+
+    fn paying(&self, key: &Key) -> Vec<Arc<Budget>> {
+        [
+            Scope::Tenant(key.tenant.clone()),
+            Scope::App(key.tenant.clone(), key.app.clone()),
+            Scope::Key(key.name.clone()),
+            Scope::EachUser(key.tenant.clone(), None),
+            Scope::EachUser(key.tenant.clone(), Some(key.app.clone())),
+        ]
+        .iter()
+        .filter_map(|scope| self.by_scope.get(scope))
+        .flatten()
+        .map(Arc::clone)
+        .collect()
+    }
 }
 
-fn paying(by_scope: &BTreeMap<&Scope, Vec<Arc<Budget>>>, key: &Key) -> Vec<Arc<Budget>> {
-    [
-        Scope::Tenant(key.tenant.clone()),
-        Scope::App(key.tenant.clone(), key.app.clone()),
-        Scope::Key(key.name.clone()),
-        Scope::EachUser(key.tenant.clone(), None),
-        Scope::EachUser(key.tenant.clone(), Some(key.app.clone())),
-    ]
-    .iter()
-    .filter_map(|scope| by_scope.get(scope))
-    .flatten()
-    .map(Arc::clone)
-    .collect()
+/// Changes the value of `key`, which starts as the default. The entry stays if `change` returns true.
+fn update<K: Ord + Clone, V: Clone + Default>(
+    map: &mut SharedMap<K, V>,
+    key: &K,
+    change: impl FnOnce(&mut V) -> bool,
+) {
+    let mut value = map.remove(key).unwrap_or_default();
+    if change(&mut value) {
+        map.insert(key.clone(), value);
+    }
+}
+
+/// Adds a budget to a list in order of names, or takes it out. Returns whether the list has any budget afterwards.
+fn set_listed(list: &mut Vec<Arc<Budget>>, budget: &Budget, is_present: bool) -> bool {
+    list.retain(|listed| listed.name != budget.name);
+    if is_present {
+        list.insert(list.partition_point(|listed| listed.name < budget.name), Arc::new(budget.clone()));
+    }
+    !list.is_empty()
+}
+
+/// Gives the gate of `name` new limits, creating it if need be; without limits the gate is removed.
+fn set_gate<N: Ord + Clone>(
+    gates: &mut SharedMap<N, SharedGate>,
+    name: &N,
+    limits: Option<Limits>,
+    now: Mono,
+) {
+    match (gates.get(name), limits) {
+        (Some(gate), Some(limits)) => gate.lock().set_limits(limits, now),
+        (None, Some(limits)) => drop(gates.insert(name.clone(), Arc::new(Lock::new(Gate::new(limits))))),
+        (_gate, None) => drop(gates.remove(name)),
+    }
 }
 
 /// The gates of what has limits now: those that were there before, with what is in progress, and new ones.
@@ -163,23 +251,4 @@ pub(super) fn carry_over<N: Ord>(
             (name, gate)
         })
         .collect()
-}
-
-/// Hashes a hash: SHA-256 spreads well, so that its first eight bytes do. Nobody can steer where a stored key lands
-/// without knowing it. Comparing hashes early-out tells a guesser about the hash of the guess, never about a key.
-#[derive(Debug, Default)]
-struct FirstBytes(u64);
-
-impl Hasher for FirstBytes {
-    fn write(&mut self, bytes: &[u8]) {
-        if let Some(first) = bytes.first_chunk::<8>() {
-            self.0 = u64::from_le_bytes(*first);
-        }
-    }
-
-    fn write_usize(&mut self, _length_of_the_array: usize) {}
-
-    fn finish(&self) -> u64 {
-        self.0
-    }
 }

@@ -78,7 +78,7 @@ async fn a_caller_that_leaves_while_its_call_waits_for_credit_holds_nothing() {
     let server = Server::start(&seam::Host::real(), Act::Complete).await;
     let budgets: BTreeMap<_, _> =
         [fixtures::budget("acme-day", Unit::Requests)].map(|budget| (budget.name.clone(), budget)).into();
-    let world = World::start(&server.url, |_, catalog| catalog.budgets.clone_from(&budgets)).await;
+    let world = World::start(&server.url, |_, catalog| catalog.budgets.extend(budgets.clone())).await;
     world.edge.purse.install(&budgets);
     let caller = world.caller();
     for over in [Over::Plain1, Over::Secure2] {

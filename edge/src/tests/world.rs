@@ -95,8 +95,8 @@ impl World {
     pub(super) async fn install(&self, revision: u64, catalog: Catalog) {
         let stamp = Stamp { era: Era(1), revision: Revision(revision) };
         let here = self.edge.region.clone();
-        let mut models = catalog.models.values();
-        let local = models.find(|model| model.replicas.iter().any(|replica| replica.region == here));
+        let local =
+            catalog.models.values().find(|model| model.replicas.iter().any(|replica| replica.region == here));
         let local = local.map(|model| model.name.clone());
         assert!(self.edge.snapshots.install(stamp, catalog, self.host.now()));
         while local.as_ref().is_some_and(|model| !self.edge.dispatcher.serves_locally(model)) {

@@ -7,6 +7,7 @@ use std::str::FromStr;
 
 use base::NanoUsd;
 
+use crate::redact::{redact, redact_field};
 use crate::{Fault, Key, Kind, Place, Value, decimal};
 
 /// A value and how an operator calls it.
@@ -42,8 +43,8 @@ impl<'a> Node<'a> {
             file: self.file.to_owned(),
             line: at.line,
             column: at.column,
-            field: self.path.clone(),
-            what: what.into(),
+            field: redact(&self.path),
+            what: redact(&what.into()),
         }
     }
 }
@@ -80,7 +81,7 @@ impl<'a, 'f> Fields<'a, 'f> {
                 Some(near) => format!("no such field; did you mean {near:?}?"),
                 None => format!("no such field; known here are {known}"),
             };
-            let node = Node { path: join(&self.node.path, &key.name), ..self.node.clone() };
+            let node = Node { path: join(&self.node.path, &redact_field(&key.name)), ..self.node.clone() };
             self.faults.push(node.fault_at(key.at, what));
         }
     }

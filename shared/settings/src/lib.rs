@@ -7,6 +7,7 @@ pub mod decimal;
 mod fault;
 mod fields;
 mod place;
+mod redact;
 mod toml_file;
 mod value;
 mod yaml;
@@ -16,6 +17,7 @@ pub use fields::{
     Fields, Node, Read, address, collector, dollars, flag, number, path, positive, text, whole, word,
 };
 pub use place::{HostPort, host_port};
+pub use redact::redact;
 pub use toml_file::toml;
 pub use value::{Broken, Key, Kind, Place, Value};
 pub use yaml::yaml;

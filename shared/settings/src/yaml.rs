@@ -1,24 +1,31 @@
 //! YAML as a tree.
 
 use std::fmt;
+use std::ops::Range;
 
 use serde::de::{Deserialize, Deserializer, MapAccess, SeqAccess, Visitor};
 use serde_saphyr::{Location, Spanned};
 
-use crate::{Broken, Key, Kind, Place, Value};
+use crate::{Broken, Key, Kind, Place, Value, redact};
 
 /// Deepest nesting of a file; ours need five.
 const DEEPEST: usize = 32;
 
-/// Most values of a file, those that aliases repeat included: a hundred thousand keys with limits of their own.
+/// Most values of a file of up to 6 MB, those that aliases repeat included.
 const MOST: usize = 2_000_000;
+
+/// A larger file may have one value per this many bytes, so that aliases cannot multiply its size.
+const BYTES_PER_VALUE: usize = 3;
+
+/// Most bytes of text in all values of a small file, those that aliases repeat included.
+const MOST_TEXT: usize = 64 * 1024 * 1024;
 
 /// Reads one YAML document.
 ///
 /// # Errors
 /// [`Broken`] when it is not well formed.
 pub fn yaml(text: &str) -> Result<Value, Broken> {
-    bounded(text, MOST)
+    bounded(text, MOST.max(text.len() / BYTES_PER_VALUE))
 }
 
 fn bounded(text: &str, most: usize) -> Result<Value, Broken> {
@@ -28,24 +35,24 @@ fn bounded(text: &str, most: usize) -> Result<Value, Broken> {
     let options = serde_saphyr::options! {
         with_snippet: false,
         strict_booleans: true,
-        budget: serde_saphyr::budget! { max_depth: DEEPEST, max_nodes: most, max_events: 2 * most },
+        budget: serde_saphyr::budget! { max_depth: DEEPEST, max_nodes: most, max_events: 2 * most, max_total_scalar_bytes: MOST_TEXT.max(text.len()) },
     };
     match serde_saphyr::from_str_with_options::<Spanned<Raw>>(text, options) {
-        Ok(raw) => Ok(settle(raw, text)),
+        Ok(raw) => Ok(settle(raw.into(), text)),
         Err(error) => {
             let at = error.location().map(place).unwrap_or(Place { line: 1, column: 1 });
-            Err(Broken { at, what: told(&error.to_string()) })
+            Err(Broken { at, what: redact(&told(&error.to_string(), most)) })
         }
     }
 }
 
-fn told(error: &str) -> String {
+fn told(error: &str, most: usize) -> String {
     match first_line(error) {
         line if line.starts_with("budget breached: Depth") => {
             format!("values nest deeper than {DEEPEST} levels; flatten them")
         }
         line if line.starts_with("budget breached") => {
-            format!("more values or aliases than a file may have ({MOST} values); split the file")
+            format!("more values or aliases than a file may have ({most} values); split the file")
         }
         // What follows speaks of the reader's options, which are not the operator's.
         line => {
@@ -72,34 +79,52 @@ enum Raw {
     Bool(bool),
     Number(String),
     Text(String),
-    List(Vec<Spanned<Self>>),
-    Map(Vec<(Spanned<String>, Spanned<Self>)>),
+    List(Vec<Placed>),
+    Map(Vec<(Key, Placed)>),
 }
 
-fn settle(raw: Spanned<Raw>, text: &str) -> Value {
-    let at = place(raw.referenced);
-    let kind = match raw.value {
+/// A value with the parts of its location that are needed, which takes a fraction of the memory of a `Spanned`.
+struct Placed {
+    at: Place,
+    /// The bytes of the file that define it.
+    written: Range<u32>,
+    raw: Raw,
+}
+
+impl From<Spanned<Raw>> for Placed {
+    fn from(spanned: Spanned<Raw>) -> Self {
+        let written = bytes_of(spanned.defined).unwrap_or_default();
+        Self { at: place(spanned.referenced), written, raw: spanned.value }
+    }
+}
+
+fn bytes_of(location: Location) -> Option<Range<u32>> {
+    let span = location.span();
+    let start = u32::try_from(span.byte_offset()?).ok()?;
+    Some(start..start.checked_add(u32::try_from(span.byte_len()?).ok()?)?)
+}
+
+fn settle(placed: Placed, text: &str) -> Value {
+    let kind = match placed.raw {
         Raw::Null => Kind::Null,
         Raw::Bool(value) => Kind::Bool(value),
-        Raw::Number(fallback) => Kind::Number(written(raw.defined, text).map_or(fallback, str::to_owned)),
+        Raw::Number(fallback) => Kind::Number(written(placed.written, text).map_or(fallback, str::to_owned)),
         Raw::Text(value) => Kind::Text(value),
         Raw::List(items) => Kind::List(items.into_iter().map(|item| settle(item, text)).collect()),
-        Raw::Map(fields) => Kind::Map(
-            fields
-                .into_iter()
-                .map(|(key, value)| (Key { at: place(key.referenced), name: key.value }, settle(value, text)))
-                .collect(),
-        ),
+        Raw::Map(fields) => {
+            let mut fields: Vec<_> =
+                fields.into_iter().map(|(key, value)| (key, settle(value, text))).collect();
+            fields.shrink_to_fit();
+            Kind::Map(fields)
+        }
     };
-    Value { at, kind }
+    Value { at: placed.at, kind }
 }
 
 /// The characters of a value as they stand in the file.
-fn written(location: Location, text: &str) -> Option<&str> {
-    let span = location.span();
-    let start = usize::try_from(span.byte_offset()?).ok()?;
-    let end = start.checked_add(usize::try_from(span.byte_len()?).ok()?)?;
-    text.get(start..end).map(str::trim)
+fn written(bytes: Range<u32>, text: &str) -> Option<&str> {
+    let bytes = usize::try_from(bytes.start).ok()?..usize::try_from(bytes.end).ok()?;
+    text.get(bytes).map(str::trim).filter(|written| !written.is_empty())
 }
 
 impl<'de> Deserialize<'de> for Raw {
@@ -151,16 +176,16 @@ impl<'de> Visitor<'de> for RawVisitor {
 
     fn visit_seq<A: SeqAccess<'de>>(self, mut seq: A) -> Result<Raw, A::Error> {
         let mut items = Vec::new();
-        while let Some(item) = seq.next_element()? {
-            items.push(item);
+        while let Some(item) = seq.next_element::<Spanned<Raw>>()? {
+            items.push(item.into());
         }
         Ok(Raw::List(items))
     }
 
     fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<Raw, A::Error> {
         let mut fields = Vec::new();
-        while let Some(field) = map.next_entry()? {
-            fields.push(field);
+        while let Some((key, value)) = map.next_entry::<Spanned<String>, Spanned<Raw>>()? {
+            fields.push((Key { at: place(key.referenced), name: key.value }, value.into()));
         }
         Ok(Raw::Map(fields))
     }

@@ -3,13 +3,12 @@
 //! Central checks a whole change before it becomes an epoch, so that a [`Catalog`] is always consistent: every name
 //! that an object mentions exists. Credentials are not here; they never leave central.
 
-use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
 
 use base::{
-    Amount, BudgetId, Epoch, KeyHash, ModelName, Name, Price, Priority, RegionName, TenantName, Tokens, Unit,
-    WallMs, WindowId,
+    Amount, BudgetId, Epoch, KeyHash, ModelName, Name, Price, Priority, RegionName, SharedMap, TenantName,
+    Tokens, Unit, WallMs, WindowId,
 };
 use serde::{Deserialize, Serialize};
 
@@ -19,6 +18,7 @@ use crate::idempotency::Fallback;
 mod auth;
 mod credit;
 mod dialect;
+mod diff;
 pub mod mapping;
 mod operation;
 mod overrides;
@@ -33,6 +33,7 @@ mod transport;
 pub use auth::{Auth, ClientAuth, Encoding, Hmac, Jwt, JwtAlgorithm, Oauth2, Sigv4};
 pub use credit::{CreditPolicy, LONGEST_STANDING_MS, WhenShort};
 pub use dialect::Dialect;
+pub use diff::take_part;
 pub use mapping::Mapping;
 pub use operation::Operation;
 pub use overrides::Overrides;
@@ -519,27 +520,27 @@ pub enum Change {
     Remove(ObjectId),
 }
 
-/// The whole configuration of one epoch.
+/// The whole configuration of one epoch. Cheap to clone: clones share every part that neither changes.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Catalog {
     /// Its version.
     pub epoch: Epoch,
     /// Tenants.
-    pub tenants: BTreeMap<TenantName, Tenant>,
+    pub tenants: SharedMap<TenantName, Tenant>,
     /// Applications.
-    pub apps: BTreeMap<(TenantName, Name), App>,
+    pub apps: SharedMap<(TenantName, Name), App>,
     /// API keys.
-    pub keys: BTreeMap<Name, Key>,
+    pub keys: SharedMap<Name, Key>,
     /// Providers.
-    pub providers: BTreeMap<Name, Provider>,
+    pub providers: SharedMap<Name, Provider>,
     /// Models.
-    pub models: BTreeMap<ModelName, Model>,
+    pub models: SharedMap<ModelName, Model>,
     /// Groups.
-    pub groups: BTreeMap<ModelName, Group>,
+    pub groups: SharedMap<ModelName, Group>,
     /// Routes.
-    pub routes: BTreeMap<ModelName, Route>,
+    pub routes: SharedMap<ModelName, Route>,
     /// Budgets, by name.
-    pub budgets: BTreeMap<Name, Budget>,
+    pub budgets: SharedMap<Name, Budget>,
 }
 
 impl Catalog {

@@ -119,6 +119,18 @@ pub enum ToEdge {
     },
     /// The mesh's format level was raised to this during the session.
     Level(Only<2, u16>),
+    /// The beginning of a large [`ToEdge::Snapshot`] or [`ToEdge::Delta`]. More parts may follow, then that message with the
+    /// rest. Nothing is in force before it arrives.
+    Part(Only<2, CatalogPart>),
+}
+
+/// A part of a configuration or of a change.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct CatalogPart {
+    /// Whether it belongs to a snapshot, and so builds on an empty configuration.
+    pub is_whole: bool,
+    /// Changes, in order.
+    pub changes: Vec<Change>,
 }
 
 /// Who is calling and what it remembers.

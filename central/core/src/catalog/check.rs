@@ -1,12 +1,16 @@
 //! Whether a whole configuration is consistent. Every fault is reported, not only the first.
+//!
+//! A check that looks up one object from a tenant, app, key or budget needs that reference in `references` too.
+
+pub(super) mod changed;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 use base::{ModelName, Name};
 use wire::catalog::{
-    Budget, Catalog, Group, Key, Limits, Mode, Model, ObjectId, Provider, Replica, Route, Scope, Strategy,
-    Target, Tenant, Timeouts,
+    App, Budget, Catalog, Group, Key, Limits, Mode, Model, ObjectId, Provider, Replica, Route, Scope,
+    Strategy, Target, Tenant, Timeouts,
 };
 
 use super::{speaks, url};
@@ -46,18 +50,10 @@ impl fmt::Display for Problem {
 pub fn check(catalog: &Catalog) -> Vec<Problem> {
     let mut report = Report { catalog, problems: Vec::new() };
     catalog.tenants.values().for_each(|tenant| report.tenant(tenant));
-    for app in catalog.apps.values() {
-        let id = ObjectId::App(app.tenant.clone(), app.name.clone());
-        report.tenant_exists(&id, app.tenant.as_str());
-        report.limits(&id, &app.limits);
-    }
+    catalog.apps.values().for_each(|app| report.app(app));
     catalog.keys.values().for_each(|key| report.key(key));
     report.hashes();
-    catalog.providers.values().for_each(|provider| report.provider(provider));
-    report.names();
-    catalog.models.values().for_each(|model| report.model(model));
-    catalog.groups.values().for_each(|group| report.group(group));
-    catalog.routes.values().for_each(|route| report.route(route));
+    report.serving();
     catalog.budgets.values().for_each(|budget| report.budget(budget));
     report.problems
 }
@@ -72,7 +68,7 @@ pub fn unsealed(catalog: &Catalog, sealed: impl Fn(&KeyOf) -> bool) -> Vec<Probl
         (!sealed(&of)).then(|| Problem {
             object: ObjectId::Provider(provider.clone()),
             field: format!("keys[{at}].credential"),
-            what: format!("key {key} has no credential yet; give it one (again, where `auth` changes)"),
+            what: format!("key {key} has no credential yet; give it one (again, where `auth` or the origin of `base_url` changes)"),
         })
     };
     keys.filter_map(lacks).collect()
@@ -97,6 +93,21 @@ impl Report<'_> {
         if !(1..=HEAVIEST).contains(&tenant.weight) {
             self.add(&id, "weight", format!("must lie between 1 and {HEAVIEST}"));
         }
+    }
+
+    fn app(&mut self, app: &App) {
+        let id = ObjectId::App(app.tenant.clone(), app.name.clone());
+        self.tenant_exists(&id, app.tenant.as_str());
+        self.limits(&id, &app.limits);
+    }
+
+    fn serving(&mut self) {
+        let catalog = self.catalog;
+        catalog.providers.values().for_each(|provider| self.provider(provider));
+        self.names();
+        catalog.models.values().for_each(|model| self.model(model));
+        catalog.groups.values().for_each(|group| self.group(group));
+        catalog.routes.values().for_each(|route| self.route(route));
     }
 
     fn limits(&mut self, id: &ObjectId, limits: &Limits) {

@@ -81,7 +81,7 @@ fn revoked(
     hash: Option<KeyHash>,
 ) -> Option<bool> {
     let given = fields.optional("revoked", flag)?;
-    let Some(hash) = hash.filter(|hash| extra.revoked.contains(hash)) else {
+    let Some(hash) = hash.filter(|hash| extra.revoked.is_revoked(hash)) else {
         return Some(given.unwrap_or(false));
     };
     let kept = known.is_some_and(|key| key.hash == hash).then_some(true);

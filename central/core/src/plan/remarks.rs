@@ -1,6 +1,6 @@
 //! What an operator should know of an object that is consistent and will yet not do what was likely meant.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use base::tokenizer::Reference;
 use base::{PriceVersion, RegionName, Unit, WallMs};
@@ -9,14 +9,37 @@ use wire::catalog::{Budget, Catalog, Model, Object, Operation, Scope};
 /// Most names that one remark lists.
 const NAMED: usize = 5;
 
+/// Remarks on budgets by unit and by the models that they pay for (`None`: all), so that many budgets share one pass over
+/// the models.
+#[derive(Debug, Default)]
+pub(super) struct Cache(BTreeMap<(Unit, Option<Scope>), Option<String>>);
+
+impl Cache {
+    fn models_of(&mut self, budget: &Budget, next: &Catalog) -> Option<String> {
+        let models = match &budget.scope {
+            Scope::Model(_tenant, name) => Some(Scope::Model(None, name.clone())),
+            Scope::Provider(_) | Scope::Overhead(_) => Some(budget.scope.clone()),
+            Scope::Tenant(_) | Scope::App(..) | Scope::Key(_) | Scope::Scenario(..) | Scope::EachUser(..) => {
+                None
+            }
+        };
+        self.0.entry((budget.unit, models)).or_insert_with(|| models_of(budget, next)).clone()
+    }
+}
+
 /// Remarks on an object that is new or changed, within the configuration that would be in force.
-pub(super) fn of(object: &Object, next: &Catalog, regions: &BTreeSet<RegionName>) -> Vec<String> {
+pub(super) fn of(
+    object: &Object,
+    next: &Catalog,
+    regions: &BTreeSet<RegionName>,
+    cache: &mut Cache,
+) -> Vec<String> {
     match object {
         Object::Model(model) => {
             let told = placement(model, regions).chain(budgets_of(model, next));
             told.chain(priced_late(model)).chain(uncounted(model)).collect()
         }
-        Object::Budget(budget) => models_of(budget, next).into_iter().collect(),
+        Object::Budget(budget) => cache.models_of(budget, next).into_iter().collect(),
         Object::Tenant(tenant) => {
             let steering = &tenant.steering;
             let named: BTreeSet<_> = steering
@@ -88,11 +111,12 @@ fn placement<'a>(model: &'a Model, regions: &'a BTreeSet<RegionName>) -> impl It
 }
 
 fn budgets_of(model: &Model, next: &Catalog) -> Option<String> {
+    lack(model, Unit::NanoUsd).or_else(|| lack(model, Unit::Tokens))?;
     let budgets = next.budgets.values().filter(|budget| may_pay(budget, model, next));
-    let unpaid: Vec<_> =
-        budgets.filter_map(|budget| Some((budget.name.as_str(), lack(model, budget.unit)?))).collect();
-    let (_first, what) = unpaid.first()?;
-    let same = unpaid.iter().filter(|(_name, other)| other == what).map(|(name, _what)| *name);
+    let mut unpaid =
+        budgets.filter_map(|budget| Some((budget.name.as_str(), lack(model, budget.unit)?))).peekable();
+    let (_first, what) = *unpaid.peek()?;
+    let same = unpaid.filter(|(_name, other)| *other == what).map(|(name, _what)| name);
     Some(format!("{what} under {} (unbounded_cost)", named("budget", same)))
 }
 
@@ -137,7 +161,7 @@ fn lack(model: &Model, unit: Unit) -> Option<&'static str> {
 const OPEN: &str = "neither `output_cap` nor `context`, so that calls without max_tokens are refused";
 
 fn named<'a>(kind: &str, names: impl Iterator<Item = &'a str>) -> String {
-    let names: Vec<&str> = names.collect();
+    let names: Vec<&str> = names.take(NAMED + 1).collect();
     let plural = if names.len() == 1 { "" } else { "s" };
     let some = names.iter().take(NAMED).copied().collect::<Vec<_>>().join(", ");
     let more = if names.len() > NAMED { ", …" } else { "" };

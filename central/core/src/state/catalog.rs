@@ -3,12 +3,20 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use base::level::FIRST_LEVEL;
 use base::{Epoch, ModelName, RegionName};
-use wire::catalog::{Catalog, Replica};
+use wire::catalog::{Catalog, Change, Replica, Steering, Tenant};
 
-use super::{Moment, State};
-use crate::catalog::{changes, check, unsealed};
+use super::{BudgetNumbers, Moment, State};
+use crate::catalog::{IndexedCatalog, unsealed};
+use crate::plan::credentials::Bindings;
 use crate::{CatalogChange, Effect, EpochRecord, KeyOf, Refusal, Reply};
+
+/// The configuration that would follow, with its budgets numbered.
+struct Candidate {
+    catalog: IndexedCatalog,
+    numbers: BudgetNumbers,
+}
 
 /// Who asked for an epoch, and why.
 struct Cause {
@@ -17,9 +25,11 @@ struct Cause {
 }
 
 impl State {
+    /// Applies the `staged` changes, then those of `change`.
     pub(super) fn change_catalog(
         &mut self,
         now: Moment,
+        staged: impl IntoIterator<Item = Change>,
         change: &CatalogChange,
         effects: &mut Vec<Effect>,
     ) -> Reply {
@@ -27,9 +37,10 @@ impl State {
             return Reply::Refused(Refusal::Conflict { base: change.base, now: self.catalog.epoch });
         }
         let mut next = Catalog::clone(&self.catalog);
-        change.changes.iter().cloned().for_each(|one| next.apply(one));
+        staged.into_iter().chain(change.changes.iter().cloned()).for_each(|one| next.apply(one));
         next.keep_placed(&self.catalog);
-        let faults = self.faults(&next, &change.credentials);
+        let next = self.candidate(next);
+        let faults = self.faults(&next.catalog, &change.credentials);
         if !faults.is_empty() {
             return Reply::Refused(Refusal::Invalid(faults));
         }
@@ -59,16 +70,17 @@ impl State {
             });
         };
         old.keep_placed(&self.catalog);
-        let revoked = self.revoked();
-        for key in old.keys.values_mut().filter(|key| revoked.contains(&key.hash)) {
-            key.revoked = true;
+        for name in self.reopened(&old) {
+            if let Some(key) = old.keys.get_mut(&name) {
+                key.revoked = true;
+            }
         }
         let faults = self.revocation_faults(&old);
         if !faults.is_empty() {
             return Reply::Refused(Refusal::Invalid(faults));
         }
         let cause = Cause { by: by.to_owned(), note: format!("rollback to epoch {to}") };
-        self.publish(now, old, cause, effects)
+        self.publish(now, self.candidate(old), cause, effects)
     }
 
     /// Makes `ready` the placed replicas of a region.
@@ -80,7 +92,8 @@ impl State {
         effects: &mut Vec<Effect>,
     ) -> Reply {
         let mut next = Catalog::clone(&self.catalog);
-        for model in next.models.values_mut().filter(|model| model.serving.placement.is_some()) {
+        for model in self.catalog.models.values().filter(|model| model.serving.placement.is_some()) {
+            let Some(model) = next.models.get_mut(&model.name) else { continue };
             let is_meant = |replica: &Replica| replica.is_placed() && replica.region == *region;
             let mut ready: Vec<_> = ready
                 .iter()
@@ -91,7 +104,8 @@ impl State {
             ready.retain(|replica| !model.replicas.contains(replica));
             model.replicas.extend(ready.into_iter().cloned());
         }
-        let faults = self.faults(&next, &[]);
+        let next = self.candidate(next);
+        let faults = self.faults(&next.catalog, &[]);
         if !faults.is_empty() {
             return Reply::Refused(Refusal::Invalid(faults));
         }
@@ -103,7 +117,28 @@ impl State {
         )
     }
 
-    fn faults(&self, next: &Catalog, credentials: &[(KeyOf, crate::Sealed)]) -> Vec<String> {
+    /// For each sealed credential, the newest form of its provider that had the key.
+    #[must_use]
+    pub fn credential_bindings(&self) -> Bindings {
+        let binding = |of: &KeyOf| {
+            let now = self.catalog.providers.get(&of.provider).filter(|provider| provider.has_key(&of.key));
+            Some((of.clone(), now.or_else(|| self.history.provider_with(of))?.clone()))
+        };
+        self.credentials.keys().filter_map(binding).collect()
+    }
+
+    fn candidate(&self, mut next: Catalog) -> Candidate {
+        let (mut numbers, unnumbered) = (self.budgets.clone(), next.budgets.clone());
+        for changed in self.catalog.budgets.diff(&unnumbered) {
+            if let Some(budget) = next.budgets.get_mut(changed.key) {
+                budget.id = numbers.number(budget);
+            }
+        }
+        next.epoch = Epoch(self.catalog.epoch.0.saturating_add(1));
+        Candidate { catalog: self.catalog.successor(next), numbers }
+    }
+
+    fn faults(&self, next: &IndexedCatalog, credentials: &[(KeyOf, crate::Sealed)]) -> Vec<String> {
         let unknown = credentials.iter().filter(|(of, _sealed)| {
             !next.providers.get(&of.provider).is_some_and(|provider| provider.has_key(&of.key))
         });
@@ -111,36 +146,41 @@ impl State {
         let sealed = |of: &KeyOf| {
             self.credentials.contains_key(of) || credentials.iter().any(|(given, _sealed)| given == of)
         };
-        let problems = check(next).into_iter().chain(unsealed(next, sealed));
+        let problems = next.problems().iter().cloned().chain(unsealed(next, sealed));
         let faults = problems.map(|problem| problem.to_string()).chain(unknown);
         faults.chain(self.revocation_faults(next)).collect()
     }
 
-    fn publish(&mut self, now: Moment, mut next: Catalog, cause: Cause, effects: &mut Vec<Effect>) -> Reply {
-        for budget in next.budgets.values_mut() {
-            budget.id = self.budgets.number(budget);
-        }
-        let from = self.catalog.epoch;
-        let forward = changes(&self.catalog, &next);
+    fn publish(&mut self, now: Moment, next: Candidate, cause: Cause, effects: &mut Vec<Effect>) -> Reply {
+        let Candidate { catalog: next, numbers } = next;
+        let (from, epoch) = (self.catalog.epoch, next.epoch);
+        let forward = self.catalog.changes_to(&next);
         if forward.is_empty() {
             return Reply::Unchanged(from);
         }
-        let epoch = Epoch(from.0.saturating_add(1));
-        next.epoch = epoch;
         self.history.push(EpochRecord {
             epoch,
             stamp: now.stamp,
             at: now.at,
             by: cause.by,
             note: cause.note,
-            forward: forward.clone(),
-            back: changes(&next, &self.catalog),
+            forward: Arc::new(forward.clone()),
+            back: next.changes_to(&self.catalog),
         });
         self.revoked = self.remembered(&next);
-        let old = std::mem::replace(&mut self.catalog, Arc::new(next));
+        self.budgets = numbers;
+        self.uploads.clear();
+        let old = std::mem::replace(&mut self.catalog, next);
         self.settle_budgets(&old);
         self.catalog_stamp = now.stamp;
-        self.renumber(now);
+        // Nodes of the first release keep every record and always renumber; all members must reach the same state.
+        let is_first_level = self.level() == FIRST_LEVEL;
+        if !is_first_level {
+            self.history.trim_to_size();
+        }
+        if is_first_level || affects_regions(&old, &self.catalog) {
+            self.renumber(now);
+        }
         self.forget_credentials(effects);
         effects.push(Effect::Published { stamp: now.stamp, from, epoch, changes: forward });
         Reply::Changed(epoch)
@@ -148,14 +188,13 @@ impl State {
 
     /// Tells the ledger which budgets are and which are no more.
     fn settle_budgets(&mut self, old: &Catalog) {
-        let kept: BTreeSet<_> = self.catalog.budgets.values().map(|budget| budget.id).collect();
-        for gone in old.budgets.values().filter(|budget| !kept.contains(&budget.id)) {
+        let changed = || old.budgets.diff(&self.catalog.budgets);
+        let kept: BTreeSet<_> = changed().filter_map(|budget| Some(budget.new?.id)).collect();
+        for gone in changed().filter_map(|budget| budget.old).filter(|budget| !kept.contains(&budget.id)) {
             self.ledger.remove_budget(gone.id);
         }
-        for budget in self.catalog.budgets.values() {
-            if old.budgets.get(&budget.name) != Some(budget) {
-                self.ledger.set_budget(budget);
-            }
+        for budget in changed().filter_map(|budget| budget.new) {
+            self.ledger.set_budget(budget);
         }
     }
 
@@ -165,10 +204,19 @@ impl State {
         let (catalog, history) = (&self.catalog, &self.history);
         self.credentials.retain(|of, _sealed| {
             let now = catalog.providers.get(&of.provider);
-            now.is_some_and(|provider| provider.has_key(&of.key)) || history.mentions(of)
+            now.is_some_and(|provider| provider.has_key(&of.key)) || history.provider_with(of).is_some()
         });
         if self.credentials.len() != before {
             effects.push(Effect::CredentialsChanged);
         }
     }
+}
+
+/// Whether the numbers of sites, pools and residency classes may differ between two configurations.
+fn affects_regions(old: &Catalog, new: &Catalog) -> bool {
+    let steering = |tenant: Option<&Tenant>| -> Arc<Steering> {
+        tenant.map(|tenant| Arc::clone(&tenant.steering)).unwrap_or_default()
+    };
+    !old.has_same_serving(new)
+        || old.tenants.diff(&new.tenants).any(|tenant| steering(tenant.old) != steering(tenant.new))
 }

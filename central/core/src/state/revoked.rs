@@ -1,34 +1,54 @@
 //! Revocation is for good: a secret that was revoked once opens nothing again, whatever files or epochs say later. While
 //! its key is configured, the key itself tells; once the key has gone, its hash is remembered here.
 
-use std::collections::BTreeSet;
-
-use base::KeyHash;
+use base::{KeyHash, SharedMap};
 use wire::catalog::Catalog;
 
 use super::State;
+use crate::catalog::IndexedCatalog;
+use crate::files::RevokedSecrets;
 
 /// Most hashes of gone keys remembered: 2 MiB of state. Beyond, revoked keys must stay configured.
 const MOST_REMEMBERED: usize = 65_536;
 
+/// A set of hashes, with the bytes of a `BTreeSet`.
+pub(super) type Hashes = SharedMap<KeyHash, ()>;
+
+/// The hashes of every secret that was ever revoked. Cheap to clone.
+#[derive(Clone, Debug)]
+pub struct Revoked {
+    catalog: IndexedCatalog,
+    remembered: Hashes,
+}
+
+impl RevokedSecrets for Revoked {
+    fn is_revoked(&self, hash: &KeyHash) -> bool {
+        self.remembered.contains_key(hash) || self.catalog.has_revoked(hash)
+    }
+}
+
 impl State {
     /// Hashes of every secret that was ever revoked.
     #[must_use]
-    pub fn revoked(&self) -> BTreeSet<KeyHash> {
-        let configured = self.catalog.keys.values().filter(|key| key.revoked).map(|key| key.hash);
-        configured.chain(self.revoked.iter().copied()).collect()
+    pub fn revoked(&self) -> Revoked {
+        Revoked { catalog: self.catalog.clone(), remembered: self.revoked.clone() }
+    }
+
+    /// The keys of `next` that would make a revoked secret valid again.
+    pub(super) fn reopened(&self, next: &Catalog) -> Vec<base::Name> {
+        let revoked = self.revoked();
+        let changed = self.catalog.keys.diff(&next.keys).filter_map(|key| key.new);
+        changed
+            .filter(|key| !key.revoked && revoked.is_revoked(&key.hash))
+            .map(|key| key.name.clone())
+            .collect()
     }
 
     /// Why `next` may not follow, as far as revocation goes.
     pub(super) fn revocation_faults(&self, next: &Catalog) -> Vec<String> {
-        let revoked = self.revoked();
-        let reopened = next.keys.values().filter(|key| !key.revoked && revoked.contains(&key.hash));
-        let mut faults: Vec<_> = reopened
-            .map(|key| {
-                format!("key {}: its secret was revoked, which is for good; give it another", key.name)
-            })
-            .collect();
-        if left_behind(revoked, next).len() > MOST_REMEMBERED {
+        let fault = |key| format!("key {key}: its secret was revoked, which is for good; give it another");
+        let mut faults: Vec<_> = self.reopened(next).into_iter().map(fault).collect();
+        if self.remembered(next).len() > MOST_REMEMBERED {
             faults.push(format!(
                 "revoked keys may not go: {MOST_REMEMBERED} secrets of gone keys are remembered already; keep the key, revoked"
             ));
@@ -36,16 +56,15 @@ impl State {
         faults
     }
 
-    /// What must be remembered once `next` is in force.
-    pub(super) fn remembered(&self, next: &Catalog) -> BTreeSet<KeyHash> {
-        left_behind(self.revoked(), next)
+    /// The revoked hashes that no key of `next` has. Secrets are unique, so unchanged keys do not matter.
+    pub(super) fn remembered(&self, next: &Catalog) -> Hashes {
+        let changed = || self.catalog.keys.diff(&next.keys);
+        let mut remembered = self.revoked.clone();
+        remembered
+            .extend(changed().filter_map(|key| key.old).filter(|key| key.revoked).map(|key| (key.hash, ())));
+        for key in changed().filter_map(|key| key.new) {
+            remembered.remove(&key.hash);
+        }
+        remembered
     }
-}
-
-/// Those hashes that no configured key has.
-fn left_behind(mut revoked: BTreeSet<KeyHash>, next: &Catalog) -> BTreeSet<KeyHash> {
-    for key in next.keys.values() {
-        revoked.remove(&key.hash);
-    }
-    revoked
 }

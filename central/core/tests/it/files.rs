@@ -25,7 +25,7 @@ fn source(text: &str) -> Source {
 }
 
 fn read(current: &Catalog, sources: &[Source]) -> Result<Parsed, Vec<Fault>> {
-    let revoked = current.keys.values().filter(|key| key.revoked).map(|key| key.hash).collect();
+    let revoked: BTreeSet<_> = current.keys.values().filter(|key| key.revoked).map(|key| key.hash).collect();
     files::read(sources, current, &revoked, &hash)
 }
 

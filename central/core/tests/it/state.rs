@@ -187,7 +187,8 @@ fn an_edge_is_brought_forward_by_a_delta_or_gets_the_whole() {
     let (stamp, mut edge) = (log.state.catalog_stamp(), log.state.catalog().clone());
     log.change(vec![Change::Put(tenant("beta"))]);
     log.change(vec![Change::Put(key(true)), Change::Remove(ObjectId::Tenant("beta".parse().unwrap()))]);
-    log.state.delta(stamp, Epoch(1)).unwrap().into_iter().for_each(|change| edge.apply(change));
+    let steps = log.state.delta(stamp, Epoch(1)).unwrap();
+    steps.iter().flat_map(|step| step.iter().cloned()).for_each(|change| edge.apply(change));
     edge.epoch = log.state.epoch();
     assert_eq!(&edge, log.state.catalog());
     for round in 0..KEPT_EPOCHS {
@@ -312,7 +313,7 @@ fn a_key_that_goes_takes_its_credential_along_and_none_comes_without() {
     assert_eq!(
         why,
         [
-            "provider p: keys[1].credential: key b has no credential yet; give it one (again, where `auth` changes)"
+            "provider p: keys[1].credential: key b has no credential yet; give it one (again, where `auth` or the origin of `base_url` changes)"
         ]
     );
     assert!(matches!(put(&mut log, &["a"], &["a", "b"]), Reply::Refused(Refusal::Invalid(_))));

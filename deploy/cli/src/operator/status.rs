@@ -1,5 +1,7 @@
 //! `portolan status`: nodes and links, epochs, models, budgets.
 
+mod summary;
+
 use base::{Name, Unit, WindowId};
 use central::admin::api::{BudgetRow, EdgeRow, KeyRow, LinkRow, MemberRow, ModelRow, Status};
 use time::OffsetDateTime;
@@ -7,9 +9,10 @@ use time::OffsetDateTime;
 use crate::admin::Admin;
 use crate::failure::Outcome;
 use crate::out::{self, Table};
+use summary::Summary;
 
-pub(super) async fn show(admin: &Admin, as_json: bool) -> Outcome {
-    let status: Status = admin.get("/v1/status").await?;
+pub(super) async fn show(admin: &Admin, as_json: bool, all: bool) -> Outcome {
+    let mut status: Status = admin.get("/v1/status").await?;
     if as_json {
         return super::json(&status);
     }
@@ -18,14 +21,18 @@ pub(super) async fn show(admin: &Admin, as_json: bool) -> Outcome {
         "mesh {}: epoch {}, leader {leader}, term {}, level {} (as {} sees it)",
         status.mesh, status.epoch, status.term, status.level, status.node
     ));
+    let summary = if all { Summary::default() } else { Summary::shorten(&mut status) };
     section("central", &members_table(&status.members, status.leader.as_ref()));
     section("edges", &edges_table(&status.edges));
     section("tokenizers that edges lack: bytes bound their models' calls", &tokenizers_table(&status.edges));
-    section("links", &links_table(&status));
+    if !summary.omits_links {
+        section("links", &links_table(&status));
+    }
     section("models", &models_table(&status.models));
     section("budgets", &budgets_table(&status.budgets));
     section("provider keys", &keys_table(&status.keys));
     section("provider keys, for single models", &key_models_table(&status.keys));
+    out::raw(&summary.text());
     Ok(())
 }
 

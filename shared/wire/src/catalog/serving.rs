@@ -161,7 +161,9 @@ impl Catalog {
 
     /// Gives models the placed replicas that they have in `current`: no file and no old epoch knows what runs.
     pub fn keep_placed(&mut self, current: &Self) {
-        for model in self.models.values_mut() {
+        let changed = current.models.diff(&self.models).map(|model| model.key.clone());
+        for name in changed.collect::<Vec<_>>() {
+            let Some(model) = self.models.get_mut(&name) else { continue };
             model.replicas.retain(|replica| !replica.is_placed());
             if let Some(running) =
                 current.models.get(&model.name).filter(|_| model.serving.placement.is_some())

@@ -116,3 +116,28 @@ fn trailing_bytes_are_refused() {
     bytes.push(0);
     assert_eq!(decode::<u32>(&bytes), Err(CodecError::Trailing(1)));
 }
+
+#[test]
+fn a_message_of_small_wide_integers_decodes() {
+    let numbers = vec![0_u128; MAX_MESSAGE / 16 + 1];
+    assert_eq!(decode::<Vec<u128>>(&encode(&numbers).unwrap()).map(|read| read.len()), Ok(numbers.len()));
+}
+
+#[test]
+fn the_decoded_size_is_what_the_decoder_counts() {
+    type Mixed = (u128, Option<u32>, String, Vec<u16>, Result<bool, ()>, [u8; 2]);
+    let value: Mixed = (1, Some(2), "abc".to_owned(), vec![3, 4], Ok(true), [5, 6]);
+    let bytes = encode(&value).unwrap();
+    assert_eq!(decoded_size(&value), 51);
+    assert!(decode_body::<Mixed, 51>(&bytes, FIRST_LEVEL).is_ok());
+    assert!(decode_body::<Mixed, 50>(&bytes, FIRST_LEVEL).is_err());
+}
+
+#[test]
+fn a_shared_map_has_the_bytes_of_a_btree_map() {
+    let entries = || (0..300_u32).map(|key| (key, key.to_string()));
+    let shared: base::SharedMap<_, _> = entries().collect();
+    let bytes = encode(&entries().collect::<std::collections::BTreeMap<_, _>>()).unwrap();
+    assert_eq!(encode(&shared).unwrap(), bytes);
+    assert_eq!(decode(&bytes), Ok(shared));
+}

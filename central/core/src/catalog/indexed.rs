@@ -1,0 +1,182 @@
+//! A configuration with the indexes that let a change be checked in proportion to its size.
+//!
+//! The indexes are a function of the configuration alone. They are never stored: decoding builds them again.
+
+use std::sync::Arc;
+
+use base::{KeyHash, SharedMap};
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
+use wire::catalog::{Catalog, ObjectId};
+use wire::codec;
+
+use super::check::changed;
+use super::{Problem, check, references};
+
+/// Bytes that the decoder counts for the tag of an `Object`.
+const TAG: usize = 4;
+
+/// A configuration, its faults and its indexes. Cheap to clone.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct IndexedCatalog {
+    catalog: Arc<Catalog>,
+    problems: Arc<Vec<Problem>>,
+    /// How many keys have each secret.
+    secrets: Counts<KeyHash>,
+    /// How many revoked keys have each secret.
+    revoked: Counts<KeyHash>,
+    /// How many references apps, keys and budgets have to each object.
+    references: Counts<ObjectId>,
+    size: usize,
+}
+
+impl IndexedCatalog {
+    /// Indexes and checks `next`. The cost follows the difference from this configuration, unless one of them has faults.
+    #[must_use]
+    pub fn successor(&self, next: Catalog) -> Self {
+        let mut indexed = Self { catalog: Arc::new(next), ..self.clone() };
+        let new = Arc::clone(&indexed.catalog);
+        let old = &*self.catalog;
+        indexed.size = resized(self.size, old, &new);
+        indexed.references.update(&old.apps, &new.apps, references::of_app);
+        indexed.references.update(&old.keys, &new.keys, references::of_key);
+        indexed.references.update(&old.budgets, &new.budgets, references::of_budget);
+        indexed.secrets.update(&old.keys, &new.keys, |key| [key.hash]);
+        indexed.revoked.update(&old.keys, &new.keys, |key| key.revoked.then_some(key.hash));
+        let is_consistent = self.problems.is_empty() && indexed.stays_consistent(old);
+        indexed.problems = Arc::new(if is_consistent { Vec::new() } else { check(&new) });
+        indexed
+    }
+
+    /// The configuration.
+    #[must_use]
+    pub const fn shared(&self) -> &Arc<Catalog> {
+        &self.catalog
+    }
+
+    /// The result of [`check`] on the configuration.
+    #[must_use]
+    pub fn problems(&self) -> &[Problem] {
+        &self.problems
+    }
+
+    /// The size of all objects in bytes, as [`codec::decoded_size`] counts it.
+    #[must_use]
+    pub const fn size(&self) -> usize {
+        self.size
+    }
+
+    /// Whether a configured key with this secret is revoked.
+    pub(crate) fn has_revoked(&self, hash: &KeyHash) -> bool {
+        self.revoked.of(hash) > 0
+    }
+
+    /// Whether the change from the consistent `old` certainly added no fault. When in doubt, the full check decides.
+    fn stays_consistent(&self, old: &Catalog) -> bool {
+        let mut keys = old.keys.diff(&self.catalog.keys).filter_map(|difference| difference.new);
+        keys.all(|key| self.secrets.of(&key.hash) == 1)
+            && removed_names(old, &self.catalog).all(|id| self.references.of(&id) == 0)
+            && changed::are_valid(old, &self.catalog)
+    }
+}
+
+impl std::ops::Deref for IndexedCatalog {
+    type Target = Catalog;
+
+    fn deref(&self) -> &Catalog {
+        &self.catalog
+    }
+}
+
+impl Serialize for IndexedCatalog {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        self.catalog.serialize(serializer)
+    }
+}
+
+impl<'de> Deserialize<'de> for IndexedCatalog {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        Ok(Self::default().successor(Catalog::deserialize(deserializer)?))
+    }
+}
+
+/// A multiset. Items with a count of zero have no entry.
+#[derive(Clone, Debug, PartialEq, Eq)]
+struct Counts<T: Ord>(SharedMap<T, usize>);
+
+impl<T: Ord> Default for Counts<T> {
+    fn default() -> Self {
+        Self(SharedMap::new())
+    }
+}
+
+impl<T: Ord + Clone> Counts<T> {
+    fn of(&self, item: &T) -> usize {
+        self.0.get(item).copied().unwrap_or(0)
+    }
+
+    /// Replaces the items of the changed values of `old` by those of the changed values of `new`.
+    fn update<K: Ord, V: PartialEq, I: IntoIterator<Item = T>>(
+        &mut self,
+        old: &SharedMap<K, V>,
+        new: &SharedMap<K, V>,
+        items: impl Fn(&V) -> I,
+    ) {
+        for difference in old.diff(new) {
+            for item in difference.new.into_iter().flat_map(&items) {
+                match self.0.get_mut(&item) {
+                    Some(count) => *count += 1,
+                    None => drop(self.0.insert(item, 1)),
+                }
+            }
+            for item in difference.old.into_iter().flat_map(&items) {
+                match self.0.get_mut(&item) {
+                    Some(count) if *count > 1 => *count -= 1,
+                    Some(_) | None => drop(self.0.remove(&item)),
+                }
+            }
+        }
+    }
+}
+
+/// The names that `old` has and `new` has lost, in the form of references. Budgets have no referrers.
+fn removed_names<'a>(old: &'a Catalog, new: &'a Catalog) -> impl Iterator<Item = ObjectId> {
+    let callable = removed(&old.models, &new.models)
+        .chain(removed(&old.groups, &new.groups))
+        .chain(removed(&old.routes, &new.routes));
+    let aliases = old.routes.diff(&new.routes).flat_map(|route| {
+        let before = route.old.into_iter().flat_map(|old| old.aliases.iter().cloned());
+        before.filter(move |alias| route.new.is_none_or(|new| !new.aliases.contains(alias)))
+    });
+    (removed(&old.tenants, &new.tenants).map(ObjectId::Tenant))
+        .chain(removed(&old.apps, &new.apps).map(|(tenant, app)| ObjectId::App(tenant, app)))
+        .chain(removed(&old.keys, &new.keys).map(ObjectId::Key))
+        .chain(removed(&old.providers, &new.providers).map(ObjectId::Provider))
+        .chain(callable.chain(aliases).map(ObjectId::Model))
+}
+
+fn removed<'a, K: Ord + Clone, V: PartialEq>(
+    old: &'a SharedMap<K, V>,
+    new: &'a SharedMap<K, V>,
+) -> impl Iterator<Item = K> {
+    old.diff(new).filter(|difference| difference.new.is_none()).map(|difference| difference.key.clone())
+}
+
+/// The size of `new`, given the size of `old`.
+fn resized(mut size: usize, old: &Catalog, new: &Catalog) -> usize {
+    resize(&mut size, &old.tenants, &new.tenants);
+    resize(&mut size, &old.apps, &new.apps);
+    resize(&mut size, &old.keys, &new.keys);
+    resize(&mut size, &old.providers, &new.providers);
+    resize(&mut size, &old.models, &new.models);
+    resize(&mut size, &old.groups, &new.groups);
+    resize(&mut size, &old.routes, &new.routes);
+    resize(&mut size, &old.budgets, &new.budgets);
+    size
+}
+
+fn resize<K: Ord, V: PartialEq + Serialize>(size: &mut usize, old: &SharedMap<K, V>, new: &SharedMap<K, V>) {
+    let size_of = |object: Option<&V>| object.map_or(0, |one| codec::decoded_size(one).saturating_add(TAG));
+    for difference in old.diff(new) {
+        *size = size.saturating_add(size_of(difference.new)).saturating_sub(size_of(difference.old));
+    }
+}

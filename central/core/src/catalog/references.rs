@@ -1,0 +1,82 @@
+//! The objects that an object refers to by name.
+//!
+//! Models, groups, routes and aliases share one namespace. A reference to any of them is an [`ObjectId::Model`].
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use wire::catalog::{App, Budget, Catalog, Key, Object, ObjectId, Scope};
+
+/// The form in which references name the object `id`.
+pub(crate) fn target(id: &ObjectId) -> ObjectId {
+    match id {
+        ObjectId::Group(name) | ObjectId::Route(name) => ObjectId::Model(name.clone()),
+        ObjectId::Tenant(_)
+        | ObjectId::App(..)
+        | ObjectId::Key(_)
+        | ObjectId::Provider(_)
+        | ObjectId::Model(_)
+        | ObjectId::Budget(_) => id.clone(),
+    }
+}
+
+/// For each of `targets`, the objects of `catalog` that refer to it.
+pub(crate) fn referrers(
+    catalog: &Catalog,
+    targets: impl Iterator<Item = ObjectId>,
+) -> BTreeMap<ObjectId, BTreeSet<ObjectId>> {
+    let mut found: BTreeMap<_, _> = targets.map(|id| (id, BTreeSet::new())).collect();
+    if found.is_empty() {
+        return found;
+    }
+    for object in catalog.objects() {
+        for id in of_object(&object) {
+            if let Some(referrers) = found.get_mut(&id) {
+                referrers.insert(object.id());
+            }
+        }
+    }
+    found
+}
+
+fn of_object(object: &Object) -> Vec<ObjectId> {
+    match object {
+        Object::Tenant(_) | Object::Provider(_) => Vec::new(),
+        Object::App(app) => of_app(app),
+        Object::Key(key) => of_key(key),
+        Object::Model(model) => model.provider.iter().cloned().map(ObjectId::Provider).collect(),
+        Object::Group(group) => group.models.iter().cloned().map(ObjectId::Model).collect(),
+        Object::Route(route) => {
+            let targets = route.targets.iter().map(|target| &target.model);
+            targets.chain(&route.last_resort).cloned().map(ObjectId::Model).collect()
+        }
+        Object::Budget(budget) => of_budget(budget),
+    }
+}
+
+pub(super) fn of_app(app: &App) -> Vec<ObjectId> {
+    vec![ObjectId::Tenant(app.tenant.clone())]
+}
+
+pub(super) fn of_key(key: &Key) -> Vec<ObjectId> {
+    let owners = [ObjectId::Tenant(key.tenant.clone()), ObjectId::App(key.tenant.clone(), key.app.clone())];
+    owners.into_iter().chain(key.models.iter().flatten().cloned().map(ObjectId::Model)).collect()
+}
+
+pub(super) fn of_budget(budget: &Budget) -> Vec<ObjectId> {
+    let mut ids = match budget.scope.clone() {
+        Scope::Tenant(tenant) | Scope::EachUser(tenant, None) | Scope::Scenario(tenant, _) => {
+            vec![ObjectId::Tenant(tenant)]
+        }
+        Scope::App(tenant, app) | Scope::EachUser(tenant, Some(app)) => vec![ObjectId::App(tenant, app)],
+        Scope::Key(key) => vec![ObjectId::Key(key)],
+        Scope::Model(tenant, model) => {
+            tenant.map(ObjectId::Tenant).into_iter().chain([ObjectId::Model(model)]).collect()
+        }
+        Scope::Provider(provider) | Scope::Overhead(provider) => vec![ObjectId::Provider(provider)],
+    };
+    for threshold in &budget.thresholds {
+        ids.extend(threshold.except_keys.iter().cloned().map(ObjectId::Key));
+        ids.extend(threshold.except_tenants.iter().cloned().map(ObjectId::Tenant));
+    }
+    ids
+}

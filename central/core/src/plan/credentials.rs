@@ -1,0 +1,61 @@
+//! A sealed credential is bound to the origin and the authentication scheme that it was given for. Without this rule,
+//! whoever may change a provider's address could read its credential.
+
+use std::collections::BTreeMap;
+
+use wire::catalog::{Auth, Catalog, DEFAULT_KEY, Provider};
+
+use crate::KeyOf;
+use crate::catalog::Problem;
+
+/// For each sealed credential, the newest form of its provider that had the key.
+pub type Bindings = BTreeMap<KeyOf, Provider>;
+
+/// Whether a credential that was given for `given` may be used by `now`.
+pub(super) fn carries_over(given: &Provider, now: &Provider) -> bool {
+    given.auth == now.auth && origin(&given.base_url) == origin(&now.base_url)
+}
+
+/// The sealed credentials that `catalog` would use at another origin or with another scheme.
+pub fn misdirected<'a>(bindings: &'a Bindings, catalog: &'a Catalog) -> impl Iterator<Item = &'a KeyOf> {
+    bindings.iter().filter_map(|(of, given)| {
+        let now = catalog.providers.get(&of.provider).filter(|now| now.has_key(&of.key))?;
+        (!carries_over(given, now)).then_some(of)
+    })
+}
+
+/// Providers with a single unnamed key that need a credential and have no usable one. `sealed` tells whether a key has a
+/// credential at all, `usable` whether that credential may be used in `next`.
+pub(super) fn lacking(
+    current: &Catalog,
+    next: &Catalog,
+    sealed: impl Fn(&KeyOf) -> bool,
+    usable: impl Fn(&KeyOf) -> bool,
+) -> Vec<Problem> {
+    let lacks = |provider: &Provider| {
+        let of = KeyOf { provider: provider.name.clone(), key: DEFAULT_KEY.parse().ok()? };
+        let mut forms = current.providers.get(&provider.name).into_iter().chain([provider]);
+        let needs_one = sealed(&of) || forms.any(|form| form.auth != Auth::Dialect);
+        (provider.keys.is_empty() && needs_one && !usable(&of)).then(|| Problem {
+            object: wire::catalog::ObjectId::Provider(provider.name.clone()),
+            field: "credential".to_owned(),
+            what: "is required where `auth` is new or changes, or where `base_url` has another scheme, host or port; \
+                   give it, or `keys`"
+                .to_owned(),
+        })
+    };
+    next.providers.values().filter_map(lacks).collect()
+}
+
+/// The scheme, host and port of a URL (RFC 6454), in lower case and without a default port.
+fn origin(url: &str) -> String {
+    let url = url.to_ascii_lowercase();
+    let (scheme, rest) = url.split_once("://").unwrap_or(("", &url));
+    let authority = rest.split('/').next().unwrap_or(rest);
+    let host = match scheme {
+        "http" | "ws" => authority.strip_suffix(":80"),
+        "https" | "wss" => authority.strip_suffix(":443"),
+        _other => None,
+    };
+    format!("{scheme}://{}", host.unwrap_or(authority))
+}

@@ -1,0 +1,58 @@
+//! Changes of configuration that span several log entries.
+//!
+//! Parts are collected without any effect, so other entries pass between them. The commit applies all of them as one epoch.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use serde::{Deserialize, Serialize};
+use wire::catalog::Change;
+
+use super::{Moment, State};
+use crate::{Effect, Refusal, Reply, StagedChange};
+
+/// Most uploads collected at once. One more evicts the oldest, whose commit is then refused as a conflict. Every new epoch
+/// drops all uploads.
+const MAX_UPLOADS: usize = 2;
+
+/// The parts of one change that have arrived, by index.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Upload {
+    id: u64,
+    parts: BTreeMap<u32, Arc<Vec<Change>>>,
+}
+
+impl State {
+    pub(super) fn stage(&mut self, now: Moment, staged: &StagedChange, effects: &mut Vec<Effect>) -> Reply {
+        let epoch = self.epoch();
+        let conflict = |base| Reply::Refused(Refusal::Conflict { base, now: epoch });
+        match staged {
+            StagedChange::Part { base, .. } if *base != epoch => conflict(*base),
+            StagedChange::Part { upload, index, changes, .. } => {
+                self.add_part(*upload, *index, changes);
+                Reply::Done
+            }
+            StagedChange::Commit { upload, parts, change } => {
+                let at = self.uploads.iter().position(|known| known.id == *upload);
+                match at.map(|at| self.uploads.remove(at)) {
+                    Some(upload) if upload.parts.keys().copied().eq(0..*parts) => {
+                        let staged = upload.parts.into_values().flat_map(Arc::unwrap_or_clone);
+                        self.change_catalog(now, staged, change, effects)
+                    }
+                    Some(_) | None => conflict(change.base),
+                }
+            }
+        }
+    }
+
+    fn add_part(&mut self, id: u64, index: u32, changes: &Arc<Vec<Change>>) {
+        if let Some(upload) = self.uploads.iter_mut().find(|known| known.id == id) {
+            upload.parts.insert(index, Arc::clone(changes));
+            return;
+        }
+        if self.uploads.len() >= MAX_UPLOADS {
+            self.uploads.remove(0);
+        }
+        self.uploads.push(Upload { id, parts: BTreeMap::from([(index, Arc::clone(changes))]) });
+    }
+}

@@ -1,0 +1,60 @@
+//! Writes a large change of configuration to the log as several entries, so that grants pass between them and no entry
+//! outlasts a replication timeout.
+
+use std::sync::Arc;
+
+use base::Only;
+use base::level::FIRST_LEVEL;
+use central_core::{CatalogChange, Command, Reply, StagedChange, State};
+use futures_util::StreamExt as _;
+use futures_util::stream::FuturesOrdered;
+use wire::catalog::take_part;
+
+use super::Door;
+use crate::consensus::ProposeError;
+
+/// Size of a part in bytes, as the decoder counts them; about half of that is sent.
+const PART: usize = 512 * 1024;
+
+/// Parts that may be uncommitted at once.
+const WINDOW: usize = 3;
+
+impl Door {
+    /// Proposes a command. From level 2 on, a large change of configuration goes in parts.
+    pub(super) async fn propose_change(&self, command: Command) -> Result<Reply, ProposeError> {
+        if self.consensus.read(State::level) > FIRST_LEVEL
+            && let Command::ChangeCatalog(change) = command
+        {
+            return self.propose_in_parts(change).await;
+        }
+        self.consensus.propose(command).await
+    }
+
+    async fn propose_in_parts(&self, mut change: CatalogChange) -> Result<Reply, ProposeError> {
+        let mut left = std::mem::take(&mut change.changes).into_iter();
+        let mut part = take_part(&mut left, PART);
+        if left.as_slice().is_empty() {
+            return self
+                .consensus
+                .propose(Command::ChangeCatalog(CatalogChange { changes: part, ..change }))
+                .await;
+        }
+        let (upload, base) = (self.host.random_u64(), change.base);
+        let (mut proposed, mut parts) = (FuturesOrdered::new(), 0);
+        loop {
+            while !part.is_empty() && proposed.len() < WINDOW {
+                let changes = Arc::new(std::mem::replace(&mut part, take_part(&mut left, PART)));
+                let staged = StagedChange::Part { upload, base, index: parts, changes };
+                proposed.push_back(self.consensus.propose(Command::Staged(Only(staged))));
+                parts += 1;
+            }
+            match proposed.next().await {
+                Some(Ok(Reply::Done)) => {}
+                Some(refused) => return refused,
+                None => break,
+            }
+        }
+        drop(left);
+        self.consensus.propose(Command::Staged(Only(StagedChange::Commit { upload, parts, change }))).await
+    }
+}

@@ -1,0 +1,95 @@
+//! The changes that turn one configuration into another. The cost is proportional to the parts that the two do not share.
+
+use base::SharedMap;
+
+use super::{Catalog, Change, Object, ObjectId};
+use crate::codec;
+
+/// Takes changes until they reach `size` bytes, as [`codec::decoded_size`] counts them. Empty only when none are left.
+pub fn take_part(changes: &mut impl Iterator<Item = Change>, size: usize) -> Vec<Change> {
+    let (mut part, mut taken) = (Vec::new(), 0_usize);
+    while taken < size
+        && let Some(change) = changes.next()
+    {
+        taken = taken.saturating_add(codec::decoded_size(&change));
+        part.push(change);
+    }
+    part
+}
+
+impl Catalog {
+    /// The changes from this configuration to `new`, each object at most once: removals first, then new and changed
+    /// objects, each after the objects that it refers to.
+    #[must_use]
+    pub fn changes_to(&self, new: &Self) -> Vec<Change> {
+        let mut changes = Changes::default();
+        changes.add(&self.tenants, &new.tenants, Object::Tenant);
+        changes.add(&self.apps, &new.apps, Object::App);
+        changes.add(&self.keys, &new.keys, Object::Key);
+        changes.add(&self.providers, &new.providers, Object::Provider);
+        changes.add(&self.models, &new.models, Object::Model);
+        changes.add(&self.groups, &new.groups, Object::Group);
+        changes.add(&self.routes, &new.routes, Object::Route);
+        changes.add(&self.budgets, &new.budgets, Object::Budget);
+        let Changes { mut removals, mut puts } = changes;
+        removals.reserve_exact(puts.len());
+        removals.append(&mut puts);
+        removals
+    }
+
+    /// A copy of one object.
+    #[must_use]
+    pub fn object(&self, id: &ObjectId) -> Option<Object> {
+        match id {
+            ObjectId::Tenant(name) => self.tenants.get(name).cloned().map(Object::Tenant),
+            ObjectId::App(tenant, name) => {
+                self.apps.get(&(tenant.clone(), name.clone())).cloned().map(Object::App)
+            }
+            ObjectId::Key(name) => self.keys.get(name).cloned().map(Object::Key),
+            ObjectId::Provider(name) => self.providers.get(name).cloned().map(Object::Provider),
+            ObjectId::Model(name) => self.models.get(name).cloned().map(Object::Model),
+            ObjectId::Group(name) => self.groups.get(name).cloned().map(Object::Group),
+            ObjectId::Route(name) => self.routes.get(name).cloned().map(Object::Route),
+            ObjectId::Budget(name) => self.budgets.get(name).cloned().map(Object::Budget),
+        }
+    }
+
+    /// Whether `other` has the same providers, models, groups and routes.
+    #[must_use]
+    pub fn has_same_serving(&self, other: &Self) -> bool {
+        self.providers == other.providers
+            && self.models == other.models
+            && self.groups == other.groups
+            && self.routes == other.routes
+    }
+
+    /// The number of objects of all kinds.
+    #[must_use]
+    pub const fn object_count(&self) -> usize {
+        let callers = self.tenants.len() + self.apps.len() + self.keys.len() + self.budgets.len();
+        callers + self.providers.len() + self.models.len() + self.groups.len() + self.routes.len()
+    }
+}
+
+#[derive(Default)]
+struct Changes {
+    removals: Vec<Change>,
+    puts: Vec<Change>,
+}
+
+impl Changes {
+    fn add<K: Ord, V: Clone + PartialEq>(
+        &mut self,
+        old: &SharedMap<K, V>,
+        new: &SharedMap<K, V>,
+        object: fn(V) -> Object,
+    ) {
+        for difference in old.diff(new) {
+            match (difference.old, difference.new) {
+                (_old, Some(new)) => self.puts.push(Change::Put(object(new.clone()))),
+                (Some(old), None) => self.removals.push(Change::Remove(object(old.clone()).id())),
+                (None, None) => {}
+            }
+        }
+    }
+}
