@@ -19,7 +19,7 @@ async fn the_record_of_a_refused_call_tells_what_was_asked_and_what_refused_it()
     let budgets: BTreeMap<_, _> =
         [fixtures::budget("acme-day", Unit::Requests)].map(|budget| (budget.name.clone(), budget)).into();
     let world = World::start(&server.url, |_, catalog| {
-        catalog.budgets.clone_from(&budgets);
+        catalog.budgets.extend(budgets.clone());
         let mut limited = catalog.keys.values().next().unwrap().clone();
         limited.name = "limited".parse().unwrap();
         limited.hash = fixtures::hash("sk-limited");
