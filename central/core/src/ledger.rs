@@ -26,7 +26,7 @@ mod share;
 
 use std::collections::{BTreeMap, VecDeque};
 
-use base::{BudgetId, Era, Incarnation, Name, WallMs, WindowId};
+use base::{BudgetId, Era, Incarnation, Name, SharedMap, WallMs, WindowId};
 use serde::{Deserialize, Serialize};
 use wire::catalog::{Budget, Scope};
 use wire::ledger::{Charge, FinalReport, Receipt, ReceiptBatch};
@@ -57,7 +57,7 @@ pub struct Ledger {
     clock: LogMs,
     /// Hours since 1970 at the last sweep of old windows.
     swept: u64,
-    books: BTreeMap<BudgetId, Book>,
+    books: SharedMap<BudgetId, Book>,
     edges: BTreeMap<Name, Edge>,
     /// What operators decided, the latest last.
     decided: VecDeque<Decided>,
@@ -114,10 +114,15 @@ pub struct Closed {
 impl Ledger {
     /// Adds a budget or changes its limit. Its number stands for one unit and one kind of window for ever.
     pub fn set_budget(&mut self, budget: &Budget) {
-        let fresh = || Book { budget: budget.clone(), removed: false, accounts: BTreeMap::new() };
-        let book = self.books.entry(budget.id).or_insert_with(fresh);
-        book.budget.clone_from(budget);
-        book.removed = false;
+        if let Some(book) = self.books.get_mut(&budget.id) {
+            book.budget.clone_from(budget);
+            book.removed = false;
+        } else {
+            self.books.insert(
+                budget.id,
+                Book { budget: budget.clone(), removed: false, accounts: BTreeMap::new() },
+            );
+        }
     }
 
     /// Grants nothing more of a budget. What was granted is settled; what was spent is remembered.
@@ -218,7 +223,7 @@ impl Ledger {
             report.rows.iter().map(|(budget, window, spent)| ((*budget, *window), *spent)).collect();
         let holding = Holding::new(edge, incarnation);
         let mut crash = Vec::new();
-        for (id, book) in &mut self.books {
+        for (id, book) in self.books.iter_mut() {
             for ((user, window), account) in &mut book.accounts {
                 let id = id.of_user(*user);
                 let said = spent.get(&(id, *window)).copied().unwrap_or_default();

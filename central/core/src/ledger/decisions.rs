@@ -189,7 +189,7 @@ impl Ledger {
         let mut rows = Vec::new();
         for incarnation in lives {
             let holding = Holding::new(edge, incarnation);
-            for (id, book) in &mut self.books {
+            for (id, book) in self.books.iter_mut() {
                 let mut windows: BTreeMap<WindowId, Amount> = BTreeMap::new();
                 for ((_user, window), account) in &mut book.accounts {
                     let amount = account.lose(&holding, refund);

@@ -109,7 +109,7 @@ impl Ledger {
         after: Option<Cursor>,
     ) -> impl Iterator<Item = (Cursor, &Book, &Account)> {
         let (first, slot) = after.unzip();
-        let books = self.books.range(first.unwrap_or_default()..);
+        let books = self.books.iter_from(&first.unwrap_or_default());
         books.flat_map(move |(id, book)| {
             let from = match slot {
                 Some(slot) if first == Some(*id) => Bound::Excluded(slot),
