@@ -1,5 +1,6 @@
 //! Builds the next configuration from central's messages, and puts it in force.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use base::{Epoch, Mono, Stamp};
@@ -12,6 +13,9 @@ use crate::snapshot::{Snapshot, Snapshots};
 
 /// Most objects of a configuration whose parts are arriving: four times what central accepts.
 const MAX_OBJECTS: usize = 2_000_000;
+
+/// Budgets handed to the purse at once. Requests wait for its lock meanwhile.
+const BUDGETS_AT_ONCE: usize = 1_024;
 
 /// The configuration that one session's messages build.
 #[derive(Debug, Default)]
@@ -102,16 +106,29 @@ impl Installer {
         if !self.snapshots.accepts(stamp) {
             return;
         }
-        self.snapshots.install(stamp, catalog.clone(), now);
+        // The purse knows a budget for as long as any snapshot in force names it.
         add_budgets(&self.purse, before.catalog(), catalog);
+        self.snapshots.install(stamp, catalog.clone(), now);
+        remove_budgets(&self.purse, before.catalog(), catalog);
         tracing::info!(epoch = %catalog.epoch, "configuration in force");
     }
 }
 
 /// Tells the purse of the budgets that are new or changed in `new`.
 pub(super) fn add_budgets(purse: &Purse, old: &Catalog, new: &Catalog) {
-    if old.budgets != new.budgets {
-        purse.install(&new.budgets.iter().map(|(name, budget)| (name.clone(), budget.clone())).collect());
+    let changed: Vec<_> = old.budgets.diff(&new.budgets).filter_map(|budget| budget.new).collect();
+    for budgets in changed.chunks(BUDGETS_AT_ONCE) {
+        purse.update_budgets(budgets.iter().copied(), []);
+    }
+}
+
+fn remove_budgets(purse: &Purse, old: &Catalog, new: &Catalog) {
+    let changed = || old.budgets.diff(&new.budgets);
+    let kept: BTreeSet<_> = changed().filter_map(|budget| Some(budget.new?.id)).collect();
+    let removed: Vec<_> =
+        changed().filter_map(|budget| Some(budget.old?.id)).filter(|id| !kept.contains(id)).collect();
+    for ids in removed.chunks(BUDGETS_AT_ONCE) {
+        purse.update_budgets([], ids.iter().copied());
     }
 }
 

@@ -77,7 +77,7 @@ fn a_key_keeps_the_credential_that_is_sealed_and_a_new_one_needs_its_own() {
     assert_eq!(
         faults(&Catalog::default(), text),
         [
-            "mesh.yaml:1:82: providers[0].keys[1].credential: key team-c has no credential yet; give it one (again, where `auth` changes)"
+            "mesh.yaml:1:82: providers[0].keys[1].credential: key team-c has no credential yet; give it one (again, where `auth` or the origin of `base_url` changes)"
         ]
     );
     let kept = resolved(&Catalog::default(), &text.replace("team-c", "team-b"), false);
