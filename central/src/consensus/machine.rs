@@ -19,7 +19,7 @@ use central_core::{Applied, Effect, Entry, Reply, State};
 use crate::usage::Feed;
 
 use super::clock::LogClock;
-use super::snapshot;
+use super::snapshot::{self, Pacing};
 use super::types::{LogId, Proposal, Snapshot, SnapshotMeta, StoredMembership, Types};
 
 /// How often a full disk is tried again.
@@ -59,6 +59,7 @@ pub(crate) struct Machine {
     current: Arc<Lock<Current>>,
     /// What the file holds.
     saved: Option<SnapshotMeta>,
+    pacing: Arc<Lock<Pacing>>,
     outlets: Outlets,
 }
 
@@ -80,7 +81,7 @@ impl Machine {
         let current = Arc::new(Lock::new(Current { state, ..Current::default() }));
         let file = dir.join("state.snapshot");
         let clock = LogClock::new(host.now());
-        let mut machine = Self { host, file, clock, current, saved: None, outlets };
+        let mut machine = Self { host, file, clock, current, saved: None, pacing: Arc::default(), outlets };
         if let Some(bytes) = machine.read().await? {
             machine.take(&bytes).await?;
         }
@@ -107,6 +108,7 @@ impl Machine {
 
     /// Makes a snapshot's state the current one.
     async fn take(&mut self, bytes: &Bytes) -> io::Result<()> {
+        self.pacing.lock().saved(bytes.len());
         let bytes = bytes.clone();
         let decoded = self.host.compute(move || snapshot::decode(&bytes)).await;
         let decoded = decoded.map_err(|_gone| io::Error::other("reading the snapshot was ended"))?;
@@ -135,6 +137,7 @@ impl Machine {
             io::Error::new(io::ErrorKind::InvalidData, error)
         })?;
         self.clock.heard(entry.clock, self.host.now());
+        self.pacing.lock().applied(proposal.len());
         let revision = Revision(log_id.index);
         let at = entry.at;
         let applied = if entry.command.is_slow() {
@@ -214,6 +217,11 @@ impl RaftStateMachine<Types> for Machine {
         Ok(())
     }
 
+    async fn try_create_snapshot_builder(&mut self, force: bool) -> Option<Self::SnapshotBuilder> {
+        let is_due = force || self.pacing.lock().is_due();
+        if is_due { Some(self.get_snapshot_builder().await) } else { None }
+    }
+
     async fn get_snapshot_builder(&mut self) -> Self::SnapshotBuilder {
         let current = self.current.lock();
         let meta = SnapshotMeta { last_log_id: current.last, last_membership: current.membership.clone() };
@@ -223,6 +231,7 @@ impl RaftStateMachine<Types> for Machine {
             meta,
             state: current.state.clone(),
             feed: self.outlets.feed.clone(),
+            pacing: Arc::clone(&self.pacing),
         }
     }
 
@@ -246,6 +255,7 @@ pub(crate) struct Builder {
     meta: SnapshotMeta,
     state: State,
     feed: Feed,
+    pacing: Arc<Lock<Pacing>>,
 }
 
 impl RaftSnapshotBuilder<Types> for Builder {
@@ -259,6 +269,7 @@ impl RaftSnapshotBuilder<Types> for Builder {
         // What the snapshot stands for is not told again after a restart.
         self.feed.settled(revision(self.meta.last_log_id)).await;
         save(&self.host, &self.file, &bytes).await?;
+        self.pacing.lock().saved(bytes.len());
         Ok(Snapshot { meta: self.meta.clone(), snapshot: bytes })
     }
 }

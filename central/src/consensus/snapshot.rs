@@ -3,12 +3,15 @@
 //! Little-endian: magic `PSNP`, format u16, number of sections u16; then per section its id u16, zero u16, CRC32C of
 //! the payload u32, length u64, payload. A section with an unknown id is skipped unless the id's top bit is set.
 
+mod pacing;
+
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use wire::codec;
 
 use central_core::State;
 
 use super::types::SnapshotMeta;
+pub(crate) use pacing::Pacing;
 
 const MAGIC: [u8; 4] = *b"PSNP";
 const FORMAT: u16 = 1;
