@@ -1,9 +1,11 @@
 //! Request fields that affect the price: what the server is sent, what the caller is told, and what is held and charged.
 
-use base::ServiceTier;
+use base::{NanoUsd, ServiceTier};
+use edge_core::plan::Offers;
 use serde_json::{Value, json};
+use wire::catalog::Model;
 
-use crate::tests::stage::{EVENTS, JSON, PRICE, Stage};
+use crate::tests::stage::{EVENTS, JSON, PRICE, Stage, catalog};
 
 const CHAT: &str = "/v1/chat/completions";
 const MESSAGES: &str = "/v1/messages";
@@ -197,6 +199,38 @@ async fn each_extra_is_held_before_the_request_is_sent() {
         };
         assert_eq!(answer.status, if fits { 200 } else { 402 }, "{fields}");
     }
+}
+
+#[test]
+fn an_image_is_bounded_by_the_setting_or_else_the_family_within_the_context() {
+    for (fields, most) in [
+        ("upstream_model: eu.anthropic.Claude-sonnet-4-6", 4_800),
+        ("upstream_model: gemini-3-flash", 4_400),
+        ("upstream_model: gpt-4o-2024-08-06", 1_445),
+        ("upstream_model: gpt-4o-mini", 48_169),
+        ("upstream_model: gpt-5.5, context: 20000", 20_000),
+        ("upstream_model: gpt-5.5, image_tokens: 900", 900),
+        ("upstream_model: my-deployment", 48_169),
+    ] {
+        assert_eq!(hosted("openai", fields).image_bound().0, most, "{fields}");
+    }
+}
+
+#[test]
+fn an_offered_model_has_the_default_prices_of_its_provider() {
+    let model = hosted("anthropic", &format!("{PRICE}, dialect: anthropic"));
+    let price = &model.price.unwrap().versions[0];
+    let fast = price.service_price(ServiceTier::Fast).unwrap().rates;
+    assert_eq!((fast.output.0, fast.web_search.0), (2 * price.rates.output.0, Some(NanoUsd(10_000_000))));
+}
+
+/// A model of a provider with this preset, as an edge offers it.
+fn hosted(preset: &str, fields: &str) -> Model {
+    let catalog = catalog(&format!(
+        "providers: [{{name: p, preset: {preset}, base_url: 'http://127.0.0.1:1'}}]\nmodels: [{{name: m, provider: p, {fields}}}]"
+    ));
+    let offers = Offers::compile(&catalog, &"here".parse().unwrap());
+    offers.find("m").unwrap().candidates().next().unwrap().model.clone()
 }
 
 /// A model, and the number of its receipts.
