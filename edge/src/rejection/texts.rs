@@ -245,7 +245,6 @@ fn unbounded(model: &ModelName, lacks: Lacks) -> String {
 /// What of a model bounds a part of a call.
 fn bounding(part: &str) -> &'static str {
     match part {
-        "image_url" => "`image_tokens` or `context`",
         "input_audio" => "`audio` or `context`",
         "file" => "`file_tokens` or `context`",
         _other => "`context`",

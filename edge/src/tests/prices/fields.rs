@@ -97,6 +97,7 @@ async fn a_priced_tier_is_sent_and_charged_as_the_response_names_it() {
     for (path, asked, sent, served, cost) in [
         (CHAT, json!("fast"), "fast", Some("priority"), 90),
         (CHAT, json!("priority"), "priority", Some("default"), 30),
+        (CHAT, json!("priority"), "priority", None, 90),
         (CHAT, json!("flex"), "flex", Some("flex"), 15),
         (CHAT, json!("auto"), "default", None, 30),
         (CHAT, Value::Null, "default", None, 30),
