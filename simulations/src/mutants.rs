@@ -50,6 +50,10 @@ pub const fn scenarios(mutant: Mutant) -> &'static [&'static str] {
         Mutant::OverheadUnpaid => &["budgets-provider-dies"],
         Mutant::PaceIgnored => &["provider-keys"],
         Mutant::ChargedKeyFreed => &["repeated-calls"],
+        Mutant::UsageNotAwaited => &["tenants-close-early"],
+        Mutant::GrantNotAwaited => &["tenants-each-leader"],
+        Mutant::NoStandingCredit => &["tenants-without-central"],
+        Mutant::IntentsIgnored => &["tenants-edge-killed"],
         Mutant::ListIgnored | Mutant::UpstreamKept => &["catalog-at-work"],
         Mutant::WaiterKept | Mutant::WeightIgnored | Mutant::BatchUnyielding => {
             &["queues-under-load", "streams-at-the-door"]

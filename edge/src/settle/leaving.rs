@@ -25,6 +25,7 @@ impl Open {
             Left::Asked(_) => (untold(), true),
             Left::Answering(body) => (body.tail(), !body.is_final()),
         };
+        let waits = waits && !base::mutant!(UsageNotAwaited);
         let edge = Arc::clone(&self.edge);
         let Some(place) = waits.then(|| edge.left.enter()).flatten() else {
             self.close(known, now);

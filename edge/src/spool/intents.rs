@@ -56,6 +56,7 @@ impl Intents {
         let log = Arc::new(Lock::new(Log { table, files: Some(files), in_step: false }));
         let intents = Self(Some(Arc::clone(&log)));
         spool.mirror_to(intents.clone());
+        let found = found.filter(|_table| !base::mutant!(IntentsIgnored));
         let itemized = found.map(|found| recover::recover(found, spool, last)).unwrap_or_default();
         let mut log = log.lock();
         log.table.itemized.extend(&itemized);

@@ -106,6 +106,14 @@ mutants! {
     BatchUnyielding,
     /// A call whose caller left frees its idempotency key, though it was charged.
     ChargedKeyFreed,
+    /// A call whose client left is settled without waiting for its usage.
+    UsageNotAwaited,
+    /// A call waits for its grant for one review only.
+    GrantNotAwaited,
+    /// An idle edge keeps no standing credit.
+    NoStandingCredit,
+    /// A process crash is charged like a power loss.
+    IntentsIgnored,
 }
 
 /// Whether a mutant is planted: `if base::mutant!(LostSync) { … }`.

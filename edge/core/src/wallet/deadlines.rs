@@ -43,6 +43,7 @@ impl Wallet {
         let budget = waiter.asks.first().map(|(budget, _amount)| *budget).unwrap_or_default();
         let behind = (waiter.since + queue.max(LONGEST), Refused { budget, why: Why::Busy });
         let (deadline, refused) = deadlines.min_by_key(|(at, _refused)| *at).unwrap_or(behind);
+        let deadline = if base::mutant!(GrantNotAwaited) { waiter.since + REVIEW } else { deadline };
         if now < deadline {
             self.park(id);
             return Some(deadline.min(now + REVIEW));

@@ -19,6 +19,9 @@ impl Line {
     /// The standing credit that recent demand warrants.
     pub(super) fn standing_target(&self, now: Mono) -> Amount {
         let Some(terms) = &self.terms else { return Amount::ZERO };
+        if base::mutant!(NoStandingCredit) {
+            return Amount::ZERO;
+        }
         if self.crowded || self.is_over_limit() || self.demand.is_idle(now, terms.retention()) {
             return Amount::ZERO;
         }
