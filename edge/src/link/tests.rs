@@ -55,6 +55,16 @@ async fn what_a_failing_leader_forgets_is_told_again() {
 
 #[tokio::test(start_paused = true)]
 async fn a_restarted_edge_settles_its_former_life_and_the_older_process_must_stop() {
+    assert_eq!(charge_for_an_undispatched_hold(true).await, Amount(0));
+}
+
+#[tokio::test(start_paused = true)]
+async fn without_its_intent_log_a_former_life_is_charged_up_to_its_ceiling() {
+    assert_eq!(charge_for_an_undispatched_hold(false).await, Amount(10));
+}
+
+/// Restarts an edge that holds 10 for a call, and returns the crash charge.
+async fn charge_for_an_undispatched_hold(keeps_intents: bool) -> Amount {
     let dir = tempfile::tempdir().unwrap();
     let mut central = Central::new(100);
     let first = Edge::start(dir.path()).await;
@@ -64,17 +74,18 @@ async fn a_restarted_edge_settles_its_former_life_and_the_older_process_must_sto
     central.serve(&first, budget, 10, 7).await;
     let in_flight = central.hold(&first, budget, 10).await.unwrap();
     first.stop().await;
+    for name in ["intents/0.log", "intents/1.log"].into_iter().filter(|_| !keeps_intents) {
+        Host::real().disk().remove(&dir.path().join(name)).await.unwrap();
+    }
 
     let second = Edge::start(dir.path()).await;
     central.attach(&second);
     assert!(central.superseded);
     central.talk(&second, 12).await;
     let row = central.row();
-    assert_eq!(
-        (row.receipts, row.crash, row.outstanding, row.orphaned),
-        (Amount(7), Amount(10), Amount(0), Amount(0))
-    );
+    assert_eq!((row.receipts, row.outstanding, row.orphaned), (Amount(7), Amount(0), Amount(0)));
     drop(in_flight);
+    row.crash
 }
 
 #[tokio::test(start_paused = true)]

@@ -286,7 +286,7 @@ impl Attempt<'_> {
     }
 
     async fn read_all(&self, reading: &mut Reading, max: usize) -> Result<Bytes, Miss> {
-        let mut all = self.shared.options.answers.gather();
+        let mut all = self.shared.options.answers.share(&self.call.tenant).gather();
         while let Some(piece) = self.read(reading).await? {
             if all.len().saturating_add(piece.len()) > max {
                 return Err(Miss::fault(Fault::Malformed));

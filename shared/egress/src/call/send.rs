@@ -106,7 +106,7 @@ impl Attempt<'_> {
             .ok()
             .filter(|size| *size <= options.max_request)
             .ok_or_else(too_large)?;
-        let mut all = options.bodies.gather();
+        let mut all = options.bodies.share(&self.call.tenant).gather();
         all.expect(size).map_err(Miss::no_room)?;
         while all.len() < size {
             let piece = pieces
