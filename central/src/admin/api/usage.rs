@@ -83,7 +83,7 @@ pub struct ReceiptRow {
     pub user: Option<String>,
     /// The name that the caller requested. It is not in `values`, where older clients accept only the keys they know.
     #[serde(default)]
-    pub requested_model: Option<base::ModelName>,
+    pub requested_model: Option<ModelName>,
     /// The value of each other dimension but time; `None` where the call has none.
     pub values: BTreeMap<Dimension, Option<String>>,
     /// Attempts made.
