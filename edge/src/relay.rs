@@ -11,6 +11,7 @@ mod closing;
 
 use std::pin::Pin;
 use std::sync::Arc;
+use std::time::Duration;
 
 use base::{Code, Mono, Usage};
 use bytes::Bytes;
@@ -36,7 +37,7 @@ use closing::Closing;
 
 /// How long a stream's end mark is delayed for the upstream's end. A client that has seen the mark counts the request as
 /// complete, so its receipt should be written first, in case the process dies.
-const TAIL_WITHIN: std::time::Duration = std::time::Duration::from_millis(100);
+const TAIL_WITHIN: Duration = Duration::from_millis(100);
 
 /// Keeps nginx and its kin from holding a stream back.
 const X_ACCEL_BUFFERING: HeaderName = HeaderName::from_static("x-accel-buffering");

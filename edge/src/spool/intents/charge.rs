@@ -6,11 +6,14 @@
 use std::time::Duration;
 
 use base::{Amount, BudgetId, Incarnation, NanoUsd, PriceVersion, Tokens, Unit, Usage, WindowId};
-use edge_core::generation::max_output;
 use serde::{Deserialize, Serialize};
 use wire::ledger::{Charge, Receipt, ReceiptKind};
 
 use super::PROGRESS_EACH;
+
+/// The most output tokens per second that are charged unseen. Large hosted models reach about this; a higher measured
+/// speed may come from cached responses, and the caller is not to blame for the crash.
+const MAX_PER_SECOND: Tokens = Tokens(300);
 
 /// An attempt that is dispatched and has no receipt yet.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -111,9 +114,8 @@ impl Intent {
             None if self.streams => (Tokens(0), Duration::ZERO),
             None => (Tokens(0), elapsed),
         };
-        let more = unseen.as_millis().saturating_mul(self.per_second.0.into()) / 1_000;
-        let output =
-            seen.saturating_add(Tokens(u64::try_from(more).unwrap_or(u64::MAX)).min(max_output(unseen)));
+        let more = unseen.as_millis().saturating_mul(self.per_second.min(MAX_PER_SECOND).0.into()) / 1_000;
+        let output = seen.saturating_add(Tokens(u64::try_from(more).unwrap_or(u64::MAX)));
         let timed = self.price.as_ref().is_some_and(PriceVersion::counts_seconds);
         Usage {
             output: self.output_cap.map_or(output, |cap| output.min(cap)),

@@ -49,11 +49,15 @@ async fn a_request_in_flight_is_charged_its_input_and_the_output_of_its_time() {
     intents.begin(Intent { streams: true, ..intent(6, 1_000) });
     intents.begin(intent(7, 1_000));
     intents.progress(RequestId(7), Tokens(5), at(1_100));
+    intents.begin(Intent { per_second: Tokens(2_000), ..intent(8, 1_000) });
     intents.tick(at(3_000));
 
     let receipts = process.crash(&dir).await.crash(&dir).await.receipts().await;
     let found: Vec<_> = receipts.iter().map(|one| (one.request.0, one.usage.output.0, one.cost.0)).collect();
-    assert_eq!(found, [(1, 200, 3_000), (2, 110, 2_100), (3, 16, 1_160), (6, 0, 1_000), (7, 105, 2_050)]);
+    assert_eq!(
+        found,
+        [(1, 200, 3_000), (2, 110, 2_100), (3, 16, 1_160), (6, 0, 1_000), (7, 105, 2_050), (8, 600, 7_000)]
+    );
     assert!(receipts.iter().all(|one| charges(one) == [(TENANT, one.cost.0)]));
 }
 
