@@ -175,9 +175,10 @@ impl RaftLogStorage<Types> for LogStore {
         self.write(Change::Vote(*vote)).await
     }
 
-    /// Written with whatever is written next: losing it costs a restarted node a moment, not an entry.
+    /// Written with the next change, or shortly on its own: a node restarted without a majority applies the log up to here.
     async fn save_committed(&mut self, committed: Option<LogId>) -> Result<(), io::Error> {
-        self.submit(Change::Committed(committed), Done::Whenever)
+        let done = if base::mutant!(EntryNotDurable) { Done::Whenever } else { Done::Soon };
+        self.submit(Change::Committed(committed), done)
     }
 
     async fn read_committed(&mut self) -> Result<Option<LogId>, io::Error> {

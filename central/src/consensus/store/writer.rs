@@ -4,6 +4,7 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
+use base::Mono;
 use bytes::Bytes;
 use openraft::storage::IOFlushed;
 use seam::{Host, Lock};
@@ -17,6 +18,8 @@ use crate::consensus::types::{LogId, Types};
 
 /// How often a full disk is tried again.
 const RETRY: Duration = Duration::from_millis(500);
+/// Longest time that a commit index waits for another change to share its sync.
+const LINGER: Duration = Duration::from_millis(200);
 /// Most changes written together.
 const MAX_TOGETHER: usize = 4_096;
 /// What a record costs beside its payload, generously.
@@ -30,6 +33,8 @@ pub(super) enum Done {
     Append(IOFlushed<Types>),
     /// Whoever waits for the next change.
     WithNext,
+    /// Nobody: written with the next change, or alone after [`LINGER`].
+    Soon,
     /// Nobody: written with whatever comes next.
     Whenever,
 }
@@ -79,18 +84,34 @@ impl Writer {
     /// Works until the log is closed or fails; then its queue is closed, and every later change fails.
     pub(super) async fn run(self, mut queue: mpsc::UnboundedReceiver<Write>) {
         let mut waiting = Vec::new();
-        loop {
-            let taken = queue.recv_many(&mut waiting, MAX_TOGETHER).await;
-            if taken == 0 {
-                return;
-            }
-            if waiting.iter().all(|write| matches!(write.done, Done::Whenever)) {
-                continue;
-            }
+        while self.gather(&mut queue, &mut waiting).await {
             let result = self.write_all(&waiting).await;
             answer(waiting.drain(..), &result);
             if result.is_err() {
                 return;
+            }
+        }
+    }
+
+    /// Collects changes until they are due to be written. False when the log is closed and none is due.
+    async fn gather(&self, queue: &mut mpsc::UnboundedReceiver<Write>, waiting: &mut Vec<Write>) -> bool {
+        let mut due = None;
+        loop {
+            let receiving = queue.recv_many(waiting, MAX_TOGETHER);
+            let taken = match due {
+                None => receiving.await,
+                Some(due) => {
+                    self.host.timeout(Mono::since(due, self.host.now()), receiving).await.unwrap_or(0)
+                }
+            };
+            if taken == 0 {
+                return due.is_some();
+            }
+            if !waiting.iter().all(|write| matches!(write.done, Done::Soon | Done::Whenever)) {
+                return true;
+            }
+            if waiting.iter().any(|write| matches!(write.done, Done::Soon)) {
+                due.get_or_insert_with(|| self.host.now() + LINGER);
             }
         }
     }
@@ -192,7 +213,7 @@ fn answer(writes: impl Iterator<Item = Write>, result: &Result<(), WalError>) {
             // Who asked may be gone.
             Done::Change(done) => drop(done.send(result)),
             Done::Append(done) => done.io_completed(result),
-            Done::WithNext | Done::Whenever => {}
+            Done::WithNext | Done::Soon | Done::Whenever => {}
         }
     }
 }
