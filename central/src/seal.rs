@@ -132,7 +132,8 @@ pub fn new_key_file(host: &Host, id: u32) -> String {
 
 /// What a seal is bound to. No name holds the character between them.
 fn bound(of: &KeyOf) -> Aad<Vec<u8>> {
-    Aad::from(format!("{}\0{}", of.provider, of.key).into_bytes())
+    let replica = of.replica.0.as_ref().map(|at| format!("\0{}\0{}", at.model, at.origin));
+    Aad::from(format!("{}\0{}{}", of.provider, of.key, replica.unwrap_or_default()).into_bytes())
 }
 
 fn key(line: &str) -> Option<(u32, LessSafeKey)> {
@@ -156,10 +157,8 @@ mod tests {
     #[tokio::test]
     async fn a_credential_opens_for_its_provider_and_key_alone_and_under_an_older_sealing_key() {
         let host = Host::real();
-        let of = |provider: &str, key: &str| KeyOf {
-            provider: provider.parse().unwrap(),
-            key: key.parse().unwrap(),
-        };
+        let of =
+            |provider: &str, key: &str| KeyOf::of_provider(provider.parse().unwrap(), key.parse().unwrap());
         let one = of("one", "a");
         let old = new_key_file(&host, 1);
         let keys = SealKeys::parse(&old).unwrap();

@@ -460,7 +460,7 @@ pub(crate) fn outbound(
         operation: call.operation,
         serve_at: match attempt.path {
             Path::Local | Path::Peer(_) => ServeAt::Replicas,
-            Path::Central(_) => ServeAt::Provider,
+            Path::Central(_) | Path::Direct => ServeAt::Provider,
         },
         stream: call.ask.stream,
         hide_usage: call.ask.stream && !call.ask.include_usage,

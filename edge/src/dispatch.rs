@@ -1,5 +1,5 @@
-//! Where a call goes, one attempt after another, until one answers: a replica of this region, a peer region's edge, or
-//! central's relay.
+//! Where a call goes, one attempt after another, until one answers: a replica of this region, a peer region's edge, a
+//! provider called directly, or central's relay.
 //!
 //! Nothing of an answer has reached the caller while this runs: an attempt that fails here is followed by the next
 //! path or target at once (`edge_core::retry` says when not). Once it returns an answer, nothing is tried again.
@@ -11,11 +11,11 @@ mod race;
 use std::sync::Arc;
 use std::time::Duration;
 
-use base::{Code, Name};
+use base::{Code, Name, Role};
 use edge_core::bound::Bound;
 use edge_core::plan::{Attempt, Culprit, Link, Links, Path};
 use edge_core::retry::{Again, Budget, Failed as Tried, IN_LINE, Next, Tries};
-use egress::{Egress, Exchange, Failed, Payload};
+use egress::{Egress, Exchange, Failed, Payload, Upstream};
 use seam::{Host, Lock};
 use telemetry::metrics::SteeringMetrics;
 use wire::call::CallHead;
@@ -34,6 +34,8 @@ pub(crate) use begin::{Begun, Rest};
 pub(crate) struct Dispatcher {
     host: Host,
     egress: Egress,
+    /// Providers that this edge calls itself. Other nodes are never served from it.
+    providers: Egress,
     links: mesh::Links,
     view: View,
     regions: Arc<Regions>,
@@ -44,14 +46,24 @@ pub(crate) struct Dispatcher {
 impl Dispatcher {
     pub(crate) fn new(
         host: &Host,
-        egress: Egress,
+        options: egress::Options,
         links: mesh::Links,
         view: View,
         metrics: SteeringMetrics,
     ) -> Self {
         let regions = Arc::new(Regions::new(host, links.endpoint().identity().region, metrics));
         let retries = Lock::new(Budget::new(host.now()));
-        Self { host: host.clone(), egress, links, view, regions, scores: Scores::new(host), retries }
+        let (egress, providers) = (Egress::new(host, options.clone()), Egress::new(host, options));
+        Self {
+            host: host.clone(),
+            egress,
+            providers,
+            links,
+            view,
+            regions,
+            scores: Scores::new(host),
+            retries,
+        }
     }
 
     /// What this edge knows of regions.
@@ -67,6 +79,13 @@ impl Dispatcher {
     /// What talks to this region's replicas.
     pub(crate) const fn egress(&self) -> &Egress {
         &self.egress
+    }
+
+    /// Replaces the providers that this edge calls itself.
+    pub(crate) fn install_providers(&self, upstreams: Vec<Upstream>) {
+        let names = upstreams.iter().map(|upstream| upstream.name.clone()).collect();
+        self.providers.install(upstreams);
+        self.view.set_direct(names);
     }
 
     /// The links as last seen.
@@ -161,8 +180,9 @@ impl Dispatcher {
             // Its body is in the target's API, and no error of the caller's.
             failed.failure.body.take_if(|_| is_told);
             let tried = tried(&failed);
-            route.failed(&leg.attempt, culprit(&tried));
-            let again = self.again(&mut tries, &tried);
+            route.failed(&leg.attempt, culprit(&leg.attempt.path, &tried));
+            let is_free = leg.attempt.path == Path::Direct && failed.tail.hops.is_empty();
+            let again = self.again(&mut tries, &tried, is_free);
             last = Some(failed.failure);
             next = match again {
                 None => None,
@@ -238,13 +258,13 @@ impl Dispatcher {
     /// The next attempt of a call that has lost time already: it waits for a dial only when no link that stands leads on.
     fn after_failure(&self, route: &mut Route) -> Option<Leg> {
         let links = self.view.load();
-        let stands = |link: &Link| self.links.live(&link.node).is_some();
+        let stands = |link: &Link| self.links.live(link.first_hop()).is_some();
         let best = route.next(&links, &self.regions)?;
         match &best.attempt.path {
             Path::Peer(link) | Path::Central(link) if !stands(link) => {
                 route.next(&links.only(stands), &self.regions).or(Some(best))
             }
-            Path::Peer(_) | Path::Central(_) | Path::Local => Some(best),
+            Path::Peer(_) | Path::Central(_) | Path::Local | Path::Direct => Some(best),
         }
     }
 
@@ -281,6 +301,7 @@ impl Dispatcher {
     ) -> Exchange {
         match path {
             Path::Local => self.egress.serve(head, body, account.and_then(Account::left)).await,
+            Path::Direct => self.providers.serve(head, body, account.and_then(Account::left)).await,
             Path::Peer(link) | Path::Central(link) => self.forward(link, (head, body), account).await,
         }
     }
@@ -291,8 +312,13 @@ impl Dispatcher {
         (head, body): (CallHead, Payload),
         mut account: Option<&mut Account>,
     ) -> Exchange {
-        let connection = match self.links.live(&link.node) {
+        let connection = match self.links.live(link.first_hop()) {
+            Some(connection) if link.via.is_some() => {
+                self.regions.metrics.moved("detoured");
+                connection.toward(link.node.clone())
+            }
             Some(connection) => connection,
+            None if link.via.is_some() => return Err(unreachable(link, false)),
             None => {
                 let patience = Duration::from_millis(head.timeouts.connect_ms.into());
                 let address = link.address();
@@ -300,9 +326,9 @@ impl Dispatcher {
                     Ok(Ok(connection)) => connection,
                     Ok(Err(error)) => {
                         tracing::debug!(node = %link.node, %error, "a link does not stand");
-                        return Err(unreachable(false));
+                        return Err(unreachable(link, false));
                     }
-                    Err(_late) => return Err(unreachable(false)),
+                    Err(_late) => return Err(unreachable(link, false)),
                 }
             }
         };
@@ -312,14 +338,17 @@ impl Dispatcher {
         self.egress.forward(&connection, head, body, account.and_then(Account::left)).await
     }
 
-    /// Whether another attempt may follow: `None` if not, else how the same target may be tried again.
-    fn again(&self, tries: &mut Tries, tried: &Tried) -> Option<Option<Again>> {
+    /// Whether another attempt may follow: `None` if not, else how the same target may be tried again. An attempt that
+    /// `is_free` never left this process, so the next one takes nothing from the retry budget.
+    fn again(&self, tries: &mut Tries, tried: &Tried, is_free: bool) -> Option<Option<Again>> {
         let now = self.host.now();
         match tries.after(tried, now.as_nanos()) {
             Next::Stop => None,
             // A call that found no place has cost nobody anything.
             Next::Elsewhere { else_again: Some(Again::InLine) } => Some(Some(Again::InLine)),
-            Next::Elsewhere { else_again } => self.retries.lock().take(now).then_some(else_again),
+            Next::Elsewhere { else_again } => {
+                (is_free || self.retries.lock().take(now)).then_some(else_again)
+            }
         }
     }
 
@@ -356,8 +385,12 @@ fn tried(failed: &Failed) -> Tried {
 }
 
 /// Whether a failure speaks against the node that was asked, what it knows, or what serves the model there.
-const fn culprit(tried: &Tried) -> Culprit {
+const fn culprit(path: &Path, tried: &Tried) -> Culprit {
     match tried.code {
+        // Central may reach a provider that this edge cannot, or have a newer credential.
+        Code::UpstreamUnreachable | Code::UpstreamAuth | Code::NoTarget if matches!(path, Path::Direct) => {
+            Culprit::Node
+        }
         _ if tried.is_unknown() => Culprit::Configuration,
         Code::MeshUnreachable | Code::Draining | Code::Overloaded | Code::ConfigStale => Culprit::Node,
         _of_the_upstream => Culprit::Upstream,
@@ -375,12 +408,13 @@ fn too_late() -> Rejection {
     Rejection::new(Code::DeadlineExceeded, "The call's time was over before a model answered.")
 }
 
-fn unreachable(reached: bool) -> Box<Failed> {
-    Failed::given_up(
-        Code::MeshUnreachable,
-        "The region that serves the model cannot be reached at the moment.",
-        reached,
-    )
+fn unreachable(link: &Link, reached: bool) -> Box<Failed> {
+    let message = if link.role == Role::Central {
+        "The central nodes that relay calls to the model's provider cannot be reached at the moment."
+    } else {
+        "The region that serves the model cannot be reached at the moment."
+    };
+    Failed::given_up(Code::MeshUnreachable, message, reached)
 }
 
 /// Where nothing could be reached, the caller is told what kept the call from places that work.

@@ -79,6 +79,7 @@ pub(crate) fn model(name: &str, url: &str) -> Model {
             requests_per_s: None,
             requests_per_min: None,
             tokens_per_min: None,
+            authenticated: false.into(),
         }],
         provider: None,
         timeouts: Timeouts::default(),

@@ -17,6 +17,7 @@ pub mod config;
 mod convert;
 mod count;
 mod counting;
+mod credentials;
 mod debug;
 mod dice;
 mod dispatch;

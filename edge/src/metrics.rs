@@ -228,6 +228,7 @@ const fn route(path: &Path) -> Route {
         Path::Local => Route::Local,
         Path::Peer(_) => Route::Peer,
         Path::Central(_) => Route::Relay,
+        Path::Direct => Route::Direct,
     }
 }
 

@@ -36,7 +36,7 @@ use crate::metrics::Counters;
 use crate::peers::{self, Calls, Serving};
 use crate::purse::{Purse, StorageError};
 use crate::refusals::Refusals;
-use crate::routing::View;
+use crate::routing::{View, detours};
 use crate::scenarios::Scenarios;
 use crate::snapshot::Snapshots;
 use crate::{placement, regions};
@@ -202,7 +202,7 @@ impl Node {
         };
         let serving = egress_options(&host, &config, &identity, &metrics).await?;
         let bodies = serving.bodies.clone();
-        let egress = Egress::new(&host, Options { tracer: tracer.clone(), ..serving });
+        let serving = Options { tracer: tracer.clone(), keys: metrics.keys.clone(), ..serving };
         let (links, counting) = (mesh::Links::new(endpoint.clone()), Counting::new());
         let link = Link::open(&host, links.clone(), options, (&snapshots, &purse, &counting)).await;
         let (view, calls) = (View::default(), Calls::new());
@@ -214,13 +214,13 @@ impl Node {
             region: identity.region.clone(),
             guard: config.guard,
             debug: config.debug,
-            snapshots: snapshots.clone(),
+            snapshots,
             gate: Arc::new(Lock::new(Gate::new(config.guard.limits))),
             hall: Hall::new(&host, &metrics),
             bodies,
             counting,
             purse,
-            dispatcher: Dispatcher::new(&host, egress.clone(), links.clone(), view.clone(), steering),
+            dispatcher: Dispatcher::new(&host, serving, links, view.clone(), steering),
             metrics: Counters::new(metrics),
             recorder,
             refusals: Refusals::default(),
@@ -239,13 +239,10 @@ impl Node {
             draining: drain.clone(),
         });
         attend(&edge, &config, geo, rest).await?;
-        let follow = view.clone().follow(host.clone(), identity.node, snapshots, links, rest.clone());
-        let serving = Serving { edge: Arc::clone(&edge), egress: egress.clone(), calls: calls.clone() };
-        watch(&host, credentials, rest.clone());
-        drop(host.spawn("links", follow));
+        follow(&edge, (credentials, &config), view, rest).await;
+        let egress = edge.dispatcher.egress().clone();
+        let serving = Serving { edge: Arc::clone(&edge), egress, calls: calls.clone() };
         drop(host.spawn("peers", peers::serve(host.clone(), endpoint.clone(), serving)));
-        drop(host.spawn("apply", apply(Arc::clone(&edge), egress.clone(), rest.clone())));
-        drop(host.spawn("warm", warm(Arc::clone(&edge), egress, view, rest.clone())));
         let (leaving, leave) = Stopper::new();
         let linking = host.spawn("link", link.run(leave));
         let (closing, close) = Stopper::new();
@@ -283,9 +280,18 @@ async fn attend(
     Ok(())
 }
 
-/// Follows the node's certificates.
-fn watch(host: &Host, credentials: Credentials, until: Stop) {
+/// Starts the tasks that keep certificates, credentials, links and upstreams up to date.
+async fn follow(edge: &Arc<Edge>, (credentials, config): (Credentials, &Config), view: View, rest: &Stop) {
+    let (host, egress, links) = (&edge.host, edge.dispatcher.egress(), edge.dispatcher.mesh().clone());
+    let secrets = crate::credentials::start(edge, credentials.clone(), &config.data, rest.clone()).await;
+    let until = rest.clone();
     drop(host.spawn("credentials", async move { credentials.watch(until).await }));
+    drop(host.spawn("detours", detours::maintain(Arc::clone(edge), view.clone(), rest.clone())));
+    let following =
+        view.clone().follow(host.clone(), edge.node.clone(), edge.snapshots.clone(), links, rest.clone());
+    drop(host.spawn("links", following));
+    drop(host.spawn("apply", apply(Arc::clone(edge), egress.clone(), secrets, rest.clone())));
+    drop(host.spawn("warm", warm(Arc::clone(edge), egress.clone(), view, rest.clone())));
 }
 
 /// Reads the tokenizers that models name, from files in `dir`.
@@ -341,7 +347,7 @@ async fn listen(listeners: Listeners, edge: Arc<Edge>, drain: Stop) {
 }
 
 /// Puts each configuration in force in the parts that hold something of it.
-async fn apply(edge: Arc<Edge>, egress: Egress, stop: Stop) {
+async fn apply(edge: Arc<Edge>, egress: Egress, mut secrets: crate::credentials::Current, stop: Stop) {
     let mut changes = edge.snapshots.watch();
     let mut guidance = edge.dispatcher.regions().guidance.subscribe();
     let mut last = None;
@@ -351,7 +357,9 @@ async fn apply(edge: Arc<Edge>, egress: Egress, stop: Stop) {
         let now = (snapshot.serving_stamp(), guidance.borrow_and_update().notice.latches.clone());
         if last.as_ref() != Some(&now) {
             let (_, latches) = last.insert(now);
-            egress.install(upstreams::of(snapshot.catalog(), &edge.region, latches));
+            let (catalog, credentials) = (snapshot.catalog(), Arc::clone(&secrets.borrow_and_update()));
+            egress.install(upstreams::of(catalog, &edge.region, latches, &credentials));
+            edge.dispatcher.install_providers(upstreams::providers(catalog, &edge.region, &credentials));
         }
         edge.hall.serve();
         tokio::select! {
@@ -359,6 +367,7 @@ async fn apply(edge: Arc<Edge>, egress: Egress, stop: Stop) {
             () = stop.wanted() => return,
             () = changes.next() => {}
             Ok(()) = guidance.changed() => {}
+            Ok(()) = secrets.changed() => last = None,
         }
     }
 }

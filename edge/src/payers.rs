@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use base::{BudgetId, ModelName, Name, TenantName};
-use edge_core::plan::{Attempt, Candidate, Path};
+use edge_core::plan::{Attempt, Candidate};
 use wire::catalog::{Budget, Catalog, Scope};
 
 use crate::ingress::Behalf;
@@ -95,7 +95,7 @@ impl Payer {
     pub(crate) fn pays_overhead(&self, attempt: &Attempt) -> bool {
         // A model may have replicas of its own beside its provider.
         matches!(self.budget.scope, Scope::Provider(_) | Scope::Overhead(_))
-            && matches!(attempt.path, Path::Central(_))
+            && attempt.path.is_provider()
             && self.pays_for(attempt.candidate.index)
     }
 

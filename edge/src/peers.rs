@@ -1,13 +1,15 @@
 //! Calls from other nodes: a peer region's edge asks for this region's replicas.
 //!
 //! The mesh lets in verified edges and central nodes only; an edge serves its own replicas and nothing else, so that a
-//! forwarded call is never forwarded again. One that drains ends what it has and refuses what is new, with a word to the
+//! forwarded call is never forwarded again. It also passes on the detours of other edges, whose next hop is a plain call.
+//! One that drains ends what it has and refuses what is new, with a word to the
 //! sender, who takes another path at once.
 
 use std::sync::Arc;
 
+use base::{Name, Role};
 use egress::Egress;
-use mesh::{Connection, Endpoint, Purpose};
+use mesh::{Connection, Endpoint, Purpose, Receiver, Sender};
 use seam::{Host, Stop};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use wire::control::Opening;
@@ -67,6 +69,25 @@ impl Calls {
     }
 }
 
+/// Forwards another edge's stream to a third node, or declines it when this node drains and so has no `place` for it.
+async fn detour(
+    edge: Arc<Edge>,
+    origin: Connection,
+    streams: (Sender, Receiver),
+    place: Option<OwnedSemaphorePermit>,
+) {
+    let lookup = |name: &Name| {
+        edge.snapshots.nodes().iter().find(|node| node.name == *name && *name != edge.node).cloned()
+    };
+    let ended = match &place {
+        Some(_place) => egress::forward_detour(edge.dispatcher.mesh(), lookup, &origin, streams).await,
+        None => egress::decline(streams.0).await,
+    };
+    if let Err(error) = ended {
+        tracing::debug!(%error, "a detour of another edge ended early");
+    }
+}
+
 async fn connected(host: Host, connection: Connection, serving: Serving) {
     let (regions, link) = (Arc::clone(serving.edge.dispatcher.regions()), connection.clone());
     let _listening = host.spawn("beacons", async move { regions.listen(&link).await }).bound();
@@ -85,6 +106,12 @@ async fn connected(host: Host, connection: Connection, serving: Serving) {
                     }
                 }));
             }
+            Opening::Detour(_) if connection.peer().role == Role::Edge => {
+                let place = serving.calls.begin(&serving.edge.draining).await;
+                let edge = Arc::clone(&serving.edge);
+                drop(host.spawn("detour", detour(edge, connection.clone(), (sender, receiver), place)));
+            }
+            Opening::Ping(_) => drop(host.spawn("ping", Connection::pong(sender))),
             Opening::Refusal => {
                 let (refusals, connection) = (serving.edge.refusals.clone(), connection.clone());
                 drop(host.spawn("refusal", async move {
@@ -126,6 +153,8 @@ async fn connected(host: Host, connection: Connection, serving: Serving) {
             | Opening::Status
             | Opening::Usage
             | Opening::Claims
+            | Opening::Credentials(_)
+            | Opening::Detour(_)
             | Opening::Regions => {
                 tracing::warn!(peer = %connection.peer(), "an edge answers calls only");
             }

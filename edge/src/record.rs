@@ -20,6 +20,7 @@ use crate::settle::Closed;
 pub(crate) fn served_by(path: &Path) -> String {
     match path {
         Path::Local => "local".to_owned(),
+        Path::Direct => "direct".to_owned(),
         Path::Peer(link) => format!("peer:{}", link.region),
         Path::Central(link) => format!("relay:{}", link.node),
     }

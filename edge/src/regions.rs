@@ -38,7 +38,7 @@ pub(crate) struct Regions {
     dice: Dice,
     chart: ArcSwap<Chart>,
     audit: Lock<Audit>,
-    /// Edges to which no link works both ways.
+    /// Edges and central nodes to which no link works both ways.
     silent: watch::Sender<Arc<BTreeSet<Name>>>,
     pub(crate) neighbours: Lock<Neighbours>,
     /// Central's last word.
@@ -67,7 +67,7 @@ impl Regions {
         }
     }
 
-    /// Tells which edges are silent.
+    /// Tells which nodes are silent.
     pub(crate) fn silences(&self) -> watch::Receiver<Arc<BTreeSet<Name>>> {
         self.silent.subscribe()
     }

@@ -4,15 +4,14 @@
 //! failure.
 
 mod caps;
+pub(crate) mod detours;
+mod view;
 
 use std::sync::Arc;
-use std::time::Duration;
 
-use arc_swap::ArcSwap;
 use base::{Amount, BudgetId, ModelName, Name, RegionName, Tokens, WallMs};
 use edge_core::bound::{Bound, Lacks, Size};
 use edge_core::plan::{Attempt, Candidate, Culprit, Links, Offer, Plan};
-use seam::{Host, Stop};
 use wire::catalog::{Budget, Operation, Residency};
 
 use crate::convert::Call;
@@ -21,11 +20,8 @@ use crate::ingress::Behalf;
 use crate::payers::{Payer, payers};
 use crate::regions::{Course, Leg, Regions};
 use crate::scores::{Asking, Scores};
-use crate::snapshot::Snapshots;
 use crate::thresholds::Economy;
-
-/// How often links are looked at when nothing changed: a broken one is known from its calls at once anyway.
-const LOOK: Duration = Duration::from_millis(500);
+pub(crate) use view::View;
 
 /// Why a call has nowhere to go.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -318,55 +314,5 @@ impl Route {
     /// An attempt failed.
     pub(crate) fn failed(&mut self, attempt: &Attempt, culprit: Culprit) {
         self.plan.failed(attempt, culprit);
-    }
-}
-
-/// The links as last seen. Cheap to clone.
-#[derive(Clone, Debug, Default)]
-pub(crate) struct View(Arc<ArcSwap<Links>>);
-
-impl View {
-    /// The links as last seen.
-    pub(crate) fn load(&self) -> Arc<Links> {
-        self.0.load_full()
-    }
-
-    /// Looks at the links now.
-    pub(crate) fn look(&self, own: &Name, snapshots: &Snapshots, links: &mesh::Links) {
-        let seen = Links::new(&snapshots.nodes(), own, snapshots.home(), &links.rtts());
-        self.0.store(Arc::new(seen));
-    }
-
-    /// Follows the links until `stop`, and keeps one standing to every node that a call may go to.
-    pub(crate) async fn follow(
-        self,
-        host: Host,
-        own: Name,
-        snapshots: Snapshots,
-        links: mesh::Links,
-        stop: Stop,
-    ) {
-        let mut changes = snapshots.watch();
-        while !stop.is_wanted() {
-            self.look(&own, &snapshots, &links);
-            self.prepare(&links);
-            tokio::select! {
-                biased;
-                () = stop.wanted() => return,
-                () = changes.next() => {
-                    let nodes = snapshots.nodes();
-                    links.retain(|name| nodes.is_empty() || nodes.iter().any(|node| node.name == *name));
-                }
-                () = host.sleep(LOOK) => {}
-            }
-        }
-    }
-
-    /// Dials what does not stand; the mesh keeps it to one dial at a time and waits longer after each failure.
-    fn prepare(&self, links: &mesh::Links) {
-        let seen = self.load();
-        for link in seen.edges().iter().chain(seen.central()).filter(|link| link.rtt.is_none()) {
-            links.prepare(&link.address());
-        }
     }
 }

@@ -466,13 +466,10 @@ impl Open {
         edge.scenarios.told(&self.caller.principal().tenant, said, edge.host.now())
     }
 
-    /// The provider, when the last attempt went through central.
+    /// The provider, when the last attempt went to one.
     pub(crate) fn provider(&self) -> Option<Name> {
         let (attempt, _) = self.attempt.as_ref()?;
-        match attempt.path {
-            edge_core::plan::Path::Central(_) => attempt.candidate.model.provider.clone(),
-            edge_core::plan::Path::Local | edge_core::plan::Path::Peer(_) => None,
-        }
+        attempt.candidate.model.provider.clone().filter(|_| attempt.path.is_provider())
     }
 
     pub(super) fn asks(&self) -> &[(base::BudgetId, base::Amount)] {

@@ -63,6 +63,7 @@ pub(crate) fn attempt(edge: &Edge, open: &Open, begun: Mono, code: Option<Code>,
         Path::Local => ("local", Side::Inner),
         Path::Peer(_) => ("peer", Side::Client),
         Path::Central(_) => ("relay", Side::Client),
+        Path::Direct => ("direct", Side::Inner),
     };
     edge.tracer.finish(Span {
         context: open.span_of(open.attempts),

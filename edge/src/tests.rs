@@ -4,6 +4,7 @@
 mod bad_input;
 mod caller;
 mod debugging;
+mod detours;
 mod fallback;
 mod framing;
 mod golden;

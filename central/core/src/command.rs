@@ -167,19 +167,24 @@ pub struct CatalogChange {
     pub note: String,
 }
 
-/// Which key of which provider.
+/// Names a sealed credential: of a provider's key, or of a replica.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct KeyOf {
-    /// The provider.
+    /// The provider; the reserved name of the mesh for a replica.
     pub provider: Name,
-    /// The key; [`wire::catalog::DEFAULT_KEY`] where the provider has one without a name.
+    /// The key, or the replica; [`wire::catalog::DEFAULT_KEY`] where the provider has one without a name.
     pub key: Name,
+    /// Present for the credential of a replica.
+    #[serde(default)]
+    pub replica: base::Since<2, Option<crate::ReplicaOrigin>>,
 }
 
 impl fmt::Display for KeyOf {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { provider, key } = self;
-        if key.as_str() == DEFAULT_KEY {
+        let Self { provider, key, replica } = self;
+        if let Some(at) = &**replica {
+            write!(f, "replica {key} of model {}", at.model)
+        } else if key.as_str() == DEFAULT_KEY {
             write!(f, "provider {provider}")
         } else {
             write!(f, "key {key} of provider {provider}")

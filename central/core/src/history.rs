@@ -127,6 +127,13 @@ impl History {
         forms.find(|provider| provider.name == of.provider && provider.has_key(&of.key))
     }
 
+    /// Whether an earlier form of a model had a replica with this credential.
+    pub(crate) fn has_replica_with(&self, of: &KeyOf) -> bool {
+        let uses =
+            |change: &Change| matches!(change, Change::Put(Object::Model(model)) if of.is_used_by(model));
+        of.replica.is_some() && self.records.iter().any(|kept| kept.record.back.iter().any(uses))
+    }
+
     pub(crate) fn push(&mut self, record: EpochRecord) {
         self.records.push_back(record.into());
         while self.records.len() > KEPT_EPOCHS {

@@ -8,6 +8,7 @@ mod applied;
 pub mod catalog;
 mod claims;
 mod command;
+mod credentials;
 pub mod files;
 mod history;
 pub mod ledger;
@@ -20,6 +21,7 @@ mod usage;
 
 pub use applied::{Applied, Effect, Refusal, Reply};
 pub use command::{CatalogChange, Command, Entry, KeyOf, LogMs, Registration, Sealed, StagedChange};
+pub use credentials::ReplicaOrigin;
 pub use history::{EpochRecord, History, KEPT_EPOCHS};
 pub use registry::{EdgeNode, Registry};
 pub use shipping::Shipment;

@@ -50,6 +50,14 @@ pub(crate) struct Current {
     membership: StoredMembership,
 }
 
+impl super::Consensus {
+    /// Like [`Self::read`], and also returns the exact log position of the state that was read.
+    pub(crate) fn read_stamped<T>(&self, read: impl FnOnce(&State) -> T) -> (base::Stamp, T) {
+        let current = self.shared.current.lock();
+        (base::Stamp { era: current.state.era(), revision: revision(current.last) }, read(&current.state))
+    }
+}
+
 /// The state machine as openraft drives it.
 #[derive(Debug)]
 pub(crate) struct Machine {

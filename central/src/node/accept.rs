@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use base::Role;
-use mesh::{Connection, Endpoint, MeshError, Purpose, Receiver, Sender};
+use base::{Name, Role};
+use mesh::{Connection, Endpoint, Links, MeshError, Purpose, Receiver, Sender};
 use seam::{Host, Stop};
 use tokio::sync::watch;
 use wire::control::Opening;
@@ -57,6 +57,7 @@ impl Drop for Call {
 pub(super) struct Acceptor {
     pub(super) host: Host,
     pub(super) endpoint: Endpoint,
+    pub(super) links: Links,
     pub(super) consensus: Consensus,
     pub(super) sessions: Sessions,
     pub(super) relay: Relay,
@@ -96,33 +97,42 @@ impl Acceptor {
 
     async fn stream(&self, connection: &Connection, opening: Opening, sender: Sender, receiver: Receiver) {
         let peer = connection.peer();
+        if !may_open(peer.role, opening) {
+            return tracing::warn!(%peer, ?opening, "a node opened a stream that it may not open here");
+        }
         let ended = match opening {
-            Opening::Control if peer.role == Role::Edge => {
+            Opening::Control => {
                 self.sessions.serve(connection, sender, receiver).await;
                 Ok(())
             }
-            Opening::Call if peer.role == Role::Edge => self.call(connection, sender, receiver).await,
-            Opening::Claims if peer.role == Role::Edge => {
+            Opening::Call => self.call(connection, sender, receiver).await,
+            Opening::Claims => {
                 claims::answer(&self.consensus, &self.sessions, &peer.node, sender, receiver).await
             }
-            Opening::Regions if peer.role == Role::Edge => self.regions.serve(peer, sender, receiver).await,
+            Opening::Regions => self.regions.serve(peer, sender, receiver).await,
+            Opening::Credentials(_) => self.relay.deliver((&self.host, &self.sessions), peer, sender).await,
+            Opening::Detour(_) => self.detour(connection, sender, receiver).await,
+            Opening::Ping(_) => Connection::pong(sender).await,
             Opening::Rpc => self.consensus.answer(connection, sender, receiver).await,
             Opening::Status => self.overview.answer(connection, sender).await,
             Opening::Usage => self.usage.answer(&self.consensus, connection, sender, receiver).await,
-            Opening::Control
-            | Opening::Call
-            | Opening::Refusal
-            | Opening::Claims
-            | Opening::Replay
-            | Opening::Kept
-            | Opening::Vitals
-            | Opening::Regions => {
-                tracing::warn!(%peer, ?opening, "a node opened a stream that it may not open here");
-                Ok(())
-            }
+            Opening::Refusal | Opening::Replay | Opening::Kept | Opening::Vitals => Ok(()),
         };
         if let Err(error) = ended {
             tracing::debug!(%peer, ?opening, %error, "a stream broke off");
+        }
+    }
+
+    /// Forwards an edge's stream to another edge, or refuses it when the node drains.
+    async fn detour(&self, origin: &Connection, sender: Sender, receiver: Receiver) -> Result<(), MeshError> {
+        let _call = self.calls.begin();
+        let lookup = |name: &Name| {
+            let nodes = self.consensus.read(central_core::State::nodes);
+            nodes.into_iter().find(|node| node.role == Role::Edge && node.name == *name)
+        };
+        match self.draining.is_wanted() {
+            true => egress::decline(sender).await,
+            false => egress::forward_detour(&self.links, lookup, origin, (sender, receiver)).await,
         }
     }
 
@@ -139,5 +149,19 @@ impl Acceptor {
             true => egress::decline(sender).await,
             false => egress::answer(self.relay.egress(), connection, sender, receiver).await,
         }
+    }
+}
+
+/// Whether a node of `role` may open this stream at a central node. Streams between members check their sender themselves.
+fn may_open(role: Role, opening: Opening) -> bool {
+    match opening {
+        Opening::Control
+        | Opening::Call
+        | Opening::Claims
+        | Opening::Regions
+        | Opening::Credentials(_)
+        | Opening::Detour(_) => role == Role::Edge,
+        Opening::Ping(_) | Opening::Rpc | Opening::Status | Opening::Usage => true,
+        Opening::Refusal | Opening::Replay | Opening::Kept | Opening::Vitals => false,
     }
 }

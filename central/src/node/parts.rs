@@ -59,6 +59,7 @@ impl Parts {
         let acceptor = Acceptor {
             host: host.clone(),
             endpoint,
+            links: links.clone(),
             consensus: consensus.clone(),
             sessions: sessions.clone(),
             relay,

@@ -1,8 +1,11 @@
 //! Which target a call tries, and which next when that failed.
 //!
 //! A name stands for targets (a route's, ordered or drawn by weight); a target for models (a group's, best first); a
-//! model for paths: replicas of this region, edges of the regions that have replicas (nearest first), the central
-//! node that relays to its provider (nearest first). The plan walks them in that order and skips what failed. It is
+//! model for paths: replicas of this region, edges of the regions that have replicas (nearest first), its
+//! provider if this edge calls it directly, the central nodes that relay to the provider (nearest first). A node behind a
+//! cut link is reached by a detour through another node.
+//!
+//! The plan walks them in that order and skips what failed. It is
 //! asked again after each failure, with the links as they are then. Whether to ask again is [`crate::retry`]'s.
 //!
 //! Where [`ENOUGH`] nodes of one place could not be reached, the place itself is cut off as far as this call can tell:
@@ -13,10 +16,10 @@ mod offers;
 
 use std::sync::Arc;
 
-use base::{Name, RegionName};
+use base::{Name, RegionName, Role};
 use wire::catalog::{Operation, Residency};
 
-pub use links::{Link, Links};
+pub use links::{Detour, Detours, Link, Links};
 pub use offers::{Candidate, Offer, Offers};
 
 /// Nodes of one region, or of central, that could not be reached before the others are left for last.
@@ -31,14 +34,22 @@ pub enum Path {
     Peer(Arc<Link>),
     /// The model's provider, called by a central node.
     Central(Arc<Link>),
+    /// The model's provider, called by this node.
+    Direct,
 }
 
 impl Path {
+    /// Whether the path ends at the model's provider.
+    #[must_use]
+    pub const fn is_provider(&self) -> bool {
+        matches!(self, Self::Central(_) | Self::Direct)
+    }
+
     /// The node that calls the upstream; `None` is this one.
     #[must_use]
     pub fn node(&self) -> Option<&Link> {
         match self {
-            Self::Local => None,
+            Self::Local | Self::Direct => None,
             Self::Peer(link) | Self::Central(link) => Some(link),
         }
     }
@@ -50,6 +61,7 @@ impl Path {
             Self::Local => "local",
             Self::Peer(_) => "peer",
             Self::Central(_) => "central",
+            Self::Direct => "direct",
         }
     }
 }
@@ -78,6 +90,8 @@ pub enum Culprit {
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum Avoided {
     Node(Name),
+    Detour(Detour),
+    Direct(usize),
     ModelAt(usize, Name),
     Local(usize),
     Region(usize, RegionName),
@@ -138,12 +152,16 @@ impl Plan {
             (Path::Local, Culprit::Node | Culprit::Upstream | Culprit::Configuration) => {
                 Avoided::Local(model)
             }
-            (Path::Peer(link) | Path::Central(link), Culprit::Node) => Avoided::Node(link.node.clone()),
+            (Path::Peer(link) | Path::Central(link), Culprit::Node) => match &link.via {
+                Some(via) => Avoided::Detour(Detour { to: link.node.clone(), via: via.name.clone() }),
+                None => Avoided::Node(link.node.clone()),
+            },
+            (Path::Direct, Culprit::Node | Culprit::Configuration) => Avoided::Direct(model),
             (Path::Peer(link) | Path::Central(link), Culprit::Configuration) => {
                 Avoided::ModelAt(model, link.node.clone())
             }
             (Path::Peer(link), Culprit::Upstream) => Avoided::Region(model, link.region.clone()),
-            (Path::Central(_), Culprit::Upstream) => Avoided::Provider(model),
+            (Path::Central(_) | Path::Direct, Culprit::Upstream) => Avoided::Provider(model),
         });
     }
 
@@ -151,24 +169,47 @@ impl Plan {
     fn paths(&self, candidate: &Candidate, links: &Links, doubtful: bool) -> Vec<Path> {
         let local =
             (candidate.local && !self.avoids(&Avoided::Local(candidate.index))).then_some(Path::Local);
-        let cut_off =
-            |link: &Link| self.is_cut_off(links.edges().iter().filter(|other| other.region == link.region));
-        let peers = links.edges().iter().filter(|link| {
+        let cut_off = |link: &Link| {
+            link.via.is_none()
+                && self.is_cut_off(links.edges().iter().filter(|other| other.region == link.region))
+        };
+        let peers = links.routes(Role::Edge).filter(|link| {
             self.may_ask(candidate, link) && (doubtful || self.avoided.is_empty() || !cut_off(link))
         });
-        let is_relayed = candidate.relayed
+        let mut paths: Vec<_> = local.into_iter().chain(peers.cloned().map(Path::Peer)).collect();
+        if candidate.relayed
             && self.residency.allows(&candidate.provider_region)
             && !self.avoids(&Avoided::Provider(candidate.index))
-            && (doubtful || !self.is_cut_off(links.central().iter()));
-        let central = links
-            .central()
-            .iter()
-            .filter(|link| is_relayed && self.may_use(link) && self.may_know(candidate, link));
-        let others = peers.cloned().map(Path::Peer).chain(central.cloned().map(Path::Central));
-        local
-            .into_iter()
-            .chain(others.filter(|path| self.residency.allows(path.node().map(|link| &link.region))))
-            .collect()
+        {
+            paths.extend(self.provider_paths(candidate, links, doubtful));
+        }
+        paths.retain(|path| path.node().is_none_or(|link| self.is_resident(link)));
+        paths
+    }
+
+    fn provider_paths(
+        &self,
+        candidate: &Candidate,
+        links: &Links,
+        doubtful: bool,
+    ) -> impl Iterator<Item = Path> {
+        let is_direct = candidate.model.provider.as_ref().is_some_and(|provider| links.is_direct(provider));
+        let direct = (is_direct && !self.avoids(&Avoided::Direct(candidate.index))).then_some(Path::Direct);
+        let cut_off = !doubtful && self.is_cut_off(links.central().iter());
+        let relays = links.routes(Role::Central).filter(move |link| {
+            // While central is down, dialling it would only use up the retries of a direct call.
+            (!is_direct || link.rtt.is_some())
+                && (!cut_off || link.via.is_some())
+                && self.may_use(link)
+                && self.may_know(candidate, link)
+        });
+        direct.into_iter().chain(relays.cloned().map(Path::Central))
+    }
+
+    /// Whether every node that sees the call on this link is within its residency.
+    fn is_resident(&self, link: &Link) -> bool {
+        self.residency.allows(&link.region)
+            && link.via.as_ref().is_none_or(|via| self.residency.allows(&via.region))
     }
 
     fn is_cut_off<'a>(&self, place: impl Iterator<Item = &'a Arc<Link>>) -> bool {
@@ -179,10 +220,7 @@ impl Plan {
         candidate.regions.contains(&link.region)
             && self.may_use(link)
             && self.may_know(candidate, link)
-            && !self.avoided.iter().any(|avoided| match avoided {
-                Avoided::Region(model, region) => *model == candidate.index && *region == link.region,
-                Avoided::Node(_) | Avoided::ModelAt(..) | Avoided::Local(_) | Avoided::Provider(_) => false,
-            })
+            && !self.avoids(&Avoided::Region(candidate.index, link.region.clone()))
     }
 
     fn may_know(&self, candidate: &Candidate, link: &Link) -> bool {
@@ -191,8 +229,13 @@ impl Plan {
 
     fn may_use(&self, link: &Link) -> bool {
         !self.avoided.iter().any(|avoided| match avoided {
-            Avoided::Node(node) => *node == link.node,
-            Avoided::ModelAt(..) | Avoided::Local(_) | Avoided::Region(..) | Avoided::Provider(_) => false,
+            Avoided::Node(node) => node == link.first_hop(),
+            Avoided::Detour(detour) => detour.to == link.node && detour.via == *link.first_hop(),
+            Avoided::ModelAt(..)
+            | Avoided::Direct(_)
+            | Avoided::Local(_)
+            | Avoided::Region(..)
+            | Avoided::Provider(_) => false,
         })
     }
 

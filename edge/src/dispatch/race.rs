@@ -4,9 +4,11 @@
 //! another region, and whichever answers first is the answer. Copies never go to or from a provider, which would bill both.
 
 use std::future::pending;
+use std::sync::Arc;
+use std::time::Duration;
 
 use base::Code;
-use edge_core::plan::Path;
+use edge_core::plan::{Link, Path};
 use egress::{Exchange, Failed, Payload, Reply};
 use wire::call::CallHead;
 
@@ -14,6 +16,9 @@ use super::{Dispatcher, unreachable};
 use crate::regions::{Flight, Leg};
 use crate::routing::Route;
 use crate::settle::Account;
+
+/// Interval at which a call to a silent node checks its detour, or looks for another path.
+const RECHECK: Duration = Duration::from_millis(50);
 
 impl Dispatcher {
     pub(super) async fn race(
@@ -30,7 +35,7 @@ impl Dispatcher {
         let (second, its_flight, reply) = tokio::select! {
             biased;
             exchange = self.send(&leg.attempt.path, (head, body), Some(account)) => return exchange,
-            () = self.stranded(&leg.attempt.path, route) => return Err(unreachable(true)),
+            link = self.stranded(&leg.attempt.path, route) => return Err(unreachable(link, true)),
             Some(won) = self.second(leg, copy) => won,
         };
         self.regions.metrics.moved("won");
@@ -44,22 +49,30 @@ impl Dispatcher {
         Ok(reply)
     }
 
-    /// Waits until the path's node is silent and another is not.
-    async fn stranded(&self, path: &Path, route: &mut Route) {
-        let Path::Peer(link) = path else { return pending().await };
+    /// Waits until the path is broken and the call has another that works; gives the broken link.
+    async fn stranded<'a>(&self, path: &'a Path, route: &mut Route) -> &'a Link {
+        let Some(link) = path.node() else { return pending().await };
         let mut silences = self.regions.silences();
         loop {
             let silent = silences.borrow_and_update().clone();
-            if silent.contains(&link.node)
-                && route
-                    .next(&self.view.load().only(|other| !silent.contains(&other.node)), &self.regions)
-                    .is_some()
-            {
-                return self.regions.metrics.moved("evacuated");
+            if !silent.contains(&link.node) && !silent.contains(link.first_hop()) {
+                if silences.changed().await.is_err() {
+                    return pending().await;
+                }
+                continue;
             }
-            if silences.changed().await.is_err() {
-                return pending().await;
+            let links = self.view.load();
+            let is_same = |other: &Arc<Link>| other.node == link.node && other.via == link.via;
+            let is_broken = silent.contains(link.first_hop()) || !links.routes(link.role).any(is_same);
+            // Links that were cut together fall silent a moment apart, so one that is nearly silent is no alternative.
+            let works = |other: &Link| {
+                !silent.contains(other.first_hop()) && !self.regions.is_nearly_silent(other.first_hop())
+            };
+            if is_broken && route.next(&links.only(works), &self.regions).is_some() {
+                self.regions.metrics.moved("evacuated");
+                return link;
             }
+            self.host.sleep(RECHECK).await;
         }
     }
 

@@ -1,16 +1,46 @@
-//! The replicas of this region, as the configuration in force names them, for whatever talks to them.
+//! The upstreams that this edge calls itself: its region's replicas, and providers that name the region in `direct`.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use base::RegionName;
-use egress::{Adapter, BadOrigin, Terms, Upstream};
+use egress::{Adapter, BadOrigin, Credential, Terms, Upstream};
 use wire::call::ServeAt;
-use wire::catalog::{Catalog, Model, Replica};
+use wire::catalog::{Auth, Catalog, DEFAULT_KEY, Model, Provider, Replica};
+use wire::credentials::{CredentialSet, UpstreamId};
 use wire::regions::Latch;
 
-/// Every replica of `home` that is not latched. One whose URL cannot be used is left out and told.
-pub(super) fn of(catalog: &Catalog, home: &RegionName, latches: &BTreeSet<Latch>) -> Vec<Upstream> {
+/// The providers that edges of `home` call directly. One whose credentials have not all arrived is left to central's relay.
+pub(super) fn providers(catalog: &Catalog, home: &RegionName, credentials: &CredentialSet) -> Vec<Upstream> {
+    let upstreams = |provider: &Provider| {
+        let id = UpstreamId::Provider(provider.name.clone());
+        let issued = credentials.get(&id, &provider.base_url, &provider.auth)?;
+        let is_usable = issued.keys.values().all(|key| key.secret.is_some())
+            && (provider.keys.is_empty()
+                || provider.keys.iter().any(|key| issued.keys.contains_key(&key.name)));
+        is_usable.then(|| {
+            egress::provider_upstreams(catalog, provider, |key| {
+                issued.secret(key.as_str()).map(str::to_owned)
+            })
+        })
+    };
+    catalog
+        .providers
+        .values()
+        .filter(|provider| provider.direct.contains(home))
+        .filter_map(upstreams)
+        .flatten()
+        .collect()
+}
+
+/// Every replica of `home` that is not latched. One whose URL cannot be used is left out and told; one that needs a credential is
+/// left out until that arrives.
+pub(super) fn of(
+    catalog: &Catalog,
+    home: &RegionName,
+    latches: &BTreeSet<Latch>,
+    credentials: &CredentialSet,
+) -> Vec<Upstream> {
     let replicas =
         catalog.models.values().flat_map(|model| model.replicas.iter().map(move |replica| (model, replica)));
     let is_latched = |model: &Model, replica: &Replica| {
@@ -21,7 +51,12 @@ pub(super) fn of(catalog: &Catalog, home: &RegionName, latches: &BTreeSet<Latch>
         if let Err(error) = &upstream {
             tracing::warn!(model = %model.name, replica = %replica.name, %error, "a replica's URL cannot be used");
         }
-        upstream.ok()
+        if !*replica.authenticated {
+            return upstream.ok();
+        }
+        let id = UpstreamId::Replica(model.name.clone(), replica.name.clone());
+        let secret = credentials.get(&id, &replica.url, &Auth::Dialect)?.secret(DEFAULT_KEY)?;
+        Some(Upstream { credential: Some(Credential::new(Auth::Dialect, secret)), ..upstream.ok()? })
     };
     replicas
         .filter(|(model, replica)| replica.region == *home && !is_latched(model, replica))
@@ -45,6 +80,7 @@ pub(crate) fn one(model: &Model, replica: &Replica) -> Result<Upstream, BadOrigi
         serving: Arc::clone(&model.serving),
         probe: crate::convert::probe(model),
         keys: Vec::new(),
+        credential: None,
         terms: Terms {
             concurrency: replica.concurrency,
             requests_per_s: replica.requests_per_s,

@@ -48,7 +48,7 @@ impl Regions {
         let site = match &attempt.path {
             Path::Local => SiteName::Region(self.home.clone()),
             Path::Peer(link) => SiteName::Region(link.region.clone()),
-            Path::Central(_) => SiteName::Provider(model.provider.clone()?),
+            Path::Central(_) | Path::Direct => SiteName::Provider(model.provider.clone()?),
         };
         let latch = Latch { site, model: model.name.clone(), replica: None };
         self.audit.lock().note(latch, &receipt.tenant, self.host.now());

@@ -68,10 +68,14 @@ impl Keeper {
         let (beats, digests) = (self.ticks.is_multiple_of(2), self.ticks.is_multiple_of(8));
         self.consult(&nodes);
         self.chart(digests, now);
-        let silent = self.regions.neighbours.lock().look(&edges, self.edge.dispatcher.mesh(), now);
+        let others: Vec<_> = nodes.iter().filter(|node| node.name != self.edge.node).collect();
+        let silent = self.regions.neighbours.lock().look(&others, self.edge.dispatcher.mesh(), now);
         self.note_silence(&edges, &silent);
         self.hear(&silent, now);
         let own = beats.then(|| self.beat(&edges, now));
+        if beats {
+            self.probe_central(&nodes);
+        }
         self.judge(now);
         if **self.regions.silent.borrow() != silent {
             self.regions.silent.send_replace(Arc::new(silent));
@@ -199,6 +203,14 @@ impl Keeper {
             }
         }
         own
+    }
+
+    /// Sends each central node an empty beacon. Central discards it, but QUIC's acknowledgement shows that the node is alive.
+    fn probe_central(&self, nodes: &[NodeAddr]) {
+        let central = nodes.iter().filter(|node| node.role == Role::Central);
+        for link in central.filter_map(|node| self.edge.dispatcher.mesh().live(&node.name)) {
+            link.send_datagram(&Beacon { sequence: self.ticks, is_deaf: false, signals: Vec::new() });
+        }
     }
 
     fn judge(&self, now: Mono) {

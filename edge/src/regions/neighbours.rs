@@ -1,4 +1,4 @@
-//! What other edges signal, and which of them are silent.
+//! What other edges signal, and which edges and central nodes are silent.
 //!
 //! Any packet is a sign of life, so a lossy link does not pass for a dead one; beacons make sure that there are four a second each way.
 //! An edge that hears nothing of another says so in its beacons, which shows a link that is cut one way.
@@ -40,6 +40,11 @@ struct Neighbour {
 }
 
 impl Regions {
+    /// Whether no packet has come from a node for most of the time that makes it silent.
+    pub(crate) fn is_nearly_silent(&self, node: &Name) -> bool {
+        self.neighbours.lock().is_deaf_to(node, self.host.now())
+    }
+
     /// Takes the beacons of a connection until it ends.
     pub(crate) async fn listen(&self, connection: &Connection) {
         let (peer, mut newest) = (connection.peer(), 0);
@@ -70,7 +75,7 @@ impl Neighbour {
 }
 
 impl Neighbours {
-    /// Which of `edges` are silent.
+    /// Which of `edges`, which may include central nodes, are silent.
     pub(super) fn look(&mut self, edges: &[&NodeAddr], links: &Links, now: Mono) -> BTreeSet<Name> {
         // A node that stood still has not listened, and was not heard.
         let stood_still = now.since(std::mem::replace(&mut self.looked, now)) > INSISTED;

@@ -102,7 +102,7 @@ impl Regions {
         let site = |path: &Path| match path {
             Path::Local => legend.region(&self.home),
             Path::Peer(link) => legend.region(&link.region),
-            Path::Central(_) => legend.provider(model.provider.as_ref()?),
+            Path::Central(_) | Path::Direct => legend.provider(model.provider.as_ref()?),
         };
         let mut paths: Vec<_> = paths.into_iter().map(|path| (site(&path), path)).collect();
         let is_barred = |site| latched.contains(site) || chart.schedule.share(site, now) <= 0.0;
@@ -112,7 +112,7 @@ impl Regions {
             );
         }
         paths.retain(|(_, path)| {
-            last_resort || path.node().is_none_or(|link| !self.silent.borrow().contains(&link.node))
+            last_resort || path.node().is_none_or(|link| !self.silent.borrow().contains(link.first_hop()))
         });
 
         if let Some(pool) = chart.pools.get(&model.name) {
@@ -187,7 +187,7 @@ impl Steered {
 impl Leg {
     /// Whether anything but its own end can make the call go elsewhere.
     pub(crate) fn may_move(&self) -> bool {
-        matches!(self.attempt.path, Path::Peer(_)) || self.is_hedged()
+        self.attempt.path.node().is_some() || self.is_hedged()
     }
 
     /// Whether its lateness shows, and making it twice harms nothing.
@@ -206,7 +206,7 @@ impl Leg {
 
     fn is_hedged(&self) -> bool {
         let serving = &self.attempt.candidate.model.serving;
-        serving.hedge && serving.speed.is_some() && !matches!(self.attempt.path, Path::Central(_))
+        serving.hedge && serving.speed.is_some() && !self.attempt.path.is_provider()
     }
 
     fn second(&self, decide: impl FnOnce(&Pool, &Call) -> Option<Decision>) -> Option<Self> {
@@ -214,7 +214,7 @@ impl Leg {
         let regions: Sites = first
             .paths
             .iter()
-            .filter(|(_, path)| !matches!(path, Path::Central(_)))
+            .filter(|(_, path)| !path.is_provider())
             .filter_map(|(site, _)| *site)
             .collect();
         let call = Call { tried: (Sites::ALL - regions) | Sites::only(first.decision.site), ..first.call };

@@ -78,7 +78,7 @@ impl Open {
     /// The node that an attempt asks.
     pub(crate) fn asked_node<'a>(&'a self, path: &'a Path) -> &'a Name {
         match path {
-            Path::Local => &self.edge.node,
+            Path::Local | Path::Direct => &self.edge.node,
             Path::Peer(link) | Path::Central(link) => &link.node,
         }
     }

@@ -441,7 +441,7 @@ impl Lease {
 
     /// What makes the call known to its upstream.
     pub(crate) fn credential(&self) -> Option<&Credential> {
-        self.key.as_ref().map(KeyLease::credential)
+        self.key.as_ref().map(KeyLease::credential).or(self.instance.spec.credential.as_ref())
     }
 
     /// The head of an answer is here: its headers may tell the server's load, and what is left of the key's limits.

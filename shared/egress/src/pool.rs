@@ -20,7 +20,7 @@ use crate::account::{Account, Key, KeyState};
 use crate::group::Group;
 use crate::instance::{Instance, Keeping, Lease};
 use crate::places::{Places, Tried, Wanted};
-use crate::{InstanceStatus, Origin, Probe, Room, Tls};
+use crate::{Credential, InstanceStatus, Origin, Probe, Room, Tls};
 
 /// How often kept connections are looked at.
 const SWEEP: Duration = Duration::from_millis(500);
@@ -112,6 +112,8 @@ pub struct Upstream {
     pub origin: Origin,
     /// What makes us known to it, the same for every model of one name; without any, it is called without a credential.
     pub keys: Vec<Key>,
+    /// A replica's credential. Unlike a key it has no health of its own: a refusal counts against the replica.
+    pub credential: Option<Credential>,
     /// What it takes, whichever key a call is made with.
     pub terms: Terms,
     /// Where it is; `None`: anywhere, so it gets no calls that are bound.

@@ -121,6 +121,7 @@ fn upstream(name: &str, fake: &Fake) -> Upstream {
         upstream_model: "m".to_owned(),
         origin: fake.url().parse().unwrap(),
         keys: vec![key("sk-ours", 1)],
+        credential: None,
         terms: Terms::default(),
         region: None,
         serving: Arc::default(),

@@ -24,7 +24,7 @@ pub(crate) fn explain(code: Code, said: String) -> Cow<'static, str> {
     match code {
         _caller if code.blame() == Blame::Caller && !said.is_empty() => said.into(),
         Code::UpstreamAuth => {
-            "the model's server refused this mesh's credentials; an operator must renew them, or make it a provider that has some".into()
+            "the model's server refused this mesh's credentials; an operator must set or renew its `credential`".into()
         }
         Code::UpstreamRateLimited => "the model's server limits our rate; try again later".into(),
         Code::ModelOverloaded => "the model's server is overloaded; try again shortly".into(),

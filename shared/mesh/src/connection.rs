@@ -7,12 +7,12 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use base::Mono;
+use base::{Mono, Name, Only};
 use futures_util::StreamExt as _;
 use futures_util::stream::FuturesUnordered;
 use seam::Host;
 use tokio::sync::Mutex;
-use wire::control::Opening;
+use wire::control::{Detour, Opening};
 use wire::frame::Kind;
 
 use crate::pulse::Pulse;
@@ -31,6 +31,8 @@ type Opened = Pin<Box<dyn Future<Output = Option<(Opening, Sender, Receiver)>> +
 #[derive(Clone, Debug)]
 pub struct Connection {
     shared: Arc<Shared>,
+    /// The node that the peer forwards this handle's streams to.
+    onward: Option<Name>,
 }
 
 /// A connection that this does not keep.
@@ -39,7 +41,7 @@ pub(crate) struct WeakConnection(Weak<Shared>);
 
 impl WeakConnection {
     pub(crate) fn upgrade(&self) -> Option<Connection> {
-        self.0.upgrade().map(|shared| Connection { shared })
+        self.0.upgrade().map(|shared| Connection { shared, onward: None })
     }
 }
 
@@ -68,7 +70,10 @@ impl Connection {
         let openings = Mutex::new(FuturesUnordered::new());
         let accepted = AtomicU32::new(0);
         let since = host.now();
-        Self { shared: Arc::new(Shared { host, quinn, peer, purpose, since, pulse, openings, accepted }) }
+        Self {
+            shared: Arc::new(Shared { host, quinn, peer, purpose, since, pulse, openings, accepted }),
+            onward: None,
+        }
     }
 
     pub(crate) fn downgrade(&self) -> WeakConnection {
@@ -154,6 +159,33 @@ impl Connection {
         self.shared.quinn.close(CLOSED, reason.as_bytes());
     }
 
+    /// A handle of the same connection whose new streams the peer forwards to `node`. Needs format level 2.
+    #[must_use]
+    pub fn toward(self, node: Name) -> Self {
+        Self { onward: Some(node), ..self }
+    }
+
+    /// Waits until the other end of a new stream answers. Needs format level 2.
+    ///
+    /// # Errors
+    /// [`MeshError`] when the stream ends without that answer.
+    pub async fn ping(&self) -> Result<(), MeshError> {
+        let (_open, mut receiver) = self.open(Opening::Ping(Only(()))).await?;
+        match receiver.recv().await?.map(|frame| frame.kind) {
+            Some(Kind::MESSAGE_END) => Ok(()),
+            found => Err(MeshError::Unexpected { expected: Kind::MESSAGE_END, found }),
+        }
+    }
+
+    /// Answers a [`Connection::ping`].
+    ///
+    /// # Errors
+    /// [`MeshError`] when the stream or connection ended.
+    pub async fn pong(mut sender: Sender) -> Result<(), MeshError> {
+        sender.end(Kind::MESSAGE_END).await?;
+        sender.finish()
+    }
+
     /// Opens a stream. Waits while the peer's limit of streams is reached.
     ///
     /// # Errors
@@ -161,7 +193,13 @@ impl Connection {
     pub async fn open(&self, opening: Opening) -> Result<(Sender, Receiver), MeshError> {
         let (send, receive) = self.shared.quinn.open_bi().await.map_err(|lost| MeshError::closed(&lost))?;
         let mut sender = Sender::new(send, self.shared.host.formats().clone());
-        sender.send(Kind::OPENING, &opening).await?;
+        match &self.onward {
+            None => sender.send(Kind::OPENING, &opening).await?,
+            Some(to) => {
+                sender.send(Kind::OPENING, &Opening::Detour(Only(()))).await?;
+                sender.send(Kind::RPC_REQUEST, &Detour { to: to.clone(), opening }).await?;
+            }
+        }
         Ok((sender, Receiver::new(receive, self.shared.quinn.clone(), self.shared.host.formats())))
     }
 

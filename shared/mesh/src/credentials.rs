@@ -12,6 +12,7 @@ use std::time::Duration;
 use arc_swap::{ArcSwap, Guard};
 use base::WallMs;
 use bytes::Bytes;
+use ring::hmac;
 use rustls::RootCertStore;
 use rustls::crypto::ring as provider;
 use rustls::pki_types::pem::PemObject as _;
@@ -156,6 +157,15 @@ impl Credentials {
     #[must_use]
     pub fn expires(&self) -> WallMs {
         self.keyring().expires
+    }
+
+    /// A secret key for `purpose`, derived from the node's private key with HMAC-SHA256. It changes when that key is renewed.
+    #[must_use]
+    pub fn derive_key(&self, purpose: &[u8]) -> [u8; 32] {
+        let tag = hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, self.keyring().secret()), purpose);
+        let mut key = [0; 32];
+        key.iter_mut().zip(tag.as_ref()).for_each(|(byte, derived)| *byte = *derived);
+        key
     }
 
     /// Follows the files until `stop`: new ones are taken up, broken ones reported once and left alone.

@@ -42,7 +42,7 @@ metrics! {
     TENANT_TOKENS = "portolan_tenant_tokens", "Tokens settled, by tenant";
     COST = "portolan_cost_nanousd", "Money charged in billionths of a dollar, by model";
     TENANT_COST = "portolan_tenant_cost_nanousd", "Money charged in billionths of a dollar, by tenant";
-    ATTEMPTS = "portolan_attempts", "Attempts at targets, by path (local, peer, relay) and result";
+    ATTEMPTS = "portolan_attempts", "Attempts at targets, by path (local, peer, relay, direct) and result";
     OVERHEAD_ATTEMPTS = "portolan_overhead_attempts", "Failed attempts that may have cost something at their upstream, by path";
     SPECIAL_ENDS = "portolan_unsettled_drops", "Holds that were dropped without a settlement and charged in full";
     RECORDS_DROPPED = "portolan_records_dropped", "Call records lost because their sink was slower than the calls";
@@ -62,7 +62,7 @@ metrics! {
     GEO_CONNECTIONS = "portolan_geo_connections", "Connections that callers opened, by country, at an edge with databases of places";
     SITE_ATTEMPTS = "portolan_site_attempts", "Attempts for models with several sites, by site and why it was chosen (nearest, plan, challenger, affinity, exploration)";
     SITE_MODELS = "portolan_site_models", "Models at a site, by what this edge thinks of them there (up, suspect, down, probing, ramping, latched)";
-    MOVES = "portolan_moves", "Calls without a first byte that were sent elsewhere, by why (evacuated, hedged, overdue), and second copies that answered first (won)";
+    MOVES = "portolan_moves", "Calls without a first byte that were sent elsewhere, by why (evacuated, hedged, overdue), second copies that answered first (won), and attempts routed around a cut link (detoured)";
     FALLBACKS = "portolan_fallbacks", "Calls that were answered although every target of their route failed, by what they fell back to (cached, last-resort)";
     REGION_DOWN = "portolan_region_down", "Whether central's verdict is that a site is down, by site";
     HEADROOM = "portolan_headroom_tokens_per_second", "Work that a model can take on, by model and case (now, or after the loss of any one site); below 0 a deficit";

@@ -49,7 +49,7 @@ pub struct CallRecord {
     pub model: Option<ModelName>,
     /// Whether an event stream was asked for.
     pub stream: bool,
-    /// The last attempt's path: `local`, `peer:REGION` or `relay:NODE`.
+    /// The last attempt's path: `local`, `peer:REGION`, `relay:NODE` or `direct`.
     pub served_by: Option<String>,
     /// The provider, when central served it.
     pub provider: Option<Name>,

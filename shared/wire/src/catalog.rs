@@ -1,7 +1,7 @@
 //! What operators configure, as every node holds it: tenants, apps, keys, providers, models, groups, routes, budgets.
 //!
 //! Central checks a whole change before it becomes an epoch, so that a [`Catalog`] is always consistent: every name
-//! that an object mentions exists. Credentials are not here; they never leave central.
+//! that an object mentions exists. Credentials are not here: edges that need some get them as [`crate::credentials`].
 
 use std::fmt;
 use std::sync::Arc;
@@ -115,7 +115,7 @@ pub struct Key {
     pub priority: Priority,
 }
 
-/// A company whose models central calls with its own credentials.
+/// A company whose models the mesh calls with its own credentials.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Provider {
     /// Its name.
@@ -135,6 +135,9 @@ pub struct Provider {
     /// Prices that its models have unless they give their own.
     #[serde(default)]
     pub default_prices: base::Since<2, DefaultPrices>,
+    /// Regions whose edges get its credentials and call it themselves, in order of name.
+    #[serde(default)]
+    pub direct: base::Since<2, Vec<RegionName>>,
 }
 
 impl Provider {
@@ -181,6 +184,9 @@ pub struct Replica {
     pub requests_per_min: Option<u32>,
     /// Input and output tokens that one edge gives it per minute, with a burst of one minute's worth.
     pub tokens_per_min: Option<u64>,
+    /// Whether it is called with a credential.
+    #[serde(default)]
+    pub authenticated: base::Since<2, bool>,
 }
 
 /// How long a call may take, in milliseconds.

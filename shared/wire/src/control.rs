@@ -33,6 +33,21 @@ pub enum Opening {
     Vitals,
     /// An edge tells a central node what it sees of regions, and hears the plan.
     Regions,
+    /// An edge subscribes to its region's [`crate::credentials::CredentialSet`] at a central node.
+    Credentials(Only<2, ()>),
+    /// An edge asks another node to forward the stream; the next frame is a [`Detour`].
+    Detour(Only<2, ()>),
+    /// A liveness check, answered with one empty frame.
+    Ping(Only<2, ()>),
+}
+
+/// The destination of a forwarded stream.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Detour {
+    /// The node that gets the stream.
+    pub to: Name,
+    /// The stream's opening at that node: [`Opening::Call`] or [`Opening::Ping`].
+    pub opening: Opening,
 }
 
 /// What an edge sends.

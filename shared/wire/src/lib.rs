@@ -9,6 +9,7 @@ pub mod call;
 pub mod catalog;
 pub mod codec;
 pub mod control;
+pub mod credentials;
 pub mod frame;
 pub mod idempotency;
 pub mod kept;

@@ -6,6 +6,7 @@ mod compat;
 mod configuration;
 mod crashes;
 mod dialects;
+mod direct;
 mod edges;
 mod failures;
 mod faults;

@@ -58,20 +58,22 @@ pub fn check(catalog: &Catalog) -> Vec<Problem> {
     report.problems
 }
 
-/// Providers' keys that have no credential, of which `sealed` knows. A key without one would be refused.
+/// Providers' keys and authenticated replicas that have no credential, of which `sealed` knows. A key without one would be refused.
 pub fn unsealed(catalog: &Catalog, sealed: impl Fn(&KeyOf) -> bool) -> Vec<Problem> {
     let keys = catalog.providers.values().flat_map(|provider| {
         provider.keys.iter().enumerate().map(move |(at, key)| (&provider.name, at, &key.name))
     });
     let lacks = |(provider, at, key): (&Name, usize, &Name)| {
-        let of = KeyOf { provider: provider.clone(), key: key.clone() };
+        let of = KeyOf::of_provider(provider.clone(), key.clone());
         (!sealed(&of)).then(|| Problem {
             object: ObjectId::Provider(provider.clone()),
             field: format!("keys[{at}].credential"),
             what: format!("key {key} has no credential yet; give it one (again, where `auth` or the origin of `base_url` changes)"),
         })
     };
-    keys.filter_map(lacks).collect()
+    let replicas =
+        catalog.models.values().flat_map(|model| crate::credentials::unsealed_replicas(model, &sealed));
+    keys.filter_map(lacks).chain(replicas).collect()
 }
 
 struct Report<'a> {

@@ -117,6 +117,7 @@ fn provider_form(provider: &Provider) -> Value {
         "dialect": provider.dialect.as_str(),
         "base_url": provider.base_url,
         "region": provider.region,
+        "direct": (!provider.direct.is_empty()).then_some(&provider.direct),
         "auth": auth::form(&provider.auth),
         "request": overrides::form(&provider.request),
         "default_prices": prices::defaults_form(&provider.default_prices),
@@ -184,6 +185,7 @@ fn replica_form(replica: &Replica) -> Value {
         "requests_per_s": replica.requests_per_s,
         "requests_per_min": replica.requests_per_min,
         "tokens_per_min": replica.tokens_per_min,
+        "authenticated": replica.authenticated.then_some(true),
     })
 }
 

@@ -1,13 +1,14 @@
 //! Providers, models and routes.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use base::tokenizer::Reference;
 use base::{ModelName, Name, Tokens};
-use settings::{Fields, Kind, Value, positive, text, whole, word};
+use settings::{Fields, Kind, Value, flag, positive, text, whole, word};
 use wire::catalog::{
     Audio, Auth, DEFAULT_KEY, Dialect, Model, Object, Operation, Provider, ProviderKey, Replica, Route,
-    Strategy, Target, Timeouts,
+    Strategy, Target, Timeouts, Transport,
 };
 
 use super::principals::limits;
@@ -19,6 +20,7 @@ pub(super) fn provider(fields: &mut Fields<'_, '_>, extra: &mut Extra<'_>) -> Op
     let dialect = fields.or("dialect", dialect, Dialect::Openai);
     let base_url = fields.required("base_url", text);
     let region = fields.optional("region", word);
+    let direct = fields.list("direct", word);
     let (auth, request) = (auth::read(fields), overrides::read(fields));
     let default_prices = prices::read_defaults(fields);
     let credential = credential(fields, auth.as_ref());
@@ -38,7 +40,7 @@ pub(super) fn provider(fields: &mut Fields<'_, '_>, extra: &mut Extra<'_>) -> Op
     let named = keys.iter().map(|key: &ProviderKey| Some(key.name.clone())).zip(secrets);
     let named = named.filter_map(|(key, secret)| Some((key, secret?)));
     extra.credentials.extend(named.chain(unnamed).filter_map(|(key, secret)| {
-        Some(Credential { of: KeyOf { provider: provider.clone(), key: key? }, secret })
+        Some(Credential { of: KeyOf::of_provider(provider.clone(), key?), secret })
     }));
     Some(Object::Provider(Provider {
         name: provider,
@@ -49,6 +51,7 @@ pub(super) fn provider(fields: &mut Fields<'_, '_>, extra: &mut Extra<'_>) -> Op
         request: request?,
         region: region?,
         default_prices: default_prices?.into(),
+        direct: Vec::from_iter(direct?.into_iter().flatten().collect::<BTreeSet<_>>()).into(),
     }))
 }
 
@@ -70,8 +73,8 @@ fn provider_key(fields: &mut Fields<'_, '_>, auth: Option<&Auth>) -> Option<(Pro
     Some((key, credential?))
 }
 
-pub(super) fn model(fields: &mut Fields<'_, '_>, _extra: &mut Extra<'_>) -> Option<Object> {
-    let name = fields.required("name", word);
+pub(super) fn model(fields: &mut Fields<'_, '_>, extra: &mut Extra<'_>) -> Option<Object> {
+    let name: Option<ModelName> = fields.required("name", word);
     let upstream_model = fields.optional("upstream_model", non_empty);
     let dialect = fields.or("dialect", dialect, Dialect::Openai);
     let operations = fields.list("operations", operation);
@@ -89,7 +92,7 @@ pub(super) fn model(fields: &mut Fields<'_, '_>, _extra: &mut Extra<'_>) -> Opti
     let image_tokens = fields.optional("image_tokens", whole);
     let audio = fields.mapping("audio", audio);
     let file_tokens = fields.optional("file_tokens", whole);
-    let replicas = fields.mappings("replicas", replica);
+    let replicas = replicas(fields, name.as_ref(), extra);
     let provider = fields.optional("provider", word);
     let timeouts = fields.mapping("timeouts", timeouts);
     let limits = limits(fields);
@@ -137,23 +140,61 @@ fn audio(fields: &mut Fields<'_, '_>) -> Option<Audio> {
     None
 }
 
-fn replica(fields: &mut Fields<'_, '_>) -> Option<Replica> {
-    let name = fields.required("name", serving::replica_name);
+/// A model's replicas. Their credentials go to `extra`.
+fn replicas(
+    fields: &mut Fields<'_, '_>,
+    model: Option<&ModelName>,
+    extra: &mut Extra<'_>,
+) -> Option<Vec<Replica>> {
+    let current = model.and_then(|name| extra.current.models.get(name));
+    let current = current.map_or(&[][..], |model| &model.replicas);
+    let (given, model) = (fields.mappings("replicas", |one| replica(one, current))?, model?);
+    let mut replicas = Vec::new();
+    for (replica, secret) in given {
+        extra
+            .credentials
+            .extend(secret.map(|secret| Credential { of: KeyOf::of_replica(model, &replica), secret }));
+        replicas.push(replica);
+    }
+    Some(replicas)
+}
+
+/// A replica and its credential. One that says nothing of a credential keeps what it has in `current`.
+fn replica(fields: &mut Fields<'_, '_>, current: &[Replica]) -> Option<(Replica, Option<String>)> {
+    let name: Option<Name> = fields.required("name", serving::replica_name);
     let region = fields.required("region", word);
     let url = fields.required("url", text);
     let concurrency = fields.optional("concurrency", whole);
     let requests_per_s = fields.optional("requests_per_s", whole);
     let requests_per_min = fields.optional("requests_per_min", whole);
     let tokens_per_min = fields.optional("tokens_per_min", whole);
-    Some(Replica {
-        name: name?,
+    let (secret, authenticated) =
+        (credential(fields, Some(&Auth::Dialect)), fields.optional("authenticated", flag));
+    let (name, url, secret) = (name?, url?, secret?);
+    let was = current.iter().any(|replica| replica.name == name && *replica.authenticated);
+    let authenticated = authenticated?.unwrap_or(was || secret.is_some());
+    if secret.is_some() && !authenticated {
+        fields.at_fault("credential", "is not used with `authenticated: false`; leave one of them out");
+        return None;
+    }
+    if authenticated && matches!(Transport::of(&url), Some((Transport::Tcp | Transport::Zmq, _))) {
+        fields.at_fault(
+            "url",
+            "tcp:// and zmq:// carry no credential; leave it out, and set `authenticated: false`",
+        );
+        return None;
+    }
+    let replica = Replica {
+        name,
         region: region?,
-        url: url?,
+        url,
         concurrency: concurrency?,
         requests_per_s: requests_per_s?,
         requests_per_min: requests_per_min?,
         tokens_per_min: tokens_per_min?,
-    })
+        authenticated: authenticated.into(),
+    };
+    Some((replica, secret))
 }
 
 fn timeouts(fields: &mut Fields<'_, '_>) -> Option<Timeouts> {

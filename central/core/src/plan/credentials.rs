@@ -33,7 +33,7 @@ pub(super) fn lacking(
     usable: impl Fn(&KeyOf) -> bool,
 ) -> Vec<Problem> {
     let lacks = |provider: &Provider| {
-        let of = KeyOf { provider: provider.name.clone(), key: DEFAULT_KEY.parse().ok()? };
+        let of = KeyOf::of_provider(provider.name.clone(), DEFAULT_KEY.parse().ok()?);
         let mut forms = current.providers.get(&provider.name).into_iter().chain([provider]);
         let needs_one = sealed(&of) || forms.any(|form| form.auth != Auth::Dialect);
         (provider.keys.is_empty() && needs_one && !usable(&of)).then(|| Problem {
@@ -48,7 +48,7 @@ pub(super) fn lacking(
 }
 
 /// The scheme, host and port of a URL (RFC 6454), in lower case and without a default port.
-fn origin(url: &str) -> String {
+pub(crate) fn origin(url: &str) -> String {
     let url = url.to_ascii_lowercase();
     let (scheme, rest) = url.split_once("://").unwrap_or(("", &url));
     let authority = rest.split('/').next().unwrap_or(rest);

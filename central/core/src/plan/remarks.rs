@@ -55,9 +55,11 @@ pub(super) fn of(
                 .map(|region| format!("its residency names {region}, where no edge runs"))
                 .collect()
         }
-        Object::App(_) | Object::Key(_) | Object::Provider(_) | Object::Group(_) | Object::Route(_) => {
-            Vec::new()
+        Object::Provider(provider) => {
+            let absent = provider.direct.iter().filter(|region| !regions.contains(*region));
+            absent.map(|region| format!("`direct` names {region}, where no edge runs")).collect()
         }
+        Object::App(_) | Object::Key(_) | Object::Group(_) | Object::Route(_) => Vec::new(),
     }
 }
 

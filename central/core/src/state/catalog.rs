@@ -139,9 +139,7 @@ impl State {
     }
 
     fn faults(&self, next: &IndexedCatalog, credentials: &[(KeyOf, crate::Sealed)]) -> Vec<String> {
-        let unknown = credentials.iter().filter(|(of, _sealed)| {
-            !next.providers.get(&of.provider).is_some_and(|provider| provider.has_key(&of.key))
-        });
+        let unknown = credentials.iter().filter(|(of, _sealed)| !of.is_used_in(next));
         let unknown = unknown.map(|(of, _sealed)| format!("no {of} for a credential"));
         let sealed = |of: &KeyOf| {
             self.credentials.contains_key(of) || credentials.iter().any(|(given, _sealed)| given == of)
@@ -203,8 +201,7 @@ impl State {
         let before = self.credentials.len();
         let (catalog, history) = (&self.catalog, &self.history);
         self.credentials.retain(|of, _sealed| {
-            let now = catalog.providers.get(&of.provider);
-            now.is_some_and(|provider| provider.has_key(&of.key)) || history.provider_with(of).is_some()
+            of.is_used_in(catalog) || history.provider_with(of).is_some() || history.has_replica_with(of)
         });
         if self.credentials.len() != before {
             effects.push(Effect::CredentialsChanged);

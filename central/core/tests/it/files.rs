@@ -39,7 +39,7 @@ fn faults(current: &Catalog, text: &str) -> Vec<String> {
 
 /// What is known once the good file was applied.
 fn sealed() -> Known {
-    let of = |key: &str| KeyOf { provider: "vendor".parse().unwrap(), key: key.parse().unwrap() };
+    let of = |key: &str| KeyOf::of_provider("vendor".parse().unwrap(), key.parse().unwrap());
     Known { sealed: BTreeSet::from(["team-a", "team-b"].map(of)), ..Known::default() }
 }
 

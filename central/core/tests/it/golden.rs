@@ -82,10 +82,7 @@ fn commands() -> Vec<Command> {
         Command::ChangeCatalog(CatalogChange {
             base: Epoch(4),
             changes: vec![Change::Remove(ObjectId::Tenant("acme".parse().unwrap()))],
-            credentials: vec![(
-                KeyOf { provider: "p".parse().unwrap(), key: "team-a".parse().unwrap() },
-                sealed,
-            )],
+            credentials: vec![(KeyOf::of_provider("p".parse().unwrap(), "team-a".parse().unwrap()), sealed)],
             by: "op".into(),
             note: "why".into(),
         }),

@@ -251,8 +251,9 @@ fn a_credential_lives_as_long_as_an_epoch_mentions_its_provider() {
         keys: Vec::new(),
         region: None,
         default_prices: base::Since::default(),
+        direct: Vec::new().into(),
     };
-    let of = KeyOf { provider: name.clone(), key: "default".parse().unwrap() };
+    let of = KeyOf::of_provider(name.clone(), "default".parse().unwrap());
     let sealed = Sealed { key: 1, nonce: [0; 12], ciphertext: vec![1, 2, 3] };
     let stray = log.apply(Command::ChangeCatalog(CatalogChange {
         base: Epoch(0),
@@ -299,9 +300,10 @@ fn a_key_that_goes_takes_its_credential_along_and_none_comes_without() {
             keys: keys.iter().map(|one| key(one)).collect(),
             region: None,
             default_prices: base::Since::default(),
+            direct: Vec::new().into(),
         }))
     };
-    let of = |key: &str| KeyOf { provider: name.clone(), key: key.parse().unwrap() };
+    let of = |key: &str| KeyOf::of_provider(name.clone(), key.parse().unwrap());
     let sealed = Sealed { key: 1, nonce: [0; 12], ciphertext: vec![1] };
     let put = |log: &mut Log, keys: &[&str], given: &[&str]| {
         let credentials = given.iter().map(|key| (of(key), sealed.clone())).collect();

@@ -1,5 +1,6 @@
 //! The other nodes of the mesh as this one reaches them, nearest first.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -20,9 +21,29 @@ pub struct Link {
     pub mesh: SocketAddr,
     /// Round trip of the standing connection; `None` when there is none.
     pub rtt: Option<Duration>,
+    /// The node that forwards to it, if this link is a detour.
+    pub via: Option<NodeAddr>,
 }
 
+/// A way to one node through another.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Detour {
+    /// The destination.
+    pub to: Name,
+    /// The middle node.
+    pub via: Name,
+}
+
+/// Working detours and their round trips.
+pub type Detours = BTreeMap<Detour, Duration>;
+
 impl Link {
+    /// The node that this edge sends the link's packets to.
+    #[must_use]
+    pub fn first_hop(&self) -> &Name {
+        self.via.as_ref().map_or(&self.node, |via| &via.name)
+    }
+
     /// Where the node is.
     #[must_use]
     pub fn address(&self) -> NodeAddr {
@@ -40,6 +61,10 @@ fn rank(link: &Link) -> (bool, Option<Duration>, &Name) {
 pub struct Links {
     edges: Vec<Arc<Link>>,
     central: Vec<Arc<Link>>,
+    /// All links of `edges` and `central` and the detours to them, best first.
+    routes: Vec<Arc<Link>>,
+    /// Providers that this edge calls itself.
+    direct: Arc<BTreeSet<Name>>,
 }
 
 impl Links {
@@ -58,20 +83,63 @@ impl Links {
                     region: node.region.clone(),
                     mesh: node.mesh,
                     rtt,
+                    via: None,
                 })
             })
             .collect();
         links.sort_by(|a, b| rank(a).cmp(&rank(b)));
-        let edges = links.iter().filter(|link| link.role == Role::Edge && link.region != *home).cloned();
-        let central = links.iter().filter(|link| link.role == Role::Central).cloned();
-        Self { edges: edges.collect(), central: central.collect() }
+        links.retain(|link| link.role == Role::Central || (link.role == Role::Edge && link.region != *home));
+        let (central, edges) = links.iter().cloned().partition(|link| link.role == Role::Central);
+        Self { edges, central, routes: links, direct: Arc::default() }
+    }
+
+    /// Adds detours. They rank after open links, and before links that are closed or need a detour.
+    #[must_use]
+    pub fn with_detours(mut self, nodes: &[NodeAddr], detours: &Detours) -> Self {
+        for (detour, rtt) in detours {
+            let to = self.edges.iter().chain(&self.central).find(|link| link.node == detour.to);
+            if let Some((to, via)) = to.zip(nodes.iter().find(|node| node.name == detour.via)) {
+                self.routes.push(Arc::new(Link {
+                    rtt: Some(*rtt),
+                    via: Some(via.clone()),
+                    ..Link::clone(to)
+                }));
+            }
+        }
+        self.routes.sort_by_key(|link| {
+            let is_cut = link.via.is_none() && detours.keys().any(|detour| detour.to == link.node);
+            (is_cut || link.rtt.is_none(), link.via.is_some(), link.rtt.is_none(), link.rtt)
+        });
+        self
+    }
+
+    /// Adds the providers that this edge calls itself.
+    #[must_use]
+    pub fn with_direct(self, direct: Arc<BTreeSet<Name>>) -> Self {
+        Self { direct, ..self }
+    }
+
+    /// Whether this edge calls a provider itself.
+    #[must_use]
+    pub fn is_direct(&self, provider: &Name) -> bool {
+        self.direct.contains(provider)
+    }
+
+    /// Links and detours to the nodes of one role, best first.
+    pub fn routes(&self, role: Role) -> impl Iterator<Item = &Arc<Link>> {
+        self.routes.iter().filter(move |link| link.role == role)
     }
 
     /// Those of them that are `wanted`, in the same order.
     #[must_use]
     pub fn only(&self, wanted: impl Fn(&Link) -> bool) -> Self {
         let of = |links: &[Arc<Link>]| links.iter().filter(|link| wanted(link)).cloned().collect();
-        Self { edges: of(&self.edges), central: of(&self.central) }
+        Self {
+            edges: of(&self.edges),
+            central: of(&self.central),
+            routes: of(&self.routes),
+            direct: Arc::clone(&self.direct),
+        }
     }
 
     /// Edges of other regions, best first.

@@ -94,6 +94,52 @@ fn what_a_model_cannot_do_or_a_budget_cannot_bound_is_no_target() {
     assert_eq!(label(&bounded), "small local");
 }
 
+#[test]
+fn a_detour_comes_after_open_links_and_before_the_link_that_it_replaces() {
+    let links = links().with_detours(&nodes(), &detours(&[("near", "c2", 60), ("near", "far", 40)]));
+    assert_eq!(
+        walk(plan("big"), &links, Culprit::Node),
+        [
+            "big local",
+            "big peer far",
+            "big peer near via c2",
+            "big peer near",
+            "big central c2",
+            "big central c1"
+        ],
+        "the detour through `far` is skipped once `far` has failed"
+    );
+}
+
+#[test]
+fn a_failed_link_leaves_its_detours_and_a_failed_upstream_does_not() {
+    let around = links().with_detours(&nodes(), &detours(&[("c2", "far", 90), ("c2", "near", 40)]));
+    let mut relayed = plan("relayed");
+    relayed.failed(&relayed.next(&links(), |_| true).unwrap(), Culprit::Node);
+    assert_eq!(
+        walk(relayed, &around, Culprit::Node),
+        ["relayed central c2 via near", "relayed central c2 via far", "relayed central c1"]
+    );
+    assert_eq!(walk(plan("relayed"), &around, Culprit::Upstream), ["relayed central c2 via near"]);
+}
+
+#[test]
+fn a_detour_stays_within_the_residency() {
+    let links = links().with_detours(&nodes(), &detours(&[("near", "far", 40), ("near", "twin", 60)]));
+    let bound =
+        plan("big").within(["here", "north"].into_iter().map(|region| region.parse().unwrap()).collect());
+    assert_eq!(walk(bound, &links, Culprit::Node), ["big local", "big peer near via twin", "big peer near"]);
+}
+
+#[test]
+fn a_direct_call_falls_back_to_an_open_relay_unless_the_provider_itself_failed() {
+    let links = links().with_direct(Arc::new(["acme".parse().unwrap()].into()));
+    assert_eq!(walk(plan("relayed"), &links, Culprit::Node), ["relayed direct", "relayed central c2"]);
+    assert_eq!(walk(plan("relayed"), &links, Culprit::Upstream), ["relayed direct"]);
+    let bound = plan("relayed").within(std::iter::once("here".parse().unwrap()).collect());
+    assert_eq!(walk(bound, &links, Culprit::Node), [""; 0], "the provider names no region");
+}
+
 proptest! {
     #[test]
     fn weights_are_kept_and_a_weightless_target_is_only_a_fallback(seed in any::<u64>()) {
@@ -113,6 +159,26 @@ proptest! {
     }
 }
 
+fn plan(name: &str) -> Plan {
+    Plan::new(Arc::clone(offers().find(name).unwrap()), Operation::Chat, 0)
+}
+
+/// Every attempt of a plan, when each fails for the same reason.
+fn walk(mut plan: Plan, links: &Links, culprit: Culprit) -> Vec<String> {
+    let mut walked = Vec::new();
+    while let Some(attempt) = plan.next(links, |_| true) {
+        let via = attempt.path.node().and_then(|link| link.via.as_ref());
+        walked.push(label(&attempt) + &via.map_or_else(String::new, |via| format!(" via {}", via.name)));
+        plan.failed(&attempt, culprit);
+    }
+    walked
+}
+
+fn detours(all: &[(&str, &str, u64)]) -> Detours {
+    let detour = |to: &str, via: &str| Detour { to: to.parse().unwrap(), via: via.parse().unwrap() };
+    all.iter().map(|(to, via, ms)| (detour(to, via), Duration::from_millis(*ms))).collect()
+}
+
 fn label(attempt: &Attempt) -> String {
     let node = attempt.path.node().map_or(String::new(), |link| format!(" {}", link.node));
     format!("{} {}{node}", attempt.candidate.model.name, attempt.path.as_str())
@@ -127,15 +193,19 @@ fn node(name: &str, role: Role, region: &str) -> NodeAddr {
     }
 }
 
-fn links() -> Links {
-    let nodes = [
+fn nodes() -> [NodeAddr; 6] {
+    [
         node("own", Role::Edge, "here"),
         node("twin", Role::Edge, "here"),
         node("far", Role::Edge, "south"),
         node("near", Role::Edge, "north"),
         node("c1", Role::Central, "here"),
         node("c2", Role::Central, "north"),
-    ];
+    ]
+}
+
+fn links() -> Links {
+    let nodes = nodes();
     let standing = [("far", 80), ("near", 20), ("c2", 20)]
         .map(|(name, ms)| (name.parse().unwrap(), Duration::from_millis(ms)));
     Links::new(&nodes, &"own".parse().unwrap(), &"here".parse().unwrap(), &standing)
@@ -182,6 +252,7 @@ fn model(title: &str, regions: &[&str], provider: bool) -> Model {
         requests_per_s: None,
         requests_per_min: None,
         tokens_per_min: None,
+        authenticated: false.into(),
     };
     Model {
         name: name(title),

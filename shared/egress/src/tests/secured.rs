@@ -90,6 +90,7 @@ async fn ask_twice(server: &Secured, host: &Host, trusted: &str) -> Result<usize
         upstream_model: "m".to_owned(),
         origin,
         keys: vec![key("sk-ours", 1)],
+        credential: None,
         terms: Terms::default(),
         region: None,
         serving: Arc::default(),

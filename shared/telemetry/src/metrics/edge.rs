@@ -43,6 +43,8 @@ pub enum Path {
     Peer,
     /// Central, which holds the provider's credential.
     Relay,
+    /// A provider that the edge calls itself.
+    Direct,
 }
 
 impl Path {
@@ -53,6 +55,7 @@ impl Path {
             Self::Local => "local",
             Self::Peer => "peer",
             Self::Relay => "relay",
+            Self::Direct => "direct",
         }
     }
 }
@@ -89,6 +92,8 @@ pub struct EdgeMetrics {
     pub recalls: RecallMetrics,
     /// What is counted of places and of DNS.
     pub geo: GeoMetrics,
+    /// Keys of providers that the edge calls itself.
+    pub keys: super::KeyMetrics,
     /// The choice of regions.
     pub steering: SteeringMetrics,
     /// Calls in progress.
@@ -156,6 +161,7 @@ impl EdgeMetrics {
             queue_wait: Family::new_with_constructor(SECONDS),
             recalls: RecallMetrics::default(),
             geo: GeoMetrics::default(),
+            keys: super::KeyMetrics::default(),
             steering: SteeringMetrics::default(),
             in_flight: Gauge::default(),
             streams: Gauge::default(),
@@ -200,6 +206,7 @@ impl EdgeMetrics {
         self.recalls.register(registry);
         self.geo.register(registry);
         self.steering.register(registry);
+        self.keys.register(registry);
         register(registry, names::LINK_RTT_SECONDS, &self.link_rtt);
         register(registry, names::CONNECTIONS, &self.connections);
         register(registry, names::QUEUE_DEPTH, &self.queue_depth);

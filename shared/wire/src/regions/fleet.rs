@@ -49,6 +49,7 @@ impl Placed {
             requests_per_s: None,
             requests_per_min: None,
             tokens_per_min: None,
+            authenticated: false.into(),
         }
     }
 }

@@ -435,6 +435,7 @@ fn provider() -> Provider {
             tokens_per_min: Some(200_000),
         }],
         region: None,
+        direct: Vec::new().into(),
     }
 }
 
@@ -462,6 +463,7 @@ fn model() -> Model {
             requests_per_s: None,
             requests_per_min: Some(60),
             tokens_per_min: Some(70_000),
+            authenticated: false.into(),
         }],
         provider: Some("p".parse().unwrap()),
         timeouts: Timeouts::default(),

@@ -1,0 +1,69 @@
+//! Which sealed credentials a configuration uses.
+//!
+//! A replica's credential is stored under the replica's origin. A replica that moves to another origin therefore has no credential
+//! until one is given, and a rollback finds the one that was given for the earlier origin.
+
+use base::{ModelName, Name, Since};
+use serde::{Deserialize, Serialize};
+use wire::catalog::{Catalog, Model, ObjectId, Replica};
+
+use crate::KeyOf;
+use crate::catalog::Problem;
+use crate::plan::credentials::origin;
+
+/// The model and origin that a replica's credential was given for.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct ReplicaOrigin {
+    /// The replica's model.
+    pub model: ModelName,
+    /// Scheme, host and port of the replica's URL, in lower case.
+    pub origin: String,
+}
+
+impl KeyOf {
+    /// Names a key of a provider.
+    #[must_use]
+    pub const fn of_provider(provider: Name, key: Name) -> Self {
+        Self { provider, key, replica: Since(None) }
+    }
+
+    /// Names the credential of a replica at its present origin.
+    #[must_use]
+    pub fn of_replica(model: &ModelName, replica: &Replica) -> Self {
+        let at = ReplicaOrigin { model: model.clone(), origin: origin(&replica.url) };
+        Self { provider: Name::mesh(), key: replica.name.clone(), replica: Since(Some(at)) }
+    }
+
+    /// Whether `catalog` has the provider's key or the replica that this names.
+    pub(crate) fn is_used_in(&self, catalog: &Catalog) -> bool {
+        match &*self.replica {
+            Some(at) => catalog.models.get(&at.model).is_some_and(|model| self.is_used_by(model)),
+            None => catalog.providers.get(&self.provider).is_some_and(|provider| provider.has_key(&self.key)),
+        }
+    }
+
+    /// Whether a replica of `model` is called with this credential.
+    pub(crate) fn is_used_by(&self, model: &Model) -> bool {
+        let uses =
+            |replica: &Replica| *replica.authenticated && Self::of_replica(&model.name, replica) == *self;
+        self.replica.0.as_ref().is_some_and(|at| at.model == model.name) && model.replicas.iter().any(uses)
+    }
+}
+
+/// Replicas of `model` that need a credential and, according to `sealed`, have none for their origin.
+pub(crate) fn unsealed_replicas(
+    model: &Model,
+    sealed: impl Fn(&KeyOf) -> bool,
+) -> impl Iterator<Item = Problem> {
+    let lacking = model.replicas.iter().enumerate().filter(move |(_, replica)| {
+        *replica.authenticated && !sealed(&KeyOf::of_replica(&model.name, replica))
+    });
+    lacking.map(|(at, replica)| Problem {
+        object: ObjectId::Model(model.name.clone()),
+        field: format!("replicas[{at}].credential"),
+        what: format!(
+            "replica {} has no credential for this URL's scheme, host and port; give it one, or `authenticated: false`",
+            replica.name
+        ),
+    })
+}

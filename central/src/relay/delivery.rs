@@ -1,0 +1,113 @@
+//! Sends each edge the credentials of its own region: those of providers that name the region in `direct`, and of its replicas.
+//!
+//! The region is the one in the edge's certificate. Secrets travel only inside the mutually authenticated mesh connection.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use base::{Name, RegionName, Stamp};
+use central_core::{KeyOf, Sealed};
+use mesh::{Identity, MeshError, Sender};
+use seam::Host;
+use wire::catalog::{Auth, Catalog, DEFAULT_KEY, Provider};
+use wire::credentials::{CredentialSet, KeySecret, UpstreamCredentials, UpstreamId};
+use wire::frame::Kind;
+
+use super::Relay;
+use crate::sessions::Sessions;
+
+/// Interval at which a node without a majority checks whether it has one again.
+const RECHECK: Duration = Duration::from_millis(250);
+
+/// The credentials of every region at one log position.
+#[derive(Debug, Default)]
+pub(super) struct RegionCredentials {
+    stamp: Stamp,
+    regions: BTreeMap<RegionName, BTreeMap<UpstreamId, UpstreamCredentials>>,
+}
+
+impl RegionCredentials {
+    /// Collects them from central's state. `open` decrypts a credential.
+    pub(super) fn new(
+        stamp: Stamp,
+        catalog: &Catalog,
+        sealed: &BTreeMap<KeyOf, Sealed>,
+        open: impl Fn(&KeyOf) -> Option<String>,
+    ) -> Self {
+        let secret = |of: KeyOf| {
+            let secret = KeySecret { version: sealed.get(&of)?.nonce, secret: open(&of) };
+            Some((of.key, secret))
+        };
+        let mut all = Self { stamp, regions: BTreeMap::new() };
+        for provider in catalog.providers.values().filter(|provider| !provider.direct.is_empty()) {
+            let keys = key_names(provider).map(|key| KeyOf::of_provider(provider.name.clone(), key));
+            let issued = UpstreamCredentials {
+                url: provider.base_url.clone(),
+                auth: provider.auth.clone(),
+                keys: keys.filter_map(secret).collect(),
+            };
+            for region in provider.direct.iter() {
+                all.insert(region, UpstreamId::Provider(provider.name.clone()), issued.clone());
+            }
+        }
+        for model in catalog.models.values() {
+            for replica in model.replicas.iter().filter(|replica| *replica.authenticated) {
+                let key = DEFAULT_KEY.parse().ok().zip(secret(KeyOf::of_replica(&model.name, replica)));
+                let keys = key.into_iter().map(|(name, (_replica, secret))| (name, secret)).collect();
+                let issued = UpstreamCredentials { url: replica.url.clone(), auth: Auth::Dialect, keys };
+                all.insert(
+                    &replica.region,
+                    UpstreamId::Replica(model.name.clone(), replica.name.clone()),
+                    issued,
+                );
+            }
+        }
+        all
+    }
+
+    fn insert(&mut self, region: &RegionName, id: UpstreamId, issued: UpstreamCredentials) {
+        self.regions.entry(region.clone()).or_default().insert(id, issued);
+    }
+
+    fn of_region(&self, region: &RegionName) -> CredentialSet {
+        CredentialSet { stamp: self.stamp, upstreams: self.regions.get(region).cloned().unwrap_or_default() }
+    }
+}
+
+impl Relay {
+    /// Sends an edge its region's credentials, and again after each change, until the edge closes the stream.
+    ///
+    /// # Errors
+    /// [`MeshError`] when the edge is gone.
+    pub(crate) async fn deliver(
+        &self,
+        (host, sessions): (&Host, &Sessions),
+        edge: &Identity,
+        mut sender: Sender,
+    ) -> Result<(), MeshError> {
+        let (stopped, mut issued) = (sender.stopped(), self.shared.issued.subscribe());
+        let sending = async {
+            loop {
+                // A node without a majority may still hold credentials that have been withdrawn.
+                while !sessions.is_current() {
+                    host.sleep(RECHECK).await;
+                }
+                let set = issued.borrow_and_update().of_region(&edge.region);
+                sender.send(Kind::RPC_REPLY, &set).await?;
+                if issued.changed().await.is_err() {
+                    return Ok(());
+                }
+            }
+        };
+        tokio::select! {
+            biased;
+            () = stopped => Ok(()),
+            ended = sending => ended,
+        }
+    }
+}
+
+fn key_names(provider: &Provider) -> impl Iterator<Item = Name> {
+    let unnamed = DEFAULT_KEY.parse().ok().filter(|_| provider.keys.is_empty());
+    provider.keys.iter().map(|key| key.name.clone()).chain(unnamed)
+}

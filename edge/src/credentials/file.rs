@@ -1,0 +1,174 @@
+//! Upstream credentials on the edge's disk, encrypted with AES-256-GCM under a key derived from the node's private key.
+//!
+//! The file holds a random 12-byte nonce, the ciphertext and its tag. It does not exist while there are no credentials.
+
+use std::io;
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use mesh::Credentials;
+use ring::aead::{AES_256_GCM, Aad, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
+use seam::Host;
+use wire::codec;
+use wire::credentials::CredentialSet;
+
+/// The label of the key derivation. It is part of the file's format.
+const PURPOSE: &[u8] = b"portolan upstream credentials 1";
+
+type Key = [u8; 32];
+
+/// The credential file of one edge.
+pub(super) struct SealedFile {
+    host: Host,
+    node: Credentials,
+    path: PathBuf,
+    /// The set that was last read or written, and its key.
+    stored: (Arc<CredentialSet>, Key),
+    /// Whether the last write failed, so that a series of failures is logged once.
+    failing: bool,
+}
+
+impl SealedFile {
+    pub(super) fn new(host: &Host, node: Credentials, path: PathBuf) -> Self {
+        let stored = (Arc::default(), node.derive_key(PURPOSE));
+        Self { host: host.clone(), node, path, stored, failing: false }
+    }
+
+    /// The stored set; an empty one when the file is absent or cannot be decrypted.
+    pub(super) async fn load(&mut self) -> CredentialSet {
+        let path = self.path.display();
+        match self.host.disk().read(&self.path).await.map(|bytes| decrypt(&self.stored.1, &bytes)) {
+            Ok(Some(set)) => self.stored.0 = Arc::new(set),
+            Ok(None) => {
+                tracing::warn!(%path, "stored credentials are damaged or were sealed to another node key; waiting for central");
+                // The next set from central may be empty, and would then leave this file in place.
+                drop(self.host.disk().remove(&self.path).await);
+            }
+            Err(absent) if absent.kind() == io::ErrorKind::NotFound => {}
+            Err(error) => {
+                tracing::warn!(%error, %path, "cannot read stored credentials; waiting for central");
+            }
+        }
+        CredentialSet::clone(&self.stored.0)
+    }
+
+    /// Writes `set`, unless the file already holds it under the node's present key.
+    pub(super) async fn save(&mut self, set: &Arc<CredentialSet>) {
+        let (stored, stored_key) = &self.stored;
+        let key = self.node.derive_key(PURPOSE);
+        let is_same = Arc::ptr_eq(stored, set) || stored.upstreams == set.upstreams;
+        let written = match is_same && (key == *stored_key || set.upstreams.is_empty()) {
+            true => Ok(()),
+            false => self.write(&key, set).await,
+        };
+        match &written {
+            Ok(()) => self.stored = (Arc::clone(set), key),
+            Err(_) if self.failing => {}
+            Err(error) => {
+                tracing::warn!(%error, path = %self.path.display(), "cannot store credentials; retrying");
+            }
+        }
+        self.failing = written.is_err();
+    }
+
+    async fn write(&self, key: &Key, set: &CredentialSet) -> io::Result<()> {
+        let disk = self.host.disk();
+        if set.upstreams.is_empty() {
+            return match disk.remove(&self.path).await {
+                Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
+                Ok(()) | Err(_) => disk.sync_dir(self.path.parent().unwrap_or(&self.path)).await,
+            };
+        }
+        let mut nonce = [0; NONCE_LEN];
+        self.host.fill_random(&mut nonce);
+        let bytes = encrypt(key, nonce, set).ok_or_else(|| io::Error::other("encryption failed"))?;
+        seam::write_atomic(disk.as_ref(), &self.path, bytes.into()).await
+    }
+}
+
+fn cipher(key: &Key) -> Option<LessSafeKey> {
+    UnboundKey::new(&AES_256_GCM, key).ok().map(LessSafeKey::new)
+}
+
+fn encrypt(key: &Key, nonce: [u8; NONCE_LEN], set: &CredentialSet) -> Option<Vec<u8>> {
+    let mut text = codec::encode(set).ok()?;
+    cipher(key)?
+        .seal_in_place_append_tag(Nonce::assume_unique_for_key(nonce), Aad::empty(), &mut text)
+        .ok()?;
+    Some([nonce.as_slice(), &text].concat())
+}
+
+fn decrypt(key: &Key, bytes: &[u8]) -> Option<CredentialSet> {
+    let (nonce, text) = bytes.split_first_chunk::<NONCE_LEN>()?;
+    let mut text = text.to_vec();
+    let opened =
+        cipher(key)?.open_in_place(Nonce::assume_unique_for_key(*nonce), Aad::empty(), &mut text).ok()?;
+    codec::decode(opened).ok()
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeMap;
+    use std::time::Duration;
+
+    use mesh::pki;
+    use wire::catalog::Auth;
+    use wire::credentials::{KeySecret, UpstreamCredentials, UpstreamId};
+
+    use super::*;
+
+    const HOUR: Duration = Duration::from_secs(3_600);
+
+    #[tokio::test]
+    async fn the_file_hides_secrets_follows_a_renewed_node_key_and_goes_with_the_last_credential() {
+        let (host, dir) = (Host::real(), tempfile::tempdir().unwrap());
+        let authority = pki::create_authority(&host, &"test".parse().unwrap(), HOUR).unwrap();
+        let issue = async || {
+            let identity = "portolan://test/edge/eu/edge-eu".parse().unwrap();
+            let node = pki::issue(&host, &authority, &identity, HOUR).unwrap();
+            let texts = [node.certificate.as_str(), node.key.as_str(), authority.certificate.as_str()];
+            for (name, text) in [mesh::CERTIFICATE, mesh::KEY, mesh::AUTHORITIES].into_iter().zip(texts) {
+                let text = text.to_owned().into();
+                seam::write_atomic(host.disk().as_ref(), &dir.path().join(name), text).await.unwrap();
+            }
+            Credentials::load(&host, dir.path()).await.unwrap()
+        };
+        let (path, set) = (dir.path().join("sealed"), Arc::new(set()));
+        let load = async |node: &Credentials| SealedFile::new(&host, node.clone(), path.clone()).load().await;
+        let node = issue().await;
+        let mut file = SealedFile::new(&host, node.clone(), path.clone());
+
+        file.save(&set).await;
+        let bytes = host.disk().read(&path).await.unwrap();
+        assert!(!String::from_utf8_lossy(&bytes).contains("canary"));
+        assert_eq!(load(&node).await, *set);
+
+        let renewed = issue().await;
+        assert_eq!(decrypt(&renewed.derive_key(PURPOSE), &bytes), None);
+        assert!(node.reload().await.unwrap());
+        file.save(&set).await;
+        assert_eq!(load(&renewed).await, *set);
+
+        file.save(&Arc::default()).await;
+        assert_eq!(host.disk().read(&path).await.unwrap_err().kind(), io::ErrorKind::NotFound);
+    }
+
+    #[test]
+    fn a_damaged_file_is_not_read() {
+        let good = encrypt(&[7; 32], [1; NONCE_LEN], &set()).unwrap();
+        assert_eq!(decrypt(&[7; 32], &good), Some(set()));
+        for at in 0..good.len() {
+            let mut bad = good.clone();
+            bad[at] ^= 1;
+            assert_eq!((decrypt(&[7; 32], &bad), decrypt(&[7; 32], &good[..at])), (None, None), "byte {at}");
+        }
+    }
+
+    fn set() -> CredentialSet {
+        let key = KeySecret { version: [1; 12], secret: Some("sk-canary".to_owned()) };
+        let keys = BTreeMap::from([("default".parse().unwrap(), key)]);
+        let upstream = UpstreamCredentials { url: "https://a".to_owned(), auth: Auth::Dialect, keys };
+        let upstreams = BTreeMap::from([(UpstreamId::Provider("vendor".parse().unwrap()), upstream)]);
+        CredentialSet { upstreams, ..CredentialSet::default() }
+    }
+}

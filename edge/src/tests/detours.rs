@@ -1,0 +1,106 @@
+//! An edge that cannot reach a region's edge, and a third edge that reaches both.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use base::Role;
+use http_body_util::BodyExt as _;
+use mesh::pki;
+use seam::Host;
+use wire::control::NodeAddr;
+
+use super::caller::Over;
+use super::server::{Act, COMPLETION, Server};
+use super::world::World;
+use crate::fixtures;
+
+const CHAT: &str = r#"{"model":"remote","messages":[{"role":"user","content":"hi"}]}"#;
+const STREAM: &str = r#"{"model":"remote","messages":[{"role":"user","content":"hi"}],"stream":true}"#;
+const PATIENCE: Duration = Duration::from_secs(20);
+
+#[tokio::test]
+async fn a_call_takes_a_detour_in_one_attempt_with_its_stream_and_usage() {
+    let triangle = Triangle::start(Act::Complete).await;
+    let caller = triangle.here.caller();
+    assert_eq!(caller.chat(CHAT).await.text(), COMPLETION);
+    triangle.server.does(Act::Words(&["far", "away"]));
+    let stream = caller.chat(STREAM).await.text();
+    assert!(stream.contains("\"away\"") && stream.ends_with("data: [DONE]\n\n"), "{stream}");
+    for record in triangle.here.records(2).await {
+        assert_eq!((&record["served_by"], &record["usage"]["input"]), (&"peer:there".into(), &7.into()));
+        let hops = record["hops"].as_array().unwrap();
+        assert_eq!((hops.len(), &hops[0]["node"]), (1, &"edge-there".into()), "{record}");
+    }
+}
+
+#[tokio::test]
+async fn a_caller_that_leaves_cancels_the_upstream_through_the_detour() {
+    let triangle = Triangle::start(Act::Silent).await;
+    let (host, caller) = (&triangle.here.host, triangle.here.caller());
+    let asking = caller.clone();
+    let call = host.spawn("call", async move { asking.chat(CHAT).await }).bound();
+    triangle.server.open(1).await;
+    drop(call);
+    host.timeout(PATIENCE, triangle.server.open(0)).await.expect("cancelled before the first byte");
+
+    triangle.server.does(Act::Hang(&["one"]));
+    let mut body = caller.open(Over::Secure2, caller.post("/v1/chat/completions", STREAM)).await.into_body();
+    body.frame().await.unwrap().unwrap();
+    drop(body);
+    host.timeout(PATIENCE, triangle.server.open(0)).await.expect("cancelled within the stream");
+}
+
+#[tokio::test]
+async fn a_stream_ends_with_an_error_when_the_destination_of_its_detour_goes_away() {
+    let Triangle { here, there, _middle, server: _server, _black_hole } =
+        Triangle::start(Act::Hang(&["one"])).await;
+    let caller = here.caller();
+    let mut body = caller.open(Over::Plain1, caller.post("/v1/chat/completions", STREAM)).await.into_body();
+    body.frame().await.unwrap().unwrap();
+    there.running.abandon().await;
+    let rest = here.host.timeout(PATIENCE, body.collect()).await.unwrap().unwrap().to_bytes();
+    assert!(String::from_utf8_lossy(&rest).contains("\"error\""), "{rest:?}");
+    assert_eq!(here.records(1).await[0]["hops"][0]["code"], "mesh_unreachable");
+}
+
+/// Model `remote` is served by `there`, to which `here` has an address that drops every packet.
+struct Triangle {
+    here: World,
+    there: World,
+    _middle: World,
+    server: Server,
+    _black_hole: Arc<dyn quinn::AsyncUdpSocket>,
+}
+
+impl Triangle {
+    async fn start(act: Act) -> Self {
+        let host = Host::real();
+        let mesh =
+            pki::create_authority(&host, &"test".parse().unwrap(), Duration::from_secs(3_600)).unwrap();
+        let server = Server::start(&host, act).await;
+        let mut remote = fixtures::model("remote", &server.url);
+        remote.replicas.iter_mut().for_each(|replica| replica.region = "there".parse().unwrap());
+        let mut catalog = fixtures::catalog();
+        catalog.models.clear();
+        catalog.models.insert(remote.name.clone(), remote);
+        let join = async |region: &str| World::join(&mesh, region, catalog.clone(), |_, _| {}).await;
+        let (here, middle, there) = (join("here").await, join("middle").await, join("there").await);
+        let black_hole = host.datagram(([127, 0, 0, 1], 0).into()).unwrap();
+        let cut = NodeAddr { mesh: black_hole.local_addr().unwrap(), ..there.address.clone() };
+        for (world, far) in [(&here, &cut), (&middle, &there.address), (&there, &there.address)] {
+            world.host.formats().raise(2);
+            world.edge.snapshots.install_nodes(vec![
+                here.address.clone(),
+                middle.address.clone(),
+                far.clone(),
+            ]);
+        }
+        let found = async {
+            while here.edge.dispatcher.links().routes(Role::Edge).all(|link| link.via.is_none()) {
+                host.sleep(Duration::from_millis(10)).await;
+            }
+        };
+        host.timeout(PATIENCE, found).await.expect("a detour is found");
+        Self { here, there, _middle: middle, server, _black_hole: black_hole }
+    }
+}

@@ -1,0 +1,76 @@
+//! The upstreams of a provider. Central's relay and edges that call a provider directly build them the same way.
+
+use std::sync::Arc;
+
+use base::Name;
+use dialect::Adapter;
+use upstream::{KeyTerms, Terms};
+use wire::call::ServeAt;
+use wire::catalog::{Catalog, DEFAULT_KEY, Provider, ProviderKey};
+
+use crate::{Credential, Key, Origin, Upstream};
+
+/// One upstream for each model that `provider` serves. `secret` gives the secret of a key; a key without one is left out.
+#[must_use]
+pub fn provider_upstreams(
+    catalog: &Catalog,
+    provider: &Provider,
+    secret: impl Fn(&Name) -> Option<String>,
+) -> Vec<Upstream> {
+    let origin: Origin = match provider.base_url.parse() {
+        Ok(origin) => origin,
+        Err(error) => {
+            tracing::error!(provider = %provider.name, %error, "a provider cannot be called");
+            return Vec::new();
+        }
+    };
+    let keys = keys(provider, secret);
+    let served = catalog.models.values().filter(|model| model.provider.as_ref() == Some(&provider.name));
+    served
+        .map(|model| Upstream {
+            at: ServeAt::Provider,
+            model: model.name.clone(),
+            name: provider.name.clone(),
+            dialect: model.dialect,
+            adapter: Adapter::of(model.dialect, model.mapping.as_ref()),
+            request: model.request.over(&provider.request),
+            schema: Arc::clone(&model.schema),
+            tokens_per_s: model.audio.and_then(|audio| audio.tokens_per_s),
+            upstream_model: model.upstream_name().to_owned(),
+            origin: origin.clone(),
+            keys: keys.clone(),
+            credential: None,
+            terms: Terms::default(),
+            region: provider.region.clone(),
+            // A probe would cost money that no budget holds.
+            probe: None,
+            serving: Arc::default(),
+        })
+        .collect()
+}
+
+/// The provider's keys that have a secret. A single unnamed credential is one key without limits.
+fn keys(provider: &Provider, secret: impl Fn(&Name) -> Option<String>) -> Vec<Key> {
+    let key = |terms: KeyTerms| {
+        let credential = Credential::new(provider.auth.clone(), &secret(&terms.name)?);
+        Some(Key { terms, credential })
+    };
+    if provider.keys.is_empty() {
+        let name = DEFAULT_KEY.parse().ok();
+        return name
+            .and_then(|name| key(KeyTerms { name, weight: 1, terms: Terms::default() }))
+            .into_iter()
+            .collect();
+    }
+    let terms = |of: &ProviderKey| KeyTerms {
+        name: of.name.clone(),
+        weight: of.weight,
+        terms: Terms {
+            concurrency: of.concurrency,
+            requests_per_s: None,
+            requests_per_min: of.requests_per_min,
+            tokens_per_min: of.tokens_per_min,
+        },
+    };
+    provider.keys.iter().filter_map(|of| key(terms(of))).collect()
+}

@@ -1,0 +1,155 @@
+//! Providers and authenticated replicas that edges call themselves, and the relay of a central node without a majority.
+
+use std::path::PathBuf;
+
+use serde_json::{Value, json};
+use tests::client::{Answer, post};
+use tests::configure::Story;
+use tests::faulty::{Fault, Faulty};
+use tests::mesh::{Mesh, kill, text_so_far};
+use tests::until::until;
+
+const TENANT: &str = "direct";
+const MODEL: &str = "price: {input: 1, output: 2}, context: 8192, output_cap: 64";
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn named_regions_call_a_provider_while_central_is_down_also_after_a_restart() {
+    let (mut mesh, provider) = (Mesh::start(env!("CARGO_BIN_EXE_node")), Faulty::start().await);
+    let config = |direct: &str, credential: &str| {
+        Story::new(TENANT).with(&format!(
+            "providers: [{{name: vendor, base_url: \"{}\", direct: [{direct}], keys: [{{name: main{credential}}}]}}]\n\
+             models: [{{name: m, {MODEL}, provider: vendor}}]",
+            provider.url()
+        ))
+    };
+    config("eu, us", ", credential: sk-canary-first").apply(&mesh);
+    for (region, path) in [("eu", "direct"), ("us", "direct"), ("ap", "relay:")] {
+        until_served(&mesh, region, path).await;
+    }
+    until("the sealed file in us", async || sealed_file(&mesh, "us").exists().then_some(())).await;
+    assert!(!sealed_file(&mesh, "ap").exists());
+    let row = until("usage of a direct call", async || {
+        let report = mesh.operate(&["usage", "--by", "served_by,provider,provider_key", "--json"]).ok()?;
+        let report: Value = serde_json::from_str(&report).ok()?;
+        report["rows"].as_array()?.iter().find(|row| row["values"]["served_by"] == "direct").cloned()
+    })
+    .await;
+    assert_eq!(
+        (&row["values"]["provider"], &row["values"]["provider_key"]),
+        (&json!("vendor"), &json!("main"))
+    );
+    assert_export_changes_nothing(&mesh, "direct");
+
+    config("eu", "").apply(&mesh);
+    until_served(&mesh, "us", "relay:").await;
+    until("the withdrawal in us", async || (!sealed_file(&mesh, "us").exists()).then_some(())).await;
+
+    let before = text_so_far(&sealed_file(&mesh, "eu"));
+    config("eu", ", credential: sk-canary-second").apply(&mesh);
+    until("the rotation in eu", async || (text_so_far(&sealed_file(&mesh, "eu")) != before).then_some(()))
+        .await;
+    provider.set_for("sk-canary-first", Fault::Status401);
+
+    kill_central(&mesh);
+    until_served(&mesh, "eu", "direct").await;
+    kill(mesh.edge("eu").pid);
+    mesh.restart("edge-eu");
+    until_served(&mesh, "eu", "direct").await;
+    let calls = provider.calls_with("sk-canary-second");
+    for _ in 0..10 {
+        assert_eq!(call(&mesh, "eu").await.unwrap().status, 200);
+    }
+    assert_eq!(provider.calls_with("sk-canary-second"), calls + 10);
+    assert_eq!(call(&mesh, "us").await.unwrap().code(), "mesh_unreachable");
+    assert_no_secret_under(mesh.dir().join("mesh")).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_central_node_restarted_alone_relays_with_the_last_committed_configuration() {
+    let (mut mesh, provider) = (Mesh::start(env!("CARGO_BIN_EXE_node")), Faulty::start().await);
+    let config = format!(
+        "providers: [{{name: vendor, base_url: \"{}\", credential: sk-canary}}]\n\
+         models: [{{name: m, {MODEL}, provider: vendor}}]",
+        provider.url()
+    );
+    Story::new(TENANT).with(&config).apply(&mesh);
+    // A call would leave a receipt, whose log entry would record the commit as well.
+    seam::Host::real().sleep(std::time::Duration::from_millis(1_500)).await;
+    kill_central(&mesh);
+    mesh.restart("central-us");
+    until_served(&mesh, "eu", "relay:central-us").await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_replica_gets_its_credential_which_stays_in_its_region_and_at_its_origin() {
+    let mesh = Mesh::start(env!("CARGO_BIN_EXE_node"));
+    let (server, elsewhere) = (Faulty::start().await, Faulty::start().await);
+    let config = |url: String, more: &str| {
+        let replica = format!("{{name: a, region: eu, url: \"{url}\"{more}}}");
+        Story::new(TENANT).with(&format!("models: [{{name: m, {MODEL}, replicas: [{replica}]}}]"))
+    };
+    config(server.url(), ", credential: sk-canary-first").apply(&mesh);
+    until_served(&mesh, "eu", "local").await;
+    until_served(&mesh, "us", "peer:eu").await;
+    assert_eq!(server.calls_with("sk-canary-first"), server.calls());
+    assert!(!sealed_file(&mesh, "us").exists());
+    assert_export_changes_nothing(&mesh, "authenticated");
+
+    let refused = config(elsewhere.url(), "").try_apply(&mesh).unwrap_err();
+    assert!(refused.contains("replicas[0].credential"), "{refused}");
+    config(elsewhere.url(), ", credential: sk-canary-second").apply(&mesh);
+    until("a call at the new origin", async || {
+        call(&mesh, "eu").await?;
+        (elsewhere.calls_with("sk-canary-second") > 0).then_some(())
+    })
+    .await;
+    assert_eq!((elsewhere.calls_with("sk-canary-first"), server.calls_with("sk-canary-second")), (0, 0));
+    assert_no_secret_under(mesh.dir().join("mesh")).await;
+
+    config(elsewhere.url(), ", authenticated: false").apply(&mesh);
+    until("the withdrawal", async || (!sealed_file(&mesh, "eu").exists()).then_some(())).await;
+}
+
+async fn call(mesh: &Mesh, region: &str) -> Option<Answer> {
+    let body = json!({"model": "m", "max_tokens": 4, "messages": [{"role": "user", "content": "hi"}]});
+    let request = post("/v1/chat/completions?debug=true", &Story::new(TENANT).key(), body.to_string());
+    mesh.client().ask(&mesh.plain(region), request).await.ok()
+}
+
+async fn until_served(mesh: &Mesh, region: &str, path: &str) {
+    until(&format!("a call in {region} served by {path}"), async || {
+        let answer = call(mesh, region).await.filter(|answer| answer.status == 200)?;
+        let debug: Value = serde_json::from_slice(answer.headers["x-portolan-debug"].as_bytes()).unwrap();
+        debug["served_by"].as_str()?.starts_with(path).then_some(())
+    })
+    .await;
+}
+
+fn kill_central(mesh: &Mesh) {
+    mesh.facts.nodes.iter().filter(|node| node.role == "central").for_each(|node| kill(node.pid));
+}
+
+fn sealed_file(mesh: &Mesh, region: &str) -> PathBuf {
+    mesh.dir().join(format!("mesh/data/edge-{region}/credentials.sealed"))
+}
+
+fn assert_export_changes_nothing(mesh: &Mesh, field: &str) {
+    let (exported, file) = (mesh.operate(&["get"]).unwrap(), mesh.dir().join("exported.yaml"));
+    assert!(exported.contains(&format!("{field}:")) && !exported.contains("canary"), "{exported}");
+    tests::mesh::rewrite(&file, &exported);
+    let plan = mesh.operate(&["plan", "-f", file.to_str().unwrap()]).unwrap();
+    assert!(plan.contains("Nothing to change"), "{plan}");
+}
+
+async fn assert_no_secret_under(root: PathBuf) {
+    let (host, mut paths, mut files) = (seam::Host::real(), vec![root], 0);
+    while let Some(path) = paths.pop() {
+        if path.is_dir() {
+            paths.extend(host.disk().list(&path).await.unwrap().iter().map(|name| path.join(name)));
+        } else if let Ok(content) = host.disk().read(&path).await {
+            assert!(!String::from_utf8_lossy(&content).contains("canary"), "{}", path.display());
+            files += 1;
+        }
+    }
+    assert!(files > 20, "only {files} files were searched");
+}
