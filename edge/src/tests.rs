@@ -23,6 +23,7 @@ mod refusals;
 mod scores;
 mod server;
 mod serving;
+mod settling;
 mod shortfall;
 mod sockets;
 mod spending;

@@ -1,6 +1,5 @@
 //! Upstreams behind TLS, over HTTP/2 where they agree to it.
 
-use std::convert::Infallible;
 use std::net::{IpAddr, Ipv4Addr};
 use std::sync::atomic::{AtomicUsize, Ordering};
 
@@ -28,6 +27,11 @@ struct Secured {
 }
 
 async fn secured(host: &Host, protocol: &str, version: Version) -> Secured {
+    resetting(host, protocol, version, None).await
+}
+
+/// The same server, which resets the second stream of a connection for `reason`.
+async fn resetting(host: &Host, protocol: &str, version: Version, reason: Option<h2::Reason>) -> Secured {
     let authority = pki::create_listener_authority(host, &node("test"), DAY).unwrap();
     let names = [IpAddr::from(Ipv4Addr::LOCALHOST).to_string()];
     let issued = pki::issue_listener(host, &authority, &names, DAY).unwrap();
@@ -52,13 +56,18 @@ async fn secured(host: &Host, protocol: &str, version: Version) -> Secured {
             let acceptor = acceptor.clone();
             drop(spawner.spawn("secured-connection", async move {
                 let Ok(stream) = acceptor.accept(stream).await else { return };
-                let service = service_fn(move |request: http::Request<hyper::body::Incoming>| async move {
-                    assert_eq!(request.version(), version);
-                    assert_eq!(request.uri().path(), "/v1/chat/completions");
-                    assert_eq!(request.headers()["authorization"], "Bearer sk-ours");
-                    let asked = request.into_body().collect().await.unwrap().to_bytes();
-                    assert_eq!(asked, BODY);
-                    Ok::<_, Infallible>(Response::new(Full::new(Bytes::from_static(ANSWER.as_bytes()))))
+                let requests = AtomicUsize::new(0);
+                let service = service_fn(move |request: http::Request<hyper::body::Incoming>| {
+                    let reset = reason.filter(|_| requests.fetch_add(1, Ordering::SeqCst) == 1);
+                    async move {
+                        assert_eq!(request.version(), version);
+                        assert_eq!(request.uri().path(), "/v1/chat/completions");
+                        assert_eq!(request.headers()["authorization"], "Bearer sk-ours");
+                        let asked = request.into_body().collect().await.unwrap().to_bytes();
+                        assert_eq!(asked, BODY);
+                        let answer = Response::new(Full::new(Bytes::from_static(ANSWER.as_bytes())));
+                        reset.map(h2::Error::from).map_or(Ok(answer), Err)
+                    }
                 });
                 drop(
                     auto::Builder::new(TokioExecutor::new())
@@ -73,6 +82,12 @@ async fn secured(host: &Host, protocol: &str, version: Version) -> Secured {
 
 /// Asks a server twice; how many connections that took, or why it failed.
 async fn ask_twice(server: &Secured, host: &Host, trusted: &str) -> Result<usize, Code> {
+    hops_of_two(server, host, trusted).await?;
+    Ok(server.connections.load(Ordering::SeqCst))
+}
+
+/// Asks a server twice; how many hops the two calls recorded.
+async fn hops_of_two(server: &Secured, host: &Host, trusted: &str) -> Result<usize, Code> {
     let tls = Some(Tls::with_authorities(trusted.as_bytes()).unwrap());
     let egress = Egress::new(host, Options { tls, ..options() });
     let origin = server.url.parse().unwrap();
@@ -96,11 +111,23 @@ async fn ask_twice(server: &Secured, host: &Host, trusted: &str) -> Result<usize
         serving: Arc::default(),
         probe: None,
     }]);
+    let mut hops = 0;
     for _call in 0..2 {
         let reply = ask(&egress, false).await.map_err(|failed| failed.failure.code)?;
-        assert_eq!(read(reply).await.0, ANSWER);
+        let (body, tail) = read(reply).await;
+        assert_eq!(body, ANSWER);
+        hops += tail.hops.len();
     }
-    Ok(server.connections.load(Ordering::SeqCst))
+    Ok(hops)
+}
+
+#[tokio::test]
+async fn only_a_refused_stream_is_sent_again_as_the_same_attempt() {
+    let net = network::Memory::new();
+    for (reason, hops) in [(h2::Reason::REFUSED_STREAM, 2), (h2::Reason::INTERNAL_ERROR, 3)] {
+        let server = resetting(&net.host(), "h2", Version::HTTP_2, Some(reason)).await;
+        assert_eq!(hops_of_two(&server, &net.host(), &server.authority).await, Ok(hops), "{reason}");
+    }
 }
 
 #[tokio::test]
