@@ -219,7 +219,7 @@ fn an_image_is_bounded_by_the_setting_or_else_the_family_within_the_context() {
 
 #[test]
 fn an_offered_model_has_the_default_prices_of_its_provider() {
-    let model = hosted("anthropic", &format!("{PRICE}, dialect: anthropic"));
+    let model = hosted("anthropic", &format!("{PRICE}, {LIMITS}, dialect: anthropic"));
     let price = &model.price.unwrap().versions[0];
     let fast = price.service_price(ServiceTier::Fast).unwrap().rates;
     assert_eq!((fast.output.0, fast.web_search.0), (2 * price.rates.output.0, Some(NanoUsd(10_000_000))));
