@@ -36,6 +36,23 @@ fn missing_tokenizers() {
 }
 
 #[test]
+fn detours_and_credentials() {
+    use base::Only;
+    use wire::credentials::{CredentialSet, KeySecret, UpstreamCredentials, UpstreamId};
+
+    let secret = KeySecret { version: [7; 12], secret: Some("s".to_owned()) };
+    let issued = |keys| UpstreamCredentials { url: "u".to_owned(), auth: Auth::Dialect, keys };
+    let upstreams = [
+        (UpstreamId::Provider("p".parse().unwrap()), issued([("k".parse().unwrap(), secret)].into())),
+        (UpstreamId::Replica("m".parse().unwrap(), "r".parse().unwrap()), issued([].into())),
+    ];
+    let openings = (Opening::Credentials(Only(())), Opening::Detour(Only(())), Opening::Ping(Only(())));
+    let detour = wire::control::Detour { to: "e".parse().unwrap(), opening: Opening::Call };
+    let set = CredentialSet { stamp: stamp(), upstreams: upstreams.into() };
+    golden("detours-and-credentials", &(openings, detour, set));
+}
+
+#[test]
 fn regions() {
     use wire::regions::{
         Beacon, Bulletin, Digest, Fleet, Load, Notice, PoolDigest, PoolId, Signal, Table, Update, replica_key,
