@@ -227,6 +227,7 @@ impl Dispatcher {
         let mut flight = self.regions.begin(leg, &head);
         let asking = Asking { stream: route.stream(), session: route.course().session };
         let waiting = self.scores.begin(&leg.attempt.candidate, &head.tenant, asking);
+        let answers = self.egress.answers().share(&head.tenant);
         let sent = if leg.may_move() {
             // Boxed, so that calls with nowhere else to go do not carry its state.
             Box::pin(self.race((leg, &mut flight), (head, body), route, account)).await
@@ -237,8 +238,7 @@ impl Dispatcher {
             Ok(mut reply) => {
                 account.note(std::mem::take(&mut reply.notes));
                 account.keyed(reply.provider_key.take());
-                begin::begin(reply, call.flows(), telling.as_ref(), self.egress.answers(), account.left())
-                    .await
+                begin::begin(reply, call.flows(), telling.as_ref(), &answers, account.left()).await
             }
             Err(failed) => Err(failed),
         };

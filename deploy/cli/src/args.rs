@@ -1,7 +1,7 @@
 //! The command line.
 
 mod bills;
-mod crashes;
+mod ledger;
 mod models;
 pub(crate) mod regions;
 
@@ -12,7 +12,7 @@ use base::{ModelName, Name, RegionName, RequestId, Role};
 use clap::{Args, Parser, Subcommand};
 
 pub(crate) use bills::{Bills, BillsCheck};
-pub(crate) use crashes::RefundCrash;
+pub(crate) use ledger::{Ledger, RefundCrash};
 pub(crate) use models::Models;
 
 /// A multi-region AI gateway.
@@ -373,18 +373,6 @@ pub(crate) enum Keys {
         #[command(flatten)]
         reach: Reach,
     },
-}
-
-#[derive(Debug, Subcommand)]
-pub(crate) enum Ledger {
-    /// Check that every budget's grants, returns and receipts balance
-    Check(Report),
-    /// List what operators decided about credit: who, when, why, how much
-    Decisions(Report),
-    /// List the crashes of edges that were charged, and their cost
-    Crashes(Report),
-    /// Refund one crash to all the budgets that it charged
-    Refund(RefundCrash),
 }
 
 #[derive(Debug, Subcommand)]

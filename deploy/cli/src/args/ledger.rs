@@ -1,9 +1,21 @@
-//! Options of `portolan ledger refund`.
+//! Options of `portolan ledger`.
 
 use base::Name;
-use clap::Args;
+use clap::{Args, Subcommand};
 
-use super::Reach;
+use super::{Reach, Report};
+
+#[derive(Debug, Subcommand)]
+pub(crate) enum Ledger {
+    /// Check that every budget's grants, returns and receipts balance
+    Check(Report),
+    /// List what operators decided about credit: who, when, why, how much
+    Decisions(Report),
+    /// List the crashes of edges that were charged, and their cost
+    Crashes(Report),
+    /// Refund one crash to all the budgets that it charged
+    Refund(RefundCrash),
+}
 
 #[derive(Debug, Args)]
 pub(crate) struct RefundCrash {
