@@ -42,7 +42,7 @@ use crate::status::Overview;
 use crate::usage::Usage;
 use refused::Refused;
 
-/// Largest request with files, in bytes. `portolan get` prints about 110 MiB for the largest number of keys and budgets.
+/// Largest request with files, in bytes. `portolan get` prints about 140 bytes for a key or a budget.
 const LARGEST_FILES: usize = 256 * 1024 * 1024;
 
 /// Largest other request, in bytes.
@@ -70,7 +70,7 @@ pub(crate) struct Door {
     pub(crate) metrics: Arc<Metrics>,
     pub(crate) usage: Usage,
     pub(crate) regions: Arc<Regions>,
-    /// Held while large files are read, which takes about twenty times their size in memory.
+    /// Held while large files are read, which takes about thirty times their size in memory.
     pub(crate) large_files: tokio::sync::Mutex<()>,
 }
 

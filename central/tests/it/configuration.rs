@@ -79,6 +79,17 @@ async fn a_mistyped_secret_is_not_repeated() {
     world.stop().await;
 }
 
+#[tokio::test]
+async fn files_may_be_larger_than_other_requests_and_a_refusal_names_the_limits() {
+    let (world, large) = (World::start().await, json!("x".repeat(17 << 20)));
+    let (status, _problem) = world.refused(Method::POST, "/v1/plan", large.clone()).await;
+    assert_eq!(status, StatusCode::BAD_REQUEST, "it is read, and is no list of files");
+    let (status, problem) = world.refused(Method::POST, "/v1/rollback", large).await;
+    assert_eq!(status, StatusCode::PAYLOAD_TOO_LARGE);
+    assert!(problem.message.contains("256 MiB") && problem.message.contains("split"), "{}", problem.message);
+    world.stop().await;
+}
+
 async fn apply(world: &World, text: &str) -> Result<api::Changed, String> {
     world.ask(Method::POST, "/v1/apply", files(text)).await
 }

@@ -78,6 +78,12 @@ fn a_newcomer_gets_a_snapshot_and_takes_a_voters_place() {
         while group.leader().await != newcomer {
             world.sleep(50 * MS).await;
         }
+        let term = group.member(newcomer).standing().term;
+        group.change(leader, MemberChange::Transfer(number(newcomer))).await;
+        world.sleep(3_000 * MS).await;
+        let standing = group.member(newcomer).standing();
+        let unchanged = (Some(number(newcomer)), term);
+        assert_eq!((standing.leader, standing.term), unchanged, "a transfer to the leader changes nothing");
         group.register_from(leader, 1_200..1_205).await;
         group.agree().await;
         let voters = group.member(newcomer).standing().members;

@@ -28,14 +28,13 @@ const PURE: [&str; 13] = [
 
 /// The files that may use what `.clippy.toml` bans, in whole or in one place: the seam itself, what stands outside of
 /// every node, and tests of what is real. Nothing else of a node may.
-const DOORS: [&str; 39] = [
+const DOORS: [&str; 38] = [
     "central/usage/src/tests.rs",
     "deploy/cli/src/files.rs",
     "deploy/cli/tests/it/commands.rs",
     "deploy/cli/tests/it/up.rs",
     "edge/core/benches/admission.rs",
     "edge/dns/benches/answers.rs",
-    "edge/src/snapshot/callers.rs",
     "edge/steering/benches/decision.rs",
     "shared/mesh/src/pki.rs",
     "shared/mesh/src/tests/keeping.rs",
