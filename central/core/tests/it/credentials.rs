@@ -1,0 +1,81 @@
+//! Credentials of replicas and `direct` of providers in operators' files.
+
+#![expect(clippy::unwrap_used, reason = "helpers of tests fail loudly, as tests do")]
+
+use std::collections::BTreeSet;
+
+use base::KeyHash;
+use central_core::files::{self, Source};
+use central_core::plan::{Known, resolve};
+use wire::catalog::Catalog;
+use wire::codec::required_level;
+
+#[test]
+fn a_replica_keeps_its_credential_at_its_origin_and_needs_it_again_at_another() {
+    let mut mesh = Mesh::default();
+    mesh.apply(&replica("http://a:8000", ", credential: sk-canary")).unwrap();
+    mesh.apply(&replica("http://A:8000/other/path", "")).unwrap();
+    assert!(*mesh.catalog.models["m"].replicas[0].authenticated);
+    for url in ["http://b:8000", "http://a:8001", "https://a:8000"] {
+        let refused = mesh.apply(&replica(url, "")).unwrap_err();
+        assert!(refused.contains("replicas[0].credential"), "{url}: {refused}");
+    }
+    mesh.apply(&replica("http://b:8000", ", authenticated: false")).unwrap();
+    assert!(mesh.apply(&replica("http://b:8000", ", authenticated: true")).is_err());
+}
+
+#[test]
+fn a_credential_that_cannot_be_sent_is_refused_without_being_repeated() {
+    for (url, more, what) in [
+        ("http://a:1", ", credential: sk-canary, authenticated: false", "is not used"),
+        ("tcp://a:1", ", credential: sk-canary", "carry no credential"),
+        ("http://a:1", ", credential: \"sk-canary with spaces\"", "visible ASCII"),
+    ] {
+        let refused = Mesh::default().apply(&replica(url, more)).unwrap_err();
+        assert!(refused.contains(what) && !refused.contains("canary"), "{refused}");
+    }
+}
+
+#[test]
+fn both_settings_need_level_2_and_survive_an_export() {
+    let provider = |more: &str| format!("providers: [{{name: p, base_url: \"https://p\"{more}}}]\n");
+    for (text, level) in [
+        (provider(", direct: []") + &replica("http://a:1", ""), 1),
+        (provider(", direct: [us, eu, us]"), 2),
+        (replica("http://a:1", ", credential: sk-canary"), 2),
+    ] {
+        let mut mesh = Mesh::default();
+        mesh.apply(&text).unwrap();
+        assert_eq!(required_level(&mesh.catalog).unwrap(), level, "{text}");
+        let exported = files::export(&mesh.catalog);
+        let mut copy = Mesh { sealed: mesh.sealed.clone(), ..Mesh::default() };
+        copy.apply(&exported.to_string()).unwrap();
+        assert_eq!(copy.catalog, mesh.catalog);
+        assert!(!exported.to_string().contains("canary"));
+    }
+}
+
+fn replica(url: &str, more: &str) -> String {
+    format!("models: [{{name: m, replicas: [{{name: a, region: eu, url: \"{url}\"{more}}}]}}]\n")
+}
+
+#[derive(Default)]
+struct Mesh {
+    catalog: Catalog,
+    sealed: BTreeSet<central_core::KeyOf>,
+}
+
+impl Mesh {
+    fn apply(&mut self, text: &str) -> Result<(), String> {
+        let source = Source { name: "mesh.yaml".into(), text: text.into() };
+        let parsed = files::read(&[source], &self.catalog, &BTreeSet::new(), &|_| KeyHash([0; 32]));
+        let parsed = parsed.map_err(|faults| settings::list_faults(&faults))?;
+        let resolved = resolve(&self.catalog, parsed, false, &Known { sealed: self.sealed.clone(), ..Known::default() });
+        if !resolved.faults.is_empty() {
+            return Err(settings::list_faults(&resolved.faults));
+        }
+        self.sealed.extend(resolved.credentials.into_iter().map(|credential| credential.of));
+        resolved.changes.into_iter().for_each(|change| self.catalog.apply(change));
+        Ok(())
+    }
+}
