@@ -260,15 +260,28 @@ async fn other_path(world: World) {
         for cut in [Cut::Drop, Cut::Hold] {
             mesh.answers("both", stream, "model-us").await;
             mesh.answers("relay-first", stream, "model-provider").await;
+            // Every link to the preferred target is cut, so there is no detour.
             world.partition(&eu, &us, cut);
+            world.partition(&centrals, &us, cut);
             mesh.answers("both", stream, "model-provider").await;
             world.heal();
             world.sleep(6 * SECOND).await;
             world.partition(&eu, &centrals, cut);
+            world.partition(&us, &centrals, cut);
             mesh.answers("relay-first", stream, "model-us").await;
             world.heal();
             world.sleep(6 * SECOND).await;
         }
+    }
+    // With one link cut, a detour keeps the preferred target.
+    for (far, model, server) in
+        [(&us[..], "both", "model-us"), (&centrals[..], "relay-first", "model-provider")]
+    {
+        world.partition(&eu, far, Cut::Drop);
+        world.sleep(3 * SECOND).await;
+        mesh.answers(model, true, server).await;
+        world.heal();
+        world.sleep(6 * SECOND).await;
     }
 }
 
