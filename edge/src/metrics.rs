@@ -136,7 +136,7 @@ impl Counters {
     pub(crate) fn admitted(&self, admitted: &Result<Permit, Denied>) {
         match admitted {
             Ok(permit) if permit.waited() => self.edge.waited_for_credit(true),
-            Err(Denied::Budget(Refusal::Exceeded { waited: true, .. }, _)) => {
+            Err(Denied::Budget(Refusal::Exceeded { waited: true, .. } | Refusal::Busy { .. }, _)) => {
                 self.edge.waited_for_credit(false);
             }
             Ok(_) | Err(_) => {}

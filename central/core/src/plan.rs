@@ -1,6 +1,7 @@
 //! What files would change: object by object, field by field, and what would break.
 
 pub mod credentials;
+mod holds;
 mod remarks;
 
 use std::collections::{BTreeMap, BTreeSet};

@@ -6,13 +6,18 @@ use base::tokenizer::Reference;
 use base::{PriceVersion, RegionName, Unit, WallMs};
 use wire::catalog::{Budget, Catalog, Model, Object, Operation, Scope};
 
+use super::holds::Holds;
+
 /// Most names that one remark lists.
 const NAMED: usize = 5;
 
 /// Remarks on budgets by unit and by the models that they pay for (`None`: all), so that many budgets share one pass over
 /// the models.
 #[derive(Debug, Default)]
-pub(super) struct Cache(BTreeMap<(Unit, Option<Scope>), Option<String>>);
+pub(super) struct Cache {
+    unbounded: BTreeMap<(Unit, Option<Scope>), Option<String>>,
+    holds: Holds,
+}
 
 impl Cache {
     fn models_of(&mut self, budget: &Budget, next: &Catalog) -> Option<String> {
@@ -23,7 +28,7 @@ impl Cache {
                 None
             }
         };
-        self.0.entry((budget.unit, models)).or_insert_with(|| models_of(budget, next)).clone()
+        self.unbounded.entry((budget.unit, models)).or_insert_with(|| models_of(budget, next)).clone()
     }
 }
 
@@ -37,9 +42,14 @@ pub(super) fn of(
     match object {
         Object::Model(model) => {
             let told = placement(model, regions).chain(budgets_of(model, next));
-            told.chain(priced_late(model)).chain(uncounted(model)).collect()
+            told.chain(cache.holds.of_model(model, next))
+                .chain(priced_late(model))
+                .chain(uncounted(model))
+                .collect()
         }
-        Object::Budget(budget) => cache.models_of(budget, next).into_iter().collect(),
+        Object::Budget(budget) => {
+            cache.models_of(budget, next).into_iter().chain(cache.holds.of_budget(budget, next)).collect()
+        }
         Object::Tenant(tenant) => {
             let steering = &tenant.steering;
             let named: BTreeSet<_> = steering
@@ -135,7 +145,7 @@ fn models_of(budget: &Budget, next: &Catalog) -> Option<String> {
 }
 
 /// Whether a budget pays for some calls that the model answers.
-fn may_pay(budget: &Budget, model: &Model, next: &Catalog) -> bool {
+pub(super) fn may_pay(budget: &Budget, model: &Model, next: &Catalog) -> bool {
     match &budget.scope {
         Scope::Model(_tenant, name) => {
             *name == model.name

@@ -70,7 +70,8 @@ impl Mesh {
         let source = Source { name: "mesh.yaml".into(), text: text.into() };
         let parsed = files::read(&[source], &self.catalog, &BTreeSet::new(), &|_| KeyHash([0; 32]));
         let parsed = parsed.map_err(|faults| settings::list_faults(&faults))?;
-        let resolved = resolve(&self.catalog, parsed, false, &Known { sealed: self.sealed.clone(), ..Known::default() });
+        let resolved =
+            resolve(&self.catalog, parsed, false, &Known { sealed: self.sealed.clone(), ..Known::default() });
         if !resolved.faults.is_empty() {
             return Err(settings::list_faults(&resolved.faults));
         }

@@ -29,7 +29,7 @@ fn read(current: &Catalog, sources: &[Source]) -> Result<Parsed, Vec<Fault>> {
     files::read(sources, current, &revoked, &hash)
 }
 
-fn faults(current: &Catalog, text: &str) -> Vec<String> {
+pub(super) fn faults(current: &Catalog, text: &str) -> Vec<String> {
     let faults: Vec<Fault> = match read(current, &[source(text)]) {
         Err(faults) => faults,
         Ok(parsed) => resolve(current, parsed, false, &sealed()).faults,
@@ -43,11 +43,11 @@ fn sealed() -> Known {
     Known { sealed: BTreeSet::from(["team-a", "team-b"].map(of)), ..Known::default() }
 }
 
-fn resolved(current: &Catalog, text: &str, prune: bool) -> Resolved {
+pub(super) fn resolved(current: &Catalog, text: &str, prune: bool) -> Resolved {
     resolve(current, read(current, &[source(text)]).unwrap(), prune, &sealed())
 }
 
-fn applied(current: &Catalog, text: &str) -> Catalog {
+pub(super) fn applied(current: &Catalog, text: &str) -> Catalog {
     let resolved = resolved(current, text, true);
     assert_eq!(resolved.faults, []);
     let mut next = current.clone();

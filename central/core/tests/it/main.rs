@@ -1,6 +1,8 @@
 //! The package's integration tests, in one executable so that they are linked once.
 
 mod changes;
+mod credentials;
+mod credit;
 mod files;
 mod golden;
 mod state;

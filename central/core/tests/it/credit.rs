@@ -1,0 +1,50 @@
+//! The credit settings of budgets in operators' files, and the plan's remarks on holds that are large beside a budget.
+
+use central_core::files;
+use wire::catalog::{Catalog, WhenShort};
+use wire::codec;
+
+use crate::files::{applied, faults, resolved};
+
+const MESH: &str = "tenants: [{name: acme}]
+models:
+  - {name: large, price: {input: 3, output: 15}, output_cap: 64000, replicas: [{name: a, region: eu, url: 'http://m:1'}]}
+";
+
+fn budget(more: &str) -> String {
+    format!("budgets: [{{name: b, tenant: acme, unit: usd, window: day, {more}}}]\n")
+}
+
+#[test]
+fn credit_settings_are_exported_and_only_their_defaults_stay_at_level_1() {
+    let with = |more| applied(&Catalog::default(), &format!("{MESH}{}", budget(more)));
+    let default = with("limit: 5, when_short: auto");
+    assert_eq!(codec::required_level(&default.budgets["b"]).unwrap(), 1);
+    assert_eq!(default.budgets["b"].standing_ms(), 600_000);
+    let set = with("limit: 5, when_short: lower_cap, standing_ms: 0");
+    assert_eq!(codec::required_level(&set.budgets["b"]).unwrap(), 2);
+    assert_eq!(
+        (set.budgets["b"].credit.when_short, set.budgets["b"].standing_ms()),
+        (WhenShort::LowerCap, 0)
+    );
+    assert_eq!(applied(&Catalog::default(), &files::export(&set).to_string()), set);
+}
+
+#[test]
+fn bad_credit_settings_are_refused_with_the_valid_values() {
+    let text = format!("{MESH}{}", budget("limit: 5, when_short: wait, standing_ms: 3600001"));
+    let told = faults(&Catalog::default(), &text).join("\n");
+    assert!(told.contains("auto, queue and lower_cap") && told.contains("and 3600000 (an hour)"), "{told}");
+}
+
+#[test]
+fn a_plan_remarks_on_a_model_of_which_a_budget_holds_only_a_few_calls() {
+    let plan =
+        |more| resolved(&Catalog::default(), &format!("{MESH}{}", budget(more)), true).plan.to_string();
+    let few = plan("limit: 5");
+    assert!(few.contains("! model large: calls without max_tokens are held 5 at once"), "{few}");
+    assert!(few.contains("! under budget b, calls without max_tokens are held 5 at once"), "{few}");
+    assert!(plan("limit: 0.50").contains("calls without max_tokens get a lower output cap"));
+    assert!(plan("limit: 0.50, when_short: queue").contains("cannot be held and are refused"));
+    assert!(!plan("limit: 10").contains("max_tokens"));
+}
