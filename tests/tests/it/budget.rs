@@ -179,12 +179,13 @@ async fn in_parallel(mesh: &Mesh, story: &Story, calls: usize, body: &str) -> BT
     answers
 }
 
-/// Calls as SDKs do: a 503 says that nothing was spent and when to come back.
+/// Calls as SDKs do: a 503 or a 429 says that nothing was spent and when to come back.
 async fn call(client: &Client, url: &str, key: &str, body: String) -> u16 {
     for _ in 0..30 {
         let answer = client.post(url, "/v1/chat/completions", key, body.clone()).await.unwrap();
         match answer.status.as_u16() {
             503 => assert_eq!(answer.code(), "budget_unavailable", "{answer:?}"),
+            429 => assert_eq!(answer.code(), "rate_limited", "{answer:?}"),
             402 => {
                 let message = answer.json()["error"]["message"].as_str().unwrap().to_owned();
                 assert!(message.contains("budget") && message.contains("spent"), "{message}");
