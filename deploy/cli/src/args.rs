@@ -122,7 +122,7 @@ pub(crate) enum Command {
         #[command(flatten)]
         report: Report,
     },
-    /// Raise the level of messages and log entries, after an upgrade of every central node
+    /// Raise the format level of messages and stored data, after an upgrade of every node
     Level {
         /// The new level; `portolan status` shows the level in use
         to: u16,
