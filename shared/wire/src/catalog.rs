@@ -6,16 +6,13 @@
 use std::fmt;
 use std::sync::Arc;
 
-use base::{
-    Amount, BudgetId, Epoch, KeyHash, ModelName, Name, Price, Priority, RegionName, SharedMap, TenantName,
-    Tokens, Unit, WallMs, WindowId,
-};
+use base::{Epoch, KeyHash, ModelName, Name, Price, Priority, RegionName, SharedMap, TenantName, Tokens};
 use serde::{Deserialize, Serialize};
 
-use crate::calendar::Zone;
 use crate::idempotency::Fallback;
 
 mod auth;
+mod budget;
 mod credit;
 mod dialect;
 mod diff;
@@ -31,6 +28,7 @@ mod thresholds;
 mod transport;
 
 pub use auth::{Auth, ClientAuth, Encoding, Hmac, Jwt, JwtAlgorithm, Oauth2, Sigv4};
+pub use budget::{Budget, Mode, Scope, Window};
 pub use credit::{CreditPolicy, LONGEST_STANDING_MS, WhenShort};
 pub use dialect::Dialect;
 pub use diff::take_part;
@@ -317,126 +315,6 @@ pub struct Route {
     pub stale_if_error_s: Option<u32>,
     /// The model that is asked when every target fails and no answer is kept; none of the targets.
     pub last_resort: Option<ModelName>,
-}
-
-/// Whose calls a budget pays for.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
-pub enum Scope {
-    /// All of a tenant's.
-    Tenant(TenantName),
-    /// One application's.
-    App(TenantName, Name),
-    /// One key's.
-    Key(Name),
-    /// A tenant's that name this scenario.
-    Scenario(TenantName, Name),
-    /// Those that this model, or a model of this group, answers; of one tenant or of all.
-    Model(Option<TenantName>, ModelName),
-    /// Every attempt that this provider may bill, answered or not, whoever calls.
-    Provider(Name),
-    /// A tenant's, or one of its applications', each end user's from an account of their own.
-    EachUser(TenantName, Option<Name>),
-    /// Only the attempts that this provider may bill although they gave no answer.
-    Overhead(Name),
-}
-
-impl Scope {
-    /// Its level, as metrics and records spell it.
-    #[must_use]
-    pub const fn level(&self) -> &'static str {
-        match self {
-            Self::Tenant(_) => "tenant",
-            Self::App(..) => "app",
-            Self::Key(_) => "key",
-            Self::Scenario(..) => "scenario",
-            Self::Model(..) => "model",
-            Self::Provider(_) | Self::Overhead(_) => "provider",
-            Self::EachUser(..) => "user",
-        }
-    }
-}
-
-/// The span after which a budget starts anew.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
-pub enum Window {
-    /// Each hour.
-    Hour,
-    /// Each day.
-    Day,
-    /// Each calendar month.
-    Month,
-    /// Never.
-    Total,
-    /// Each minute.
-    Minute,
-    /// Never: what was spent comes free again as time passes, so that no span of this length spends more than the limit.
-    Rolling {
-        /// How long the span is.
-        seconds: u32,
-    },
-}
-
-/// What becomes of calls that a budget's credit does not cover.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Mode {
-    /// They wait a moment, and are refused: never overspent.
-    #[default]
-    Strict,
-    /// They are made and counted beside the credit; what is spent decides by [`Threshold`]s.
-    Soft {
-        /// The most that calls of one edge may need together without credit while it hears nothing of central.
-        overdraft: Amount,
-    },
-}
-
-/// A budget.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Budget {
-    /// Given by central, never reused.
-    pub id: BudgetId,
-    /// Its name.
-    pub name: Name,
-    /// Whose calls it pays for.
-    pub scope: Scope,
-    /// What it counts.
-    pub unit: Unit,
-    /// When it starts anew.
-    pub window: Window,
-    /// Where its days and months begin at midnight.
-    pub zone: Zone,
-    /// What may be spent in one window.
-    pub limit: Amount,
-    /// What becomes of calls that its credit does not cover.
-    pub mode: Mode,
-    /// What happens before the limit is reached, and at it, in ascending order.
-    pub thresholds: Vec<Threshold>,
-    /// How long an edge should be able to spend without central, in milliseconds; longer strands more.
-    pub horizon_ms: u32,
-    /// Queueing, lowered output caps and standing credit.
-    #[serde(default)]
-    pub credit: base::Since<2, CreditPolicy>,
-}
-
-impl Budget {
-    /// Whether each end user has an account, with the whole limit.
-    #[must_use]
-    pub const fn is_each_users(&self) -> bool {
-        matches!(self.scope, Scope::EachUser(..))
-    }
-
-    /// The window that contains `at`.
-    #[must_use]
-    pub fn window_at(&self, at: WallMs) -> WindowId {
-        self.window.at(at, &self.zone)
-    }
-
-    /// The first instant behind `window`; `None` when it never ends.
-    #[must_use]
-    pub fn window_end(&self, window: WindowId) -> Option<WallMs> {
-        self.window.end(window, &self.zone)
-    }
 }
 
 /// Any configured object. A new form of an object is a new variant at the end.
