@@ -46,3 +46,19 @@ async fn the_level_is_not_raised_while_an_older_edge_is_attached_and_then_reache
     assert_eq!(status.level, 2);
     world.stop().await;
 }
+
+#[tokio::test]
+async fn a_change_that_needs_a_higher_level_is_refused_until_the_level_is_raised() {
+    let world = World::upgraded_from_level_1().await;
+    drop(world.edge("new", 1, None).await);
+    let file = "tenants: [{name: acme}]
+budgets: [{name: b, tenant: acme, unit: usd, window: day, limit: 5, when_short: queue}]";
+
+    let (_status, problem) = world.refused(Method::POST, "/v1/apply", crate::files(file)).await;
+    assert!(format!("{problem:?}").contains("portolan level 2"), "{problem:?}");
+
+    world.ask::<api::Changed>(Method::POST, "/v1/level", json!({"to": 2})).await.unwrap();
+    let applied: api::Changed = world.ask(Method::POST, "/v1/apply", crate::files(file)).await.unwrap();
+    assert_eq!((applied.epoch, applied.changed), (base::Epoch(1), true));
+    world.stop().await;
+}
