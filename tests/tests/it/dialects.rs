@@ -348,6 +348,8 @@ models:
     context: 8192
     output_cap: 64
     replicas: [{{name: a, region: eu, url: \"{plain}\"}}]
+    # The test counts this server's calls, and an idle replica would be probed.
+    serving: {{probe: false}}
 routes:
   - {{name: either, strategy: ordered, targets: [claude, plain]}}
 budgets:
