@@ -113,7 +113,7 @@ impl PricedFields {
         let tier = self.tier().filter(|tier| passes || tier::member(model.dialect, *tier).is_some());
         let is_removed = TIER_FIELDS.iter().any(|name| model.request.remove.contains(*name));
         let mut extras = base::Extras {
-            service_tier: tier::set_by_operator(model).or(tier.filter(|_| !is_removed)),
+            service_tier: tier::set_by_operator(model).or_else(|| tier.filter(|_| !is_removed)),
             implicit_tier: (model.dialect == Dialect::Anthropic).then_some(ServiceTier::Priority),
             ..base::Extras::default()
         };
@@ -150,7 +150,7 @@ impl PricedFields {
                     rewrite.replace(&field.place, None);
                 }
                 (Unpriced::Allow, Kind::AutoTier) if tier::must_pin(to) => {
-                    rewrite.replace(&field.place, None)
+                    rewrite.replace(&field.place, None);
                 }
                 (Unpriced::Allow, Kind::Search(None)) if prices_searches(to.price) => {
                     losses.drop(format!("{}.max_uses", field.place.path()), LIMITED);

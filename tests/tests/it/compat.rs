@@ -1,7 +1,5 @@
 //! Today's nodes open the data directories that a release wrote (`tests/compat`).
 
-#![expect(clippy::unwrap_used, clippy::indexing_slicing, reason = "a helper's failure is the test's failure")]
-
 use std::path::{Path, PathBuf};
 
 use central_core::State;

@@ -1,5 +1,8 @@
 //! Providers and authenticated replicas that edges call themselves, and the relay of a central node without a majority.
 
+#![expect(clippy::unwrap_used, clippy::indexing_slicing, reason = "a helper's failure is the test's failure")]
+#![expect(clippy::disallowed_methods, reason = "the tests look at the nodes' files")]
+
 use std::path::PathBuf;
 
 use serde_json::{Value, json};

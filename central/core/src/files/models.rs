@@ -172,7 +172,7 @@ fn replica(fields: &mut Fields<'_, '_>, current: &[Replica]) -> Option<(Replica,
         (credential(fields, Some(&Auth::Dialect)), fields.optional("authenticated", flag));
     let (name, url, secret) = (name?, url?, secret?);
     let was = current.iter().any(|replica| replica.name == name && *replica.authenticated);
-    let authenticated = authenticated?.unwrap_or(was || secret.is_some());
+    let authenticated = authenticated?.unwrap_or_else(|| was || secret.is_some());
     if secret.is_some() && !authenticated {
         fields.at_fault("credential", "is not used with `authenticated: false`; leave one of them out");
         return None;

@@ -1,7 +1,5 @@
 //! Credentials of replicas and `direct` of providers in operators' files.
 
-#![expect(clippy::unwrap_used, reason = "helpers of tests fail loudly, as tests do")]
-
 use std::collections::BTreeSet;
 
 use base::KeyHash;

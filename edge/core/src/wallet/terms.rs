@@ -56,7 +56,10 @@ impl Terms {
     }
 
     pub(super) fn window_end(&self, window: WindowId) -> Option<WallMs> {
-        self.window.end(window, self.zone.as_deref().unwrap_or(&Zone::default()))
+        match self.zone.as_deref() {
+            Some(zone) => self.window.end(window, zone),
+            None => self.window.end(window, &Zone::default()),
+        }
     }
 }
 

@@ -11,7 +11,7 @@ use serde_json::value::RawValue;
 use super::{Field, Kind, Place, PricedFields, tier};
 use crate::openai::scan::{Fields, given};
 
-/// Members of OpenAI's API and of compatible services: OpenRouter, LiteLLM, xAI and DashScope.
+/// Members of OpenAI's API and of compatible services: `OpenRouter`, `LiteLLM`, xAI and `DashScope`.
 pub(crate) const OPENAI_FIELDS: &[&str; 10] = &[
     "service_tier",
     "speed",
@@ -25,7 +25,7 @@ pub(crate) const OPENAI_FIELDS: &[&str; 10] = &[
     "plugins",
 ];
 
-/// Members of Anthropic's Messages API, and OpenRouter's `models` there.
+/// Members of Anthropic's Messages API, and the `models` of `OpenRouter` there.
 pub(crate) const ANTHROPIC_FIELDS: &[&str; 10] = &[
     "service_tier",
     "speed",

@@ -64,7 +64,7 @@ impl Line {
         let (window, _account) = self.open().filter(|_open| self.unspent() > Amount::ZERO)?;
         let terms = self.terms.as_ref()?;
         let expiry = self.demand.last_call().map(|last| last + terms.retention());
-        let expiry = expiry.filter(|expiry| *expiry > now).unwrap_or(now + terms.retention());
+        let expiry = expiry.filter(|expiry| *expiry > now).unwrap_or_else(|| now + terms.retention());
         let Some((end, (read, wall))) = terms.window_end(window).zip(wall) else { return Some(expiry) };
         let apart = Duration::from_millis(end.as_millis().abs_diff(wall.as_millis()));
         let after = if end > wall { apart.min(terms.retention()) } else { apart.clamp(TICK, RECHECK) };
