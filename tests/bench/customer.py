@@ -149,7 +149,9 @@ def judge_bills(mesh: Cluster, server: ModelServer, calls: list[Call], verdicts:
     for call in wrong[:5]:
         print(f"  {call.request_id} {call.behaviour.value}: {costs.get(call.request_id)} for {server.work[call.tag]}")
     verdicts.check("every complete request is billed exactly", not wrong, f"{len(wrong)} of {len(complete)} differ")
-    counted = sum(work.cost for works in server.work.values() for work in works)
+    # Requests without a tag are the mesh's health probes of its own replicas, which no tenant made.
+    print(f"  {len(server.work['untagged'])} health probes")
+    counted = sum(work.cost for call in calls for work in server.work[call.tag])
     spent = sum(row["spent"] for row in mesh.query("budgets")["budgets"] if row["budget"].startswith("key-"))
     figures = f"${spent / 1e9:.4f} for ${counted / 1e9:.4f}, {(spent / counted - 1) * 100:+.3f} %"
     verdicts.check("budgets are charged within 1 % of the server's count", abs(spent / counted - 1) <= 0.01, figures)
