@@ -130,9 +130,11 @@ def kill_nodes(mesh: Cluster, load: Load, seconds: float, edge_down: list[float]
 
 def judge_service(phase: str, calls: list[Call], verdicts: Verdicts) -> None:
     """No request may get an error status."""
-    refused = Counter(call.result[:160] for call in calls if call.result not in ("complete", "left", "broken"))
-    results = dict(Counter(call.result.split()[0] for call in calls))
-    verdicts.check(f"{phase}: no funded request is refused", not refused, f"{results} {dict(refused) or ''}")
+    refused = [call for call in calls if call.result not in ("complete", "left", "broken")]
+    for call in refused[:3]:
+        print(f"  {call.edge.name}: {call.result}")
+    results, edges = Counter(call.result.split()[0] for call in calls), Counter(call.edge.name for call in refused)
+    verdicts.check(f"{phase}: no funded request is refused", not refused, f"{dict(results)} {dict(edges) or ''}")
 
 
 def judge_bills(mesh: Cluster, server: ModelServer, calls: list[Call], verdicts: Verdicts) -> None:
