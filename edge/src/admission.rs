@@ -277,7 +277,7 @@ pub(crate) fn of_model(caller: &Caller, route: &Route, model: &Candidate) -> Opt
     Some(Wish { level: Level::Model, gate: Arc::clone(gate), ask })
 }
 
-/// What its budgets hold for a call, each with how much, what its caller is told of them, and a lowered output cap.
+/// A call's budget holds with their amounts, the notices for its caller, and a lowered output cap.
 type Paid = (Hold, Vec<(BudgetId, Amount)>, Vec<HeaderValue>, Option<LoweredCap>);
 
 /// Has every budget hold the most that a call may need.

@@ -1,4 +1,4 @@
-//! What an edge counts, with handles created at first use: a model, tenant or budget without traffic has no series.
+//! Edge metrics, with handles created at first use: a model, tenant or budget without traffic has no series.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! Which sealed credentials a configuration uses.
+//! The sealed credentials that a configuration uses.
 //!
 //! A replica's credential is stored under the replica's origin. A replica that moves to another origin therefore has no credential
 //! until one is given, and a rollback finds the one that was given for the earlier origin.

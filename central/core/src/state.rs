@@ -246,7 +246,7 @@ impl State {
         self.shipment
     }
 
-    /// What changed since an edge's configuration, epoch by epoch; `None` when it needs the whole.
+    /// Changes since an edge's configuration, epoch by epoch; `None` when it needs a full snapshot.
     #[must_use]
     pub fn delta(&self, have: Stamp, epoch: Epoch) -> Option<Vec<Arc<Vec<Change>>>> {
         let ours = have.era == self.era && have <= self.catalog_stamp && epoch <= self.catalog.epoch;

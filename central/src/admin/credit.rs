@@ -1,4 +1,4 @@
-//! What operators decide about credit: lost edges, corrections and refunds of crashes.
+//! Operators' decisions about credit: lost edges, corrections and refunds of crashes.
 //!
 //! A decision is proposed under its number until an answer comes; under one number it is made once, whoever asks again.
 

@@ -52,7 +52,7 @@ pub(crate) struct Arrival {
     pub(crate) parent: Option<u64>,
     /// The node's own limits, taken.
     pub(crate) _pass: Passes,
-    /// Its place in its tenant's share of the node's calls, once its caller is known.
+    /// The call's slot in its tenant's share of the node's calls, once the caller is known.
     pub(crate) share: Option<egress::Gathering>,
 }
 

@@ -31,7 +31,7 @@ const HEADER: &str = "x-portolan-resumable";
 /// What is kept of one stream, in events and in bytes.
 const WINDOW: (usize, usize) = (1_024, 1 << 20);
 
-/// What is kept of all, in streams and in bytes. A tenant has its share of each.
+/// Limits on retained streams, in count and in bytes. A tenant has a share of each.
 const ALL: (usize, usize) = (16_384, 256 << 20);
 
 /// For so long a stream that is given up is read on: what the model wrote meanwhile is to be paid for.
@@ -60,7 +60,7 @@ struct Stream {
     reader: u64,
     waker: Option<Waker>,
     unread_since: Option<Mono>,
-    /// Its tenant's share of the room for events, and its place among all streams.
+    /// The tenant's share of event memory, and the stream's slot among all streams.
     room: Room,
     _place: Gathering,
 }

@@ -1,4 +1,4 @@
-//! What other edges signal, and which edges and central nodes are silent.
+//! Load signals of other edges, and detection of silent edges and central nodes.
 //!
 //! Any packet is a sign of life, so a lossy link does not pass for a dead one; beacons make sure that there are four a second each way.
 //! An edge that hears nothing of another says so in its beacons, which shows a link that is cut one way.

@@ -1,4 +1,4 @@
-//! What each crash of an edge was charged, kept so that one decision can refund it to all its accounts.
+//! Charges of each edge crash, retained so that one decision can refund them to all accounts.
 
 use std::collections::{BTreeMap, VecDeque};
 

@@ -161,7 +161,7 @@ pub struct Decided {
     pub reason: String,
     /// What was done.
     pub action: Action,
-    /// Which edge was lost, or crashed.
+    /// The edge that was lost or crashed.
     pub edge: Option<Name>,
     /// What changed, by budget, window and life.
     pub rows: Vec<DecidedRow>,
