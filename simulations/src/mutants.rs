@@ -53,6 +53,7 @@ pub const fn scenarios(mutant: Mutant) -> &'static [&'static str] {
         Mutant::UsageNotAwaited => &["tenants-close-early"],
         Mutant::GrantNotAwaited => &["tenants-each-leader"],
         Mutant::NoStandingCredit => &["tenants-without-central"],
+        Mutant::StandingNotRenewed => &["tenants-restart-then-outage"],
         Mutant::IntentsIgnored => &["tenants-edge-killed"],
         Mutant::ListIgnored | Mutant::UpstreamKept => &["catalog-at-work"],
         Mutant::WaiterKept | Mutant::WeightIgnored | Mutant::BatchUnyielding => {

@@ -27,6 +27,7 @@ mod held;
 mod journal;
 mod line;
 mod recalls;
+mod renewal;
 mod serve;
 mod terms;
 mod users;
@@ -89,6 +90,8 @@ pub struct Wallet {
     former: BTreeMap<Incarnation, Life>,
     /// Large final reports of former incarnations.
     pages: BTreeMap<Incarnation, final_pages::Pages>,
+    /// Standing credit of an earlier incarnation that has not been requested again yet.
+    renewals: BTreeMap<BudgetId, Amount>,
     waiting: Waiting,
     latency: Latency,
     /// Records the shell has not yet taken.
@@ -213,7 +216,7 @@ impl Wallet {
     /// A wallet that knows what the journal proved; its incarnations are former until [`Wallet::adopt`].
     #[must_use]
     pub fn new(recovered: Recovered) -> Self {
-        let mut wallet = Self { last: recovered.last(), ..Self::default() };
+        let mut wallet = Self { last: recovered.last(), renewals: recovered.unspent(), ..Self::default() };
         for (incarnation, life) in recovered.into_lives() {
             wallet.former.insert(incarnation, life);
         }

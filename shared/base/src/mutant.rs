@@ -114,6 +114,8 @@ mutants! {
     NoStandingCredit,
     /// A process crash is charged like a power loss.
     IntentsIgnored,
+    /// A restarted edge requests standing credit only at an account's next call.
+    StandingNotRenewed,
 }
 
 /// Whether a mutant is planted: `if base::mutant!(LostSync) { … }`.

@@ -8,10 +8,12 @@ use std::time::Duration;
 use super::funded::is_ample;
 use super::{Violation, summary};
 use crate::evidence::Evidence;
-use crate::history::CallOutcome;
+use crate::history::{Call, CallOutcome, Struck};
 
 /// Standing credit has reached the edge this long after a call.
 const GRANTED_WITHIN: Duration = Duration::from_secs(3);
+/// A restarted edge has its standing credit again after this long without a fault.
+const RENEWED_WITHIN: Duration = Duration::from_secs(5);
 
 pub(super) fn judge(evidence: &Evidence) -> Vec<Violation> {
     let history = &evidence.history;
@@ -30,9 +32,18 @@ pub(super) fn judge(evidence: &Evidence) -> Vec<Violation> {
             && call.started >= first_fault
             && active.contains(&(tenant, &call.edge))
             && rows.get(tenant).is_some_and(|rows| rows.iter().all(|row| is_ample(evidence, row)))
-            && !restarts.any(|restart| Some(restart.at) <= call.ended)
+            && !restarts.any(|restart| Some(restart.at) <= call.ended && !is_renewed(evidence, restart, call))
     });
     summary("standing", refused.map(|call| (call.ended, format!("an active tenant had no credit: {call:?}"))))
+}
+
+/// Whether an edge that `restart` stopped had time to renew its standing credit before `call`, with no other fault in the way.
+fn is_renewed(evidence: &Evidence, restart: &Struck, call: &Call) -> bool {
+    let Some(renewed) = restart.healed.map(|healed| healed + RENEWED_WITHIN) else { return false };
+    let mut others = evidence.history.struck.iter().filter(|other| other.id != restart.id);
+    restart.what != "disk"
+        && renewed <= call.started
+        && others.all(|other| other.at >= renewed || other.healed.is_some_and(|healed| healed <= restart.at))
 }
 
 #[cfg(test)]
@@ -40,7 +51,6 @@ mod tests {
     use base::Amount;
 
     use super::*;
-    use crate::history::Call;
     use crate::invariants::samples::{at, of_a_tenant, refused, struck};
 
     #[test]
@@ -53,6 +63,19 @@ mod tests {
         evidence.history.extras.insert(1, evidence.history.extras[&0].clone());
         assert_eq!(judge(&evidence).len(), 1);
         evidence.ledger.as_mut().unwrap().rows[0].limit = Amount(50_000);
+        assert_eq!(judge(&evidence), []);
+    }
+
+    #[test]
+    fn a_restart_excuses_a_refusal_only_if_the_edge_had_no_time_to_renew_its_credit() {
+        let mut evidence = of_a_tenant();
+        let call = Call { started: at(60_000), ended: Some(at(60_300)), ..refused(1, "budget_unavailable") };
+        let restart = Struck { id: 1, healed: Some(at(6_000)), ..struck("crash", &call.edge, 5_000) };
+        evidence.history.struck = vec![restart, struck("crash", "central-eu", 20_000)];
+        evidence.history.calls.push(call);
+        evidence.history.extras.insert(1, evidence.history.extras[&0].clone());
+        assert_eq!(judge(&evidence).len(), 1);
+        evidence.history.struck[1].at = at(7_000);
         assert_eq!(judge(&evidence), []);
     }
 }

@@ -93,7 +93,8 @@ impl Wallet {
     pub fn tick(&mut self, now: Mono) {
         self.session_since.get_or_insert(now);
         if self.attached {
-            self.fire_timers(now);
+            let woken = self.fire_timers(now);
+            self.start_renewals(WOKEN_PER_TICK - woken, now);
         }
         let active = self.activity.active();
         for id in &active {
@@ -121,17 +122,19 @@ impl Wallet {
         self.activity.active.len()
     }
 
-    fn fire_timers(&mut self, now: Mono) {
-        for _woken in 0..WOKEN_PER_TICK {
+    /// Returns the number of lines that it woke.
+    fn fire_timers(&mut self, now: Mono) -> usize {
+        for woken in 0..WOKEN_PER_TICK {
             let Some((_at, id)) = self.activity.timers.first().copied().filter(|(at, _id)| *at <= now) else {
-                return;
+                return woken;
             };
             self.activity.timers.pop_first();
             if let Some(line) = self.lines.get_mut(&id) {
                 self.activity.wake(id, line);
-                line.report_again();
+                line.renew(now);
             }
         }
+        WOKEN_PER_TICK
     }
 
     /// Makes a line dormant if it has nothing left to do. Without a session its report is left to a timer, which fires once

@@ -37,6 +37,8 @@ pub(super) struct Demand {
     /// The largest hold of the last minutes of use. It does not decay while no calls come.
     peak: Amount,
     spending: Spending,
+    /// The standing credit of an earlier incarnation, and when it was taken over. It applies until the first call.
+    inherited: Option<(Amount, Mono)>,
 }
 
 /// A moving average of charges that keeps its value while nothing is charged.
@@ -110,8 +112,14 @@ impl Demand {
         (self.holds, self.charges, self.measured) = (self.holds.min(1), self.charges.min(1), None);
     }
 
-    pub(super) const fn last_call(&self) -> Option<Mono> {
-        self.noticed
+    /// Sizes standing credit at `amount` until a call gives a measurement.
+    pub(super) fn inherit(&mut self, amount: Amount, now: Mono) {
+        self.inherited.get_or_insert((amount, now));
+    }
+
+    /// The time from which standing credit is retained: the last call, or the start of the inheritance.
+    pub(super) fn last_call(&self) -> Option<Mono> {
+        self.noticed.or_else(|| self.inherited.map(|(_amount, since)| since))
     }
 
     /// Credit to keep between calls, up to `most`: a burst of holds, and twice the charges of an `outage` of central. It is
@@ -119,6 +127,9 @@ impl Demand {
     pub(super) fn standing(&self, most: Amount, outage: Duration) -> Amount {
         if outage.is_zero() || most < self.latest {
             return Amount::ZERO;
+        }
+        if let Some((amount, _since)) = self.inherited.filter(|_inherited| self.peak == Amount::ZERO) {
+            return amount.min(most);
         }
         let burst = u128::from(self.peak.0) * BURST.1;
         narrow(burst.saturating_add(self.spending.over(outage).saturating_mul(2))).min(most)

@@ -2,6 +2,7 @@
 //! Shown: a budget is used to its last unit, calls hardly wait while it is rich, and unused credit comes back.
 
 mod mesh;
+mod renewal;
 mod standing;
 
 use std::collections::BTreeMap;
@@ -108,6 +109,8 @@ struct Edge {
     wallet: Wallet,
     delay: u64,
     syncing: bool,
+    /// Durable records.
+    journal: Vec<Record>,
     /// Gone with its disk: it says and hears nothing more.
     lost: bool,
     /// Without a session: messages are lost both ways.
@@ -178,6 +181,7 @@ impl World {
                 wallet,
                 delay: *delay,
                 syncing: false,
+                journal: Vec::new(),
                 lost: false,
                 cut: false,
                 reported: 0,
@@ -220,7 +224,8 @@ impl World {
 
     fn attach(&mut self, at: usize) {
         self.edges[at].cut = false;
-        self.edges[at].wallet.welcome(&Welcome { level: 1, era: Era(0), incarnation: Incarnation(1) });
+        let incarnation = self.edges[at].wallet.current().unwrap();
+        self.edges[at].wallet.welcome(&Welcome { level: 1, era: Era(0), incarnation });
     }
 
     /// Milliseconds until it is so; ten seconds at most.
@@ -330,6 +335,7 @@ impl World {
                 for record in &records {
                     self.edges[at].wallet.written(record);
                 }
+                self.edges[at].journal.extend(records);
                 self.pump(at);
             }
             Event::Settle(at, held, call) => {

@@ -62,6 +62,8 @@ pub struct Recovered {
     lives: BTreeMap<Incarnation, BTreeMap<(BudgetId, WindowId), Level>>,
     over: BTreeSet<Incarnation>,
     last: Option<Incarnation>,
+    /// Each account's newest mark, closed incarnations included, and an estimate of the credit that was used by then.
+    newest: BTreeMap<BudgetId, (Mark, Amount)>,
 }
 
 impl Recovered {
@@ -85,10 +87,30 @@ impl Recovered {
                 let life = self.lives.entry(mark.incarnation).or_default();
                 life.insert((mark.budget, mark.window), mark.level());
                 self.last = self.last.max(Some(mark.incarnation));
+                self.note_newest(mark);
             }
             Record::Over(incarnation) => drop(self.over.insert(incarnation)),
             Record::Closed(incarnation) => drop(self.lives.remove(&incarnation)),
         }
+    }
+
+    fn note_newest(&mut self, mark: Mark) {
+        let age = |mark: &Mark| (mark.incarnation, mark.window);
+        // A raised ceiling runs ahead of use, so the one before it is the better estimate.
+        let used = match self.newest.get(&mark.budget) {
+            Some((known, _used)) if age(known) > age(&mark) => return,
+            Some((known, _used)) if age(known) == age(&mark) => known.ceiling.min(mark.ceiling),
+            Some(_) | None => mark.ceiling,
+        };
+        self.newest.insert(mark.budget, (mark, used));
+    }
+
+    /// An estimate of the credit that each account had left. It sizes renewals and is no proof of credit.
+    pub(super) fn unspent(&self) -> BTreeMap<BudgetId, Amount> {
+        let unspent =
+            |(mark, used): &(Mark, Amount)| mark.granted.saturating_sub(mark.returned).saturating_sub(*used);
+        let all = self.newest.iter().map(|(id, newest)| (*id, unspent(newest)));
+        all.filter(|(_id, amount)| *amount > Amount::ZERO).collect()
     }
 
     /// The highest incarnation that the journal knows.

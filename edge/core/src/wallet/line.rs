@@ -44,6 +44,8 @@ pub(super) struct Line {
     target: Amount,
     /// Credit to keep while it is idle.
     standing: Amount,
+    /// Since when standing credit is being requested without a call; `None` once central has answered.
+    renewing: Option<Mono>,
     /// It is a user's, and there are too many of those to keep standing credit.
     crowded: bool,
     /// No call came lately and none waits, as of the last tick: nothing is on offer, and the ceiling is not raised.
@@ -90,7 +92,9 @@ impl Line {
         let idle =
             self.demand.is_idle(now, IDLE) && self.waiting.least().is_none() && self.unanswered.is_none();
         let settled = self.uncovered == Amount::ZERO && self.closing.values().all(|account| account.settled);
-        idle && settled && self.open().is_none_or(|(_window, account)| account.is_forgettable())
+        idle && settled
+            && self.renewing.is_none()
+            && self.open().is_none_or(|(_window, account)| account.is_forgettable())
     }
 
     /// What central is told when it is forgotten, if it knows of it, and the number after that.
@@ -286,10 +290,11 @@ impl Line {
     /// Sets the target by what is known now.
     fn aim(&mut self, now: Mono, latency: Duration) {
         self.standing = self.standing_target(now);
+        self.review_renewal(now);
         let Some(terms) = &self.terms else { return };
         let (limit, left) = self.facts.map_or((terms.limit, terms.limit), |facts| (facts.limit, facts.left));
         self.target = if self.demand.is_idle(now, IDLE) && self.waiting.least().is_none() {
-            Amount::ZERO
+            self.renewing.map_or(Amount::ZERO, |_since| self.standing)
         } else {
             self.demand.target(latency, limit, left, terms.horizon()).max(self.standing)
         };
@@ -401,6 +406,7 @@ impl Line {
         let is_open = self.open.as_ref().is_some_and(|(window, _account)| *window == row.window);
         if is_open && open {
             self.facts = Some(Facts { limit: row.limit, spent: row.spent, left: row.left, at: now });
+            self.renewing = None;
             self.starvation.answered(row.heard, raised, now);
             if begun {
                 self.recalls.begun();
@@ -462,7 +468,7 @@ impl Line {
             let row = account.number(row, &mut self.numbers.1);
             self.starvation.reported(&row);
             rows.extend(due(account, row, now, (asks || busy).then_some(TICK)));
-        } else if self.introduces(busy, want, now) {
+        } else if self.introduces(busy || self.renewing.is_some(), want, now) {
             let first = row(budget, WindowId(0), &Account::default(), want, waiting);
             // A number of its own: what central said before it is no answer.
             self.numbers.1 = self.numbers.1.saturating_add(1).max(number);

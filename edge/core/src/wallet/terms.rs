@@ -77,6 +77,10 @@ impl Configured {
         self.terms.get(&account.budget()).filter(|terms| terms.each_user == (account.user() != 0))
     }
 
+    pub(super) fn is_empty(&self) -> bool {
+        self.terms.is_empty()
+    }
+
     /// Returns whether the terms changed.
     fn put(&mut self, budget: &Budget) -> bool {
         let terms = Terms {

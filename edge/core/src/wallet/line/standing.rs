@@ -8,12 +8,14 @@ use std::time::Duration;
 use base::{Amount, BudgetId, Incarnation, Mono, WallMs};
 use wire::ledger::standing_limit;
 
-use super::Line;
+use super::{Line, scaled};
 use crate::wallet::TICK;
 use crate::wallet::journal::{Mark, Record};
 
 /// A window that has ended by this edge's clock and not by central's is checked again after this long at most.
 const RECHECK: Duration = Duration::from_secs(60);
+/// A renewal that central does not answer for this long is given up; the next call requests credit as usual.
+const RENEWAL_TIMEOUT: Duration = Duration::from_secs(30);
 
 impl Line {
     /// The standing credit that recent demand warrants.
@@ -22,11 +24,25 @@ impl Line {
         if base::mutant!(NoStandingCredit) {
             return Amount::ZERO;
         }
-        if self.crowded || self.is_over_limit() || self.demand.is_idle(now, terms.retention()) {
+        let expired = self.demand.last_call().is_none_or(|last| now.since(last) >= terms.retention());
+        if self.crowded || self.is_over_limit() || expired {
             return Amount::ZERO;
         }
         let remaining = self.facts.map_or(terms.limit, |facts| facts.left.saturating_add(self.own()));
         self.demand.standing(standing_limit(terms.limit, remaining.min(terms.limit)), terms.standing())
+    }
+
+    /// Reports again, and requests missing standing credit although no call is waiting.
+    pub(in crate::wallet) fn renew(&mut self, now: Mono) {
+        self.renewing = Some(now);
+        self.report_again();
+    }
+
+    /// Ends a renewal that has timed out or has nothing to request.
+    pub(super) fn review_renewal(&mut self, now: Mono) {
+        let recalled = self.open().is_some_and(|(_window, account)| account.keep.is_some());
+        let lacks = !recalled && self.available().0 < scaled(self.standing, 6);
+        self.renewing = self.renewing.filter(|since| lacks && now.since(*since) < RENEWAL_TIMEOUT);
     }
 
     /// Lowers the ceiling of an idle line to the amount in use.
@@ -53,6 +69,7 @@ impl Line {
     pub(in crate::wallet) fn is_reported(&self, budget: BudgetId) -> bool {
         let stays = budget.user() == 0 || self.unspent() > Amount::ZERO;
         stays
+            && self.renewing.is_none()
             && self.unanswered.is_none()
             && self.available() <= self.standing
             && self.closing.values().all(|account| account.settled)
