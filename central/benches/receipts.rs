@@ -18,7 +18,7 @@ use central::consensus::{Consensus, Options};
 use central::usage::{Kept, Usage};
 use central_core::{Command, Registration, Reply, State};
 use mesh::{Connection, Credentials, Endpoint, Identity, Purpose, pki};
-use seam::Host;
+use runtime::Host;
 use wire::control::{Hello, NodeAddr};
 use wire::ledger::{Charge, Outcome, Receipt, ReceiptBatch, ReceiptKind, Usage as Used};
 
@@ -123,7 +123,7 @@ async fn endpoint(host: &Host, dir: &Path, authority: &pki::Issued, name: &Name)
         ("ca.pem", authority.certificate.clone()),
     ];
     for (file, text) in files {
-        seam::write_atomic(host.disk().as_ref(), &dir.join(file), text.into()).await.unwrap();
+        runtime::write_atomic(host.disk().as_ref(), &dir.join(file), text.into()).await.unwrap();
     }
     Endpoint::bind(host, LOOPBACK, Credentials::load(host, dir).await.unwrap()).unwrap()
 }

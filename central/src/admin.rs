@@ -30,7 +30,7 @@ use hyper::server::conn::http1;
 use hyper_util::rt::{TokioIo, TokioTimer};
 use hyper_util::service::TowerToHyperService;
 use mesh::{Credentials, Identity, tls};
-use seam::{ByteStream, Host, Late, Listener, Stop};
+use runtime::{ByteStream, Host, Late, Listener, Stop};
 use serde::de::DeserializeOwned;
 use tokio_rustls::TlsAcceptor;
 
@@ -221,7 +221,7 @@ fn parsed<T: DeserializeOwned>(body: &Bytes) -> Result<T, Refused> {
 
 #[cfg(test)]
 mod tests {
-    use seam::Stopper;
+    use runtime::Stopper;
     use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
     use super::*;

@@ -45,10 +45,10 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+use ::runtime::{Host, Lock};
 use base::{NodeId, Revision};
 use mesh::{Connection, Endpoint, Links, Purpose};
 use openraft::Config;
-use seam::{Host, Lock};
 use tokio::sync::{Notify, mpsc, watch as channel};
 use wire::control::NodeAddr;
 

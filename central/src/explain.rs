@@ -52,7 +52,7 @@ impl Overview {
                     tracing::debug!(edge = %edge.name, %error, "an edge does not tell its refusals");
                     searched.silent.push(edge.name);
                 }
-                Err(seam::Late) => searched.silent.push(edge.name),
+                Err(runtime::Late) => searched.silent.push(edge.name),
             }
         }
         searched

@@ -11,7 +11,7 @@ use central_core::State;
 use egress::{Egress, KeyModelState, KeyState};
 use mesh::Links;
 use prometheus_client::metrics::counter::Counter;
-use seam::{Host, Lock, Stop};
+use runtime::{Host, Lock, Stop};
 use telemetry::metrics::{BudgetLevels, CentralMetrics, Exposition, KeyLevels, KeyMetrics, PlanMetrics};
 use tokio::sync::watch;
 use wire::ledger::Grants;

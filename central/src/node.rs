@@ -14,7 +14,7 @@ use std::time::Duration;
 use base::{NodeId, Role};
 use egress::{Egress, Tls};
 use mesh::{Credentials, CredentialsError, Endpoint, Identity, MeshError};
-use seam::{Bound, Host, Listener, Stop, Stopper};
+use runtime::{Bound, Host, Listener, Stop, Stopper};
 use telemetry::trace::{self, TraceError, Tracer};
 use tokio::sync::mpsc;
 use wal::WalError;

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use base::{Mono, Stamp};
 use central_core::Effect;
-use seam::{Host, Lock, Stop};
+use runtime::{Host, Lock, Stop};
 use tokio::sync::{mpsc, watch};
 use wire::catalog::{Change, Object, ObjectId};
 use wire::control::ToEdge;

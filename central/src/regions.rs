@@ -16,8 +16,8 @@ use std::time::Duration;
 use central_core::regions::{Regions as Agreed, Steer};
 use central_core::{Command, Reply, State};
 use mesh::{Identity, MeshError, Receiver, Sender};
+use runtime::{Bound, Host, Lock};
 use scheduler::{Event, Forecast, Planner, Round};
-use seam::{Bound, Host, Lock};
 use telemetry::metrics::PlanMetrics;
 use tokio::sync::watch;
 use wire::codec;
@@ -200,7 +200,7 @@ impl Regions {
             let Ok(Ok(bytes)) = self.host.compute(move || codec::encode_state(&known)).await else {
                 continue;
             };
-            if let Err(error) = seam::write_atomic(self.host.disk().as_ref(), &path, bytes.into()).await {
+            if let Err(error) = runtime::write_atomic(self.host.disk().as_ref(), &path, bytes.into()).await {
                 tracing::warn!(%error, "cannot write the forecasts down");
             }
         }

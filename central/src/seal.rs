@@ -10,7 +10,7 @@ use std::path::Path;
 
 use central_core::{KeyOf, Sealed};
 use ring::aead::{AES_256_GCM, Aad, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
-use seam::Host;
+use runtime::Host;
 
 /// Keys that seal and open credentials.
 pub struct SealKeys {

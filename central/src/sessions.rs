@@ -16,7 +16,7 @@ use std::time::Duration;
 use base::level::FIRST_LEVEL;
 use base::{Epoch, Name, Only, Stamp};
 use central_core::State;
-use seam::{Host, Lock, Stop};
+use runtime::{Host, Lock, Stop};
 use tokio::sync::watch;
 use wire::catalog::Change;
 use wire::control::{ToEdge, Welcome};

@@ -10,7 +10,7 @@ use central_core::ledger::LedgerRow;
 use central_core::{EdgeNode, State};
 use futures_util::future::join_all;
 use mesh::{Connection, Links, MeshError, Sender};
-use seam::Host;
+use runtime::Host;
 use serde::{Deserialize, Serialize};
 use wire::catalog::{Budget, Catalog, Model, Scope};
 use wire::control::{Health, MissingTokenizer, NodeAddr, Opening};
@@ -157,7 +157,7 @@ impl Overview {
                 tracing::debug!(node = %node.name, %error, "a central node does not answer");
                 None
             }
-            Err(seam::Late) => None,
+            Err(runtime::Late) => None,
         }
     }
 

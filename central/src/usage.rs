@@ -20,7 +20,7 @@ use std::time::Duration;
 use base::{Revision, WallMs};
 use central_core::State;
 use mesh::Links;
-use seam::{Bound, Host, Lock};
+use runtime::{Bound, Host, Lock};
 use tokio::sync::{Semaphore, mpsc, oneshot, watch};
 use usage_store::{Held, Keep, Place, Span, Store, StoreError, View};
 
@@ -140,7 +140,7 @@ impl Usage {
         let write = async move {
             // SQLite would create the file readable by all; it keeps the mode of one that exists.
             if disk.native(&path).is_some() {
-                drop(disk.open(&path, seam::Open::Create).await);
+                drop(disk.open(&path, runtime::Open::Create).await);
             }
             writer.run(queue).await;
         };

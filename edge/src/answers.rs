@@ -10,7 +10,7 @@ use egress::Room;
 use http::header::{CACHE_CONTROL, CONTENT_TYPE};
 use http::{HeaderName, HeaderValue, Response, StatusCode};
 use http_body_util::BodyExt as _;
-use seam::Lock;
+use runtime::Lock;
 use wire::idempotency::StoredAnswer;
 
 use crate::ingress::{Answer, End, Flows, Outlet};

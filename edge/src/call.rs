@@ -13,7 +13,7 @@ use egress::Room;
 use futures_util::TryFutureExt as _;
 use http::header::{ALT_SVC, CONNECTION, CONTENT_LENGTH, HeaderValue};
 use http::{HeaderMap, HeaderName, Request, Response};
-use seam::{Host, Late, Stop};
+use runtime::{Host, Late, Stop};
 use telemetry::record::{Recorder, Sampling};
 use telemetry::trace::{Context, Tracer};
 use wire::catalog::Operation;

@@ -28,7 +28,7 @@ use edge_core::plan::{Attempt, Offer, Offers, Path};
 use egress::Payload;
 use http::HeaderMap;
 use http::header::{CONTENT_ENCODING, CONTENT_TYPE, HeaderValue, TRANSFER_ENCODING};
-use seam::Host;
+use runtime::Host;
 use telemetry::trace::Context;
 use wire::call::{CallHead, ServeAt};
 use wire::catalog::{Dialect, Feature, Model, Operation, Timeouts};
@@ -443,7 +443,7 @@ pub(crate) fn outbound(
     }
     let target = egress::target_of(model.dialect);
     let Written { body, losses, encoding, labels } = call.written((model, bound)).map_err(Unsent::Unfit)?;
-    let mut headers = egress::headers::for_upstream(&arrival.headers);
+    let mut headers = egress::call::headers::for_upstream(&arrival.headers);
     headers.retain(|(name, _value)| {
         name != dialect::kserve::rest::JSON_LENGTH && (name != "content-type" || call.attached.is_none())
     });
@@ -630,7 +630,7 @@ mod tests {
         let (counting, dir) = (Counting::new(), tempfile::tempdir().unwrap());
         let json = Bytes::from_static(fixtures::TINY_TOKENIZER.as_bytes());
         let file = dir.path().join("tiny.json");
-        seam::write_atomic(Host::real().disk().as_ref(), &file, json).await.unwrap();
+        runtime::write_atomic(Host::real().disk().as_ref(), &file, json).await.unwrap();
         let plain = fixtures::model("m", "http://127.0.0.1:1");
         let model = Model { tokenizer: Some("tiny".to_owned()), ..plain };
         counting.read_files(&Host::real(), dir.path(), &catalog(&model)).await;

@@ -18,7 +18,7 @@ use bytes::Bytes;
 use dialect::openai::{self, Counted, Texts};
 use edge_core::estimate::Calibration;
 use edge_core::plan::Offer;
-use seam::{Host, Lock};
+use runtime::{Host, Lock};
 use tokens::{Counts, Digest, Estimate, Tokenizer};
 use wire::catalog::{Model, Operation};
 use wire::control::MissingTokenizer;

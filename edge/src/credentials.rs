@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use base::{Name, Only, Role};
 use mesh::{Connection, Credentials, Links, MeshError};
-use seam::{Bound, Host, Stop};
+use runtime::{Bound, Host, Stop};
 use tokio::sync::watch;
 use wire::control::Opening;
 use wire::credentials::CredentialSet;

@@ -3,7 +3,7 @@
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use seam::Host;
+use runtime::Host;
 
 /// The odd constant of `splitmix64`: successive states differ in about half their bits.
 const STEP: u64 = 0x9e37_79b9_7f4a_7c15;

@@ -16,7 +16,7 @@ use edge_core::bound::Bound;
 use edge_core::plan::{Attempt, Culprit, Link, Links, Path};
 use edge_core::retry::{Again, Budget, Failed as Tried, IN_LINE, Next, Tries};
 use egress::{Egress, Exchange, Failed, Payload, Upstream};
-use seam::{Host, Lock};
+use runtime::{Host, Lock};
 use telemetry::metrics::SteeringMetrics;
 use wire::call::CallHead;
 

@@ -7,10 +7,10 @@ use std::sync::{Arc, Weak};
 use base::{Name, RegionName, Role};
 use geodns::{Board, Service, StartError};
 use mesh::{Connection, Links, MeshError, Sender};
-use seam::{Host, Stop};
+use runtime::{Host, Stop};
 use wire::control::Opening;
 use wire::frame::Kind;
-use wire::vitals::{BEAT, Vitals};
+use wire::health::{BEAT, Vitals};
 
 use crate::call::Edge;
 use crate::config::Config;

@@ -12,7 +12,7 @@ use base::{Code, Elsewhere, KeyHash, RequestId};
 use edge_core::plan::Offer;
 use http::header::{AGE, CACHE_CONTROL};
 use http::{HeaderMap, HeaderName, HeaderValue, Response};
-use seam::Lock;
+use runtime::Lock;
 use wire::idempotency::{Digest, StoredAnswer};
 
 use crate::answers::Replayed;

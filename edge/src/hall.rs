@@ -13,7 +13,7 @@ use std::time::Duration;
 use base::Mono;
 use edge_core::limits::Refused;
 use egress::{Bounds, Lack, Line, NotYet, Waited, Waiter};
-use seam::Host;
+use runtime::Host;
 use telemetry::metrics::EdgeMetrics;
 
 use crate::passes::{Allowance, Level, Limited, Passes, Wish};
@@ -138,7 +138,7 @@ fn lack(ways: &[Way], now: Mono) -> Lack {
 mod tests {
     use base::Priority;
     use edge_core::limits::{Ask, Gate};
-    use seam::{Lock, Task};
+    use runtime::{Lock, Task};
     use wire::catalog::Limits;
 
     use super::*;

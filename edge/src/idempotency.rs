@@ -16,7 +16,7 @@ use std::time::Duration;
 use base::{KeyHash, RequestId, Role};
 use http::{HeaderName, HeaderValue};
 use mesh::{Connection, MeshError, Receiver, Sender};
-use seam::{Host, Lock, Stop};
+use runtime::{Host, Lock, Stop};
 use wire::frame::Kind;
 use wire::idempotency::{Claim, Fallback, Holder, Replay, StoredAnswer, Verdict};
 use wire::ledger::Outcome;

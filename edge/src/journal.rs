@@ -7,7 +7,7 @@ use std::path::Path;
 
 use bytes::Bytes;
 use edge_core::wallet::{Record, Recovered};
-use seam::Host;
+use runtime::Host;
 use wal::{Options, Wal};
 use wire::codec;
 

@@ -15,13 +15,13 @@ use std::time::Duration;
 use base::{Code, Name, RequestId, Role};
 use egress::Room;
 use mesh::{MeshError, Receiver, Sender};
-use seam::Host;
+use runtime::Host;
 use serde_json::Value;
 use wire::call::Failure;
 
 use wire::control::{NodeAddr, Opening};
 use wire::frame::Kind;
-use wire::kept::{Ask, Question};
+use wire::stored::{Ask, Question};
 
 use crate::call::Edge;
 use crate::config::{Config, Files};

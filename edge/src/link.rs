@@ -19,7 +19,7 @@ use base::{Mono, Name, Role};
 use futures_util::StreamExt as _;
 use futures_util::stream::FuturesUnordered;
 use mesh::{Connection, Expect, Links, MeshError, Purpose};
-use seam::{Host, Stop};
+use runtime::{Host, Stop};
 use settings::HostPort;
 use wire::control::NodeAddr;
 
@@ -204,7 +204,7 @@ impl Link {
         self.session.leave();
         match self.host.timeout(LEAVE, session).await {
             Ok(ended) => ended,
-            Err(seam::Late) => {
+            Err(runtime::Late) => {
                 tracing::warn!("left central before everything was acknowledged; the next start reports it");
                 Ended::Left
             }

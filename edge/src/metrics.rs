@@ -9,7 +9,7 @@ use edge_core::bound::Bound;
 use edge_core::deviation::Deviation;
 use edge_core::plan::Path;
 use egress::Failed;
-use seam::Lock;
+use runtime::Lock;
 use telemetry::metrics::{EdgeMetrics, ModelMetrics, Path as Route, TenantMetrics};
 use wire::catalog::{Budget, Catalog, Operation};
 use wire::ledger::{Outcome, Receipt};

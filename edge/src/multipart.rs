@@ -5,7 +5,7 @@ use std::ops::Range;
 
 use base::Code;
 use dialect::canon::Unfit;
-use dialect::multipart::{BadForm, Head, Item, Parser};
+use dialect::framing::multipart::{BadForm, Head, Item, Parser};
 use http::HeaderMap;
 use http::header::{CONTENT_LENGTH, CONTENT_TYPE};
 use ring::digest::{Context, Digest, SHA256};

@@ -13,7 +13,7 @@ use base::Role;
 use edge_core::limits::Gate;
 use egress::{Egress, Options, Room};
 use mesh::{Credentials, CredentialsError, Endpoint, Identity, MeshError};
-use seam::{Gone, Host, Lock, Stop, Stopper, Task};
+use runtime::{Gone, Host, Lock, Stop, Stopper, Task};
 use telemetry::metrics::EdgeMetrics;
 use telemetry::record::Recorder;
 use telemetry::trace::{self, TraceError, Tracer};

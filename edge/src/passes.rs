@@ -221,7 +221,7 @@ impl Drop for Passes {
 #[cfg(test)]
 mod tests {
     use edge_core::limits::Gate;
-    use seam::Lock;
+    use runtime::Lock;
     use wire::catalog::Limits;
 
     use super::*;
@@ -230,7 +230,7 @@ mod tests {
 
     #[test]
     fn what_one_level_refuses_takes_nothing_at_another() {
-        let hall = Hall::new(&seam::Host::real(), &telemetry::metrics::EdgeMetrics::new());
+        let hall = Hall::new(&runtime::Host::real(), &telemetry::metrics::EdgeMetrics::new());
         let tenant = gate(Limits { requests_per_min: Some(10), concurrency: Some(5), ..Limits::default() });
         let key = gate(Limits { tokens_per_min: Some(60), ..Limits::default() });
         let (passes, allowance) = Passes::take(&hall, &wishes(&tenant, &key), Mono::ZERO).unwrap();
@@ -256,7 +256,7 @@ mod tests {
 
     #[test]
     fn the_refusal_that_lasts_longest_is_told_whichever_level_it_is_of() {
-        let hall = Hall::new(&seam::Host::real(), &telemetry::metrics::EdgeMetrics::new());
+        let hall = Hall::new(&runtime::Host::real(), &telemetry::metrics::EdgeMetrics::new());
         let tenant = gate(Limits { requests_per_min: Some(1), ..Limits::default() });
         let key = gate(Limits { requests_per_s: Some(1), concurrency: Some(1), ..Limits::default() });
         let _passes = Passes::take(&hall, &wishes(&tenant, &key), Mono::ZERO).unwrap();

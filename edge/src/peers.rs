@@ -10,7 +10,7 @@ use std::sync::Arc;
 use base::{Name, Role};
 use egress::Egress;
 use mesh::{Connection, Endpoint, Purpose, Receiver, Sender};
-use seam::{Host, Stop};
+use runtime::{Host, Stop};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use wire::control::Opening;
 

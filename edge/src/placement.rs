@@ -18,7 +18,7 @@ use base::{ModelName, Mono, Name};
 use egress::Tls;
 use futures_util::StreamExt as _;
 use futures_util::stream::FuturesUnordered;
-use seam::Lock;
+use runtime::Lock;
 use tokio::sync::Mutex;
 use wire::catalog::{Model, PLACED};
 use wire::regions::{Fleet, Placed, Stage, gpus_for, replica_key};

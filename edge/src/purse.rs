@@ -18,7 +18,7 @@ use std::time::Duration;
 
 use base::{Amount, BudgetId, Mono, Name, RegionName, RequestId, TenantName, UserHash};
 use edge_core::wallet::{Decision, FastPath, Held, Partial, Refused, Room, Stands, Taken, Wallet, Why};
-use seam::{Host, Lock};
+use runtime::{Host, Lock};
 use tokio::sync::{Notify, oneshot};
 use wal::WalError;
 use wire::catalog::{Budget, Feature};

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use base::{Code, RequestId, Role};
 use mesh::{Connection, MeshError, Receiver, Sender};
-use seam::Lock;
+use runtime::Lock;
 use wire::frame::Kind;
 use wire::refusal::Refusal;
 

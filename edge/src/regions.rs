@@ -17,7 +17,7 @@ use std::sync::Arc;
 
 use arc_swap::ArcSwap;
 use base::{Name, RegionName};
-use seam::{Host, Lock};
+use runtime::{Host, Lock};
 use telemetry::metrics::SteeringMetrics;
 use tokio::sync::watch;
 use wire::regions::{Digest, Fleet};

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use base::{Mono, Name, TenantName};
-use seam::Lock;
+use runtime::Lock;
 
 /// Scenarios of one tenant that are told within an hour.
 const MOST: usize = 1_000;

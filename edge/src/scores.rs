@@ -9,7 +9,7 @@ use edge_core::bound::Bound;
 use edge_core::plan::Candidate;
 use edge_core::score::{self, Ending, Entrant, Seen, USUAL_OUTPUT};
 use egress::Failed;
-use seam::{Host, Lock};
+use runtime::{Host, Lock};
 use upstream::{Affinity, Witnesses};
 use wire::catalog::{Emphasis, Scoring};
 

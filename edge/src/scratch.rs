@@ -10,7 +10,7 @@ use base::TenantName;
 use bytes::Bytes;
 use egress::{Gathering, Payload, Pieces, Room};
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
-use seam::{File, Host, Open};
+use runtime::{File, Host, Open};
 
 use crate::ingress::BodyError;
 use crate::rejection::Rejection;

@@ -16,7 +16,7 @@ use std::time::Duration;
 use arc_swap::ArcSwap;
 use base::{Epoch, KeyHash, ModelName, Mono, Name, RegionName, SharedMap, Stamp};
 use edge_core::plan::{Offer, Offers};
-use seam::Lock;
+use runtime::Lock;
 use tokio::sync::watch;
 use wire::catalog::{Budget, Catalog, Scope};
 use wire::control::NodeAddr;

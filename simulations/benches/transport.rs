@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use base::Role;
 use mesh::{Credentials, Endpoint, Expect, MeshError, Purpose};
-use seam::Host;
+use runtime::Host;
 use simulations::authority::Authority;
 use simulations::engine::{Link, Machine, Options, World, run};
 use simulations::play::cpu_time;

@@ -6,7 +6,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use mesh::pki::{self, Issued, PkiError};
 use mesh::{AUTHORITIES, CERTIFICATE, Identity, IdentityError, KEY};
-use seam::{Gone, write_atomic};
+use runtime::{Gone, write_atomic};
 use thiserror::Error;
 
 use crate::engine::{Machine, World};

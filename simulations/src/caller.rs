@@ -5,7 +5,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use http::{Request, Response};
 use http_body_util::Full;
-use seam::Host;
+use runtime::Host;
 
 use crate::deployment::CALLS;
 use crate::http::{ExchangeError, exchange};

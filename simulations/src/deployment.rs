@@ -13,7 +13,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use central::admin::api::Changed;
 use portolan::demo;
-use seam::{Host, Lock, Stop, Stopper, write_atomic};
+use runtime::{Host, Lock, Stop, Stopper, write_atomic};
 use thiserror::Error;
 
 use crate::authority::{Authority, EnrolError};
@@ -268,7 +268,7 @@ impl Deployment {
 
 impl Node {
     fn run(&self, host: Host, stop: Stop) -> impl Future<Output = Result<(), String>> + Send + use<> {
-        let work: seam::Boxed<'static, Result<(), String>> = match &self.kind {
+        let work: runtime::Boxed<'static, Result<(), String>> = match &self.kind {
             Kind::Central(text) => {
                 let config = central::config::Config::parse("central.toml", text);
                 Box::pin(async move {

@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use base::Mono;
-use seam::{Clock, Lock};
+use runtime::{Clock, Lock};
 
 pub use adjusted::{Adjustment, Terms};
 pub use keyed::{Extra, Keyed, Pass};

@@ -8,7 +8,7 @@ use http::{Request, Response};
 use http_body_util::{BodyExt as _, Full};
 use hyper::client::conn::http1;
 use hyper_util::rt::TokioIo;
-use seam::{Bound, Gone, Host, Late, Stream};
+use runtime::{Bound, Gone, Host, Late, Stream};
 use thiserror::Error;
 
 /// An exchange came to nothing.

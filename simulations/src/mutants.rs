@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use base::mutant::Mutant;
-use seam::Lock;
+use runtime::Lock;
 
 use crate::invariants::Violation;
 use crate::play::{How, play};

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use base::mutant::Mutant;
-use seam::{Stop, Stopper};
+use runtime::{Stop, Stopper};
 use thiserror::Error;
 
 use crate::actors::{BOUND, Caller, CallerSetup, Observer};
@@ -209,7 +209,7 @@ fn start_actors(
     schedule: &Schedule,
     recorder: &Recorder,
     stop: &Stop,
-) -> Vec<seam::Task<()>> {
+) -> Vec<runtime::Task<()>> {
     let ground = stage.field.ground();
     let operations = stage.operations.clone();
     let observer = Observer {
@@ -266,8 +266,8 @@ impl Stage {
     }
 
     /// Starts a caller in each region whose key is restricted at times.
-    fn start_bound(&self, setup: &CallerSetup, stop: &Stop) -> Vec<seam::Task<()>> {
-        let start = |(region, host): (&String, &seam::Host)| {
+    fn start_bound(&self, setup: &CallerSetup, stop: &Stop) -> Vec<runtime::Task<()>> {
+        let start = |(region, host): (&String, &runtime::Host)| {
             let name = format!("bound-{region}");
             let random = self.field.ground().random(&name);
             let plan = CallerPlan { name, region: region.clone(), strict: false, at_once: 0, crowd: None };

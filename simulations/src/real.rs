@@ -15,7 +15,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use base::Mono;
-use seam::Host;
+use runtime::Host;
 use simulation_chaos::{ChaosError, Lateness};
 use thiserror::Error;
 use tokio::signal::unix::{SignalKind, signal};

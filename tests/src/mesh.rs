@@ -324,7 +324,7 @@ impl Drop for Twin {
 /// the disk is done, and until then the process keeps its ports and locks from a successor.
 pub fn kill(pid: u32) {
     signal(pid, "KILL");
-    let host = seam::Host::real();
+    let host = runtime::Host::real();
     let begun = host.now();
     while lives(pid) {
         assert!(host.now().since(begun).as_secs() < 60, "process {pid} does not die");

@@ -11,7 +11,7 @@ use hyper::body::Incoming;
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::TokioIo;
-use seam::Lock;
+use runtime::Lock;
 use tokio::net::TcpListener;
 use tokio::task::JoinSet;
 

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use seam::Host;
+use runtime::Host;
 
 /// Between two looks.
 const LOOK: Duration = Duration::from_millis(10);

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use base::Mono;
 use central_core::LogMs;
-use seam::Lock;
+use runtime::Lock;
 
 /// A node's clock may run fast by one part in so many; the log's clock is slower by as much.
 const DRIFT: u32 = 2_000;

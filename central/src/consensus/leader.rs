@@ -8,7 +8,7 @@ use mesh::MeshError;
 use openraft::async_runtime::WatchReceiver as _;
 use openraft::error::{ChangeMembershipError, ClientWriteError, RaftError};
 use openraft::{ChangeMembers, ReadPolicy};
-use seam::Late;
+use runtime::Late;
 use serde::{Deserialize, Serialize};
 use wire::control::{NodeAddr, Opening};
 use wire::frame::Kind;

@@ -11,7 +11,7 @@ use bytes::Bytes;
 use futures_util::{Stream, StreamExt as _};
 use openraft::storage::{EntryResponder, RaftSnapshotBuilder, RaftStateMachine};
 use openraft::{EntryPayload, OptionalSend};
-use seam::{Host, Lock};
+use runtime::{Host, Lock};
 use tokio::sync::{mpsc, watch};
 
 use central_core::{Applied, Effect, Entry, Reply, State};
@@ -286,7 +286,7 @@ impl RaftSnapshotBuilder<Types> for Builder {
 async fn save(host: &Host, file: &Path, bytes: &Bytes) -> io::Result<()> {
     let mut told = false;
     loop {
-        match seam::write_atomic(host.disk().as_ref(), file, bytes.clone()).await {
+        match runtime::write_atomic(host.disk().as_ref(), file, bytes.clone()).await {
             Err(error)
                 if matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded) =>
             {

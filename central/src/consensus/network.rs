@@ -21,7 +21,7 @@ use openraft::raft::{
     TransferLeaderResponse, VoteRequest, VoteResponse,
 };
 use openraft::{OptionalSend, RPCTypes, RaftNetworkFactory, RaftNetworkV2};
-use seam::{Host, Late, Lock};
+use runtime::{Host, Late, Lock};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use wire::control::{NodeAddr, Opening};

@@ -6,7 +6,7 @@ use std::time::Duration;
 use central_core::regions::Steer;
 use openraft::error::ClientWriteError;
 use openraft::impls::ProgressResponder;
-use seam::{Host, Late, Lock};
+use runtime::{Host, Late, Lock};
 use serde::{Deserialize, Serialize};
 use tokio::sync::{mpsc, oneshot, watch};
 use wire::regions::OrderKind;

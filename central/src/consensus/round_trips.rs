@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use base::Name;
 use bytes::Bytes;
-use seam::Host;
+use runtime::Host;
 
 use crate::config::LONGEST_RTT_MS;
 
@@ -71,7 +71,7 @@ pub(super) async fn read(host: &Host, dir: &Path) -> Option<Duration> {
 
 /// Writes a round trip down, in whole milliseconds, rounded up.
 pub(super) async fn write(host: &Host, dir: &Path, measured: Duration) -> io::Result<()> {
-    seam::write_atomic(host.disk().as_ref(), &dir.join(FILE), format(measured)).await
+    runtime::write_atomic(host.disk().as_ref(), &dir.join(FILE), format(measured)).await
 }
 
 fn format(measured: Duration) -> Bytes {

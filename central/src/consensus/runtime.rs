@@ -12,9 +12,9 @@ use openraft::{AsyncRuntime, OptionalSend};
 use openraft_rt_tokio::TokioRuntime;
 use rand::SeedableRng as _;
 use rand::rngs::SmallRng;
-use seam::{Host, Task};
+use runtime::{Host, Task};
 
-/// Runs openraft on the host of the task that asks ([`seam::current`]).
+/// Runs openraft on the host of the task that asks ([`runtime::current`]).
 #[derive(Debug)]
 pub(crate) struct HostRuntime(TokioRuntime);
 
@@ -43,7 +43,7 @@ impl<T> Future for Handle<T> {
 /// The host whose task is running. Every task that reaches openraft is a host's; one that is not would escape a
 /// simulated crash.
 fn host() -> Host {
-    seam::current().unwrap_or_else(|| {
+    runtime::current().unwrap_or_else(|| {
         tracing::error!("a task outside any host reached the consensus");
         Host::real()
     })

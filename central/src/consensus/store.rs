@@ -17,7 +17,7 @@ use std::sync::Arc;
 use base::NodeId;
 use openraft::storage::{IOFlushed, LogState, RaftLogReader, RaftLogStorage};
 use openraft::{OptionalSend, RaftTypeConfig};
-use seam::{Host, Lock};
+use runtime::{Host, Lock};
 use tokio::sync::{mpsc, oneshot, watch};
 use wal::{Options, Wal, WalError};
 

@@ -11,7 +11,7 @@ use openraft::type_config::TypeConfigExt as _;
 use openraft::vote::RaftLeaderId as _;
 use openraft::{AsyncRuntime as _, RaftTypeConfig, StorageError};
 use proptest::prelude::*;
-use seam::Host;
+use runtime::Host;
 use tempfile::TempDir;
 use tokio::sync::{mpsc, watch};
 use wire::control::NodeAddr;

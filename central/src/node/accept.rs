@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use base::{Name, Role};
 use mesh::{Connection, Endpoint, Links, MeshError, Purpose, Receiver, Sender};
-use seam::{Host, Stop};
+use runtime::{Host, Stop};
 use tokio::sync::watch;
 use wire::control::Opening;
 

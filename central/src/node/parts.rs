@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use base::Stamp;
 use mesh::Links;
-use seam::{Bound, Host, Stop, Stopper, Task};
+use runtime::{Bound, Host, Stop, Stopper, Task};
 use tokio::sync::watch;
 
 use super::accept::{Acceptor, Calls};

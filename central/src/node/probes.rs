@@ -7,7 +7,7 @@ use axum::response::{IntoResponse as _, Response};
 use axum::routing::get;
 use http::header::{ACCEPT, CONTENT_TYPE};
 use http::{HeaderMap, StatusCode};
-use seam::{Host, Listener, Stop};
+use runtime::{Host, Listener, Stop};
 
 use crate::admin;
 use crate::metrics::Metrics;

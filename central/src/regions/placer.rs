@@ -8,8 +8,8 @@ use std::time::Duration;
 use base::{Epoch, RegionName};
 use central_core::regions::{Goal, Move, Regions as Agreed, Rollout, Steer};
 use central_core::{Command, State};
+use runtime::{Gone, Host};
 use scheduler::placement::{self, Change, Problem, Search};
-use seam::{Gone, Host};
 use wire::catalog::Catalog;
 use wire::regions::{Fleet, Stage};
 

@@ -8,7 +8,7 @@ use std::time::Duration;
 use base::{Name, RegionName, Stamp};
 use central_core::{KeyOf, Sealed};
 use mesh::{Identity, MeshError, Sender};
-use seam::Host;
+use runtime::Host;
 use wire::catalog::{Auth, Catalog, DEFAULT_KEY, Provider};
 use wire::credentials::{CredentialSet, KeySecret, UpstreamCredentials, UpstreamId};
 use wire::frame::Kind;

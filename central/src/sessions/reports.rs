@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use base::{Amount, Incarnation, Name};
 use central_core::Command;
-use seam::{Bound, Host, Late, Lock};
+use runtime::{Bound, Host, Late, Lock};
 use tokio::sync::{Notify, Semaphore};
 use wire::ledger::Report;
 

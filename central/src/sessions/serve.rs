@@ -6,7 +6,7 @@ use base::Name;
 use bytes::Bytes;
 use central_core::{Command, Effect, Entry, LogMs, Registration, Reply, State};
 use mesh::{Connection, MeshError, Receiver, Sender};
-use seam::{Bound, Host, Late};
+use runtime::{Bound, Host, Late};
 use tokio::sync::mpsc;
 use wire::control::{Hello, ToCentral, ToEdge};
 use wire::frame::Kind;
@@ -152,7 +152,7 @@ impl Sessions {
     }
 }
 
-fn ended(end: Result<End, seam::Gone>) -> End {
+fn ended(end: Result<End, runtime::Gone>) -> End {
     end.unwrap_or_else(|_gone| "its writer broke off".to_owned())
 }
 
@@ -190,7 +190,7 @@ async fn say_last(sender: &mut Sender, payload: Bytes) -> Result<(), MeshError> 
     sender.send_frame(Kind::TO_EDGE, payload).await?;
     sender.finish()?;
     let read = sender.stopped();
-    if let Some(host) = seam::current() {
+    if let Some(host) = runtime::current() {
         // An edge that does not read its last message learns from the stream's end.
         let _read = host.timeout(LAST_WORDS, read).await;
     }

@@ -9,7 +9,7 @@ use base::level::FIRST_LEVEL;
 use base::{Epoch, Only, Stamp};
 use central_core::catalog::limits::MAX_SIZE_AT_LEVEL_1;
 use mesh::Sender;
-use seam::Host;
+use runtime::Host;
 use wire::catalog::{Catalog, Change, take_part};
 use wire::codec;
 use wire::control::{CatalogPart, ToEdge};

@@ -17,7 +17,7 @@ use std::time::Duration;
 use base::Era;
 use central_core::{Command, Reply, Shipment, State};
 use egress::{Origin, Tls};
-use seam::{Bound, Host, Stop};
+use runtime::{Bound, Host, Stop};
 use tokio::sync::watch;
 use upstream::Backoff;
 use usage_store::{Bounds, Parcel};

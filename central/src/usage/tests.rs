@@ -110,7 +110,7 @@ async fn applying_waits_for_a_store_that_works_and_passes_one_that_does_not() {
 async fn a_damaged_store_is_set_aside() {
     let (host, dir) = (Host::real(), tempfile::tempdir().unwrap());
     let damaged = bytes::Bytes::from(vec![7; 8_192]);
-    seam::write_atomic(host.disk().as_ref(), &dir.path().join(FILE), damaged).await.unwrap();
+    runtime::write_atomic(host.disk().as_ref(), &dir.path().join(FILE), damaged).await.unwrap();
     let (usage, into, _writing) = Usage::start(&host, dir.path(), Kept::default());
     into.jumped(Revision(4));
     feed(&into, 5, 0..3).await;
@@ -137,7 +137,7 @@ impl One {
             [("node.pem", issued.certificate), ("node.key", issued.key), ("ca.pem", authority.certificate)];
         for (file, text) in files {
             let path = dir.path().join(file);
-            seam::write_atomic(host.disk().as_ref(), &path, text.into()).await.unwrap();
+            runtime::write_atomic(host.disk().as_ref(), &path, text.into()).await.unwrap();
         }
         Self { host, dir }
     }

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use base::{Mono, Revision};
-use seam::Host;
+use runtime::Host;
 use tokio::sync::{OwnedSemaphorePermit, mpsc, watch};
 use usage_store::{Batch, Place, Span, Store, StoreError};
 

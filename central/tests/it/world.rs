@@ -15,8 +15,8 @@ use hyper::client::conn::http1;
 use hyper_util::rt::TokioIo;
 use mesh::pki::{self, Issued};
 use mesh::{Connection, Credentials, Endpoint, Expect, Identity, Purpose, Receiver, Sender, tls};
+use runtime::{ByteStream, Host, Stopper, Task};
 use rustls_pki_types::ServerName;
-use seam::{ByteStream, Host, Stopper, Task};
 use serde::de::DeserializeOwned;
 use tempfile::TempDir;
 use tokio_rustls::TlsConnector;
@@ -76,7 +76,7 @@ impl World {
             ("seal.keys", &seal),
         ] {
             let bytes = Bytes::from(text.clone());
-            seam::write_atomic(host.disk().as_ref(), &dir.path().join(file), bytes).await.unwrap();
+            runtime::write_atomic(host.disk().as_ref(), &dir.path().join(file), bytes).await.unwrap();
         }
         Self::run(host, dir, authority).await
     }

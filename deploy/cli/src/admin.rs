@@ -13,8 +13,8 @@ use http::{Method, Request, StatusCode};
 use http_body_util::{BodyExt as _, Full, Limited};
 use hyper_util::rt::TokioIo;
 use mesh::{Credentials, Expect, tls};
+use runtime::Host;
 use rustls_pki_types::ServerName;
-use seam::Host;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tokio_rustls::TlsConnector;
@@ -173,7 +173,7 @@ impl Admin {
     async fn connect(
         &self,
         node: &str,
-    ) -> Result<tokio_rustls::client::TlsStream<seam::ByteStream>, Elsewhere> {
+    ) -> Result<tokio_rustls::client::TlsStream<runtime::ByteStream>, Elsewhere> {
         let parts = node.rsplit_once(':').and_then(|(host, port)| Some((host, port.parse().ok()?)));
         let (host, port) = parts.ok_or_else(|| Elsewhere::new("is not HOST:PORT"))?;
         let stream = self.host.connect(host, port).await.map_err(|error| Elsewhere::from(&error))?;
@@ -182,7 +182,7 @@ impl Admin {
     }
 }
 
-fn late(_late: seam::Late) -> Elsewhere {
+fn late(_late: runtime::Late) -> Elsewhere {
     Elsewhere::new("did not answer in time")
 }
 

@@ -18,7 +18,7 @@ use std::time::Duration;
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::TokioIo;
-use seam::{ByteStream, Host, Listener, Stop};
+use runtime::{ByteStream, Host, Listener, Stop};
 use tokio::sync::mpsc;
 
 use answer::Answerer;

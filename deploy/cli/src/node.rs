@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use base::Role;
 use mesh::Credentials;
-use seam::{Host, Stop, Stopper};
+use runtime::{Host, Stop, Stopper};
 use telemetry::logs::Format;
 use tokio::signal::unix::{SignalKind, signal};
 
@@ -198,7 +198,7 @@ async fn end_of_input(host: &Host) {
         // An error ends the input too.
         while let Ok(1..) = io::stdin().read(&mut scrap) {}
     };
-    if let Err(seam::Gone) = host.compute(read).await {
+    if let Err(runtime::Gone) = host.compute(read).await {
         tracing::debug!("reading standard input broke off");
     }
 }

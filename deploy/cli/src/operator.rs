@@ -19,7 +19,7 @@ use std::path::Path;
 
 use base::RequestId;
 use mesh::Credentials;
-use seam::Host;
+use runtime::Host;
 use serde::{Deserialize, Serialize};
 
 use crate::admin::Admin;

@@ -9,9 +9,9 @@ use std::time::Duration;
 use base::Name;
 use mesh::pki::{self, Issued, PkiError};
 use mesh::{AUTHORITIES, CERTIFICATE, Identity, KEY};
+use runtime::Host;
 use rustls_pki_types::CertificateDer;
 use rustls_pki_types::pem::PemObject as _;
-use seam::Host;
 
 use crate::args::Pki;
 use crate::failure::{Exit, Failure, Outcome};

@@ -15,7 +15,7 @@ mod wan;
 
 use std::path::{Path, PathBuf};
 
-use seam::{DiskLock, Host, Stop};
+use runtime::{DiskLock, Host, Stop};
 use tempfile::TempDir;
 
 use crate::args::Up;

@@ -11,7 +11,7 @@ use std::time::Duration;
 use geo::Atlas;
 use geo::sample::{city, database};
 use geodns::Service;
-use seam::{Host, Stopper};
+use runtime::{Host, Stopper};
 use telemetry::metrics::GeoMetrics;
 use zone::config::Config;
 use zone::sample::{self, query};
@@ -27,7 +27,7 @@ async fn main() {
         std::env::args().filter(|one| one.ends_with(".mmdb")).map(PathBuf::from).collect();
     if files.is_empty() {
         files.push(dir.path().join("made-up.mmdb"));
-        seam::write_atomic(&**host.disk(), &files[0], made_up().into()).await.unwrap();
+        runtime::write_atomic(&**host.disk(), &files[0], made_up().into()).await.unwrap();
     }
     let config =
         Config { answers_per_s: 10_000_000, ..sample::config(&(4..=12).map(region).collect::<String>()) };

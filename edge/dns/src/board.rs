@@ -6,9 +6,9 @@ use std::time::Duration;
 
 use arc_swap::ArcSwap;
 use base::{Name, RegionName};
-use seam::{Host, Lock};
+use runtime::{Host, Lock};
 use telemetry::metrics::GeoMetrics;
-use wire::vitals::Vitals;
+use wire::health::Vitals;
 use zone::config::Config;
 use zone::{Health, Standing, State};
 

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use quinn::AsyncUdpSocket;
 use quinn::udp::{RecvMeta, Transmit};
-use seam::Host;
+use runtime::Host;
 use zone::{Asker, Limiter, Outcome, Pass, Transport};
 
 use crate::responder::Responder;

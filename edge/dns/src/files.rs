@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
 use geo::AtlasError;
-use seam::{Host, Open};
+use runtime::{Host, Open};
 use settings::Fault;
 
 /// Bytes of a database at most, and of its end, where it says when it was built.

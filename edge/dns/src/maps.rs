@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use arc_swap::ArcSwap;
 use geo::{Atlas, Place};
-use seam::{Gone, Host};
+use runtime::{Gone, Host};
 use telemetry::metrics::GeoMetrics;
 use zone::config::Region;
 use zone::{Chart, RoundTrips};

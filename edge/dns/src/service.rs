@@ -8,7 +8,7 @@ use std::sync::Arc;
 use arc_swap::ArcSwap;
 use base::RegionName;
 use quinn::AsyncUdpSocket;
-use seam::{Host, Listener, Stop};
+use runtime::{Host, Listener, Stop};
 use telemetry::metrics::GeoMetrics;
 use zone::Zone;
 use zone::config::Config;

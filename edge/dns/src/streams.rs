@@ -7,7 +7,7 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use seam::{ByteStream, Host, Listener};
+use runtime::{ByteStream, Host, Listener};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use zone::{Asker, Transport};
 

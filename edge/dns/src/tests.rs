@@ -8,7 +8,7 @@ use std::time::Duration;
 use geo::Country;
 use geo::sample::{country, database};
 use quinn::udp::{RecvMeta, Transmit};
-use seam::{ByteStream, Host, Stopper};
+use runtime::{ByteStream, Host, Stopper};
 use telemetry::metrics::GeoMetrics;
 use tempfile::TempDir;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
@@ -126,7 +126,7 @@ async fn bind(dir: &Path) -> Result<Service, StartError> {
 }
 
 async fn put(dir: &Path, name: &str, bytes: Vec<u8>) {
-    seam::write_atomic(&**Host::real().disk(), &dir.join(name), bytes.into()).await.unwrap();
+    runtime::write_atomic(&**Host::real().disk(), &dir.join(name), bytes.into()).await.unwrap();
 }
 
 async fn exchange(stream: &mut ByteStream) -> Option<Told> {

@@ -3,8 +3,9 @@
 
 use bytes::Bytes;
 use dialect::canon::Unfit;
+use dialect::framing::multipart;
 use dialect::openai::{Facts, Sounds};
-use dialect::{Api, multipart, wav};
+use dialect::{Api, wav};
 use egress::Payload;
 use futures_util::{StreamExt as _, TryStreamExt as _};
 use serde_json::{Value, json};

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use base::tokenizer::Reference;
-use seam::{Host, Stop};
+use runtime::{Host, Stop};
 use telemetry::metrics::EdgeMetrics;
 use tokens::{Digest, Tokenizer, Unusable, Vocabulary};
 use wire::catalog::Catalog;

@@ -111,7 +111,7 @@ async fn bytes_bound_what_a_tokenizer_may_rewrite_into_more() {
 
 async fn put(dir: &std::path::Path, name: &str, text: &str) {
     let bytes = Bytes::copy_from_slice(text.as_bytes());
-    seam::write_atomic(Host::real().disk().as_ref(), &dir.join(name), bytes).await.unwrap();
+    runtime::write_atomic(Host::real().disk().as_ref(), &dir.join(name), bytes).await.unwrap();
 }
 
 async fn read(counting: &Counting, dir: &std::path::Path, names: &[&str]) -> usize {

@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use mesh::Credentials;
 use ring::aead::{AES_256_GCM, Aad, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
-use seam::Host;
+use runtime::Host;
 use wire::codec;
 use wire::credentials::CredentialSet;
 
@@ -82,7 +82,7 @@ impl SealedFile {
         let mut nonce = [0; NONCE_LEN];
         self.host.fill_random(&mut nonce);
         let bytes = encrypt(key, nonce, set).ok_or_else(|| io::Error::other("encryption failed"))?;
-        seam::write_atomic(disk.as_ref(), &self.path, bytes.into()).await
+        runtime::write_atomic(disk.as_ref(), &self.path, bytes.into()).await
     }
 }
 
@@ -129,7 +129,7 @@ mod tests {
             let texts = [node.certificate.as_str(), node.key.as_str(), authority.certificate.as_str()];
             for (name, text) in [mesh::CERTIFICATE, mesh::KEY, mesh::AUTHORITIES].into_iter().zip(texts) {
                 let text = text.to_owned().into();
-                seam::write_atomic(host.disk().as_ref(), &dir.path().join(name), text).await.unwrap();
+                runtime::write_atomic(host.disk().as_ref(), &dir.path().join(name), text).await.unwrap();
             }
             Credentials::load(&host, dir.path()).await.unwrap()
         };

@@ -7,9 +7,9 @@ use std::time::Duration;
 
 use base::{Code, RequestId};
 use bytes::Bytes;
+use dialect::framing::sse;
 use dialect::openai::realtime::error;
-use dialect::sse;
-use egress::websocket::{self, Message, Socket};
+use egress::transport::websocket::{self, Message, Socket};
 use futures_util::stream::{SplitSink, SplitStream};
 use futures_util::{SinkExt as _, StreamExt as _};
 use serde_json::{Map, Value, json};

@@ -7,7 +7,7 @@ use futures_util::future::join_all;
 use http::header::CONTENT_TYPE;
 use http::{HeaderValue, Response};
 use serde_json::{Value, json};
-use wire::kept::Ask;
+use wire::stored::Ask;
 
 use super::{Door, Handled};
 use crate::identity::Caller;

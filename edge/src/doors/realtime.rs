@@ -7,11 +7,12 @@ use std::time::Duration;
 
 use base::{Code, Usage};
 use bytes::Bytes;
+use dialect::MAX_EVENT;
 use dialect::canon::Unfit;
+use dialect::framing::lines;
 use dialect::openai::realtime::{self, Session};
-use dialect::{MAX_EVENT, lines};
 use egress::ReplyBody;
-use egress::websocket::{self, Message, Socket, Uplink};
+use egress::transport::websocket::{self, Message, Socket, Uplink};
 use futures_util::SinkExt as _;
 use wire::call::Tail;
 use wire::catalog::Operation;

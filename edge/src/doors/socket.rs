@@ -2,7 +2,7 @@
 
 use base::Code;
 use dialect::MAX_EVENT;
-use egress::websocket::{self, CLOSE_WITHIN, CloseCode, CloseFrame, Message, Role, Socket};
+use egress::transport::websocket::{self, CLOSE_WITHIN, CloseCode, CloseFrame, Message, Role, Socket};
 use futures_util::{SinkExt as _, StreamExt as _};
 use http::header::{
     CONNECTION, SEC_WEBSOCKET_ACCEPT, SEC_WEBSOCKET_KEY, SEC_WEBSOCKET_PROTOCOL, SEC_WEBSOCKET_VERSION,
@@ -79,7 +79,7 @@ pub(super) async fn close(edge: &Edge, mut socket: Socket, why: Option<Rejection
         drop(socket.flush().await);
         while let Some(Ok(_unwanted)) = socket.next().await {}
     };
-    let (Ok(()) | Err(seam::Late)) = edge.host.timeout(CLOSE_WITHIN, closing).await;
+    let (Ok(()) | Err(runtime::Late)) = edge.host.timeout(CLOSE_WITHIN, closing).await;
 }
 
 /// What a caller says next; `None` when it closed. Cancel safe.

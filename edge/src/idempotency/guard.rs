@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use base::{Amount, KeyHash, NanoUsd, Usage};
 use http::{HeaderName, HeaderValue, Response};
-use seam::{Late, Lock, Stopper};
+use runtime::{Late, Lock, Stopper};
 use wire::idempotency::{Claim, Conclusion, StoredAnswer, Verdict};
 use wire::ledger::{Outcome, Receipt};
 

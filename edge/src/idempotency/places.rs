@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
 
 use base::TenantName;
-use seam::Lock;
+use runtime::Lock;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, SemaphorePermit};
 
 /// A quarter of the streams of a connection, which relayed calls need, too.

@@ -7,7 +7,7 @@ use std::time::Duration;
 use base::{Name, Role, TenantName};
 use egress::Room;
 use mesh::{Links, MeshError, Receiver};
-use seam::{Host, Stopper};
+use runtime::{Host, Stopper};
 use serde::Serialize;
 use tokio::sync::watch;
 use wire::control::{NodeAddr, Opening};

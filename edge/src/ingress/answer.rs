@@ -13,7 +13,7 @@ use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use http_body::{Body, Frame, SizeHint};
 use hyper::upgrade::Upgraded;
-use seam::Lock;
+use runtime::Lock;
 
 use super::flows::{Flows, Worker};
 

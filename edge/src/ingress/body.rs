@@ -7,7 +7,7 @@ use egress::{Full, Room};
 use http_body::Body as _;
 use http_body_util::BodyExt as _;
 use hyper::body::Incoming;
-use seam::Host;
+use runtime::Host;
 
 use super::quic::Reader;
 

@@ -11,7 +11,7 @@ use std::sync::{Arc, Weak};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
-use seam::{Host, Lock, Stop};
+use runtime::{Host, Lock, Stop};
 
 use super::answer::End;
 
@@ -123,7 +123,7 @@ mod tests {
     async fn only_an_answer_whose_caller_takes_nothing_is_dropped() {
         let host = Host::real();
         let flows = Flows::default();
-        let (stopper, stop) = seam::Stopper::new();
+        let (stopper, stop) = runtime::Stopper::new();
         let watching = host.spawn("flows", flows.clone().watch(host.clone(), Duration::from_secs(60), stop));
         let (held, of) = (Arc::new(()), host.clone());
         let inside = Arc::clone(&held);

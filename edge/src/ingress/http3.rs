@@ -12,7 +12,7 @@ use hyper::body::Body as _;
 use quinn::crypto::rustls::QuicServerConfig;
 use quinn::{EndpointConfig, ServerConfig, TransportConfig, VarInt};
 use ring::{hkdf, hmac};
-use seam::{Host, Late, QuicRuntime, Stop};
+use runtime::{Host, Late, QuicRuntime, Stop};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use super::Upload;

@@ -8,8 +8,8 @@ use std::time::Duration;
 
 use ::http::HeaderValue;
 use geodns::Places;
+use runtime::{Gone, Host, Listener, Stop};
 use rustls::ServerConfig;
-use seam::{Gone, Host, Listener, Stop};
 use telemetry::metrics::{EdgeMetrics, GeoMetrics};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio_rustls::TlsAcceptor;

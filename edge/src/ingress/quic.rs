@@ -14,7 +14,7 @@ use h3::quic::{
     WriteBuf,
 };
 use quinn::{ConnectionError, ReadError, VarInt, WriteError};
-use seam::Lock;
+use runtime::Lock;
 use tokio::io::ReadBuf;
 
 /// Bytes of a request's body read at once.

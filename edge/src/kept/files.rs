@@ -6,7 +6,7 @@ use std::sync::Arc;
 use base::Code;
 use dialect::canon::Unfit;
 use futures_util::{StreamExt as _, TryStreamExt as _};
-use seam::Open;
+use runtime::Open;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 

@@ -15,7 +15,7 @@ use futures_util::StreamExt as _;
 use futures_util::stream::FuturesUnordered;
 use http::{HeaderName, HeaderValue, Request};
 use prometheus_client::metrics::gauge::Gauge;
-use seam::{File, Open};
+use runtime::{File, Open};
 
 use super::batch::{Batch, Progress, Results, Status};
 use super::files;

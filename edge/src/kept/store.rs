@@ -7,7 +7,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use base::{Code, Name, TenantName};
-use seam::{Host, Lock, write_atomic};
+use runtime::{Host, Lock, write_atomic};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use tokio::sync::{Mutex, MutexGuard, OnceCell};

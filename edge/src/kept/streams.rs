@@ -11,12 +11,12 @@ use std::time::Duration;
 
 use base::{Code, KeyHash, Mono, RequestId};
 use bytes::Bytes;
-use dialect::sse::{self, Data};
+use dialect::framing::sse::{self, Data};
 use egress::{Gathering, Room};
 use http::header::CONTENT_TYPE;
 use http::{HeaderMap, HeaderValue, Response};
-use seam::Lock;
-use wire::kept::Ask;
+use runtime::Lock;
+use wire::stored::Ask;
 
 use crate::call::Edge;
 use crate::doors::{Door, Handled};

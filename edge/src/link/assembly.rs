@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use base::{Epoch, Mono, Stamp};
-use seam::Lock;
+use runtime::Lock;
 use wire::catalog::{Catalog, Change, Object};
 use wire::control::CatalogPart;
 

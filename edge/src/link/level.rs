@@ -7,7 +7,7 @@ use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use seam::Host;
+use runtime::Host;
 use tokio::sync::Notify;
 
 /// Delay before a failed write is retried.
@@ -43,5 +43,5 @@ pub(super) async fn persist(host: &Host, data: &Path, raised: &Notify) -> Infall
 async fn write(host: &Host, data: &Path) -> std::io::Result<()> {
     host.disk().create_dir_all(data).await?;
     let text = format!("{}\n", host.formats().in_force());
-    seam::write_atomic(host.disk().as_ref(), &path(data), text.into()).await
+    runtime::write_atomic(host.disk().as_ref(), &path(data), text.into()).await
 }

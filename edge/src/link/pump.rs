@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use mesh::{Connection, MeshError, Receiver, Sender};
-use seam::Host;
+use runtime::Host;
 use wire::control::{Opening, ToCentral, ToEdge};
 use wire::frame::Kind;
 
@@ -25,7 +25,7 @@ pub(super) async fn run(host: &Host, session: &Session, connection: &Connection)
     let (mut sender, mut receiver) = match opened {
         Ok(Ok(stream)) => stream,
         Ok(Err(error)) => return Ended::Lost(error.to_string()),
-        Err(seam::Late) => return Ended::Lost("central opens no stream".to_owned()),
+        Err(runtime::Late) => return Ended::Lost("central opens no stream".to_owned()),
     };
     tokio::select! {
         biased;
@@ -45,7 +45,7 @@ async fn read(host: &Host, session: &Session, receiver: &mut Receiver) -> Ended 
             Ok(Ok(None)) if session.has_left() => return Ended::Left,
             Ok(Ok(None)) => return Ended::Lost("central ended the session".to_owned()),
             Ok(Err(error)) => return Ended::Lost(error.to_string()),
-            Err(seam::Late) => return Ended::Lost("central is silent".to_owned()),
+            Err(runtime::Late) => return Ended::Lost("central is silent".to_owned()),
         };
         if frame.kind != Kind::TO_EDGE {
             continue;

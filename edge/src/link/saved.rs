@@ -13,7 +13,7 @@ use std::time::Duration;
 use base::level::FIRST_LEVEL;
 use base::{Epoch, Stamp, WallMs};
 use bytes::{BufMut as _, Bytes, BytesMut};
-use seam::Host;
+use runtime::Host;
 use serde::{Deserialize, Serialize};
 use wire::catalog::{Catalog, Change, Object};
 use wire::codec;
@@ -154,7 +154,7 @@ async fn replace(host: &Host, path: &Path, bytes: Bytes) -> std::io::Result<()> 
     if let Some(dir) = path.parent() {
         host.disk().create_dir_all(dir).await?;
     }
-    seam::write_atomic(host.disk().as_ref(), path, bytes).await
+    runtime::write_atomic(host.disk().as_ref(), path, bytes).await
 }
 
 fn format(saved: &impl Serialize) -> Result<Bytes, codec::CodecError> {

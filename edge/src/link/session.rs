@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use base::{Epoch, Incarnation, Mono, Stamp};
-use seam::{Host, Lock, Stop};
+use runtime::{Host, Lock, Stop};
 use tokio::sync::Notify;
 use wire::catalog::{Catalog, Change};
 use wire::control::{Health, Hello, MissingTokenizer, NodeAddr, ToCentral, ToEdge};

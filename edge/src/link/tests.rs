@@ -7,7 +7,7 @@ use std::time::Duration;
 use base::{Amount, BudgetId, Epoch, Name, Priority, RequestId, Revision, TenantName, Unit, WallMs};
 use central_core::ledger::LedgerRow;
 use central_core::{CatalogChange, Command, Effect, Entry, LogMs, Registration, State};
-use seam::{Bound, Host, Stopper};
+use runtime::{Bound, Host, Stopper};
 use wire::calendar::Zone;
 use wire::catalog::{Budget, Change, Limits, Mode, Object, Scope, Tenant, Window};
 use wire::control::{ToCentral, ToEdge};

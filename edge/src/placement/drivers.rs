@@ -7,7 +7,7 @@ use bytes::Bytes;
 use egress::Tls;
 use http::header::{AUTHORIZATION, CONTENT_TYPE};
 use http::{Method, Request};
-use seam::Host;
+use runtime::Host;
 use serde_json::{Value, json};
 use telemetry::redact::redact;
 
@@ -57,7 +57,7 @@ impl Agent {
 
     async fn command(&self, words: &[String], entry: &Entry) -> Result<(), String> {
         let words: Vec<_> = words.iter().map(|word| self.fill(word, entry)).collect();
-        seam::run_program(&words).await.map_err(|error| {
+        runtime::run_program(&words).await.map_err(|error| {
             format!("the command failed ({error}); its output is in the log of {}", self.edge.node)
         })
     }

@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use edge_core::wallet::TICK;
-use seam::Stop;
+use runtime::Stop;
 
 use super::{Purse, StorageError};
 use crate::journal::Journal;

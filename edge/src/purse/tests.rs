@@ -12,7 +12,7 @@ use bytes::Bytes;
 use central_core::ledger::{Ledger, Registered};
 use edge_core::wallet::Record;
 use futures_util::FutureExt;
-use seam::{Bound, Boxed, Disk, DiskLock, File, Host, Open, Parts, Stopper};
+use runtime::{Bound, Boxed, Disk, DiskLock, File, Host, Open, Parts, Stopper};
 use wire::calendar::Zone;
 use wire::catalog::{Budget, Mode, Scope, Window};
 use wire::control::Welcome;
@@ -184,7 +184,7 @@ async fn a_second_process_cannot_open_the_same_journal() {
 struct World {
     host: Host,
     purse: Purse,
-    ledger: seam::Lock<Ledger>,
+    ledger: runtime::Lock<Ledger>,
     stopper: Stopper,
     _keeping: Bound<Result<(), StorageError>>,
 }
@@ -211,7 +211,7 @@ impl World {
         let Registered::Welcome { incarnation, .. } = registered else { panic!("{registered:?}") };
         purse.install(&budgets(limit));
         purse.welcome(&Welcome { level: 1, era: Era(0), incarnation });
-        Self { host, purse, ledger: seam::Lock::new(ledger), stopper, _keeping: keeping }
+        Self { host, purse, ledger: runtime::Lock::new(ledger), stopper, _keeping: keeping }
     }
 
     async fn hold(&self, amount: u64) -> Result<super::Hold, Refusal> {
@@ -250,7 +250,7 @@ impl World {
         (row.receipts, row.balanced)
     }
 
-    async fn die(self) -> (Host, seam::Lock<Ledger>) {
+    async fn die(self) -> (Host, runtime::Lock<Ledger>) {
         let Self { host, ledger, stopper, _keeping: keeping, .. } = self;
         stopper.stop();
         keeping.await.unwrap().unwrap();

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use base::{ModelName, Mono, NanoUsd, Tokens, WallMs};
-use seam::Lock;
+use runtime::Lock;
 use steering::{Options, Profile, Router, Schedule};
 use upstream::{Speed, Witnesses};
 use wire::catalog::{Catalog, Model, Serving};

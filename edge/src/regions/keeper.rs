@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use base::{ModelName, Mono, Name, Role, Stamp};
 use egress::PoolLoad;
-use seam::{Bound, Stop};
+use runtime::{Bound, Stop};
 use upstream::Outcome;
 use wire::control::NodeAddr;
 use wire::regions::{Beacon, Digest, Load, PoolDigest, Signal, Site, SiteName, Sites, Status};

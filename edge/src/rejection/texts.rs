@@ -6,7 +6,7 @@ use std::time::Duration;
 use base::{Amount, Code, ModelName, Mono, Unit, WallMs};
 use dialect::Api;
 use dialect::canon::Unfit;
-use dialect::multipart::BadForm;
+use dialect::framing::multipart::BadForm;
 use edge_core::bound::Lacks;
 use edge_core::limits::{Per, Refused};
 use wire::catalog::{Budget, Feature, Scope, Window};

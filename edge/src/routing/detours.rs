@@ -9,7 +9,7 @@ use std::time::Duration;
 use base::{Name, RegionName, Role};
 use edge_core::plan::Detour;
 use mesh::Links;
-use seam::{Bound, Host, Stop};
+use runtime::{Bound, Host, Stop};
 use wire::control::NodeAddr;
 
 use super::View;

@@ -7,7 +7,7 @@ use std::time::Duration;
 use arc_swap::ArcSwap;
 use base::Name;
 use edge_core::plan::{Detours, Links};
-use seam::{Host, Stop};
+use runtime::{Host, Stop};
 use tokio::sync::watch;
 
 use crate::snapshot::Snapshots;

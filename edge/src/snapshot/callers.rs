@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use base::{KeyHash, ModelName, Mono, Name, Priority, SharedMap, TenantName};
 use edge_core::limits::Gate;
-use seam::Lock;
+use runtime::Lock;
 use wire::catalog::{Budget, Catalog, Key, Limits, Scope, Steering};
 use wire::idempotency::Fallback;
 

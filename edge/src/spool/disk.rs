@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use bytes::Bytes;
-use seam::{Formats, Host};
+use runtime::{Formats, Host};
 use wal::{Options, Wal};
 use wire::codec;
 

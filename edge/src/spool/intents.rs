@@ -18,7 +18,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use base::{Incarnation, Mono, RequestId, Tokens};
-use seam::{Host, Lock};
+use runtime::{Host, Lock};
 
 use crate::spool::{Entry, Spool};
 pub(crate) use charge::{HeldBudget, Intent};

@@ -1,7 +1,7 @@
 use std::sync::Arc;
 
 use base::{Amount, BudgetId, Incarnation, NanoUsd, RequestId, WallMs, WindowId};
-use seam::Host;
+use runtime::Host;
 use wire::ledger::{Charge, Outcome, Receipt, ReceiptKind, Usage};
 
 use super::{Spool, SpoolLog};

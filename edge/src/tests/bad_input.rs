@@ -13,7 +13,7 @@ const CHAT: &str = r#"{"model":"tiny","messages":[{"role":"user","content":"hi"}
 
 #[tokio::test]
 async fn bodies_that_are_no_calls_are_told_what_is_wrong() {
-    let server = Server::start(&seam::Host::real(), Act::Complete).await;
+    let server = Server::start(&runtime::Host::real(), Act::Complete).await;
     let world = World::start(&server.url, |config, _| config.guard.body_bytes = 12 * 1024 * 1024).await;
     let caller = world.caller();
     let nested = format!(r#"{{"model":"tiny","messages":{}{}}}"#, "[".repeat(5 << 20), "]".repeat(5 << 20));
@@ -38,7 +38,7 @@ async fn bodies_that_are_no_calls_are_told_what_is_wrong() {
 
 #[tokio::test]
 async fn keys_that_are_missing_wrong_or_revoked_are_refused_over_every_version() {
-    let server = Server::start(&seam::Host::real(), Act::Complete).await;
+    let server = Server::start(&runtime::Host::real(), Act::Complete).await;
     let world = World::start(&server.url, |_, _| {}).await;
     for (key, expected) in
         [("", "missing_api_key"), ("sk-no", "invalid_api_key"), ("sk-revoked", "invalid_api_key")]
@@ -56,7 +56,7 @@ async fn keys_that_are_missing_wrong_or_revoked_are_refused_over_every_version()
 
 #[tokio::test]
 async fn a_body_over_the_limit_is_refused_announced_or_not_over_every_version() {
-    let server = Server::start(&seam::Host::real(), Act::Complete).await;
+    let server = Server::start(&runtime::Host::real(), Act::Complete).await;
     let world = World::start(&server.url, |config, _| config.guard.body_bytes = 1_024).await;
     let caller = world.caller();
     for over in ALL {
@@ -74,7 +74,7 @@ async fn a_body_over_the_limit_is_refused_announced_or_not_over_every_version() 
 
 #[tokio::test]
 async fn wrong_types_paths_and_methods_are_told_apart() {
-    let server = Server::start(&seam::Host::real(), Act::Complete).await;
+    let server = Server::start(&runtime::Host::real(), Act::Complete).await;
     let world = World::start(&server.url, |_, _| {}).await;
     let caller = world.caller();
     let mut text = caller.post("/v1/chat/completions", CHAT);
@@ -94,7 +94,7 @@ async fn wrong_types_paths_and_methods_are_told_apart() {
 
 #[tokio::test]
 async fn a_strict_budget_that_cannot_be_asked_or_bounded_refuses_and_spends_nothing() {
-    let server = Server::start(&seam::Host::real(), Act::Complete).await;
+    let server = Server::start(&runtime::Host::real(), Act::Complete).await;
     let world = World::start(&server.url, |_, catalog| {
         let budget = fixtures::budget("acme-day", Unit::NanoUsd);
         catalog.budgets.insert(budget.name.clone(), budget);
@@ -117,7 +117,7 @@ async fn a_strict_budget_that_cannot_be_asked_or_bounded_refuses_and_spends_noth
 
 #[tokio::test]
 async fn no_more_connections_are_open_than_the_node_takes_and_places_come_back() {
-    let server = Server::start(&seam::Host::real(), Act::Complete).await;
+    let server = Server::start(&runtime::Host::real(), Act::Complete).await;
     let world = World::start(&server.url, |config, _| config.guard.connections = 2).await;
     let caller = world.caller();
     let held = (caller.stream(Over::Plain1).await, caller.stream(Over::Plain1).await);
@@ -133,7 +133,7 @@ async fn no_more_connections_are_open_than_the_node_takes_and_places_come_back()
 
 #[tokio::test]
 async fn a_renewed_certificate_is_served_without_a_restart() {
-    let server = Server::start(&seam::Host::real(), Act::Complete).await;
+    let server = Server::start(&runtime::Host::real(), Act::Complete).await;
     let world = World::start(&server.url, |_, _| {}).await;
     let old = world.caller();
     assert_eq!(old.over(Over::Secure1, old.get("/healthz")).await.status, 200);

@@ -14,7 +14,7 @@ const STREAM: &str = r#"{"model":"tiny","messages":[{"role":"user","content":"hi
 
 #[tokio::test]
 async fn a_key_that_may_debug_is_told_hops_attempts_and_timings() {
-    let server = Server::start(&seam::Host::real(), Act::Complete).await;
+    let server = Server::start(&runtime::Host::real(), Act::Complete).await;
     let world = World::start(&server.url, |_, _| {}).await;
     let caller = world.caller();
     let asked = caller.over(Over::Plain1, caller.post(ASKED, CHAT)).await;
@@ -34,7 +34,7 @@ async fn a_key_that_may_debug_is_told_hops_attempts_and_timings() {
 #[tokio::test]
 async fn a_failed_call_is_told_of_as_one_that_succeeds() {
     let server = Server::start(
-        &seam::Host::real(),
+        &runtime::Host::real(),
         Act::Fail(500, r#"{"error":{"message":"kaboom with sk-secret"}}"#),
     )
     .await;
@@ -67,7 +67,7 @@ async fn a_failed_call_is_told_of_as_one_that_succeeds() {
 
 #[tokio::test]
 async fn a_failure_after_the_head_is_told_of_in_a_comment() {
-    let server = Server::start(&seam::Host::real(), Act::Silent).await;
+    let server = Server::start(&runtime::Host::real(), Act::Silent).await;
     let world = World::start(&server.url, |config, catalog| {
         config.guard.keep_alive = Duration::from_millis(20);
         catalog.models.values_mut().next().unwrap().timeouts.first_byte_ms = 100;
@@ -82,7 +82,7 @@ async fn a_failure_after_the_head_is_told_of_in_a_comment() {
 
 #[tokio::test]
 async fn a_key_that_may_not_debug_is_told_nothing_whatever_becomes_of_its_call() {
-    let server = Server::start(&seam::Host::real(), Act::Complete).await;
+    let server = Server::start(&runtime::Host::real(), Act::Complete).await;
     let world = World::start(&server.url, |config, catalog| {
         config.guard.keep_alive = Duration::from_millis(20);
         catalog.models.values_mut().next().unwrap().timeouts.first_byte_ms = 100;

@@ -6,7 +6,7 @@ use std::time::Duration;
 use base::Role;
 use http_body_util::BodyExt as _;
 use mesh::pki;
-use seam::Host;
+use runtime::Host;
 use wire::control::NodeAddr;
 
 use super::caller::Over;

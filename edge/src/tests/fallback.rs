@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use base::{Amount, Code, NanoUsd, Tokens, Unit};
 use http_body_util::BodyExt as _;
-use seam::Host;
+use runtime::Host;
 use wire::catalog::{Action, Budget, Catalog, Scope, Threshold};
 use wire::ledger::Outcome;
 
@@ -201,11 +201,11 @@ async fn change(world: &World, how: impl FnOnce(&mut Catalog)) {
 }
 
 /// A strict budget of so many nano-dollars.
-async fn limit(world: &World, scope: Scope, most: u64) -> seam::Bound<()> {
+async fn limit(world: &World, scope: Scope, most: u64) -> runtime::Bound<()> {
     fund(world, Budget { scope, limit: Amount(most), ..fixtures::budget("some", Unit::NanoUsd) }).await
 }
 
-async fn fund(world: &World, budget: Budget) -> seam::Bound<()> {
+async fn fund(world: &World, budget: Budget) -> runtime::Bound<()> {
     change(world, |catalog| drop(catalog.budgets.insert(budget.name.clone(), budget.clone()))).await;
     world.fund(&budget)
 }

@@ -24,7 +24,7 @@ const HEAD: &str = "POST /v1/chat/completions HTTP/1.1\r\nhost: x\r\nauthorizati
 
 #[tokio::test]
 async fn b119_a_request_of_two_lengths_is_read_by_its_chunks_and_nothing_is_smuggled_behind_it() {
-    let server = Server::start(&seam::Host::real(), Act::Complete).await;
+    let server = Server::start(&runtime::Host::real(), Act::Complete).await;
     let world = World::start(&server.url, |_, _| {}).await;
     let chunks = format!("{:x}\r\n{CHAT}\r\n0\r\n\r\n", CHAT.len());
     let smuggled = format!("{HEAD}content-length: {}\r\n\r\n{CHAT}", CHAT.len());
@@ -44,7 +44,7 @@ async fn b119_a_request_of_two_lengths_is_read_by_its_chunks_and_nothing_is_smug
 
 #[tokio::test]
 async fn a_request_whose_length_is_doubtful_is_refused_and_its_connection_closed() {
-    let server = Server::start(&seam::Host::real(), Act::Complete).await;
+    let server = Server::start(&runtime::Host::real(), Act::Complete).await;
     let world = World::start(&server.url, |_, _| {}).await;
     for doubtful in [
         "content-length: 5\r\ncontent-length: 6\r\n",
@@ -67,7 +67,7 @@ async fn a_request_whose_length_is_doubtful_is_refused_and_its_connection_closed
 
 #[tokio::test]
 async fn b120_a_refused_upload_is_never_asked_to_continue_and_a_good_one_is() {
-    let server = Server::start(&seam::Host::real(), Act::Complete).await;
+    let server = Server::start(&runtime::Host::real(), Act::Complete).await;
     let world = World::start(&server.url, |_, _| {}).await;
     let head = |key: &str, len: usize| {
         let head = HEAD.replace("sk-test", key);
@@ -82,7 +82,7 @@ async fn b120_a_refused_upload_is_never_asked_to_continue_and_a_good_one_is() {
 
 #[tokio::test]
 async fn requests_that_crawl_are_closed_in_time() {
-    let server = Server::start(&seam::Host::real(), Act::Complete).await;
+    let server = Server::start(&runtime::Host::real(), Act::Complete).await;
     let world = World::start(&server.url, |config, _| {
         config.guard.header_time = Duration::from_millis(100);
         config.guard.body_time = Duration::from_millis(100);
@@ -102,7 +102,7 @@ async fn requests_that_crawl_are_closed_in_time() {
 
 #[tokio::test]
 async fn headers_beyond_the_limit_are_refused_with_a_code_over_every_version() {
-    let server = Server::start(&seam::Host::real(), Act::Complete).await;
+    let server = Server::start(&runtime::Host::real(), Act::Complete).await;
     let world = World::start(&server.url, |config, _| config.guard.header_bytes = 8 * 1024).await;
     let caller = world.caller();
     for over in ALL {
@@ -133,7 +133,7 @@ async fn headers_beyond_the_limit_are_refused_with_a_code_over_every_version() {
 
 #[tokio::test]
 async fn a_body_that_breaks_off_is_no_call_and_costs_nothing_over_every_version() {
-    let server = Server::start(&seam::Host::real(), Act::Complete).await;
+    let server = Server::start(&runtime::Host::real(), Act::Complete).await;
     let world = World::start(&server.url, |_, _| {}).await;
     let caller = world.caller();
     let mut short = caller.stream(Over::Plain1).await;
@@ -183,7 +183,7 @@ async fn a_body_that_breaks_off_is_no_call_and_costs_nothing_over_every_version(
 
 #[tokio::test]
 async fn a_connection_carries_as_many_calls_at_once_as_it_may_and_the_next_waits() {
-    let server = Server::start(&seam::Host::real(), Act::Break(&["one"])).await;
+    let server = Server::start(&runtime::Host::real(), Act::Break(&["one"])).await;
     let world = World::start(&server.url, |config, _| config.guard.streams_per_connection = 2).await;
     let caller = world.caller();
 

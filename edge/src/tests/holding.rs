@@ -19,7 +19,7 @@ const NEIGHBOUR: &str = "sk-other";
 
 #[tokio::test]
 async fn long_bodies_at_once_are_refused_beyond_the_bound_and_small_ones_pass() {
-    let server = Server::start(&seam::Host::real(), Act::Complete).await;
+    let server = Server::start(&runtime::Host::real(), Act::Complete).await;
     let world = World::start(&server.url, |config, _| {
         (config.guard.body_bytes, config.guard.held_bytes) = (LONG, HELD);
     })
@@ -50,7 +50,7 @@ async fn long_bodies_at_once_are_refused_beyond_the_bound_and_small_ones_pass() 
 
 #[tokio::test]
 async fn a_tenant_that_announces_or_sends_long_bodies_leaves_room_for_another() {
-    let server = Server::start(&seam::Host::real(), Act::Complete).await;
+    let server = Server::start(&runtime::Host::real(), Act::Complete).await;
     let world = World::start(&server.url, |config, catalog| {
         (config.guard.body_bytes, config.guard.held_bytes) = (LONG, 4 * HELD);
         add_neighbour(catalog);
@@ -74,7 +74,7 @@ async fn a_tenant_that_announces_or_sends_long_bodies_leaves_room_for_another() 
 
 #[tokio::test]
 async fn slow_bodies_count_under_their_tenants_limits() {
-    let server = Server::start(&seam::Host::real(), Act::Complete).await;
+    let server = Server::start(&runtime::Host::real(), Act::Complete).await;
     let world = World::start(&server.url, |_, catalog| {
         catalog.tenants.get_mut("acme").unwrap().limits.concurrency = Some(2);
     })
@@ -93,7 +93,7 @@ async fn slow_bodies_count_under_their_tenants_limits() {
 #[tokio::test]
 async fn a_tenant_leaves_calls_and_connections_to_another() {
     for short_of in ["calls in progress", "connections"] {
-        let server = Server::start(&seam::Host::real(), Act::Complete).await;
+        let server = Server::start(&runtime::Host::real(), Act::Complete).await;
         let world = World::start(&server.url, |config, catalog| {
             match short_of {
                 "connections" => config.guard.connections = 16,
@@ -125,7 +125,7 @@ fn add_neighbour(catalog: &mut Catalog) {
 }
 
 /// A caller that sends so many bytes of a body and then nothing; announced as 0, it does not say how long the body is.
-fn upload(world: &World, (announced, len): (usize, usize)) -> seam::Bound<String> {
+fn upload(world: &World, (announced, len): (usize, usize)) -> runtime::Bound<String> {
     let framing = match announced {
         0 => format!("transfer-encoding: chunked\r\n\r\n{len:x}"),
         _some => format!("content-length: {announced}\r\n"),

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use base::Priority;
-use seam::Bound;
+use runtime::Bound;
 use wire::catalog::Replica;
 
 use super::caller::{Answered, Caller, Over};
@@ -50,7 +50,7 @@ async fn a_server_is_out_after_three_failures_and_one_call_at_a_time_finds_out_w
 
 #[tokio::test]
 async fn a_call_waits_for_a_place_when_every_server_is_full() {
-    let host = seam::Host::real();
+    let host = runtime::Host::real();
     let server = Server::start(&host, Act::Silent).await;
     let world = World::start(&server.url, |_, catalog| {
         for replica in &mut catalog.models.values_mut().next().unwrap().replicas {
@@ -70,7 +70,7 @@ async fn a_call_waits_for_a_place_when_every_server_is_full() {
 
 #[tokio::test]
 async fn a_server_over_its_rate_is_passed_over() {
-    let host = seam::Host::real();
+    let host = runtime::Host::real();
     let (slow, other) =
         (Server::start(&host, Act::Complete).await, Server::start(&host, Act::Complete).await);
     let url = other.url.clone();
@@ -89,7 +89,7 @@ async fn a_server_over_its_rate_is_passed_over() {
 
 #[tokio::test]
 async fn batch_work_yields_to_whoever_waits_for_an_answer_and_a_key_may_be_for_batch_work_alone() {
-    let host = seam::Host::real();
+    let host = runtime::Host::real();
     let server = Server::start(&host, Act::Silent).await;
     let world = World::start(&server.url, |_, catalog| {
         catalog.models.values_mut().for_each(|model| model.replicas[0].concurrency = Some(1));
@@ -154,7 +154,7 @@ struct Pair {
 
 impl Pair {
     async fn start() -> Self {
-        let host = seam::Host::real();
+        let host = runtime::Host::real();
         let (sick, well) =
             (Server::start(&host, Act::Complete).await, Server::start(&host, Act::Complete).await);
         let url = well.url.clone();

@@ -111,7 +111,7 @@ async fn a_batch_waits_where_its_budget_ends_and_every_line_has_one_result() {
 
 #[tokio::test]
 async fn outside_its_hours_a_batch_makes_no_call() {
-    let night = u8::try_from((seam::Host::real().wall().as_millis() / 3_600_000 + 12) % 24).unwrap();
+    let night = u8::try_from((runtime::Host::real().wall().as_millis() / 3_600_000 + 12) % 24).unwrap();
     let stage = Stage::with(PRICE, "http", 1, |config| config.files.batch_hours = Some(vec![night])).await;
     let batch = submit(&stage, &line("a", "nobody")).await;
     comes_to(&stage, &batch, "status", json!("in_progress")).await;

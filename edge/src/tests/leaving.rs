@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use base::{Amount, Unit};
-use seam::{Bound, Boxed, Host, Parts, Tasks};
+use runtime::{Bound, Boxed, Host, Parts, Tasks};
 use tokio::task::AbortHandle;
 use wire::catalog::{Budget, Catalog, Window};
 use wire::ledger::{Outcome, Receipt};

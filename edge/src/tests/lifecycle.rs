@@ -17,7 +17,7 @@ const STREAM: &str = r#"{"model":"tiny","messages":[{"role":"user","content":"hi
 
 #[tokio::test]
 async fn a_caller_that_leaves_before_the_head_cancels_its_call_over_every_version() {
-    let server = Server::start(&seam::Host::real(), Act::Silent).await;
+    let server = Server::start(&runtime::Host::real(), Act::Silent).await;
     let world = World::start(&server.url, |_, _| {}).await;
     let caller = world.caller();
     for over in [Over::Plain1, Over::Plain2, Over::Secure1, Over::Secure2] {
@@ -44,7 +44,7 @@ async fn a_caller_that_leaves_before_the_head_cancels_its_call_over_every_versio
 
 #[tokio::test]
 async fn a_caller_that_leaves_mid_stream_cancels_the_upstream() {
-    let server = Server::start(&seam::Host::real(), Act::Hang(&["one"])).await;
+    let server = Server::start(&runtime::Host::real(), Act::Hang(&["one"])).await;
     let world = World::start(&server.url, |_, _| {}).await;
     let caller = world.caller();
     for over in [Over::Plain1, Over::Secure2] {
@@ -75,7 +75,7 @@ async fn a_caller_that_leaves_mid_stream_cancels_the_upstream() {
 
 #[tokio::test]
 async fn a_caller_that_leaves_while_its_call_waits_for_credit_holds_nothing() {
-    let server = Server::start(&seam::Host::real(), Act::Complete).await;
+    let server = Server::start(&runtime::Host::real(), Act::Complete).await;
     let budgets: BTreeMap<_, _> =
         [fixtures::budget("acme-day", Unit::Requests)].map(|budget| (budget.name.clone(), budget)).into();
     let world = World::start(&server.url, |_, catalog| catalog.budgets.extend(budgets.clone())).await;
@@ -99,7 +99,7 @@ async fn a_caller_that_leaves_while_its_call_waits_for_credit_holds_nothing() {
 
 #[tokio::test]
 async fn a_drain_ends_no_stream_takes_nothing_new_and_says_so() {
-    let server = Server::start(&seam::Host::real(), Act::Hang(&["one"])).await;
+    let server = Server::start(&runtime::Host::real(), Act::Hang(&["one"])).await;
     let world = World::start(&server.url, |_, _| {}).await;
     let caller = world.caller();
     let ready = async {
@@ -148,7 +148,7 @@ async fn a_drain_ends_no_stream_takes_nothing_new_and_says_so() {
 
 #[tokio::test]
 async fn a_drain_has_a_deadline() {
-    let server = Server::start(&seam::Host::real(), Act::Hang(&["one"])).await;
+    let server = Server::start(&runtime::Host::real(), Act::Hang(&["one"])).await;
     let mut world = World::start(&server.url, |config, _| config.drain = Duration::from_millis(50)).await;
     let caller = world.caller();
     let mut body = caller.open(Over::Plain1, caller.post("/v1/chat/completions", STREAM)).await.into_body();

@@ -119,7 +119,7 @@ async fn a_higher_limit_lets_those_pass_who_wait() {
 }
 
 /// A call that asks for a stream, and its status.
-fn streams(world: &World) -> seam::Task<u16> {
+fn streams(world: &World) -> runtime::Task<u16> {
     let caller = world.caller();
     world.host.spawn("stream", async move { caller.chat(STREAM).await.status.as_u16() })
 }
@@ -192,7 +192,7 @@ async fn bound() -> u64 {
 
 #[tokio::test]
 async fn callers_are_told_of_the_tightest_rate_and_what_is_refused_costs_nothing_anywhere() {
-    let server = Server::start(&seam::Host::real(), Act::Complete).await;
+    let server = Server::start(&runtime::Host::real(), Act::Complete).await;
     let world = World::start(&server.url, |_config, catalog| {
         let tenant = catalog.tenants.values_mut().next().unwrap();
         tenant.limits = Limits { requests_per_min: Some(50), ..Limits::default() };
@@ -225,7 +225,7 @@ async fn callers_are_told_of_the_tightest_rate_and_what_is_refused_costs_nothing
 
 #[tokio::test]
 async fn a_model_over_its_limit_is_passed_over_while_its_route_has_others() {
-    let server = Server::start(&seam::Host::real(), Act::Complete).await;
+    let server = Server::start(&runtime::Host::real(), Act::Complete).await;
     let world = World::start(&server.url, |_config, catalog| {
         let mut other = catalog.models.values().next().unwrap().clone();
         other.name = "other".parse().unwrap();
@@ -252,7 +252,7 @@ async fn a_model_over_its_limit_is_passed_over_while_its_route_has_others() {
 
 /// An edge with limits at one level. The tenant has a second key, `sk-other`, with the same limits of its own.
 async fn limited(level: Level, limits: Limits) -> (Server, World) {
-    let server = Server::start(&seam::Host::real(), Act::Complete).await;
+    let server = Server::start(&runtime::Host::real(), Act::Complete).await;
     let world = World::start(&server.url, |config, catalog| {
         match level {
             Level::Node => config.guard.limits = limits,

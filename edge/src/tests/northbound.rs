@@ -5,7 +5,7 @@ use std::time::Duration;
 use base::{Amount, Code, Unit};
 use http::{Method, Request};
 use http_body_util::Full;
-use seam::Bound;
+use runtime::Bound;
 use serde_json::{Value, json};
 use wire::catalog::{Budget, Limits, Window};
 use wire::ledger::Outcome;
@@ -36,7 +36,7 @@ fn with(mut body: Value, more: &Value) -> String {
 }
 
 async fn world(act: Act) -> (Server, World, Caller) {
-    let server = Server::start(&seam::Host::real(), act).await;
+    let server = Server::start(&runtime::Host::real(), act).await;
     let world = World::start(&server.url, |_, _| {}).await;
     let caller = world.caller();
     (server, world, caller)
@@ -44,7 +44,7 @@ async fn world(act: Act) -> (Server, World, Caller) {
 
 /// The same with a budget that pays, so that calls leave receipts.
 async fn paid(act: Act) -> (Server, World, Caller, Bound<()>) {
-    let server = Server::start(&seam::Host::real(), act).await;
+    let server = Server::start(&runtime::Host::real(), act).await;
     let limit = Amount(1_000_000);
     let budget = Budget { window: Window::Total, limit, ..fixtures::budget("acme-day", Unit::Tokens) };
     let world = World::start(&server.url, |_, catalog| {
@@ -186,7 +186,7 @@ async fn every_refusal_is_told_in_the_callers_shape() {
 
 #[tokio::test]
 async fn limits_are_told_as_each_api_tells_them() {
-    let server = Server::start(&seam::Host::real(), Act::Complete).await;
+    let server = Server::start(&runtime::Host::real(), Act::Complete).await;
     let world = World::start(&server.url, |_, catalog| {
         let limits = Limits { requests_per_min: Some(2), ..Limits::default() };
         catalog.tenants.values_mut().for_each(|tenant| tenant.limits = limits);
@@ -246,7 +246,7 @@ async fn a_caller_that_hangs_up_cancels_the_model_and_leaves_one_receipt() {
 
 #[tokio::test]
 async fn silence_before_the_first_event_is_filled_as_the_framing_allows_and_a_failure_is_told_in_it() {
-    let server = Server::start(&seam::Host::real(), Act::Silent).await;
+    let server = Server::start(&runtime::Host::real(), Act::Silent).await;
     let world = World::start(&server.url, |config, catalog| {
         config.guard.keep_alive = Duration::from_millis(20);
         let model = catalog.models.get_mut("tiny").unwrap();

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use http_body_util::BodyExt as _;
 use mesh::pki;
-use seam::Host;
+use runtime::Host;
 use serde_json::{Value, json};
 use wire::catalog::{Catalog, Group};
 

@@ -17,7 +17,7 @@ const HELD: usize = 32 * 1024 * 1024;
 
 #[tokio::test]
 async fn a_caller_that_takes_nothing_holds_the_model_back_and_is_cut_over_every_version() {
-    let server = Server::start(&seam::Host::real(), Act::Flood).await;
+    let server = Server::start(&runtime::Host::real(), Act::Flood).await;
     let stall = Duration::from_millis(400);
     let world = World::start(&server.url, |config, _| config.guard.stall_time = stall).await;
     let caller = world.caller();
@@ -44,7 +44,7 @@ async fn a_caller_that_takes_nothing_holds_the_model_back_and_is_cut_over_every_
 
 #[tokio::test]
 async fn a_caller_that_reads_slowly_is_not_cut() {
-    let server = Server::start(&seam::Host::real(), Act::Flood).await;
+    let server = Server::start(&runtime::Host::real(), Act::Flood).await;
     let stall = Duration::from_millis(400);
     let world = World::start(&server.url, |config, _| config.guard.stall_time = stall).await;
     let caller = world.caller();

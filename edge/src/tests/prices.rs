@@ -17,7 +17,7 @@ const DONE: &str = "data: [DONE]\n\n";
 
 #[tokio::test]
 async fn kinds_tiers_and_pieces_are_charged_at_the_version_in_force() {
-    let server = Server::start(&seam::Host::real(), Act::Events(&[TEXT, STOP, COUNT, DONE])).await;
+    let server = Server::start(&runtime::Host::real(), Act::Events(&[TEXT, STOP, COUNT, DONE])).await;
     let world = World::start(&server.url, |_, catalog| {
         let tiny = catalog.models.get_mut("tiny").unwrap();
         tiny.price = Some(price());
@@ -38,7 +38,7 @@ async fn kinds_tiers_and_pieces_are_charged_at_the_version_in_force() {
 
 #[tokio::test]
 async fn time_is_charged_by_the_millisecond_and_no_longer_than_the_call_may_take() {
-    let server = Server::start(&seam::Host::real(), Act::Complete).await;
+    let server = Server::start(&runtime::Host::real(), Act::Complete).await;
     let world = World::start(&server.url, |_, catalog| {
         let tiny = catalog.models.get_mut("tiny").unwrap();
         tiny.price = Some(Price::flat(Rates { second: NanoUsd(1_000), ..Rates::default() }));

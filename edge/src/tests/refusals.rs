@@ -15,7 +15,7 @@ const CHAT: &str = r#"{"model":"tiny","messages":[{"role":"user","content":"hi"}
 
 #[tokio::test]
 async fn the_record_of_a_refused_call_tells_what_was_asked_and_what_refused_it() {
-    let server = Server::start(&seam::Host::real(), Act::Complete).await;
+    let server = Server::start(&runtime::Host::real(), Act::Complete).await;
     let budgets: BTreeMap<_, _> =
         [fixtures::budget("acme-day", Unit::Requests)].map(|budget| (budget.name.clone(), budget)).into();
     let world = World::start(&server.url, |_, catalog| {
@@ -62,7 +62,7 @@ async fn the_record_of_a_refused_call_tells_what_was_asked_and_what_refused_it()
 
 #[tokio::test]
 async fn a_part_that_nothing_bounds_is_named_with_what_would_bound_it() {
-    let server = Server::start(&seam::Host::real(), Act::Complete).await;
+    let server = Server::start(&runtime::Host::real(), Act::Complete).await;
     let budget = fixtures::budget("acme-tokens", Unit::Tokens);
     let world = World::start(&server.url, |_, catalog| {
         catalog.budgets.insert(budget.name.clone(), budget.clone());
@@ -84,7 +84,7 @@ async fn a_part_that_nothing_bounds_is_named_with_what_would_bound_it() {
 
 #[tokio::test]
 async fn a_budget_that_cannot_bound_a_call_is_named_in_its_record() {
-    let server = Server::start(&seam::Host::real(), Act::Complete).await;
+    let server = Server::start(&runtime::Host::real(), Act::Complete).await;
     let budget = fixtures::budget("acme-money", Unit::NanoUsd);
     let world = World::start(&server.url, |_, catalog| {
         catalog.budgets.insert(budget.name.clone(), budget.clone());

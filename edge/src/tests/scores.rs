@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use seam::Host;
+use runtime::Host;
 use wire::catalog::{Steering, Term};
 
 use super::caller::Over;

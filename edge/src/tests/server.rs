@@ -12,7 +12,7 @@ use hyper::body::Incoming;
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::TokioIo;
-use seam::{Host, Lock};
+use runtime::{Host, Lock};
 use tokio::sync::watch;
 
 use crate::ingress::{Answer, End, Flows, Outlet};

@@ -14,7 +14,7 @@ const STREAM: &str = r#"{"model":"tiny","messages":[{"role":"user","content":"hi
 
 #[tokio::test]
 async fn every_http_version_serves_calls_streams_embeddings_and_models() {
-    let server = Server::start(&seam::Host::real(), Act::Complete).await;
+    let server = Server::start(&runtime::Host::real(), Act::Complete).await;
     let world = World::start(&server.url, |_, _| {}).await;
     let caller = world.caller();
     for over in ALL {
@@ -49,7 +49,7 @@ async fn every_http_version_serves_calls_streams_embeddings_and_models() {
 
 #[tokio::test]
 async fn a_model_is_found_by_its_name_however_a_path_spells_it() {
-    let server = Server::start(&seam::Host::real(), Act::Complete).await;
+    let server = Server::start(&runtime::Host::real(), Act::Complete).await;
     let world = World::start(&server.url, |_, catalog| {
         let mut slashed = fixtures::model("slashed", &server.url);
         slashed.name = "meta/llama-3:8b".parse().unwrap();
@@ -73,7 +73,7 @@ async fn a_model_is_found_by_its_name_however_a_path_spells_it() {
 
 #[tokio::test]
 async fn what_is_unknown_passes_byte_for_byte_and_credentials_stay() {
-    let server = Server::start(&seam::Host::real(), Act::Complete).await;
+    let server = Server::start(&runtime::Host::real(), Act::Complete).await;
     let world = World::start(&server.url, |_, catalog| {
         let tiny = catalog.models.values_mut().next().unwrap();
         tiny.upstream_model = Some("real-tiny".to_owned());
@@ -96,7 +96,7 @@ const TRACE: &str = "00-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-01";
 
 #[tokio::test]
 async fn the_record_tells_the_whole_timeline() {
-    let server = Server::start(&seam::Host::real(), Act::Complete).await;
+    let server = Server::start(&runtime::Host::real(), Act::Complete).await;
     let world = World::start(&server.url, |_, _| {}).await;
     let answer = world.caller().chat(CHAT).await;
     let record = world.records(1).await.remove(0);
@@ -112,7 +112,7 @@ async fn the_record_tells_the_whole_timeline() {
 
 #[tokio::test]
 async fn another_target_answers_at_once_when_one_fails_before_its_first_byte() {
-    let host = seam::Host::real();
+    let host = runtime::Host::real();
     let bad = Server::start(&host, Act::Fail(500, r#"{"error":{"message":"no"}}"#)).await;
     let good = Server::start(&host, Act::Complete).await;
     let url = good.url.clone();
@@ -138,7 +138,7 @@ async fn another_target_answers_at_once_when_one_fails_before_its_first_byte() {
 
 #[tokio::test]
 async fn a_stream_that_breaks_off_ends_with_an_error_event_and_no_finish() {
-    let server = Server::start(&seam::Host::real(), Act::Break(&["half"])).await;
+    let server = Server::start(&runtime::Host::real(), Act::Break(&["half"])).await;
     let world = World::start(&server.url, |_, _| {}).await;
     let caller = world.caller();
     let mut body = caller.open(Over::Plain1, caller.post("/v1/chat/completions", STREAM)).await.into_body();
@@ -155,7 +155,7 @@ async fn a_stream_that_breaks_off_ends_with_an_error_event_and_no_finish() {
 
 #[tokio::test]
 async fn silence_on_a_stream_is_filled_with_comments() {
-    let server = Server::start(&seam::Host::real(), Act::Hang(&["slow"])).await;
+    let server = Server::start(&runtime::Host::real(), Act::Hang(&["slow"])).await;
     let world = World::start(&server.url, |config, _| {
         config.guard.keep_alive = std::time::Duration::from_millis(20);
     })
@@ -173,7 +173,7 @@ async fn silence_on_a_stream_is_filled_with_comments() {
 
 #[tokio::test]
 async fn a_model_that_thinks_long_is_covered_by_comments_and_its_failure_told_as_an_event() {
-    let server = Server::start(&seam::Host::real(), Act::Silent).await;
+    let server = Server::start(&runtime::Host::real(), Act::Silent).await;
     let world = World::start(&server.url, |config, catalog| {
         config.guard.keep_alive = std::time::Duration::from_millis(20);
         let tiny = catalog.models.values_mut().next().unwrap();
@@ -193,7 +193,7 @@ async fn a_model_that_thinks_long_is_covered_by_comments_and_its_failure_told_as
 
 #[tokio::test]
 async fn a_whole_answer_after_the_streams_head_still_comes_as_events() {
-    let server = Server::start(&seam::Host::real(), Act::Late).await;
+    let server = Server::start(&runtime::Host::real(), Act::Late).await;
     let world = World::start(&server.url, |config, _| {
         config.guard.keep_alive = std::time::Duration::from_millis(20);
     })
@@ -213,7 +213,7 @@ const KEPT: &[u8] = b": keep-alive\n\n";
 
 #[tokio::test]
 async fn a_model_that_never_answers_is_given_up_in_time_and_its_error_says_so() {
-    let server = Server::start(&seam::Host::real(), Act::Silent).await;
+    let server = Server::start(&runtime::Host::real(), Act::Silent).await;
     let world = World::start(&server.url, |_, catalog| {
         let tiny = catalog.models.values_mut().next().unwrap();
         tiny.timeouts = Timeouts { first_byte_ms: 50, ..Timeouts::default() };
@@ -226,7 +226,7 @@ async fn a_model_that_never_answers_is_given_up_in_time_and_its_error_says_so() 
 
 #[tokio::test]
 async fn metrics_count_calls_by_model_and_tenant_and_show_the_node() {
-    let server = Server::start(&seam::Host::real(), Act::Complete).await;
+    let server = Server::start(&runtime::Host::real(), Act::Complete).await;
     let world = World::start(&server.url, |_, _| {}).await;
     let caller = world.caller();
     caller.chat(CHAT).await;

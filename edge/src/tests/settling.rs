@@ -2,7 +2,7 @@
 
 use base::{NanoUsd, Price, Rates, Tokens, Unit};
 use http_body_util::BodyExt as _;
-use seam::Host;
+use runtime::Host;
 use serde_json::{Value, json};
 use wire::catalog::{Catalog, Dialect};
 use wire::ledger::{Outcome, ReceiptKind};

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use base::{Amount, NanoUsd, Price, Rates, Since, Tokens, Unit};
 use futures_util::future::join_all;
-use seam::Bound;
+use runtime::Bound;
 use wire::catalog::{Budget, CreditPolicy, WhenShort, Window};
 
 use super::caller::Answered;
@@ -38,7 +38,7 @@ async fn calls_that_queue_for_long_or_may_not_queue_share_the_budget_with_lower_
 
 #[tokio::test]
 async fn a_budget_smaller_than_one_hold_lowers_the_cap_and_says_so() {
-    let server = Server::start(&seam::Host::real(), Act::Complete).await;
+    let server = Server::start(&runtime::Host::real(), Act::Complete).await;
     let (world, _central) = world(&server, DOLLAR / 2, WhenShort::Auto).await;
     let answer = world.caller().chat(CHAT).await;
     assert_eq!(
@@ -51,7 +51,7 @@ async fn a_budget_smaller_than_one_hold_lowers_the_cap_and_says_so() {
 
 #[tokio::test]
 async fn a_budget_refuses_only_when_it_pays_for_no_useful_answer() {
-    let server = Server::start(&seam::Host::real(), Act::Complete).await;
+    let server = Server::start(&runtime::Host::real(), Act::Complete).await;
     let (world, _central) = world(&server, 70 * TOKEN, WhenShort::Auto).await;
     let caller = world.caller();
     for served in 1..=3 {
@@ -64,7 +64,7 @@ async fn a_budget_refuses_only_when_it_pays_for_no_useful_answer() {
 
 #[tokio::test]
 async fn a_budget_that_only_queues_never_lowers_a_cap() {
-    let server = Server::start(&seam::Host::real(), Act::Complete).await;
+    let server = Server::start(&runtime::Host::real(), Act::Complete).await;
     let (world, _central) = world(&server, DOLLAR / 2, WhenShort::Queue).await;
     assert_eq!(world.caller().chat(CHAT).await.error(), (402, "budget_exceeded".to_owned()));
 }
@@ -76,7 +76,7 @@ async fn burst(
     started: usize,
     is_wanted: impl Fn(usize) -> bool,
 ) -> (Vec<Answered>, Vec<u64>) {
-    let server = Server::start(&seam::Host::real(), Act::Late).await;
+    let server = Server::start(&runtime::Host::real(), Act::Late).await;
     let (world, _central) = world(&server, limit, policy).await;
     let caller = world.caller();
     let release = async {

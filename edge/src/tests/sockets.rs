@@ -1,6 +1,6 @@
 //! Chat and Realtime sessions over a WebSocket, and a model that is behind one.
 
-use egress::websocket::{self, CloseCode, Message, Role, Socket};
+use egress::transport::websocket::{self, CloseCode, Message, Role, Socket};
 use futures_util::{SinkExt as _, StreamExt as _};
 use serde_json::{Value, json};
 

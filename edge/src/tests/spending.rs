@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use base::{Amount, Code, Unit};
-use seam::Bound;
+use runtime::Bound;
 use tokens::Tokenizer;
 use wire::catalog::{Budget, Dialect, Window};
 use wire::ledger::{Outcome, Receipt};
@@ -25,7 +25,7 @@ const LINE: &str = " the pilot walked down to the pier";
 #[tokio::test]
 async fn a_model_that_ignores_its_cap_is_cancelled_and_the_rest_is_not_paid() {
     for tokenizer in [Some("o200k_base"), None] {
-        let server = Server::start(&seam::Host::real(), Act::Hang(TOO_MUCH)).await;
+        let server = Server::start(&runtime::Host::real(), Act::Hang(TOO_MUCH)).await;
         let (world, _central) = world(&server, Unit::OutputTokens, tokenizer).await;
         let caller = world.caller();
         for over in [Over::Plain1, Over::Secure2, Over::Secure3] {
@@ -76,7 +76,7 @@ async fn a_model_of_another_api_is_cancelled_too() {
     {
         let events: Vec<&'static str> =
             begin.into_iter().chain(vec![line; 80]).map(|event| &*event.leak()).collect();
-        let server = Server::start(&seam::Host::real(), Act::Events(events.leak())).await;
+        let server = Server::start(&runtime::Host::real(), Act::Events(events.leak())).await;
         let of = (Unit::OutputTokens, Some("o200k_base"), dialect);
         let (world, _central) = world_of(&server, of).await;
         let answer = world.caller().chat(STREAM).await.text();
@@ -100,7 +100,7 @@ async fn b108_a_stream_that_ends_early_pays_for_more_than_its_first_report() {
             serde_json::json!({"type": "content_block_start", "index": 0, "content_block": {"type": "text", "text": LINE.repeat(lines)}}),
         ];
         let events = events.map(|event| &*format!("data: {event}\n\n").leak()).to_vec();
-        let server = Server::start(&seam::Host::real(), Act::Events(events.leak())).await;
+        let server = Server::start(&runtime::Host::real(), Act::Events(events.leak())).await;
         let (world, _central) = world_of(&server, (Unit::OutputTokens, None, Dialect::Anthropic)).await;
         world.caller().chat(STREAM).await;
         world.quiet().await;
@@ -114,7 +114,7 @@ async fn b108_a_stream_that_ends_early_pays_for_more_than_its_first_report() {
 async fn a_model_that_keeps_to_its_cap_is_never_ended() {
     for unit in [Unit::OutputTokens, Unit::Tokens] {
         for tokenizer in [Some("o200k_base"), Some("cl100k_base"), None] {
-            let server = Server::start(&seam::Host::real(), Act::Words(ENOUGH)).await;
+            let server = Server::start(&runtime::Host::real(), Act::Words(ENOUGH)).await;
             let (world, _central) = world(&server, unit, tokenizer).await;
             let answer = world.caller().chat(STREAM).await.text();
             assert!(answer.ends_with("data: [DONE]\n\n") && !answer.contains("error"), "{answer}");
@@ -126,7 +126,7 @@ async fn a_model_that_keeps_to_its_cap_is_never_ended() {
 
 #[tokio::test]
 async fn without_a_strict_budget_a_stream_runs_as_long_as_its_model_writes() {
-    let server = Server::start(&seam::Host::real(), Act::Words(TOO_MUCH)).await;
+    let server = Server::start(&runtime::Host::real(), Act::Words(TOO_MUCH)).await;
     let world = World::start(&server.url, |_, _| {}).await;
     let answer = world.caller().chat(STREAM).await.text();
     assert_eq!((answer.matches(LINE).count(), answer.ends_with("data: [DONE]\n\n")), (80, true));

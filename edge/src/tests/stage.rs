@@ -16,7 +16,7 @@ use hyper::body::Incoming;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use hyper_util::server::conn::auto;
-use seam::{Bound, Host};
+use runtime::{Bound, Host};
 use tokio::sync::{Mutex, mpsc, oneshot};
 use wire::catalog::{Budget, Catalog, Change, Window};
 use wire::ledger::Receipt;

@@ -4,9 +4,9 @@ use std::io::Write as _;
 
 use bytes::Bytes;
 use dialect::Api;
+use dialect::framing::prefixed::{Prefix, Splitter};
 use dialect::kserve::proto::{Envelope, StreamResponse};
 use dialect::kserve::{Side, grpc, rest};
-use dialect::prefixed::{Prefix, Splitter};
 use http_body::Frame;
 use prost::Message as _;
 use serde_json::{Value, json};

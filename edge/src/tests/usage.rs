@@ -24,7 +24,7 @@ const DONE: &str = "data: [DONE]\n\n";
 
 #[tokio::test]
 async fn usage_is_asked_for_counted_and_kept_from_callers_who_did_not_ask() {
-    let server = Server::start(&seam::Host::real(), Act::Complete).await;
+    let server = Server::start(&runtime::Host::real(), Act::Complete).await;
     let world = World::start(&server.url, |_, _| {}).await;
     let caller = world.caller();
     let mut calls = 0;
@@ -64,7 +64,7 @@ async fn usage_is_asked_for_counted_and_kept_from_callers_who_did_not_ask() {
 #[tokio::test]
 async fn what_a_model_bills_beyond_what_its_calls_say_is_measured_and_alarms() {
     const SAYS_TOO_MUCH: &str = "data: {\"choices\":[],\"usage\":{\"prompt_tokens\":1000,\"completion_tokens\":2,\"total_tokens\":1002}}\n\n";
-    let server = Server::start(&seam::Host::real(), Act::Events(&[TEXT, STOP, COUNT, DONE])).await;
+    let server = Server::start(&runtime::Host::real(), Act::Events(&[TEXT, STOP, COUNT, DONE])).await;
     let world = World::start(&server.url, |_, catalog| {
         catalog.models.get_mut("tiny").unwrap().tokenizer = Some("o200k_base".to_owned());
     })
@@ -90,7 +90,7 @@ async fn what_a_model_bills_beyond_what_its_calls_say_is_measured_and_alarms() {
 
 #[tokio::test]
 async fn a_tokenizer_that_a_node_lacks_is_told_and_fails_no_call() {
-    let server = Server::start(&seam::Host::real(), Act::Complete).await;
+    let server = Server::start(&runtime::Host::real(), Act::Complete).await;
     let by_file = |catalog: &mut Catalog| {
         catalog.models.get_mut("tiny").unwrap().tokenizer = Some("tiny".to_owned());
     };
@@ -117,7 +117,7 @@ async fn a_tokenizer_that_a_node_lacks_is_told_and_fails_no_call() {
     let dir = world.dir.path().join("tokenizers");
     world.host.disk().create_dir_all(&dir).await.unwrap();
     let json = Bytes::from_static(fixtures::TINY_TOKENIZER.as_bytes());
-    seam::write_atomic(world.host.disk().as_ref(), &dir.join("tiny.json"), json).await.unwrap();
+    runtime::write_atomic(world.host.disk().as_ref(), &dir.join("tiny.json"), json).await.unwrap();
     let mut catalog = world.edge.snapshots.load().catalog().clone();
     by_file(&mut catalog);
     world.install(2, catalog).await;
@@ -127,7 +127,7 @@ async fn a_tokenizer_that_a_node_lacks_is_told_and_fails_no_call() {
 
 #[tokio::test]
 async fn a_cap_beyond_the_models_is_lowered_on_the_wire_and_a_smaller_one_passes() {
-    let server = Server::start(&seam::Host::real(), Act::Complete).await;
+    let server = Server::start(&runtime::Host::real(), Act::Complete).await;
     let world = World::start(&server.url, |_, _| {}).await;
     for (given, sent) in [
         (r#""max_tokens":100000"#, r#""max_tokens":64"#),

@@ -11,7 +11,7 @@ use bytes::Bytes;
 use central_core::LogMs;
 use central_core::ledger::{Ledger, Registered};
 use mesh::{Identity, pki};
-use seam::{Bound, Host, Stopper, write_atomic};
+use runtime::{Bound, Host, Stopper, write_atomic};
 use telemetry::record::{Sampling, Sink};
 use tempfile::TempDir;
 use wire::catalog::{Budget, Catalog};

@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use base::{Mono, RegionName};
-use wire::vitals::Vitals;
+use wire::health::Vitals;
 
 use crate::config::Config;
 

@@ -6,8 +6,8 @@
 use bytes::Bytes;
 use criterion::{BatchSize, Criterion, Throughput, criterion_group, criterion_main};
 use dialect::canon::{Answer, Call, Choice, Part, Role, Stop, Turn, Usage};
+use dialect::framing::sse::Splitter;
 use dialect::openai::responses::Echo;
-use dialect::sse::Splitter;
 use dialect::{Adapter, Api, Form, Meter, Place, Stamp, Target, Transcoder, Translator, shape};
 
 const PAIRS: [(Api, Target); 3] =

@@ -6,9 +6,9 @@ use base::Code;
 use bytes::Bytes;
 
 use crate::canon::{Answer, Call, Event, Losses, Unfit};
+use crate::framing::sse::{Data, Judged, Splitter, read_event};
 use crate::gemini::Framing;
 use crate::openai::responses;
-use crate::sse::{Data, Judged, Splitter, read_event};
 use crate::{Reader, Target, anthropic, gemini, openai};
 
 /// An API that callers speak.

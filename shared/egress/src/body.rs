@@ -11,12 +11,12 @@ use bytes::Bytes;
 use wire::call::{Hop, Tail};
 use wire::ledger::{Outcome, Usage};
 
+use crate::call::events::Events;
+use crate::call::opaque::Opaque;
 use crate::call::{Content, Trial};
-use crate::events::Events;
 use crate::forward::Forwarded;
-use crate::opaque::Opaque;
 use crate::pool::Shared;
-use crate::websocket::Uplink;
+use crate::transport::websocket::Uplink;
 
 /// How long the upstream's usage is awaited after its finish reason, once the client has left.
 const USAGE_WITHIN: Duration = Duration::from_secs(2);

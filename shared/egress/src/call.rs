@@ -1,7 +1,13 @@
 //! One attempt at one instance: a connection, a request, and what came of it.
 
+pub(crate) mod api;
+pub(crate) mod events;
+pub mod headers;
+pub(crate) mod opaque;
 mod receive;
+pub(crate) mod request;
 mod send;
+pub(crate) mod source;
 
 use std::borrow::Cow;
 
@@ -13,15 +19,16 @@ use telemetry::trace::{Context, Tracer};
 use upstream::{Fault, Health, Verdict, of_fault};
 use wire::call::{CallHead, Hop};
 
+use crate::call::events::Events;
+use crate::call::headers;
+use crate::call::opaque::Opaque;
+use crate::call::source::{Limits, Opened, Source, Timer};
 use crate::credential::{NoToken, Proof};
-use crate::events::Events;
-use crate::instance::Lease;
-use crate::opaque::Opaque;
+use crate::forward::errors::{explain, words};
 use crate::pool::Shared;
-use crate::source::{Limits, Opened, Source, Timer};
+use crate::pool::instance::Lease;
 use crate::spans::Trace;
-use crate::words::{explain, words};
-use crate::{Full, Payload, headers};
+use crate::{Full, Payload};
 
 /// Longest error body that is read, in bytes; callers get no more either.
 pub(crate) const MAX_ERROR: usize = 64 * 1024;

@@ -8,11 +8,12 @@ use std::sync::Arc;
 use bytes::Bytes;
 use http::{HeaderMap, HeaderName, HeaderValue};
 use memchr::memmem;
-use seam::Host;
+use runtime::Host;
 use signing::{hmac, sigv4};
 use wire::catalog::{Auth, Dialect};
 
-use crate::{Tls, api};
+use crate::Tls;
+use crate::call::api;
 pub(crate) use token::NoToken;
 
 /// A shorter secret is not looked for in what an upstream says: it would be found in any text.

@@ -12,7 +12,7 @@ use wire::control::{Detour, NodeAddr, Opening};
 use wire::frame::Kind;
 
 use crate::Failed;
-use crate::left::gone;
+use crate::forward::progress::gone;
 
 /// Forwards a stream that `origin` opened as a detour. `lookup` finds the nodes that this node may forward to.
 ///

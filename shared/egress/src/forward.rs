@@ -1,5 +1,11 @@
 //! A call to another node's upstreams, over the mesh: this end.
 
+pub(crate) mod errors;
+pub(crate) mod memory;
+pub(crate) mod progress;
+pub(crate) mod queue;
+pub(crate) mod server;
+
 use std::future::poll_fn;
 use std::mem;
 use std::pin::pin;
@@ -7,11 +13,12 @@ use std::task::{Context, Poll, ready};
 
 use base::Code;
 use bytes::{Bytes, BytesMut};
-use dialect::{Target, sse};
+use dialect::Target;
+use dialect::framing::sse;
 use futures_util::TryStreamExt as _;
 use http::{HeaderMap, HeaderName, HeaderValue};
 use mesh::{Connection, Frame, MeshError, Receiver, Sender};
-use seam::{Bound, Host};
+use runtime::{Bound, Host};
 use tokio::sync::mpsc;
 use wire::call::{CallHead, Failure, Note, ReplyHead, Tail};
 use wire::catalog::Operation;
@@ -19,9 +26,9 @@ use wire::control::Opening;
 use wire::frame::{Kind, MAX_DATA};
 use wire::ledger::Outcome;
 
-use crate::left::{Asked, Left, WITHIN};
-use crate::source::{Limits, Timer};
-use crate::websocket::Uplink;
+use crate::call::source::{Limits, Timer};
+use crate::forward::progress::{Asked, Left, WITHIN};
+use crate::transport::websocket::Uplink;
 use crate::{Egress, Exchange, Failed, Payload, Reply, ReplyBody, target_of};
 
 /// Up to this many bytes the serving node keeps a body, and can try several instances with it.
@@ -91,7 +98,7 @@ impl Egress {
             return Err(unreachable(true));
         };
         match begun {
-            Err(seam::Late) => {
+            Err(runtime::Late) => {
                 Err(Failed::given_up(Code::DeadlineExceeded, "the call's time limit passed", ongoing.sent))
             }
             Ok(Err(error)) => {

@@ -11,61 +11,39 @@
 //! exchange at any moment, or its future, closes the connection and thereby cancels the upstream's work; [`Left`] says how
 //! far it came.
 
-mod account;
-mod answer;
-mod api;
 mod body;
-mod call;
-mod connection;
+pub mod call;
 mod credential;
 mod detour;
-mod events;
 mod exchange;
-mod fetch;
 mod forward;
-mod group;
-mod grpc;
-pub mod headers;
-mod instance;
-mod left;
-mod line;
-mod messages;
-mod opaque;
-mod origin;
 mod payload;
-mod places;
 mod pool;
 mod provider;
-mod request;
-mod room;
 mod serve;
-mod source;
 mod spans;
-mod tls;
-mod watch;
-pub mod websocket;
-mod words;
+pub mod transport;
 
-pub use account::{Key, KeyModelState, KeyState};
-pub use answer::{answer, decline};
-pub use api::target_of;
 pub use body::ReplyBody;
+pub use call::api::target_of;
 pub use credential::Credential;
 pub use detour::forward_detour;
 pub use dialect::Adapter;
 pub use exchange::{Exchange, Failed, Reply};
-pub use fetch::{Unfetched, fetch};
-pub use instance::InstanceStatus;
-pub use left::{Asked, Left};
-pub use line::{Line, NotYet, Waited};
-pub use origin::{BadOrigin, Origin};
+pub use forward::memory::{Full, Gathering, Room};
+pub use forward::progress::{Asked, Left};
+pub use forward::queue::{Line, NotYet, Waited};
+pub use forward::server::{answer, decline};
 pub use payload::{Payload, Pieces};
+pub use pool::health::{PoolLoad, Probe};
+pub use pool::instance::InstanceStatus;
+pub use pool::provider::{Key, KeyModelState, KeyState};
 pub use pool::{Egress, Options, Upstream};
 pub use provider::provider_upstreams;
-pub use room::{Full, Gathering, Room};
-pub use tls::{BadAuthority, Tls};
+pub use transport::fetch::{Unfetched, fetch};
+pub use transport::origin::{BadOrigin, Origin};
+pub use transport::tls::{BadAuthority, Tls};
 pub use upstream::{Bounds, Crowded, KeyTerms, Lack, Terms, Waiter};
-pub use watch::{PoolLoad, Probe};
 
 #[cfg(test)]
 mod tests;

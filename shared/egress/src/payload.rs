@@ -12,7 +12,7 @@ use bytes::Bytes;
 use futures_util::stream::{self, BoxStream};
 use futures_util::{StreamExt as _, TryStreamExt as _};
 use http_body::{Body, Frame, SizeHint};
-use seam::{Host, Lock};
+use runtime::{Host, Lock};
 use tokio::sync::mpsc;
 
 /// Parts at hand are joined up to this many bytes.

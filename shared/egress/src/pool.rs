@@ -1,5 +1,11 @@
 //! The upstreams a node has: which models they serve, in which instances.
 
+pub(crate) mod group;
+pub(crate) mod health;
+pub(crate) mod instance;
+pub(crate) mod provider;
+pub(crate) mod waiting;
+
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::{Arc, Weak};
@@ -8,7 +14,7 @@ use std::time::Duration;
 use arc_swap::ArcSwap;
 use base::{ModelName, Mono, Name, RegionName};
 use dialect::Adapter;
-use seam::{Bound, Host, Lock};
+use runtime::{Bound, Host, Lock};
 use telemetry::metrics::{KeyMetrics, QueueMetrics};
 use telemetry::trace::Tracer;
 use upstream::{Barred, Bounds, Terms};
@@ -16,10 +22,10 @@ use wire::call::{CallHead, ServeAt};
 use wire::catalog::mapping::Encoding;
 use wire::catalog::{Dialect, Mapping, Operation, Overrides, Schema, Serving};
 
-use crate::account::{Account, Key, KeyState};
-use crate::group::Group;
-use crate::instance::{Instance, Keeping, Lease};
-use crate::places::{Places, Tried, Wanted};
+use crate::pool::group::Group;
+use crate::pool::instance::{Instance, Keeping, Lease};
+use crate::pool::provider::{Account, Key, KeyState};
+use crate::pool::waiting::{Places, Tried, Wanted};
 use crate::{Credential, InstanceStatus, Origin, Probe, Room, Tls};
 
 /// How often kept connections are looked at.

@@ -9,12 +9,12 @@ use upstream::{Barred, Barrier};
 use wire::call::{CallHead, Failure, Hop, Note, ServeAt, Tail};
 use wire::ledger::Outcome;
 
+use crate::call::source::Limits;
 use crate::call::{Answer, Attempt, Ended, Trial};
-use crate::instance::{Instance, Lease};
-use crate::left::{Left, gone};
-use crate::places::Tried;
+use crate::forward::progress::{Left, gone};
+use crate::pool::instance::{Instance, Lease};
+use crate::pool::waiting::Tried;
 use crate::pool::{Place, Shared};
-use crate::source::Limits;
 use crate::spans::Trace;
 use crate::{Egress, Exchange, Failed, Payload, Reply, ReplyBody};
 

@@ -4,7 +4,7 @@
 use std::mem;
 
 use base::{Code, ModelName, Mono, Name};
-use seam::Host;
+use runtime::Host;
 use telemetry::trace::{Context, Side, Span, Tracer};
 use wire::call::CallHead;
 

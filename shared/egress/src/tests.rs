@@ -20,7 +20,7 @@ use std::time::Duration;
 
 use base::{Code, Name, Priority, RequestId};
 use bytes::Bytes;
-use seam::Host;
+use runtime::Host;
 use wire::call::{CallHead, ServeAt, Tail};
 use wire::catalog::{Auth, Dialect, Operation, Overrides, Timeouts};
 use wire::ledger::Outcome;

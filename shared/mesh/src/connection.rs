@@ -10,7 +10,7 @@ use std::time::Duration;
 use base::{Mono, Name, Only};
 use futures_util::StreamExt as _;
 use futures_util::stream::FuturesUnordered;
-use seam::Host;
+use runtime::Host;
 use tokio::sync::Mutex;
 use wire::control::{Detour, Opening};
 use wire::frame::Kind;
@@ -244,7 +244,7 @@ impl Connection {
                     tracing::debug!(%error, "a stream without an opening");
                     None
                 }
-                Err(seam::Late) => None,
+                Err(runtime::Late) => None,
             }
         })
     }

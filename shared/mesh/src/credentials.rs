@@ -13,6 +13,7 @@ use arc_swap::{ArcSwap, Guard};
 use base::WallMs;
 use bytes::Bytes;
 use ring::hmac;
+use runtime::{Host, Lock, Stop};
 use rustls::RootCertStore;
 use rustls::crypto::ring as provider;
 use rustls::pki_types::pem::PemObject as _;
@@ -20,7 +21,6 @@ use rustls::pki_types::{CertificateDer, PrivateKeyDer, UnixTime};
 use rustls::server::WebPkiClientVerifier;
 use rustls::server::danger::ClientCertVerifier;
 use rustls::sign::CertifiedKey;
-use seam::{Host, Lock, Stop};
 
 use crate::pki::describe;
 use crate::tls::refused_chain;

@@ -11,8 +11,8 @@ use std::time::Duration;
 use base::{Name, Role};
 use quinn::crypto::rustls::{HandshakeData, QuicClientConfig, QuicServerConfig};
 use quinn::{ClientConfig, ConnectionError, ServerConfig};
+use runtime::{Bound, Host, Lock, QuicRuntime};
 use rustls::pki_types::CertificateDer;
-use seam::{Bound, Host, Lock, QuicRuntime};
 use tokio::sync::{Mutex, Semaphore, mpsc};
 
 use crate::connection::WeakConnection;
@@ -256,7 +256,7 @@ impl Taking {
                 drop(self.accepted.send(connection).await);
             }
             Ok(Err(error)) => tracing::debug!(%remote, %error, "mesh handshake failed"),
-            Err(seam::Late) => tracing::debug!(%remote, "mesh handshake took too long"),
+            Err(runtime::Late) => tracing::debug!(%remote, "mesh handshake took too long"),
         }
     }
 }

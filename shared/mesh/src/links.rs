@@ -14,7 +14,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use base::{Mono, Name};
-use seam::Lock;
+use runtime::Lock;
 use tokio::sync::watch;
 use wire::control::NodeAddr;
 

@@ -12,8 +12,8 @@ use rcgen::{
     BasicConstraints, CertificateParams, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair,
     KeyUsagePurpose, PKCS_ECDSA_P256_SHA256, PKCS_ED25519, SanType,
 };
+use runtime::Host;
 use rustls::pki_types::PrivatePkcs8KeyDer;
-use seam::Host;
 use time::OffsetDateTime;
 
 use crate::{Identity, IdentityError};

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use base::Mono;
-use seam::{Bound, Host, Lock};
+use runtime::{Bound, Host, Lock};
 
 use crate::transport::IDLE_LIMIT;
 

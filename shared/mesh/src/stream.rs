@@ -4,7 +4,7 @@ use std::fmt;
 use std::future::Future;
 
 use bytes::{BufMut as _, Bytes, BytesMut};
-use seam::Formats;
+use runtime::Formats;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use wire::codec;

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use base::{Mono, WallMs};
-use seam::{Clock, Host, Parts};
+use runtime::{Clock, Host, Parts};
 
 use crate::pki::{self, Issued};
 use crate::{Connection, Credentials, Endpoint, Expect, Identity, Purpose};

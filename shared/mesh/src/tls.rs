@@ -8,6 +8,7 @@ use std::sync::Arc;
 
 use base::Role;
 use ring::hkdf;
+use runtime::Host;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::client::{ResolvesClientCert, Resumption, verify_server_cert_signed_by_trust_anchor};
 use rustls::crypto::{CryptoProvider, ring as provider, verify_tls13_signature};
@@ -18,7 +19,6 @@ use rustls::sign::CertifiedKey;
 use rustls::time_provider::TimeProvider;
 use rustls::{CertificateError, ClientConfig, DigitallySignedStruct, DistinguishedName, ServerConfig};
 use rustls::{OtherError, SignatureScheme};
-use seam::Host;
 
 use crate::credentials::Keyring;
 use crate::expect::{check_mesh, check_roles};

@@ -8,7 +8,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use quinn::congestion::CubicConfig;
 use quinn::{ConnectionId, ConnectionIdGenerator, EndpointConfig, TransportConfig, VarInt};
 use ring::hmac;
-use seam::Host;
+use runtime::Host;
 
 /// The peer is not let in; the reason names the check.
 pub(crate) const REFUSED: VarInt = VarInt::from_u32(1);

@@ -10,7 +10,7 @@ use std::time::Duration;
 use base::{Code, ModelName, Name, NanoUsd, RegionName, RequestId, TenantName, Tokens, WallMs};
 use bytes::{Bytes, BytesMut};
 use prometheus_client::metrics::counter::Counter;
-use seam::{Host, Open, Stop};
+use runtime::{Host, Open, Stop};
 use serde::Serialize;
 use tokio::sync::mpsc;
 use wire::catalog::Operation;
@@ -225,7 +225,7 @@ impl Recorder {
 struct Writer {
     host: Host,
     sink: Sink,
-    file: Option<(Box<dyn seam::File>, u64)>,
+    file: Option<(Box<dyn runtime::File>, u64)>,
     next: u64,
     failing: bool,
     dropped: Counter,
@@ -286,7 +286,7 @@ impl Writer {
         Ok(())
     }
 
-    async fn begin_file(&mut self, dir: PathBuf, keep: u32) -> io::Result<Box<dyn seam::File>> {
+    async fn begin_file(&mut self, dir: PathBuf, keep: u32) -> io::Result<Box<dyn runtime::File>> {
         let disk = self.host.disk();
         disk.create_dir_all(&dir).await?;
         let mut numbers: Vec<u64> = disk.list(&dir).await?.iter().filter_map(|name| number(name)).collect();
@@ -328,7 +328,7 @@ fn lines(records: &[CallRecord]) -> Bytes {
 
 #[cfg(test)]
 mod tests {
-    use seam::Stopper;
+    use runtime::Stopper;
     use wire::call::{Hop, Note};
 
     use super::*;

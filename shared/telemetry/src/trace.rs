@@ -15,7 +15,7 @@ use opentelemetry_otlp::{SpanExporter, WithExportConfig as _};
 use opentelemetry_sdk::Resource;
 use opentelemetry_sdk::trace::SpanExporter as _;
 use prometheus_client::metrics::counter::Counter;
-use seam::{Host, Stop};
+use runtime::{Host, Stop};
 use tokio::sync::mpsc;
 
 /// Spans that may wait for the exporter; more are dropped and counted.

@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::task::{Context, Poll};
 
 use bytes::Bytes;
-use seam::{Host, Lock};
+use runtime::{Host, Lock};
 use tokio::sync::{mpsc, oneshot};
 
 use crate::writer::{self, Job, Writer};

@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
-use seam::{Disk, Open};
+use runtime::{Disk, Open};
 
 use crate::segment::{self, Active, Header};
 use crate::{Record, WalError, frame};

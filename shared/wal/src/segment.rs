@@ -8,7 +8,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use bytes::{BufMut, Bytes, BytesMut};
-use seam::{Disk, File, Open};
+use runtime::{Disk, File, Open};
 
 use crate::WalError;
 use crate::error::is_full;

@@ -311,7 +311,7 @@ async fn a_failed_sync_is_final_until_the_log_is_opened_anew() {
 #[tokio::test]
 async fn one_process_at_a_time_has_the_log_open_also_on_a_real_disk() {
     let dir = tempfile::tempdir().unwrap();
-    let host = seam::Host::real();
+    let host = runtime::Host::real();
     let (wal, _) = Wal::open(&host, dir.path(), SMALL).await.unwrap();
     assert!(matches!(Wal::open(&host, dir.path(), SMALL).await, Err(WalError::Locked(_))));
     wal.append(3, Bytes::from_static(b"hello")).unwrap().await.unwrap();

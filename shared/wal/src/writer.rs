@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use bytes::{Bytes, BytesMut};
-use seam::{Disk, Host};
+use runtime::{Disk, Host};
 use tokio::sync::{mpsc, oneshot};
 
 use crate::WalError;

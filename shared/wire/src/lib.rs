@@ -11,12 +11,12 @@ pub mod codec;
 pub mod control;
 pub mod credentials;
 pub mod frame;
+pub mod health;
 pub mod idempotency;
-pub mod kept;
 pub mod ledger;
 pub mod refusal;
 pub mod regions;
-pub mod vitals;
+pub mod stored;
 
 /// The newest format level that this build supports; `Hello` carries it.
 pub const LEVEL: u16 = base::level::NEWEST_LEVEL;

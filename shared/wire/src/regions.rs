@@ -6,7 +6,7 @@
 
 mod beacon;
 mod fleet;
-mod legend;
+mod ids;
 mod reports;
 mod sites;
 mod table;
@@ -17,7 +17,7 @@ use serde::{Deserialize, Serialize};
 
 pub use beacon::{Beacon, Signal, replica_key};
 pub use fleet::{Fleet, Placed, Stage, gpus_for};
-pub use legend::{Legend, SiteName};
+pub use ids::{Legend, SiteName};
 pub use reports::{Bulletin, Digest, Latch, Notice, Outage, PoolDigest, Status, Update};
 pub use sites::{Site, Sites};
 pub use table::{Delta, Order, OrderKind, Row, Table, WHOLE, Weights};

@@ -7,7 +7,7 @@ mod repeats;
 use std::sync::Arc;
 use std::time::Duration;
 
-use seam::{Host, Stop};
+use runtime::{Host, Stop};
 use simulation_hooks::Random;
 
 use super::Dns;
@@ -84,7 +84,7 @@ impl Caller {
     }
 
     /// Calls until `stop`; the last call is let end.
-    pub fn start(mut self, stop: Stop) -> seam::Task<()> {
+    pub fn start(mut self, stop: Stop) -> runtime::Task<()> {
         let host = self.host.clone();
         if self.plan.at_once > 0 {
             return host.spawn("burst", self.bursts(stop));
@@ -101,7 +101,7 @@ impl Caller {
     }
 
     /// Makes its first calls after `first` and more after each pause, until `stop`; the last calls are let end.
-    pub fn start_after(mut self, first: Times, stop: Stop) -> seam::Task<()> {
+    pub fn start_after(mut self, first: Times, stop: Stop) -> runtime::Task<()> {
         self.host.clone().spawn("caller", async move {
             let mut pause = first.draw(&mut self.random);
             while self.host.timeout(pause, stop.wanted()).await.is_err() {

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use seam::{Host, Lock, Stop};
+use runtime::{Host, Lock, Stop};
 
 use crate::deployment::{CALLS, Spot};
 

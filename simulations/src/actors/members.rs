@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use base::NodeId;
 use central::admin::api::AddMember;
-use seam::{Lock, Stop};
+use runtime::{Lock, Stop};
 use simulation_hooks::Random;
 
 use super::Operations;

@@ -19,7 +19,7 @@ use hyper::body::{Frame, Incoming};
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::TokioIo;
-use seam::{ByteStream, Host, Lock};
+use runtime::{ByteStream, Host, Lock};
 use serde_json::{Value, json};
 use simulation_hooks::Random;
 use thiserror::Error;

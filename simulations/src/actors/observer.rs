@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use central::admin::api::Status;
-use seam::Stop;
+use runtime::Stop;
 
 use crate::faults::{Field, Kind};
 use crate::history::{Observation, Recorder};

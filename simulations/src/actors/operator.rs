@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use central::admin::api::Changed;
-use seam::Stop;
+use runtime::Stop;
 use simulation_hooks::Random;
 
 use super::Centrals;

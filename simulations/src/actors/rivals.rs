@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use central::admin::api::Files;
 use central_core::files::Source;
-use seam::{Lock, Stop};
+use runtime::{Lock, Stop};
 use simulation_hooks::Random;
 
 use super::Centrals;

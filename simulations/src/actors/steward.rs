@@ -3,7 +3,7 @@
 //! credentials.
 
 use base::Mono;
-use seam::Stop;
+use runtime::Stop;
 use simulation_hooks::Random;
 
 use super::Centrals;

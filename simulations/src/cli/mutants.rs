@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use base::mutant::Mutant;
 use clap::Args;
-use seam::Lock;
+use runtime::Lock;
 
 use super::CliError;
 use super::sweep::{scenario_files, warm_up};

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use base::Mono;
 use clap::Args;
-use seam::{Host, Lock};
+use runtime::{Host, Lock};
 
 use super::words::Words;
 use super::{CliError, Out};

@@ -3,7 +3,7 @@
 use std::io::{self, Write as _};
 use std::path::{Path, PathBuf};
 
-use seam::Lock;
+use runtime::Lock;
 
 use super::sweep::Job;
 use super::{CliError, Out};

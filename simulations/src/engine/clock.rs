@@ -4,7 +4,7 @@ use std::cell::Cell;
 use std::time::Duration;
 
 use base::{Mono, WallMs};
-use seam::{Clock, Lock};
+use runtime::{Clock, Lock};
 use tokio::time::Instant;
 
 /// What wall clocks show when a run starts: 2027-01-15 08:00:00 UTC, in milliseconds.

@@ -13,7 +13,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use seam::Lock;
+use runtime::Lock;
 use simulation_hooks::Random;
 
 use contents::Contents;

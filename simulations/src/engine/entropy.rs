@@ -1,6 +1,6 @@
 //! A process's own entropy, apart from what libraries draw through the C library.
 
-use seam::{Entropy, Lock};
+use runtime::{Entropy, Lock};
 use simulation_hooks::Random;
 
 /// One stream, drawn in the order of the process's own calls.

@@ -7,7 +7,7 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
 
-use seam::Boxed;
+use runtime::Boxed;
 use simulation_hooks::Random;
 
 use super::clock::Turn;

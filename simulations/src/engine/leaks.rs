@@ -2,14 +2,14 @@
 
 use std::fmt;
 
-use seam::Lock;
+use runtime::Lock;
 
 /// What escaped.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Leaks {
     /// Entropy drawn while no host was running.
     pub draws: u64,
-    /// Where tasks were spawned past `seam::Host::spawn`.
+    /// Where tasks were spawned past `runtime::Host::spawn`.
     pub tasks: Vec<String>,
     /// Tasks that panicked, by machine and name.
     pub panics: Vec<String>,

@@ -11,7 +11,7 @@ use std::task::Waker;
 use std::time::Duration;
 
 use base::{Mono, WallMs};
-use seam::{Boxed, ByteStream, Gone, Host, Listener, Lock, Net, Parts, Tasks};
+use runtime::{Boxed, ByteStream, Gone, Host, Listener, Lock, Net, Parts, Tasks};
 use simulation_hooks::Random;
 use tokio::task::AbortHandle;
 
@@ -238,7 +238,7 @@ impl Machine {
 
     /// Its disk as an operator with the machine stopped sees it.
     #[must_use]
-    pub fn disk(&self) -> Arc<dyn seam::Disk> {
+    pub fn disk(&self) -> Arc<dyn runtime::Disk> {
         let generation = self.0.state.lock().generation;
         Arc::new(ProcessDisk { disk: Arc::clone(&self.0.disk), machine: Arc::clone(&self.0), generation })
     }

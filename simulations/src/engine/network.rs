@@ -17,7 +17,7 @@ use std::task::Waker;
 
 use base::Mono;
 use bytes::Bytes;
-use seam::Lock;
+use runtime::Lock;
 use simulation_hooks::Random;
 use tokio::sync::Notify;
 

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use base::Mono;
-use seam::{Clock, Lock};
+use runtime::{Clock, Lock};
 use simulation_hooks::Random;
 
 use super::clock::{MachineClock, WorldClock};

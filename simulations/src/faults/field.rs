@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use seam::Lock;
+use runtime::Lock;
 
 use super::{Degrade, DiskFault, Fault, Mode, Target};
 use crate::actors::ModelServer;

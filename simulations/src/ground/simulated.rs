@@ -6,7 +6,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use base::Mono;
-use seam::{Boxed, Host};
+use runtime::{Boxed, Host};
 use simulation_hooks::Random;
 
 use super::Ground;

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use seam::Stop;
+use runtime::Stop;
 
 use super::Stage;
 use crate::faults::Fault;

@@ -6,7 +6,7 @@ use std::fmt::Write as _;
 use std::sync::Arc;
 use std::time::Duration;
 
-use seam::Host;
+use runtime::Host;
 
 use super::PlayError;
 use crate::actors::{Caller, CallerSetup, Centrals, Dns, ModelServer, Operations, Rivals, Steward};

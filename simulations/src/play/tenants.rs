@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use seam::{Host, Stop, Task};
+use runtime::{Host, Stop, Task};
 use simulation_hooks::Random;
 
 use super::{PlayError, Stage};

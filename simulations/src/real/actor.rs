@@ -12,7 +12,7 @@ use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 use std::sync::mpsc;
 
-use seam::{Boxed, ByteStream, Clock, Host, Listener, Net, Tasks};
+use runtime::{Boxed, ByteStream, Clock, Host, Listener, Net, Tasks};
 use simulation_chaos::{Actor, ChaosError, Namespace};
 use tokio::net::TcpSocket;
 use tokio::runtime::{Builder, Handle};

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use base::{Mono, WallMs};
-use seam::{Boxed, Clock, Host, Lock};
+use runtime::{Boxed, Clock, Host, Lock};
 use simulation_chaos::{ChaosError, Emulator, Lateness, Process, SmallDisk};
 use simulation_hooks::Random;
 

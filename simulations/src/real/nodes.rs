@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use mesh::pki::{self, Issued};
 use mesh::{AUTHORITIES, CERTIFICATE, Identity, IdentityError, KEY};
-use seam::Host;
+use runtime::Host;
 
 use super::RealError;
 use super::actor::Directory;

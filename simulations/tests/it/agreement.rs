@@ -14,7 +14,7 @@ use central::consensus::{
 };
 use central_core::{Command, Registration, Reply, State};
 use mesh::{Credentials, Endpoint, Purpose};
-use seam::Host;
+use runtime::Host;
 use simulations::authority::Authority;
 use simulations::engine::{Cut, Link, Machine, Options, PowerLoss, Random, World, run, run_twice};
 use wire::control::{Hello, NodeAddr, Opening};

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use central::admin::api::Changed;
-use seam::Lock;
+use runtime::Lock;
 use simulations::deployment::{Deployment, Layout};
 use simulations::engine::{Cut, Link, Machine, Options, PowerLoss, World, run};
 use simulations::http::ExchangeError;

@@ -12,7 +12,7 @@ use base::{Mono, Name, NodeId, Role};
 use central::consensus::{Consensus, Options as Member, ProposeError, StorageState};
 use central_core::{Command, Registration, Reply, State};
 use mesh::{Credentials, Endpoint, Purpose};
-use seam::{Host, Lock};
+use runtime::{Host, Lock};
 use simulations::authority::Authority;
 use simulations::engine::{Cut, Failure, Link, Machine, Options, PowerLoss, Report, World, run, run_twice};
 use wire::control::{Hello, NodeAddr};

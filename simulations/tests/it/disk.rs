@@ -6,7 +6,7 @@ use std::io::ErrorKind;
 use std::path::Path;
 
 use bytes::Bytes;
-use seam::{Open, write_atomic};
+use runtime::{Open, write_atomic};
 use simulations::engine::{DiskFaults, Machine, Options, PowerLoss, World, run};
 
 const DIR: &str = "/data";

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use base::{Amount, Mono, NodeId};
 use central::admin::api::{AddMember, LedgerRow};
-use seam::Lock;
+use runtime::Lock;
 use simulations::caller::{Answer, Caller};
 use simulations::deployment::{Deployment, Layout, MODELS, PROVIDER_KEY};
 use simulations::engine::{Cut, Link, Machine, Options, PowerLoss, World, run};

@@ -13,8 +13,8 @@ use http_body_util::{BodyExt as _, Full};
 use hyper::service::service_fn;
 use hyper_util::rt::TokioIo;
 use quinn::Endpoint;
+use runtime::{Host, QuicRuntime};
 use rustls::pki_types::PrivatePkcs8KeyDer;
-use seam::{Host, QuicRuntime};
 use simulations::engine::{Cut, Failure, Link, Machine, Options, PowerLoss, Reorder, World, run, run_twice};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
@@ -69,7 +69,7 @@ fn a_killed_process_resets_and_a_dark_machine_is_silent() {
             kill(&server);
             ended.push(read.await.unwrap().map(|read| read.unwrap_err().kind()));
         }
-        assert_eq!(ended, [Ok(std::io::ErrorKind::ConnectionReset), Err(seam::Late)]);
+        assert_eq!(ended, [Ok(std::io::ErrorKind::ConnectionReset), Err(runtime::Late)]);
     })
     .unwrap();
 }
@@ -183,7 +183,7 @@ async fn quic_echo(world: World) -> usize {
     echoed
 }
 
-fn serve_quic(host: Host, at: SocketAddr) -> (Bytes, seam::Bound<()>) {
+fn serve_quic(host: Host, at: SocketAddr) -> (Bytes, runtime::Bound<()>) {
     let key = ring_key();
     let signed = rcgen::CertificateParams::new(vec!["server".to_owned()]).unwrap().self_signed(&key).unwrap();
     let chain = vec![signed.der().clone()];
@@ -278,7 +278,7 @@ async fn http_echo(world: World) -> Duration {
     took
 }
 
-async fn connect(host: Host) -> std::io::Result<seam::ByteStream> {
+async fn connect(host: Host) -> std::io::Result<runtime::ByteStream> {
     host.connect("server", PORT).await
 }
 

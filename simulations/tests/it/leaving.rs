@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use base::Mono;
-use seam::{ByteStream, Host, Lock};
+use runtime::{ByteStream, Host, Lock};
 use simulations::deployment::{CALLS, Deployment, Layout, MODELS};
 use simulations::engine::{Link, Machine, Options, World, run};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};

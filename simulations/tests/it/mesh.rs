@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use base::Role;
 use mesh::{Credentials, Endpoint, Links};
-use seam::Host;
+use runtime::Host;
 use simulations::authority::Authority;
 use simulations::engine::{Cut, Link, Machine, Options, PowerLoss, World, run_twice};
 use wire::control::{NodeAddr, Opening};

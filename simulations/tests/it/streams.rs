@@ -6,7 +6,7 @@
 use std::io::ErrorKind;
 use std::time::Duration;
 
-use seam::{ByteStream, Host};
+use runtime::{ByteStream, Host};
 use simulations::engine::{Cut, Link, Machine, Options, PowerLoss, World, run};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use base::Amount;
-use seam::Lock;
+use runtime::Lock;
 use simulations::caller::Caller;
 use simulations::deployment::{Deployment, Layout, MODELS, PROVIDER_KEY};
 use simulations::engine::{Link, Machine, Options, PowerLoss, World, run, run_twice};

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use seam::{Host, Lock};
+use runtime::{Host, Lock};
 use simulations::engine::{Machine, Options, PowerLoss, Random, World, run};
 use wal::{Record, Wal};
 

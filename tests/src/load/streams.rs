@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 use clap::Args;
 use hdrhistogram::Histogram;
 use memchr::memmem;
-use seam::Lock;
+use runtime::Lock;
 use tokio::task::JoinSet;
 
 use super::connection::{Connection, Reply};

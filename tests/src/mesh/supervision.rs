@@ -4,7 +4,7 @@ use std::io::Write as _;
 use std::sync::{LazyLock, mpsc};
 use std::time::Duration;
 
-use seam::Lock;
+use runtime::Lock;
 
 /// A mesh that lives longer belongs to a test that hangs.
 const LONGEST: Duration = Duration::from_secs(300);

@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use http_body_util::BodyExt as _;
-use seam::Host;
+use runtime::Host;
 use serde_json::{Value, json};
 use tests::client::{Client, get, post};
 use tests::configure::Story;

@@ -10,7 +10,7 @@
 use std::time::Duration;
 
 use base::Mono;
-use seam::{Host, Task};
+use runtime::{Host, Task};
 use serde_json::{Value, json};
 use tests::client::{Client, post};
 use tests::configure::Story;

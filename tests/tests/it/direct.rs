@@ -77,7 +77,7 @@ async fn a_central_node_restarted_alone_relays_with_the_last_committed_configura
     );
     Story::new(TENANT).with(&config).apply(&mesh);
     // A call would leave a receipt, whose log entry would record the commit as well.
-    seam::Host::real().sleep(std::time::Duration::from_millis(1_500)).await;
+    runtime::Host::real().sleep(std::time::Duration::from_millis(1_500)).await;
     kill_central(&mesh);
     mesh.restart("central-us");
     until_served(&mesh, "eu", "relay:central-us").await;
@@ -145,7 +145,7 @@ fn assert_export_changes_nothing(mesh: &Mesh, field: &str) {
 }
 
 async fn assert_no_secret_under(root: PathBuf) {
-    let (host, mut paths, mut files) = (seam::Host::real(), vec![root], 0);
+    let (host, mut paths, mut files) = (runtime::Host::real(), vec![root], 0);
     while let Some(path) = paths.pop() {
         if path.is_dir() {
             paths.extend(host.disk().list(&path).await.unwrap().iter().map(|name| path.join(name)));

@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use seam::Host;
+use runtime::Host;
 use serde_json::{Value, json};
 use tests::client::Answer;
 use tests::configure::Story;

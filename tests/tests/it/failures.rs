@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
-use seam::Host;
+use runtime::Host;
 use serde_json::{Value, json};
 use tests::mesh::Mesh;
 use tokio::sync::Notify;

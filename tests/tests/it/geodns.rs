@@ -3,7 +3,7 @@
 #![expect(clippy::unwrap_used, reason = "a helper's failure is the test's failure")]
 
 use geo::sample::{country, database};
-use seam::Host;
+use runtime::Host;
 use tests::mesh::{self, Mesh};
 use tests::until::until;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
@@ -75,7 +75,7 @@ async fn an_edge_of_the_own_region_is_heard_and_one_in_the_wrong_region_is_not_t
 async fn name_server(mesh: &mut Mesh, zone: &str) -> u16 {
     let file = mesh.dir().join("places.mmdb");
     let places = database(&[("12.0.0.0/8", country("US"))]);
-    seam::write_atomic(&**Host::real().disk(), &file, places.into()).await.unwrap();
+    runtime::write_atomic(&**Host::real().disk(), &file, places.into()).await.unwrap();
     mesh.reconfigure("eu", |text| format!("{text}\n[geo]\ndatabases = [{file:?}]\n{zone}"));
     until("the name server's port", async || {
         let log = mesh::text_so_far(&mesh.edge("eu").log);
@@ -109,7 +109,7 @@ async fn shows(mesh: &Mesh, line: &str) {
     .await;
 }
 
-async fn get(mesh: &Mesh, region: &str, what: &str) -> seam::ByteStream {
+async fn get(mesh: &Mesh, region: &str, what: &str) -> runtime::ByteStream {
     let port = mesh.plain(region).rsplit(':').next().unwrap().parse().unwrap();
     let mut stream = Host::real().connect("127.0.0.1", port).await.unwrap();
     stream.write_all(format!("GET {what}\r\nhost: edge\r\n\r\n").as_bytes()).await.unwrap();

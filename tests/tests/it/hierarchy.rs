@@ -3,7 +3,7 @@
 #![expect(clippy::unwrap_used, reason = "a helper's failure is the test's failure")]
 #![expect(clippy::indexing_slicing, reason = "a missing field is the test's failure")]
 
-use seam::Host;
+use runtime::Host;
 use serde_json::{Value, json};
 use tests::client::{Answer, post};
 use tests::configure::Story;

@@ -13,7 +13,7 @@ use bytes::Bytes;
 use http::{HeaderMap, Request};
 use http_body_util::{BodyExt as _, Full};
 use hyper::body::Incoming;
-use seam::Host;
+use runtime::Host;
 use serde_json::{Value, json};
 use tests::client::{Answer, get, post};
 use tests::configure::Story;

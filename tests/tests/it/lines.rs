@@ -2,7 +2,7 @@
 
 #![expect(clippy::unwrap_used, reason = "a helper's failure is the test's failure")]
 
-use seam::{Host, Task};
+use runtime::{Host, Task};
 use serde_json::{Value, json};
 use tests::client::{get, post};
 use tests::configure::Story;

@@ -38,10 +38,10 @@ const DOORS: [&str; 39] = [
     "edge/steering/benches/decision.rs",
     "shared/mesh/src/pki.rs",
     "shared/mesh/src/tests/keeping.rs",
-    "shared/seam/src/host.rs",
-    "shared/seam/src/lock.rs",
-    "shared/seam/src/quic.rs",
-    "shared/seam/src/real.rs",
+    "shared/runtime/src/host.rs",
+    "shared/runtime/src/lock.rs",
+    "shared/runtime/src/quic.rs",
+    "shared/runtime/src/real.rs",
     "shared/signing/src/jwt.rs",
     "shared/telemetry/src/logs/queue.rs",
     "shared/wire/tests/it/golden.rs",
@@ -76,7 +76,7 @@ const MAX_LINES: usize = 600;
 #[test]
 fn pure_packages_name_no_io_clock_or_randomness() {
     let impure_crates =
-        ["tokio", "hyper", "quinn", "rustls", "rand", "getrandom", "reqwest", "axum", "seam", "mesh"];
+        ["tokio", "hyper", "quinn", "rustls", "rand", "getrandom", "reqwest", "axum", "runtime", "mesh"];
     let impure_paths = [
         "std::net::Tcp",
         "std::net::Udp",

@@ -7,7 +7,7 @@ use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use bytes::BytesMut;
-use seam::{Bound, Host};
+use runtime::{Bound, Host};
 use serde_json::{Value, json};
 use tests::client::{Answer, get, post};
 use tests::configure::Story;
@@ -123,7 +123,7 @@ async fn serve() -> (String, watch::Receiver<Vec<String>>, Bound<()>) {
     (url, noted, Host::real().spawn("server", accepting).bound())
 }
 
-async fn answer(mut stream: seam::ByteStream, noting: watch::Sender<Vec<String>>) -> std::io::Result<()> {
+async fn answer(mut stream: runtime::ByteStream, noting: watch::Sender<Vec<String>>) -> std::io::Result<()> {
     let mut buffer = BytesMut::new();
     while let Some(head) = http1::read_head(&mut stream, &mut buffer).await? {
         let (mut body, mut all) = (Body::new(head.framing), BytesMut::new());

@@ -10,7 +10,7 @@ use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use seam::Host;
+use runtime::Host;
 use serde_json::{Value, json};
 use tests::client::{Client, post};
 use tests::configure::Story;

@@ -9,7 +9,7 @@ use futures_util::{Stream, StreamExt as _};
 use mesh::{MeshError, Receiver, Sender};
 use openraft::RPCTypes;
 use openraft::raft::{AppendEntriesRequest, StreamAppendResult};
-use seam::Late;
+use runtime::Late;
 use wire::frame::Kind;
 
 use super::{Failed, Peer, remote, unreachable};

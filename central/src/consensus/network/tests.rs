@@ -53,7 +53,7 @@ impl Members {
     }
 
     /// The second member never answers the first `lost` orders; how many it heard by the one that it takes, and that one.
-    fn deaf_to(&self, lost: usize) -> seam::Task<(usize, String)> {
+    fn deaf_to(&self, lost: usize) -> runtime::Task<(usize, String)> {
         let listening = self.listening.clone();
         self.host.spawn("member", async move {
             let connection = listening.accept().await.unwrap();

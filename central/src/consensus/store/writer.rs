@@ -7,7 +7,7 @@ use std::time::Duration;
 use base::Mono;
 use bytes::Bytes;
 use openraft::storage::IOFlushed;
-use seam::{Host, Lock};
+use runtime::{Host, Lock};
 use tokio::sync::{mpsc, oneshot, watch};
 use wal::{Wal, WalError};
 

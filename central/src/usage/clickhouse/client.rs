@@ -6,7 +6,7 @@ use base::Era;
 use bytes::Bytes;
 use egress::{Tls, Unfetched, fetch};
 use http::{HeaderValue, Request, Response, StatusCode};
-use seam::Host;
+use runtime::Host;
 use usage_store::Parcel;
 
 use super::ClickHouse;

@@ -10,9 +10,9 @@ use hyper::body::Incoming;
 use hyper::service::service_fn;
 use hyper_util::rt::TokioIo;
 use mesh::pki;
+use runtime::{Bound, ByteStream, Lock};
 use rustls_pki_types::pem::PemObject as _;
 use rustls_pki_types::{CertificateDer, PrivateKeyDer};
-use seam::{Bound, ByteStream, Lock};
 use serde_json::Value;
 use tokio::sync::Notify;
 use tokio_rustls::TlsAcceptor;
@@ -162,7 +162,7 @@ fn said(status: StatusCode, text: String) -> Response<Full<Bytes>> {
 
 async fn options(one: &One, at: SocketAddr) -> ClickHouse {
     let password_file = one.dir.path().join("password");
-    seam::write_atomic(one.host.disk().as_ref(), &password_file, "canary-secret\n".into()).await.unwrap();
+    runtime::write_atomic(one.host.disk().as_ref(), &password_file, "canary-secret\n".into()).await.unwrap();
     ClickHouse {
         url: format!("http://{at}").parse().unwrap(),
         database: "default".to_owned(),
@@ -227,7 +227,7 @@ async fn over_tls_a_server_of_the_named_authority_gets_receipts_and_no_other_hea
     let (ours, another) = (authority("ours"), authority("another"));
     let trusted = one.dir.path().join("rows.pem");
     let pem = ours.certificate.clone();
-    seam::write_atomic(one.host.disk().as_ref(), &trusted, pem.into()).await.unwrap();
+    runtime::write_atomic(one.host.disk().as_ref(), &trusted, pem.into()).await.unwrap();
     for (by, name, refused) in [
         (&another, "127.0.0.1", Some("UnknownIssuer")),
         (&ours, "127.0.0.2", Some("not valid for name")),

@@ -4,7 +4,7 @@ use http::Request;
 use http_body_util::{BodyExt as _, Full};
 use hyper::body::Bytes;
 use hyper::client::conn::http1;
-use seam::Stopper;
+use runtime::Stopper;
 use serde_json::{Value, json};
 
 use super::*;
@@ -13,7 +13,7 @@ struct Running {
     host: Host,
     addr: SocketAddr,
     stopper: Stopper,
-    ended: seam::Task<()>,
+    ended: runtime::Task<()>,
 }
 
 async fn start(key: Option<&str>) -> Running {

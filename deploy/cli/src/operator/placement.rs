@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use central::admin::api::{Auto, Placement, Proposal};
 use central_core::regions::Move;
-use seam::Host;
+use runtime::Host;
 
 use super::regions::list;
 use super::{json, with};

@@ -9,8 +9,8 @@ use std::process::{ExitStatus, Stdio};
 use std::time::Duration;
 
 use futures_util::future::select_all;
+use runtime::{Host, Stop};
 use rustix::process::{Pid, Signal, kill_process};
-use seam::{Host, Stop};
 use tokio::process::{Child, ChildStdin, Command};
 
 use super::files::Written;

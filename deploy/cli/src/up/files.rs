@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use base::{Name, Role};
 use mesh::Identity;
-use seam::Host;
+use runtime::Host;
 
 use super::layout::{Central, Demo, Edge, Layout, PROVIDER};
 use super::upstream::Upstream;

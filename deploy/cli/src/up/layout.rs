@@ -11,7 +11,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use base::RegionName;
-use seam::{Host, Listener};
+use runtime::{Host, Listener};
 use serde::{Deserialize, Serialize};
 
 use crate::failure::Failure;

@@ -9,7 +9,7 @@ use http::{Request, StatusCode};
 use http_body_util::Empty;
 use hyper_util::rt::TokioIo;
 use mesh::Credentials;
-use seam::Host;
+use runtime::Host;
 use telemetry::names::LINK_RTT_SECONDS;
 
 use super::files::Written;

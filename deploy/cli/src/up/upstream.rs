@@ -9,7 +9,7 @@ use bytes::Bytes;
 use http::Request;
 use http_body_util::{BodyExt as _, Empty, Limited};
 use hyper_util::rt::TokioIo;
-use seam::Host;
+use runtime::Host;
 use serde::Deserialize;
 
 use crate::args::Up;

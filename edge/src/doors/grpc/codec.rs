@@ -7,7 +7,7 @@ use egress::{Gathering, Room};
 use futures_util::stream;
 use http_body::{Body, Frame};
 use http_body_util::StreamBody;
-use seam::Lock;
+use runtime::Lock;
 use tonic::Status;
 use tonic::codec::{Codec, DecodeBuf, Decoder, EncodeBuf, Encoder};
 

@@ -2,10 +2,10 @@
 //! an answer broke off, or requests went unread, the trailers say so too.
 
 use bytes::Bytes;
+use dialect::framing::prefixed::{Prefix, Splitter};
 use dialect::kserve::Side;
 use dialect::kserve::grpc::{self, FINAL, FRAMED, WANTS_FINAL};
 use dialect::kserve::proto::{Envelope, StreamResponse};
-use dialect::prefixed::{Prefix, Splitter};
 use futures_util::stream::FuturesUnordered;
 use futures_util::{StreamExt as _, TryStreamExt as _};
 use http::header::CONTENT_TYPE;

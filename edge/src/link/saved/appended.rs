@@ -9,7 +9,7 @@ use std::path::Path;
 
 use base::{Epoch, Stamp, WallMs};
 use bytes::{BufMut as _, Bytes, BytesMut};
-use seam::{File, Host, Open};
+use runtime::{File, Host, Open};
 use serde::{Deserialize, Serialize};
 use wire::catalog::{Catalog, Change};
 use wire::codec::{self, CodecError};

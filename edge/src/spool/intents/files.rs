@@ -8,7 +8,7 @@
 use std::io;
 use std::path::Path;
 
-use seam::{File, Host, Open};
+use runtime::{File, Host, Open};
 use wire::codec;
 
 use super::table::{Record, Table};

@@ -2,7 +2,7 @@
 //! directory.
 
 use base::{Amount, BudgetId, NanoUsd, PriceVersion, Rates, Unit, Usage, WindowId};
-use seam::Open;
+use runtime::Open;
 use tempfile::TempDir;
 use wire::ledger::{Receipt, ReceiptKind};
 

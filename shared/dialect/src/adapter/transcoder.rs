@@ -7,11 +7,12 @@ use wire::catalog::mapping::Framing;
 use super::sound::Decoder;
 use super::{Adapter, json, responses};
 use crate::canon::{Delta, Event, Sequence, Tally};
-use crate::eventstream::Message;
+use crate::framing::eventstream::Message;
+use crate::framing::sse::{Judged, read_event};
+use crate::framing::{array, eventstream, lines, sse};
 use crate::openai::StreamFault;
 use crate::openai::chat::{Stamp, Writer};
-use crate::sse::{Judged, read_event};
-use crate::{array, bedrock, cohere, eventstream, lines, mapped, ollama, sse};
+use crate::{bedrock, cohere, mapped, ollama};
 
 /// Transcodes one stream.
 #[derive(Debug)]

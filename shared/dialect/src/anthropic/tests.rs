@@ -10,8 +10,8 @@ use serde_json::{Value, json};
 
 use super::*;
 use crate::canon::{Answer, Call, Event, Gather, Losses, Part, Role, Turn, Unfit};
+use crate::framing::sse::{Data, Judged, Splitter, read_event};
 use crate::openai::StreamFault;
-use crate::sse::{Data, Judged, Splitter, read_event};
 
 const STAMP: Stamp<'_> = Stamp { id: "msg_1", model: "m" };
 

@@ -4,7 +4,7 @@ use std::borrow::Cow;
 
 use serde::Deserialize;
 
-use crate::sse::read_event;
+use crate::framing::sse::read_event;
 
 #[derive(Deserialize)]
 struct Payload<'a> {

@@ -5,8 +5,8 @@ use serde_json::Value;
 use crate::adapter::failure;
 use crate::adapter::json::{count, items, parse, text};
 use crate::canon::{Opening, Sequence, Stop, Usage};
-use crate::eventstream::Message;
 use crate::extras::tier;
+use crate::framing::eventstream::Message;
 use crate::openai::StreamFault;
 
 pub(crate) fn read_answer(body: &Value, said: &mut Sequence) -> Result<(), StreamFault> {

@@ -9,8 +9,8 @@ use serde_json::Value;
 
 use super::*;
 use crate::canon::{Answer, Call, Event, Gather, Losses, Unfit};
+use crate::framing::sse::{Data, Judged, Splitter, read_event};
 use crate::openai::StreamFault;
-use crate::sse::{Data, Judged, Splitter, read_event};
 
 const STAMP: Stamp<'_> = Stamp { id: "resp-1", model: "m" };
 
@@ -57,7 +57,7 @@ fn events_of<'a>(pieces: impl IntoIterator<Item = &'a [u8]>) -> Result<Vec<Event
 fn events_of_array<'a>(pieces: impl IntoIterator<Item = &'a [u8]>) -> Result<Vec<Event>, StreamFault> {
     let mut reader = Reader::default();
     let mut events = Vec::new();
-    let mut splitter = crate::array::Splitter::new(1 << 20);
+    let mut splitter = crate::framing::array::Splitter::new(1 << 20);
     let mut fault = None;
     for piece in pieces {
         let read = |element: &[u8]| {

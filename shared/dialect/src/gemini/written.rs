@@ -5,7 +5,7 @@ use std::borrow::Cow;
 use serde::Deserialize;
 use serde_json::value::RawValue;
 
-use crate::sse::read_event;
+use crate::framing::sse::read_event;
 
 #[derive(Deserialize)]
 struct Response<'a> {

@@ -9,7 +9,7 @@ use wire::catalog::mapping::{Finish, Mapping, Pointers};
 use super::write::as_text;
 use crate::adapter::{error_member, failure, json};
 use crate::canon::{Opening, Sequence, Stop, Usage};
-use crate::eventstream::Message;
+use crate::framing::eventstream::Message;
 use crate::openai::{StreamFault, UpstreamError};
 
 /// Reads one stream.

@@ -5,7 +5,7 @@
 use bytes::Bytes;
 use serde_json::{Map, Value, json};
 
-use crate::sse::{Data, Judged, Splitter, read_event};
+use crate::framing::sse::{Data, Judged, Splitter, read_event};
 
 /// Texts that come in pieces; any other text is repeated, not continued.
 const GROWING: [&str; 7] =

@@ -16,7 +16,7 @@ use serde_json::value::RawValue;
 use super::error::{UpstreamError, upstream_error};
 use super::reply::{at_tier, is_empty_list, usage};
 use super::scan::span;
-use crate::sse::{Data, Judged, read_event};
+use crate::framing::sse::{Data, Judged, read_event};
 
 static USAGE: LazyLock<Finder<'static>> = LazyLock::new(|| Finder::new(b"\"usage\""));
 static ERROR: LazyLock<Finder<'static>> = LazyLock::new(|| Finder::new(b"\"error\""));
@@ -286,7 +286,7 @@ fn without_member(payload: &[u8], value: Range<usize>) -> Bytes {
 /// Whether whole events end with `[DONE]`, after which a stream says nothing more.
 #[must_use]
 pub fn is_last(events: &[u8]) -> bool {
-    crate::sse::ends_event(events) && events.trim_ascii_end().ends_with(b"data: [DONE]")
+    crate::framing::sse::ends_event(events) && events.trim_ascii_end().ends_with(b"data: [DONE]")
 }
 
 #[cfg(test)]

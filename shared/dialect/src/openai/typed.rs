@@ -8,7 +8,7 @@ use serde::de::IgnoredAny;
 use serde_json::value::RawValue;
 
 use super::{StreamFault, results, upstream_error};
-use crate::sse::{Judged, read_event};
+use crate::framing::sse::{Judged, read_event};
 
 const LAST: [&str; 4] =
     ["transcript.text.done", "speech.audio.done", "image_generation.completed", "image_edit.completed"];

@@ -5,7 +5,7 @@ use serde::Deserialize;
 
 use super::meter::DONE;
 use super::{Meter, Target};
-use crate::sse::{Data, Judged, Splitter, read_event};
+use crate::framing::sse::{Data, Judged, Splitter, read_event};
 
 #[derive(Deserialize)]
 struct Payload<'a> {

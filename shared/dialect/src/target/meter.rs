@@ -6,8 +6,8 @@ use bytes::Bytes;
 use super::skim::Skim;
 use super::{Reader, Target};
 use crate::canon::{Event, Tally};
+use crate::framing::sse::{Data, Judged, read_event};
 use crate::openai::{self, StreamFault, typed};
-use crate::sse::{Data, Judged, read_event};
 
 /// The event that ends Anthropic's streams, where a server left it out.
 const MESSAGE_STOP: &[u8] = b"event: message_stop\ndata: {\"type\":\"message_stop\"}\n\n";

@@ -5,8 +5,8 @@ use serde_json::value::RawValue;
 
 use super::{Reader, Target};
 use crate::canon::{Answer, Event, Gather, spread};
+use crate::framing::sse::{Data, Judged, Splitter, read_event};
 use crate::openai::{BadReply, StreamFault};
-use crate::sse::{Data, Judged, Splitter, read_event};
 use crate::{anthropic, gemini, openai};
 
 impl Target {

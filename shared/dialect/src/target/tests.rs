@@ -4,8 +4,8 @@ use base::{Tokens, Usage};
 use serde_json::{Value, json};
 
 use super::*;
+use crate::framing::sse::{Judged, Splitter};
 use crate::openai::StreamFault;
-use crate::sse::{Judged, Splitter};
 
 const ANTHROPIC: [&str; 7] = [
     "event: message_start\ndata: {\"type\":\"message_start\",\"message\":{\"id\":\"msg_1\",\"type\":\"message\",\"role\":\"assistant\",\"model\":\"claude\",\"content\":[],\"stop_reason\":null,\"stop_sequence\":null,\"usage\":{\"input_tokens\":3,\"cache_read_input_tokens\":5,\"cache_creation_input_tokens\":2,\"output_tokens\":1}}}\n\n",

@@ -8,8 +8,8 @@ use dialect::anthropic::{
     write_count,
 };
 use dialect::canon::{Event, Gather, Losses};
+use dialect::framing::sse::{Data, Judged, Splitter, read_event};
 use dialect::openai::StreamFault;
-use dialect::sse::{Data, Judged, Splitter, read_event};
 use serde_json::Value;
 
 macro_rules! fixture {

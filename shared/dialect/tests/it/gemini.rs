@@ -3,11 +3,11 @@
 #![expect(clippy::unwrap_used, reason = "a helper's failure is the test's failure")]
 
 use dialect::canon::{Gather, Losses};
+use dialect::framing::sse::{Data, Judged, Splitter, read_event};
 use dialect::gemini::{
     Framing, Line, Reader, Schemas, Stamp, Target, Writer, field, read_answer, read_call, write_answer,
     write_call,
 };
-use dialect::sse::{Data, Judged, Splitter, read_event};
 use serde_json::Value;
 
 const STAMP: Stamp<'_> = Stamp { id: "made", model: "named" };

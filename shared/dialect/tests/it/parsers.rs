@@ -5,12 +5,13 @@
 #![expect(clippy::indexing_slicing, reason = "a missing field is the test's failure")]
 
 use bytes::Bytes;
+use dialect::framing::multipart::{self, Head, Item, Parser};
+use dialect::framing::prefixed::{self, Prefix};
+use dialect::framing::{array, lines, msgpack, sse};
 use dialect::kserve::{Message, Side, grpc, rest};
-use dialect::multipart::{self, Head, Item, Parser};
 use dialect::openai::realtime::Session;
 use dialect::openai::{Patch, results, scan_call};
-use dialect::prefixed::{self, Prefix};
-use dialect::{Api, Meter, Native, Place, Target, array, lines, msgpack, sse, wav};
+use dialect::{Api, Meter, Native, Place, Target, wav};
 use serde_json::{Value, json};
 use wire::catalog::Operation;
 use wire::catalog::schema::{Datatype, Sample, Wav};

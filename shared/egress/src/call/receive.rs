@@ -5,21 +5,22 @@ use std::time::Duration;
 
 use base::{Blame, Code, Usage};
 use bytes::Bytes;
+use dialect::framing::msgpack;
 use dialect::kserve::{Side, grpc, rest};
 use dialect::openai::chat::Stamp;
 use dialect::openai::{BadReply, UpstreamError, results};
-use dialect::{Adapter, Api, Meter, Target, Transcoder, msgpack};
+use dialect::{Adapter, Api, Meter, Target, Transcoder};
 use http::header::{CONTENT_ENCODING, CONTENT_TYPE, HeaderMap, HeaderValue, RETRY_AFTER};
 use http::response::Parts;
 use upstream::{Fault, Health, of_fault, of_status, retry_after};
 use wire::catalog::{Operation, Transport};
 
 use super::{Attempt, Content, MAX_ERROR, Miss, Trial};
-use crate::events::Events;
-use crate::instance::Instance;
-use crate::opaque::{Broken, Opaque, Reading};
-use crate::source::Source;
-use crate::words::explain;
+use crate::call::events::Events;
+use crate::call::opaque::{Broken, Opaque, Reading};
+use crate::call::source::Source;
+use crate::forward::errors::explain;
+use crate::pool::instance::Instance;
 use crate::{Upstream, target_of};
 
 const EVENT_STREAM: &str = "text/event-stream";

@@ -6,21 +6,23 @@ use std::task::Poll;
 
 use base::{Code, Mono, Name};
 use bytes::Bytes;
-use dialect::msgpack;
+use dialect::framing::msgpack;
 use futures_util::{TryStreamExt as _, stream};
 use http::{Request, Response, StatusCode};
-use seam::ByteStream;
+use runtime::ByteStream;
 use upstream::Fault;
 use wire::catalog::{Operation, Transport};
 
 use super::{Attempt, Miss, Trial};
-use crate::connection::{Connection, Unanswered};
+use crate::call::request;
+use crate::call::source::{Feed, Timer};
 use crate::credential::{NoToken, Proof};
-use crate::instance::Lease;
 use crate::payload::{Progress, Sending};
-use crate::source::{Feed, Timer};
-use crate::websocket::{self, Message};
-use crate::{Credential, Payload, Tls, Upstream, grpc, messages, request};
+use crate::pool::instance::Lease;
+use crate::transport::connection::{Connection, Unanswered};
+use crate::transport::websocket::{self, Message};
+use crate::transport::{grpc, tcp_zmq};
+use crate::{Credential, Payload, Tls, Upstream};
 
 /// What is sent, to whom, and as who.
 #[derive(Clone, Copy)]
@@ -240,15 +242,11 @@ impl Attempt<'_> {
         );
         let socket = match upstream.origin.transport() {
             Transport::Tcp => {
-                return Ok(Response::new(messages::feed(
-                    messages::tcp(stream, &body).await?,
-                    packed,
-                    streams,
-                )));
+                return Ok(Response::new(tcp_zmq::feed(tcp_zmq::tcp(stream, &body).await?, packed, streams)));
             }
             Transport::Zmq => {
-                return Ok(Response::new(messages::feed(
-                    stream::iter([messages::zmq(stream, &body).await]),
+                return Ok(Response::new(tcp_zmq::feed(
+                    stream::iter([tcp_zmq::zmq(stream, &body).await]),
                     packed,
                     streams,
                 )));
@@ -264,7 +262,7 @@ impl Attempt<'_> {
             (!body.is_empty()).then(|| if packed { Message::Binary(body) } else { websocket::text(body) });
         let is_session = first.is_none();
         let (uplink, heard) = websocket::converse(host, socket, first);
-        let mut response = Response::new(messages::feed(heard, packed, streams));
+        let mut response = Response::new(tcp_zmq::feed(heard, packed, streams));
         if is_session {
             response.extensions_mut().insert(uplink);
         }

@@ -7,7 +7,7 @@ use base::{Code, Elsewhere, Mono};
 use bytes::Bytes;
 use http::header::{ACCEPT, AUTHORIZATION, CONTENT_TYPE};
 use http::{Request, Uri};
-use seam::{Host, Lock};
+use runtime::{Host, Lock};
 use signing::oauth2::{self, Grant};
 use signing::{BadCredential, jwt};
 use tokio::sync::Mutex;

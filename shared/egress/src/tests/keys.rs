@@ -1,7 +1,7 @@
 //! The keys of a provider: which is asked, and what becomes of one that is refused or limited.
 
 use super::*;
-use crate::account::KeyState;
+use crate::pool::provider::KeyState;
 
 /// A provider that refuses `sk-revoked`, limits `sk-limited` for 7 s, and answers the others.
 async fn provider(net: &network::Memory) -> Fake {

@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use ::mesh::{Connection, Credentials, Endpoint, Expect, Identity, Purpose, pki};
 use base::{Mono, WallMs};
-use seam::{Clock, Parts};
+use runtime::{Clock, Parts};
 use wire::control::Opening;
 
 use super::*;

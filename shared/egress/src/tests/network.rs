@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
-use seam::{Boxed, ByteStream, Host, Listener, Lock, Net, Parts};
+use runtime::{Boxed, ByteStream, Host, Listener, Lock, Net, Parts};
 use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream};
 use tokio::sync::{Mutex, mpsc, watch};
 

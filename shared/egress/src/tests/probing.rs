@@ -1,6 +1,6 @@
 //! An instance that went out is asked again by one call at a time, and comes back.
 
-use seam::Lock;
+use runtime::Lock;
 
 use super::*;
 

@@ -20,7 +20,7 @@ async fn held(net: &network::Memory, most_waiting: usize) -> (Fake, Egress, Repl
 }
 
 /// A call that may wait; it is in line once this returns.
-async fn waits(net: &network::Memory, egress: &Egress, place_ms: u32) -> seam::Task<Exchange> {
+async fn waits(net: &network::Memory, egress: &Egress, place_ms: u32) -> runtime::Task<Exchange> {
     let (egress, head) = (egress.clone(), CallHead { place_ms, ..call(true) });
     let task = net
         .host()
@@ -149,7 +149,7 @@ async fn passes_by(
     egress: &Egress,
     head: CallHead,
     served: &Served,
-) -> seam::Bound<()> {
+) -> runtime::Bound<()> {
     let (egress, served, who) = (egress.clone(), Arc::clone(served), head.key.to_string());
     let task = net.host().spawn("passes by", async move {
         let answered = egress.serve(head, Bytes::from_static(b"{}").into(), None).await;
@@ -161,7 +161,7 @@ async fn passes_by(
     task.bound()
 }
 
-type Served = Arc<seam::Lock<Vec<String>>>;
+type Served = Arc<runtime::Lock<Vec<String>>>;
 
 fn patient(tenant: &str, who: &str, priority: Priority) -> CallHead {
     let (tenant, key) = (tenant.parse().unwrap(), who.parse().unwrap());

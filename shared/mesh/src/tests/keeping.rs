@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use base::Role;
 use futures_util::FutureExt as _;
 use futures_util::future::join_all;
-use seam::{Boxed, Host, Parts, Tasks};
+use runtime::{Boxed, Host, Parts, Tasks};
 use tokio::task::AbortHandle;
 use wire::control::{NodeAddr, Opening};
 use wire::frame::Kind;

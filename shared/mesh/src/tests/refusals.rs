@@ -4,7 +4,7 @@ use std::fmt::Debug;
 use std::sync::Arc;
 
 use base::Role;
-use seam::{Host, Lock};
+use runtime::{Host, Lock};
 use tracing::field::{Field, Visit};
 use tracing::span;
 

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use base::Role;
 use bytes::Bytes;
-use seam::{Host, Stopper, write_atomic};
+use runtime::{Host, Stopper, write_atomic};
 
 use super::{DAY, LOOPBACK, Mesh, connect};
 use crate::pki::Issued;

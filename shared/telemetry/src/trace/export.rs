@@ -8,7 +8,7 @@ use opentelemetry::{InstrumentationScope, KeyValue};
 use opentelemetry_otlp::SpanExporter;
 use opentelemetry_sdk::trace::{SpanData, SpanEvents, SpanExporter as _, SpanLinks};
 use prometheus_client::metrics::counter::Counter;
-use seam::{Host, Stop};
+use runtime::{Host, Stop};
 use tokio::sync::mpsc;
 
 use super::{Side, Span};

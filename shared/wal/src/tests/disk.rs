@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use seam::{Boxed, Disk, DiskLock, File, Host, Lock, Open};
+use runtime::{Boxed, Disk, DiskLock, File, Host, Lock, Open};
 use tokio::sync::Notify;
 
 /// Sectors persist or not, each on its own.

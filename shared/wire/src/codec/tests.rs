@@ -2,7 +2,7 @@ use base::{KeyHash, Only, Since};
 use serde::Deserialize;
 
 use super::*;
-use crate::{call, control, idempotency, kept, refusal, regions, vitals};
+use crate::{call, control, health, idempotency, refusal, regions, stored};
 
 #[derive(Debug, PartialEq, Serialize, Deserialize)]
 struct Released {
@@ -73,7 +73,7 @@ fn a_new_variant_without_its_prefix_and_a_prefix_of_level_one_are_malformed() {
 fn a_root_that_begins_with_raw_bytes_is_not_taken_for_a_prefix() {
     let mut digest = [2; 32];
     digest[0] = 0xFF;
-    let request = kept::Question { api_key: KeyHash::of_digest(&digest), ask: kept::Ask::Files };
+    let request = stored::Question { api_key: KeyHash::of_digest(&digest), ask: stored::Ask::Files };
     let bytes = encode(&request).unwrap();
     assert_eq!(bytes[..2], [0xFF, 2]);
     assert_eq!(decode(&bytes), Ok(request));
@@ -98,10 +98,10 @@ fn every_other_root_of_a_mesh_message_can_carry_a_level() {
         idempotency::Ask,
         Option<refusal::Refusal>,
         regions::Beacon,
-        vitals::Vitals,
+        health::Vitals,
         base::RequestId,
     );
-    assert!(!can_carry_level::<kept::Question>());
+    assert!(!can_carry_level::<stored::Question>());
 }
 
 #[test]

@@ -106,7 +106,7 @@ fn idempotency() {
 
 #[test]
 fn kept() {
-    use wire::kept::{Ask, Question};
+    use wire::stored::{Ask, Question};
     let id = || "x".to_owned();
     let asks = [
         Ask::Files,
@@ -133,7 +133,7 @@ fn openings() {
     golden("opening-status", &Opening::Status);
     golden("opening-usage", &Opening::Usage);
     golden("opening-refusal", &Opening::Refusal);
-    golden("vitals", &(Opening::Vitals, wire::vitals::Vitals { ready: true, load_per_mille: 750 }));
+    golden("vitals", &(Opening::Vitals, wire::health::Vitals { ready: true, load_per_mille: 750 }));
 }
 
 #[test]

@@ -7,7 +7,7 @@ use http_body_util::{BodyExt as _, Full};
 use hyper::body::Incoming;
 use hyper::client::conn::http1;
 use hyper_util::rt::TokioIo;
-use seam::{ByteStream, Host};
+use runtime::{ByteStream, Host};
 use serde_json::{Value, json};
 
 use super::HangUp;

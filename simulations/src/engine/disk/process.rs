@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use seam::{Boxed, DiskLock, File, Open};
+use runtime::{Boxed, DiskLock, File, Open};
 
 use super::super::machine::Core;
 use super::{Disk, State};
@@ -46,7 +46,7 @@ impl ProcessDisk {
     }
 }
 
-impl seam::Disk for ProcessDisk {
+impl runtime::Disk for ProcessDisk {
     fn open<'a>(&'a self, path: &'a Path, how: Open) -> Boxed<'a, io::Result<Box<dyn File>>> {
         Box::pin(async move {
             let id = self

@@ -10,7 +10,7 @@ use std::task::{Context, Poll, Waker};
 use bytes::Bytes;
 use quinn::udp::{RecvMeta, Transmit};
 use quinn::{AsyncUdpSocket, UdpPoller};
-use seam::Lock;
+use runtime::Lock;
 
 use super::{Event, Network, Presence, State, at_machine};
 

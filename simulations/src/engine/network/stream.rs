@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 
 use bytes::{Buf as _, Bytes};
-use seam::{Boxed, ByteStream};
+use runtime::{Boxed, ByteStream};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 use super::tcp::{End, Frame, ListenQueue, Progress, Side, WINDOW};
@@ -184,7 +184,7 @@ impl Drop for SimStream {
     }
 }
 
-impl seam::Listener for SimListener {
+impl runtime::Listener for SimListener {
     fn accept(&self) -> Boxed<'_, io::Result<(ByteStream, SocketAddr)>> {
         Box::pin(poll_fn(|cx| {
             self.network.with(|state| {

@@ -12,7 +12,7 @@ use http::request::Parts;
 use http_body_util::{BodyExt as _, Full};
 use hyper::body::Incoming;
 use hyper_util::rt::TokioIo;
-use seam::{Bound, Host, Lock};
+use runtime::{Bound, Host, Lock};
 use serde_json::{Value, json};
 use tokio::sync::watch;
 

@@ -60,11 +60,13 @@ fn damaged_streams_are_told_in_whole_events() {
     check!().with_type().for_each(|case: &Case| {
         let (target, stream) = damaged(&samples, case);
         let (stream, mut meter) = (Bytes::from(stream), Meter::new(*target, true));
-        crate::sse::Splitter::new(1 << 20).push(&stream, |event| meter.judge(event), drop).unwrap();
+        crate::framing::sse::Splitter::new(1 << 20).push(&stream, |event| meter.judge(event), drop).unwrap();
         drop(target.whole_of_stream(&stream));
         for api in Api::ALL {
             let told = translator(*target, api).push(&stream).unwrap_or_else(|untold| untold.before);
-            assert!(str::from_utf8(&told).unwrap().trim().is_empty() || crate::sse::ends_event(&told));
+            assert!(
+                str::from_utf8(&told).unwrap().trim().is_empty() || crate::framing::sse::ends_event(&told)
+            );
         }
     });
 }

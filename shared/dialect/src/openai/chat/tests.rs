@@ -8,8 +8,8 @@ use serde_json::Value;
 
 use super::*;
 use crate::canon::{Call, Event, Gather, Losses, Unfit};
+use crate::framing::sse::{Data, Judged, Splitter, read_event};
 use crate::openai::StreamFault;
-use crate::sse::{Data, Judged, Splitter, read_event};
 
 const STAMP: Stamp<'_> = Stamp { id: "chatcmpl-1", created: 7, model: "m" };
 

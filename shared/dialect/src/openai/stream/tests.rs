@@ -1,7 +1,7 @@
 use base::Tokens;
 
 use super::*;
-use crate::sse::Splitter;
+use crate::framing::sse::Splitter;
 
 const TEXT: &str = r#"{"choices":[{"index":0,"delta":{"content":"A"},"finish_reason":null}],"usage":null}"#;
 const STOP: &str = r#"{"choices":[{"index":0,"delta":{},"finish_reason":"stop"}]}"#;

@@ -14,7 +14,7 @@ use http_body::{Body as _, Frame};
 use hyper::body::Incoming;
 use hyper::client::conn::{TrySendError, http1, http2};
 use hyper_util::rt::TokioIo;
-use seam::{ByteStream, Host};
+use runtime::{ByteStream, Host};
 use upstream::Fault;
 
 use crate::payload::Sending;

@@ -11,7 +11,7 @@ use wire::call::{CallHead, Failure, Note, ReplyHead, Tail};
 use wire::frame::Kind;
 use wire::ledger::Outcome;
 
-use crate::left::{Left, gone};
+use crate::forward::progress::{Left, gone};
 use crate::spans::Serving;
 use crate::{Egress, Failed, Options, Payload, Reply, ReplyBody};
 

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use base::Code;
 use mesh::Receiver;
-use seam::Host;
+use runtime::Host;
 use wire::call::{Hop, Tail};
 use wire::frame::Kind;
 use wire::ledger::Outcome;

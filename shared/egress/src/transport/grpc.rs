@@ -5,11 +5,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use dialect::Api;
+use dialect::canon::Unfit;
+use dialect::framing::lines;
+use dialect::framing::prefixed::{Prefix, Splitter};
 use dialect::kserve::grpc::{self, BARE, FINAL, FRAMED};
 use dialect::kserve::proto::StreamResponse;
 use dialect::kserve::{Side, rest};
-use dialect::prefixed::{Prefix, Splitter};
-use dialect::{Api, canon::Unfit, lines};
 use futures_util::{StreamExt as _, stream};
 use http::header::{CONTENT_TYPE, TE};
 use http::{HeaderMap, HeaderValue, Response, StatusCode};
@@ -19,7 +21,7 @@ use tonic::{Code, Status};
 use upstream::Fault;
 use wire::catalog::Schema;
 
-use crate::source::Feed;
+use crate::call::source::Feed;
 use crate::{Payload, Upstream};
 
 /// The responses to one request.

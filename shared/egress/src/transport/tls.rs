@@ -3,11 +3,11 @@
 use std::fmt;
 use std::sync::Arc;
 
+use runtime::ByteStream;
 use rustls::crypto::ring;
 use rustls::{ClientConfig, RootCertStore};
 use rustls_pki_types::pem::PemObject;
 use rustls_pki_types::{CertificateDer, ServerName};
-use seam::ByteStream;
 use tokio_rustls::TlsConnector;
 
 /// Whom to trust among upstreams that speak TLS. Cheap to clone.

@@ -7,8 +7,8 @@ use base::{Mono, Name};
 use upstream::{Crowded, KeyCall, Lack, Waiter};
 use wire::call::CallHead;
 
-use crate::instance::Instance;
-use crate::line::{Line, NotYet, Waited};
+use crate::forward::queue::{Line, NotYet, Waited};
+use crate::pool::instance::Instance;
 use crate::pool::{Place, Shared};
 
 /// The line before one model's instances.

@@ -6,18 +6,18 @@ use std::time::Duration;
 
 use base::{Mono, Name, TenantName, Usage};
 use http::HeaderMap;
+use runtime::{ByteStream, Host, Lock};
 use schema::Validator;
-use seam::{ByteStream, Host, Lock};
 use upstream::{
     Barred, Fault, Gauges, Health, KeysOffer, Offer, Outcome, Quota, Replicas, Seat, Speed, Ticket, Trip,
 };
 use wire::catalog::Transport;
 
-use crate::account::{Account, KeyLease};
-use crate::connection::Connection;
-use crate::places::{Places, Wanted};
 use crate::pool::Shared;
-use crate::watch::Watching;
+use crate::pool::health::Watching;
+use crate::pool::provider::{Account, KeyLease};
+use crate::pool::waiting::{Places, Wanted};
+use crate::transport::connection::Connection;
 use crate::{Credential, Origin, Tls, Upstream};
 
 /// After a failed dial ahead of need, the next waits this long.

@@ -13,7 +13,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use base::TenantName;
 use bytes::Bytes;
-use seam::Lock;
+use runtime::Lock;
 
 /// Up to this size a body may use the share that larger ones leave free. Most calls are smaller.
 const SMALL: usize = 64 * 1024;

@@ -8,7 +8,7 @@
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use base::Mono;
-use seam::{Host, Lock};
+use runtime::{Host, Lock};
 use telemetry::metrics::QueueMetrics;
 use tokio::sync::oneshot;
 use upstream::{Bounds, Crowded, Lack, Queue, Turn, Waiter};

@@ -1,15 +1,16 @@
 //! Transports that know messages and no requests: TCP with lengths, and ZeroMQ. A call has its connection to itself.
 
 use bytes::Bytes;
-use dialect::prefixed::{Frame, Prefix, Splitter};
-use dialect::{MAX_EVENT, lines, msgpack};
+use dialect::MAX_EVENT;
+use dialect::framing::prefixed::{Frame, Prefix, Splitter};
+use dialect::framing::{lines, msgpack};
 use futures_util::StreamExt as _;
 use futures_util::stream::{self, Stream};
-use seam::ByteStream;
+use runtime::ByteStream;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use upstream::Fault;
 
-use crate::source::Feed;
+use crate::call::source::Feed;
 
 /// The start of a greeting of ZMTP 3.0 without security; zeros fill it to 64 bytes (ZeroMQ RFC 23).
 const GREETING: &[u8] = b"\xff\0\0\0\0\0\0\0\0\x7f\x03\0NULL";

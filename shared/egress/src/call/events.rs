@@ -7,12 +7,12 @@ use std::time::Duration;
 
 use base::{Code, Mono, Usage};
 use bytes::Bytes;
+use dialect::framing::sse::{Data, Splitter, read_event};
 use dialect::openai::StreamFault;
-use dialect::sse::{Data, Splitter, read_event};
 use dialect::{Meter, Transcoder};
 use upstream::{Fault, Health, Verdict, of_fault, of_status};
 
-use crate::source::Source;
+use crate::call::source::Source;
 
 /// How long the connection may take to end after the end mark; then it is not kept.
 const END_WITHIN: Duration = Duration::from_millis(100);

@@ -1,6 +1,6 @@
 //! Lines that come in pieces, as in NDJSON: bytes in as the network cut them, whole lines out. Nothing here decodes text.
 
-use crate::sse::TooLong;
+use crate::framing::sse::TooLong;
 
 /// Cuts a stream at each LF.
 #[derive(Debug)]

@@ -8,9 +8,9 @@ use dialect::Transcoder;
 use dialect::openai::StreamFault;
 use upstream::{Fault, Health, of_fault};
 
-use crate::events;
-use crate::source::Source;
-use crate::websocket::Uplink;
+use crate::call::events;
+use crate::call::source::Source;
+use crate::transport::websocket::Uplink;
 
 /// An answer's pieces, transcoded where its API is an adapted one.
 #[derive(Debug)]

@@ -2,13 +2,14 @@
 
 use http::header::{ACCEPT, ACCEPT_ENCODING, CONTENT_TYPE, HOST};
 use http::{HeaderMap, HeaderName, HeaderValue, Method, Request};
-use seam::Host;
+use runtime::Host;
 use telemetry::trace::Context;
 use wire::call::CallHead;
 use wire::catalog::{Balance, Operation, Transport};
 
+use crate::Upstream;
+use crate::call::{api, headers};
 use crate::credential::Proof;
-use crate::{Upstream, api, headers};
 
 /// The head of the request, made within `span` if this node traces it; `absolute` where the target carries scheme and host. `None`
 /// when the origin cannot stand in one, or the upstream's API has no such operation.
@@ -39,7 +40,7 @@ pub(crate) fn build(
     if upstream.packs() {
         headers.extend(
             [CONTENT_TYPE, ACCEPT]
-                .map(|name| (Some(name), HeaderValue::from_static(dialect::msgpack::MEDIA_TYPE))),
+                .map(|name| (Some(name), HeaderValue::from_static(dialect::framing::msgpack::MEDIA_TYPE))),
         );
     }
     api::demand(call.dialect, headers);

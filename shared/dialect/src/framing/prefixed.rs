@@ -3,7 +3,7 @@
 
 use bytes::{Buf as _, Bytes, BytesMut};
 
-use crate::sse::TooLong;
+use crate::framing::sse::TooLong;
 
 /// The flag of a ZMTP frame whose length takes eight bytes.
 const LONG: u8 = 2;

@@ -7,14 +7,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use base::Mono;
-use seam::Lock;
+use runtime::Lock;
 use upstream::{Barred, BreakerOptions, Offer, Replicas, Speed};
 use wire::catalog::Serving;
 
 use crate::Upstream;
-use crate::account::Account;
-use crate::instance::{Instance, Lease, draw};
-use crate::places::{Places, Wanted};
+use crate::pool::instance::{Instance, Lease, draw};
+use crate::pool::provider::Account;
+use crate::pool::waiting::{Places, Wanted};
 use crate::pool::{Place, Shared};
 
 /// Sessions whose replica is remembered, for each model with a known speed.

@@ -5,7 +5,8 @@ use std::time::Duration;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
-use dialect::{MAX_EVENT, lines};
+use dialect::MAX_EVENT;
+use dialect::framing::lines;
 use futures_util::stream::{self, SplitSink, Stream};
 use futures_util::{SinkExt as _, StreamExt as _, TryStreamExt as _};
 use http::header::{
@@ -16,7 +17,7 @@ use http_body_util::{BodyExt as _, Empty, Limited};
 use hyper::upgrade::Upgraded;
 use hyper_util::rt::TokioIo;
 use ring::digest::{SHA1_FOR_LEGACY_USE_ONLY, digest};
-use seam::{ByteStream, Host, Stop, Stopper};
+use runtime::{ByteStream, Host, Stop, Stopper};
 use tokio::sync::mpsc;
 use tokio_tungstenite::WebSocketStream;
 use tokio_tungstenite::tungstenite::protocol::WebSocketConfig;
@@ -25,7 +26,7 @@ pub use tokio_tungstenite::tungstenite::protocol::{CloseFrame, Message, Role};
 use upstream::Fault;
 
 use crate::call::MAX_ERROR;
-use crate::source::Feed;
+use crate::call::source::Feed;
 
 /// How long a peer has to take our closing frame.
 pub const CLOSE_WITHIN: Duration = Duration::from_secs(1);

@@ -7,18 +7,18 @@ use std::time::Duration;
 
 use base::{ModelName, Mono, Name, Priority, RequestId, TenantName, Tokens};
 use bytes::Bytes;
-use seam::Task;
+use runtime::Task;
 use upstream::{Gauges, Occupancy};
 use wire::call::CallHead;
 use wire::catalog::{Operation, Residency, Timeouts};
 use wire::regions::{Outage, replica_key};
 
+use crate::call::source::Limits;
 use crate::call::{Attempt, Trial};
-use crate::group::Group;
-use crate::instance::{Instance, Lease, draw};
-use crate::places::{Tried, Wanted};
+use crate::pool::group::Group;
+use crate::pool::instance::{Instance, Lease, draw};
+use crate::pool::waiting::{Tried, Wanted};
 use crate::pool::{Place, Shared};
-use crate::source::Limits;
 use crate::{Egress, Upstream, fetch};
 
 /// Between two readings of metrics, and how long one may take.

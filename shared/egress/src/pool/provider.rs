@@ -4,12 +4,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use base::{ModelName, Mono, Name, Usage};
-use seam::Lock;
+use runtime::Lock;
 use telemetry::metrics::{KeyAway, KeyMetrics, KeyResult};
 use upstream::{Away, Health, KeyCall, KeyModelStatus, KeyTerms, KeyTicket, Keys, KeysOffer, Quota};
 
 use crate::Credential;
-use crate::places::Places;
+use crate::pool::waiting::Places;
 
 /// A key of a provider.
 #[derive(Clone, Debug, PartialEq, Eq)]

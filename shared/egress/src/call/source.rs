@@ -10,13 +10,13 @@ use bytes::Bytes;
 use futures_util::StreamExt as _;
 use futures_util::stream::{self, BoxStream};
 use hyper::body::Incoming;
-use seam::{Host, Lock};
+use runtime::{Host, Lock};
 use tokio::time::Sleep;
 use upstream::Fault;
 use wire::catalog::{Timeouts, Transport};
 
-use crate::connection::Connection;
-use crate::instance::{Keeping, Lease};
+use crate::pool::instance::{Keeping, Lease};
+use crate::transport::connection::Connection;
 
 /// How long after its finish reason a stream of messages may report its usage.
 const LAST_REPORT: Duration = Duration::from_millis(250);

@@ -6,9 +6,9 @@ use std::io;
 use bytes::{Bytes, BytesMut};
 use http::header::HOST;
 use http::{Request, Response};
-use seam::Host;
+use runtime::Host;
 
-use crate::connection::Connection;
+use crate::transport::connection::Connection;
 use crate::{Origin, Tls};
 
 /// Why there is no answer. Only what could not be connected to has surely not heard the request.

@@ -1,0 +1,9 @@
+//! Framing formats: how a byte stream is split into events, lines, parts or messages. They know nothing of models.
+
+pub mod array;
+pub mod eventstream;
+pub mod lines;
+pub mod msgpack;
+pub mod multipart;
+pub mod prefixed;
+pub mod sse;
