@@ -4,17 +4,16 @@
 //! `audit`) with who asked, what, and what came of it. Reads of configuration and money miss nothing that was
 //! acknowledged; the status shows what this node can see, even without a majority. Nothing here holds state.
 
-pub mod api;
 mod catalog;
-mod changing;
 mod credit;
-mod explained;
+mod error;
+mod extract;
 mod members;
+mod propose;
 mod reads;
-mod refused;
+mod refusals;
 mod regions;
 mod staging;
-mod taken;
 mod usage;
 
 use std::future::Future;
@@ -40,7 +39,7 @@ use crate::regions::Regions;
 use crate::seal::SealKeys;
 use crate::status::Overview;
 use crate::usage::Usage;
-use refused::Refused;
+use error::Refused;
 
 /// Largest request with files, in bytes. `portolan get` prints about 140 bytes for a key or a budget.
 const LARGEST_FILES: usize = 256 * 1024 * 1024;
@@ -95,7 +94,7 @@ fn routes(door: Arc<Door>) -> Router {
         .route("/v1/crashes", get(credit::crashes))
         .route("/v1/edges/{name}/crashes/{life}/refund", post(credit::refund_crash))
         .route("/v1/decisions", get(credit::decisions))
-        .route("/v1/refusals/{request}", get(explained::refusal))
+        .route("/v1/refusals/{request}", get(refusals::refusal))
         .route("/v1/usage", get(usage::totals))
         .route("/v1/receipts", get(usage::receipts))
         .route("/v1/plan", post(catalog::plan).layer(DefaultBodyLimit::max(LARGEST_FILES)))
@@ -117,8 +116,8 @@ fn routes(door: Arc<Door>) -> Router {
         .route("/v1/placement/apply", post(regions::apply))
         .route("/v1/placement/auto", post(regions::auto))
         .route("/metrics", get(reads::metrics))
-        .fallback(refused::no_such_path)
-        .method_not_allowed_fallback(refused::no_such_method)
+        .fallback(error::no_such_path)
+        .method_not_allowed_fallback(error::no_such_method)
         .layer(DefaultBodyLimit::max(LARGEST))
         .with_state(door)
 }

@@ -5,37 +5,37 @@
 //! full (it says so, takes no proposals, acknowledges nothing, and recovers) or fails (it stops). What commands mean is
 //! `central-core`'s. openraft's types end at this module.
 
+mod bootstrap;
 mod candidacy;
 mod clock;
 mod contact;
 mod elect;
-mod first;
 #[cfg(test)]
 mod golden;
 mod leader;
 mod links;
-mod machine;
 mod network;
 mod propose;
 mod protocol;
-mod round_trips;
-mod runtime;
+mod raft_runtime;
+mod rtt;
 mod serve;
 mod snapshot;
-mod standing;
+mod state_machine;
+mod status;
 mod store;
 #[cfg(test)]
 mod tests;
 mod timing;
 mod types;
-mod walls;
+mod wall_clock;
 mod watch;
 
 pub use leader::{MemberChange, MemberError, ReadError};
-pub use machine::Event;
 pub use propose::ProposeError;
-pub use round_trips::FILE as ROUND_TRIP_FILE;
-pub use standing::{Member, Standing};
+pub use rtt::FILE as ROUND_TRIP_FILE;
+pub use state_machine::Event;
+pub use status::{Member, Standing};
 pub use store::{StorageState, StoreError};
 pub use timing::{Timing, Verdict};
 
@@ -45,27 +45,27 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use ::runtime::{Host, Lock};
 use base::{NodeId, Revision};
 use mesh::{Connection, Endpoint, Links, Purpose};
 use openraft::Config;
+use runtime::{Host, Lock};
 use tokio::sync::{Notify, mpsc, watch as channel};
 use wire::control::NodeAddr;
 
 use central_core::State;
 
-use crate::usage::Feed;
+use crate::receipt_feed::Feed;
 
+use bootstrap::Part;
 use candidacy::Candidacy;
 use contact::Contact;
-use first::Part;
 use leader::Leader;
-use machine::{Current, Machine, Outlets};
 use network::Network;
 use propose::{Batcher, MAX_WAITING, Waiting};
+use state_machine::{Current, Machine, Outlets};
 use store::LogStore;
 use types::Raft;
-use walls::Walls;
+use wall_clock::Walls;
 
 /// Between two looks for a leader.
 const PAUSE: Duration = Duration::from_millis(50);
@@ -171,7 +171,7 @@ impl Consensus {
         endpoint: Endpoint,
         state: State,
     ) -> Result<(Self, mpsc::Receiver<Event>), StartError> {
-        let measured = round_trips::read(&host, &options.dir).await;
+        let measured = rtt::read(&host, &options.dir).await;
         let timing = Timing::for_round_trip(measured.unwrap_or(options.round_trip));
         tracing::info!(
             round_trip_ms = measured.unwrap_or(options.round_trip).as_millis(),

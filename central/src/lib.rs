@@ -5,14 +5,14 @@
 //! them ([`publish`]), and the operators' door ([`admin`]).
 
 pub mod admin;
-mod books;
-mod claims;
+pub mod api;
 pub mod config;
 pub mod consensus;
-mod explain;
+mod ledger_scan;
 mod metrics;
 pub mod node;
 mod publish;
+mod receipt_feed;
 mod regions;
 mod relay;
 pub mod seal;

@@ -17,8 +17,8 @@ use tokio::sync::watch;
 use wire::ledger::Grants;
 
 use self::recalls::Recalls;
-use crate::books;
 use crate::consensus::{Consensus, Standing};
+use crate::ledger_scan;
 use crate::sessions::Sessions;
 use crate::usage::Usage;
 use crate::usage::clickhouse::Shipped;
@@ -186,7 +186,7 @@ impl Metrics {
     /// A budget has gauges from its first use in a window.
     async fn look_at_budgets(&self, consensus: &Consensus) {
         let mut seen = BTreeSet::new();
-        for row in books::rows(consensus).await.into_iter().filter(|row| row.open) {
+        for row in ledger_scan::rows(consensus).await.into_iter().filter(|row| row.open) {
             let granted = u64::try_from(row.granted.saturating_sub(row.returned)).unwrap_or(u64::MAX);
             let levels = BudgetLevels {
                 limit: row.limit,

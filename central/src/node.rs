@@ -1,8 +1,8 @@
 //! A central node, whole: built in dependency order, bound early, stopped without breaking what is under way.
 
 mod accept;
-mod parts;
 mod probes;
+mod tasks;
 
 use std::collections::BTreeMap;
 use std::io;
@@ -26,8 +26,8 @@ use crate::metrics::Metrics;
 use crate::relay::Relay;
 use crate::seal::{SealError, SealKeys};
 use crate::usage::{ClickHouse, Usage};
-use parts::Parts;
 pub(crate) use probes::exposition;
+use tasks::Parts;
 
 /// How long a proposal or a read looks for a leader: an election at the longest round trips, and some more.
 const PATIENCE: Duration = Duration::from_secs(10);

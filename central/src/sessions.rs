@@ -5,6 +5,7 @@
 //! An edge's name and region are those of its certificate, never what it claims. Whatever changes the ledger is
 //! proposed to the log; this node tells an edge only what was committed.
 
+pub(crate) mod claims;
 mod reports;
 mod serve;
 mod table;

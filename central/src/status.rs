@@ -1,5 +1,7 @@
 //! How the mesh is: what each central node sees of itself and its edges, gathered by the node that is asked.
 
+pub(crate) mod refusals;
+
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,9 +18,9 @@ use wire::catalog::{Budget, Catalog, Model, Scope};
 use wire::control::{Health, MissingTokenizer, NodeAddr, Opening};
 use wire::frame::Kind;
 
-use crate::admin::api;
-use crate::books;
+use crate::api;
 use crate::consensus::{Consensus, Member, Standing};
+use crate::ledger_scan;
 use crate::relay::Relay;
 use crate::sessions::Sessions;
 
@@ -192,7 +194,7 @@ impl Overview {
             attached.extend(view.edges.into_iter().map(|edge| (edge.edge.clone(), (central.clone(), edge))));
         }
         let identity = self.links.endpoint().identity();
-        let rows = books::rows(&self.consensus).await;
+        let rows = ledger_scan::rows(&self.consensus).await;
         let (catalog, status) = self.consensus.read(|state| {
             let edges = state.registry().edges.iter();
             let status = api::Status {

@@ -6,12 +6,11 @@
 //! question, or says why not.
 
 pub(crate) mod clickhouse;
-mod feed;
 mod fetch;
 mod writer;
 
+pub use crate::receipt_feed::Feed;
 pub use clickhouse::ClickHouse;
-pub use feed::Feed;
 
 use std::path::Path;
 use std::sync::Arc;
@@ -25,7 +24,7 @@ use tokio::sync::{Semaphore, mpsc, oneshot, watch};
 use usage_store::{Held, Keep, Place, Span, Store, StoreError, View};
 
 use crate::consensus::{Consensus, ReadError};
-use feed::{Fed, MAX_WAITING, Queue};
+use crate::receipt_feed::{Fed, MAX_WAITING, Queue};
 use writer::Writer;
 
 /// The store's file in the data directory; the database keeps two more beside it.

@@ -11,8 +11,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use central::admin::api::Changed;
-use portolan::demo;
+use central::api::Changed;
 use runtime::{Host, Lock, Stop, Stopper, write_atomic};
 use thiserror::Error;
 

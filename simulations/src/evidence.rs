@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use base::Mono;
-use central::admin::api::{Ledger, LedgerRow};
+use central::api::{Ledger, LedgerRow};
 
 use crate::engine::Line;
 use crate::faults::Kind;

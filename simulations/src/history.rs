@@ -36,7 +36,7 @@ pub struct History {
     /// What central nodes said of the mesh.
     pub observations: Vec<Observation>,
     /// What central nodes said of the budgets.
-    pub ledgers: Vec<(Mono, central::admin::api::Ledger)>,
+    pub ledgers: Vec<(Mono, central::api::Ledger)>,
     /// What model servers were asked.
     pub served: Vec<Served>,
     /// What providers with several keys were asked.

@@ -7,10 +7,10 @@ use std::time::Duration;
 
 use base::{NodeId, Role};
 use bytes::Bytes;
-use central::admin::api::{
+use central::api::{
     AddMember, Catalog, Changed, EpochRow, Files, Ledger, Level, Members, Status, Transfer, UsageReport,
 };
-use central_core::files::Source;
+use central_core::yaml::Source;
 use http::{Method, Request, Response};
 use http_body_util::Full;
 use mesh::{Credentials, Expect, tls};

@@ -9,7 +9,6 @@ pub mod catalog;
 mod claims;
 mod command;
 mod credentials;
-pub mod files;
 mod history;
 pub mod ledger;
 pub mod plan;
@@ -18,6 +17,7 @@ mod registry;
 mod shipping;
 mod state;
 mod usage;
+pub mod yaml;
 
 pub use applied::{Applied, Effect, Refusal, Reply};
 pub use command::{CatalogChange, Command, Entry, KeyOf, LogMs, Registration, Sealed, StagedChange};

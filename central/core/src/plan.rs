@@ -15,7 +15,7 @@ use wire::catalog::{Catalog, Change, Object, ObjectId};
 
 use crate::KeyOf;
 use crate::catalog::{IndexedCatalog, Problem, references, unsealed};
-use crate::files::{Credential, Parsed, accounts, export_object};
+use crate::yaml::{Credential, Parsed, accounts, export_object};
 
 /// New objects whose fields a plan lists. Further new objects appear by name, since the files show their fields.
 const ADDED_IN_FULL: usize = 10_000;

@@ -8,16 +8,17 @@ use axum::{Extension, Json};
 use base::{Epoch, KeyHash};
 use bytes::Bytes;
 use central_core::catalog::limits::{check_change, check_size};
-use central_core::files::{self, Credential};
 use central_core::plan::{Known, Plan, Resolved, credentials, resolve};
+use central_core::yaml::{self, Credential};
 use central_core::{CatalogChange, Command, KeyOf, Sealed};
 use settings::{Fault, redact};
 use wire::catalog::{Catalog, Change, Object};
 
-use super::changing::Step;
-use super::refused::Refused;
-use super::taken::{Named, Whole};
-use super::{Answer, By, Door, Operator, Shared, api, parsed};
+use super::error::Refused;
+use super::extract::{Named, Whole};
+use super::propose::Step;
+use super::{Answer, By, Door, Operator, Shared, parsed};
+use crate::api;
 
 /// Requests above this size, in bytes, are read one at a time.
 const LARGE: usize = 1024 * 1024;
@@ -123,7 +124,7 @@ impl Door {
         let (revoked, known, level) =
             self.consensus.read(|state| (state.revoked(), known(state), state.level()));
         self.compute(move || {
-            let parsed = files::read_at(level, &asked.files, &current, &revoked, &sha256)?;
+            let parsed = yaml::read_at(level, &asked.files, &current, &revoked, &sha256)?;
             let mut resolved = resolve(&current, parsed, asked.prune, &known);
             resolved.faults.extend(check_size(&known.indexed, &resolved.next, level).err().map(|error| {
                 Fault {
@@ -266,7 +267,7 @@ fn check_rollback(current: &Catalog, content: Catalog, known: &Known, level: u16
     let differs = |change: &Change| match change {
         Change::Put(object) => current
             .object(&object.id())
-            .is_none_or(|now| files::export_object(&now) != files::export_object(object)),
+            .is_none_or(|now| yaml::export_object(&now) != yaml::export_object(object)),
         Change::Remove(_) => true,
     };
     if !current.changes_to(&content).iter().any(differs) {

@@ -8,9 +8,10 @@ use base::{Amount, Incarnation, Name, Only, UserHash};
 use central_core::ledger::{self, Decision, EdgeLife, Ledger, Verdict};
 use central_core::{Command, Reply};
 
-use super::refused::Refused;
-use super::taken::{Named, Whole};
-use super::{Answer, By, Door, Operator, Shared, api, parsed};
+use super::error::Refused;
+use super::extract::{Named, Whole};
+use super::{Answer, By, Door, Operator, Shared, parsed};
+use crate::api;
 use crate::consensus::ProposeError;
 
 /// How often a decision is proposed when nobody says what became of it.

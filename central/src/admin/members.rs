@@ -8,9 +8,10 @@ use base::{NodeId, Role};
 use mesh::{Expect, Purpose};
 use wire::control::NodeAddr;
 
-use super::refused::Refused;
-use super::taken::{Named, Whole};
-use super::{Answer, By, Door, Operator, Shared, api, parsed};
+use super::error::Refused;
+use super::extract::{Named, Whole};
+use super::{Answer, By, Door, Operator, Shared, parsed};
+use crate::api;
 use crate::consensus::{MemberChange, MemberError};
 
 /// How long a new member may take to catch up while the operator waits.

@@ -7,13 +7,14 @@ use axum::extract::State;
 use axum::response::{IntoResponse as _, Response};
 use base::{Amount, BudgetId, WindowId};
 use central_core::ledger::{LeaseRow, Ledger, LedgerRow};
-use central_core::{State as Replicated, files};
+use central_core::{State as Replicated, yaml};
 
 use wire::catalog::{Budget, Mode};
 
-use super::refused::Refused;
-use super::{Answer, Shared, api};
-use crate::{books, status};
+use super::error::Refused;
+use super::{Answer, Shared};
+use crate::api;
+use crate::{ledger_scan, status};
 
 pub(super) async fn status(State(door): Shared) -> Result<Response, Refused> {
     let status = door.overview.status().await;
@@ -24,7 +25,7 @@ pub(super) async fn catalog(State(door): Shared) -> Result<Response, Refused> {
     door.consensus.read_index().await?;
     let (catalog, credentials) =
         door.consensus.read(|state| (state.shared_catalog(), state.credentials().keys().cloned().collect()));
-    let export = move || api::Catalog { epoch: catalog.epoch, catalog: files::export(&catalog), credentials };
+    let export = move || api::Catalog { epoch: catalog.epoch, catalog: yaml::export(&catalog), credentials };
     door.compute(move || Json(export()).into_response()).await
 }
 
@@ -47,7 +48,7 @@ pub(super) async fn epochs(State(door): Shared) -> Answer<Vec<api::EpochRow>> {
 
 pub(super) async fn ledger(State(door): Shared) -> Answer<api::Ledger> {
     door.consensus.read_index().await?;
-    let rows = books::rows(&door.consensus).await;
+    let rows = ledger_scan::rows(&door.consensus).await;
     Ok(Json(api::Ledger {
         balanced: rows.iter().all(|row| row.balanced),
         rows: rows.into_iter().map(ledger_row).collect(),
@@ -80,10 +81,10 @@ fn ledger_row(row: LedgerRow) -> api::LedgerRow {
 
 pub(super) async fn budgets(State(door): Shared) -> Result<Response, Refused> {
     door.consensus.read_index().await?;
-    let rows = books::rows(&door.consensus).await.into_iter();
+    let rows = ledger_scan::rows(&door.consensus).await.into_iter();
     let open: BTreeMap<_, _> = rows.filter(|row| row.open).map(|row| (row.budget, row)).collect();
     let mut holders: BTreeMap<_, Vec<_>> = BTreeMap::new();
-    for lease in books::leases(&door.consensus).await {
+    for lease in ledger_scan::leases(&door.consensus).await {
         if lease.granted > lease.returned {
             let of: &mut Vec<api::BudgetHolder> = holders.entry((lease.budget, lease.window)).or_default();
             add(of, holder(lease));
@@ -165,7 +166,7 @@ fn holder(lease: LeaseRow) -> api::BudgetHolder {
 
 pub(super) async fn leases(State(door): Shared) -> Answer<api::Leases> {
     door.consensus.read_index().await?;
-    let rows = books::leases(&door.consensus).await.into_iter().map(lease_row).collect();
+    let rows = ledger_scan::leases(&door.consensus).await.into_iter().map(lease_row).collect();
     Ok(Json(api::Leases { rows }))
 }
 
@@ -191,5 +192,5 @@ fn lease_row(row: LeaseRow) -> api::LeaseRow {
 }
 
 pub(super) async fn metrics(State(door): Shared, headers: http::HeaderMap) -> Response {
-    std::future::ready(crate::node::exposition(&door.metrics, &headers)).await
+    std::future::ready(crate::metrics::exposition(&door.metrics, &headers)).await
 }

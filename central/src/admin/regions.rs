@@ -8,10 +8,11 @@ use central_core::regions::{Cause, Rollout, Steer};
 use central_core::{Command, Reply};
 use wire::regions::{Latch, Order, OrderKind, SiteName};
 
+use super::error::Refused;
+use super::extract::{Named, Whole};
 use super::members::audit;
-use super::refused::Refused;
-use super::taken::{Named, Whole};
-use super::{Answer, By, Door, Operator, Shared, api, parsed};
+use super::{Answer, By, Door, Operator, Shared, parsed};
+use crate::api;
 
 pub(super) async fn list(State(door): Shared) -> Json<api::Regions> {
     Json(door.regions.overview())

@@ -13,9 +13,10 @@ use time::format_description::well_known::Rfc3339;
 use usage_store::{Dimension, Dimensions, Filter, Group, HOUR_MS, Listing, Mark, Question};
 use wire::ledger::Receipt;
 
-use super::refused::Refused;
-use super::taken::Parameters;
-use super::{Answer, Door, Shared, api};
+use super::error::Refused;
+use super::extract::Parameters;
+use super::{Answer, Door, Shared};
+use crate::api;
 use crate::usage::lacks;
 
 /// Rows of a page, unless asked for others; and the most that can be asked for.

@@ -6,7 +6,7 @@ use base::Name;
 use wire::control::NodeAddr;
 
 use super::contact::to_majority;
-use super::round_trips::{self, RoundTrips};
+use super::rtt::{self, RoundTrips};
 use super::{Consensus, Verdict};
 
 /// Between two looks at the links.
@@ -34,8 +34,8 @@ impl Consensus {
             measured.add(round_trips, is_member);
             let Some((node, longest)) = measured.longest() else { continue };
             self.judge(node, longest, &mut told);
-            if round_trips::differs(written, longest) {
-                match round_trips::write(self.host(), &self.shared.options.dir, longest).await {
+            if rtt::differs(written, longest) {
+                match rtt::write(self.host(), &self.shared.options.dir, longest).await {
                     Ok(()) => written = Some(longest),
                     Err(error) => tracing::debug!(%error, "the measured round trip cannot be written down"),
                 }

@@ -27,8 +27,8 @@ use serde::de::DeserializeOwned;
 use wire::control::{NodeAddr, Opening};
 use wire::frame::Kind;
 
-use super::machine::Current;
 use super::protocol::{Answer, RaftAsked, RaftQuestion};
+use super::state_machine::Current;
 use super::types::{Place, Snapshot, Types, Vote};
 
 type Failed = RPCError<Types>;

@@ -17,7 +17,7 @@ use super::clock::LogClock;
 use super::protocol::{LeaderAnswer, LeaderQuestion};
 use super::store::StorageState;
 use super::types::{Proposal, Raft};
-use super::walls::Walls;
+use super::wall_clock::Walls;
 use super::{Consensus, Leader, PAUSE};
 
 /// Entries are at least this far apart; what is proposed meanwhile shares one.

@@ -10,7 +10,7 @@ use wire::codec::MAX_STATE;
 use wire::frame::Kind;
 
 use super::Consensus;
-use super::first::Part;
+use super::bootstrap::Part;
 use super::network::answer;
 use super::protocol::{Answer, Asked, LeaderAnswer, LeaderQuestion, RaftAsked, RaftQuestion};
 use super::types::{Raft, Snapshot, SnapshotMeta, Types, Vote};

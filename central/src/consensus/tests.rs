@@ -16,11 +16,11 @@ use tempfile::TempDir;
 use tokio::sync::{mpsc, watch};
 use wire::control::NodeAddr;
 
-use super::machine::{Machine, Outlets};
-use super::runtime::HostRuntime;
+use super::raft_runtime::HostRuntime;
+use super::state_machine::{Machine, Outlets};
 use super::store::LogStore;
 use super::types::{LogEntry, LogId, Place, Types, Vote};
-use crate::usage::Feed;
+use crate::receipt_feed::Feed;
 
 impl Default for Place {
     fn default() -> Self {

@@ -10,8 +10,8 @@ use wire::control::NodeAddr;
 
 use central_core::{Entry, Reply};
 
-use super::machine::Machine;
-use super::runtime::HostRuntime;
+use super::raft_runtime::HostRuntime;
+use super::state_machine::Machine;
 
 openraft::declare_raft_types!(
     /// One leader a term, as Raft has it.

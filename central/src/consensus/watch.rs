@@ -9,8 +9,8 @@ use openraft::async_runtime::WatchReceiver as _;
 
 use central_core::Command;
 
-use super::first::Part;
-use super::machine::revision;
+use super::bootstrap::Part;
+use super::state_machine::revision;
 use super::{Consensus, StorageState};
 
 /// Between two looks.

@@ -8,11 +8,11 @@ use runtime::{Host, Stop};
 use tokio::sync::watch;
 use wire::control::Opening;
 
-use crate::claims;
 use crate::consensus::Consensus;
 use crate::regions::Regions;
 use crate::relay::Relay;
 use crate::sessions::Sessions;
+use crate::sessions::claims;
 use crate::status::Overview;
 use crate::usage::Usage;
 

@@ -26,8 +26,10 @@ pub(super) async fn serve(
         .route("/metrics", get(move |headers: HeaderMap| std::future::ready(exposition(&counted, &headers))))
         .route("/healthz", get(|| std::future::ready("ok\n")))
         .route("/readyz", get(ready));
-    admin::accept(&host, listener, stop, move |stream, stop| admin::exchange(router.clone(), stream, stop))
-        .await;
+    crate::http_server::accept(&host, listener, stop, move |stream, stop| {
+        crate::http_server::exchange(router.clone(), stream, stop)
+    })
+    .await;
 }
 
 fn readiness(sessions: &Sessions) -> Response {

@@ -15,7 +15,7 @@ use wire::regions::{Fleet, Stage};
 
 use super::survey::Survey;
 use super::{ROUND, Regions};
-use crate::admin::api;
+use crate::api;
 
 const LOOK: Duration = Duration::from_secs(1);
 /// Between automatic placements: usually, and while a model lacks capacity or what placement rests on has changed.
@@ -204,7 +204,7 @@ fn listing(catalog: &Catalog, region: &RegionName, fleet: &Fleet) -> Option<Comm
 #[cfg(test)]
 mod tests {
     use base::{Mono, WallMs};
-    use central_core::files::{self, Source};
+    use central_core::yaml::{self, Source};
     use wire::regions::{ClassId, Digest, EdgeReport, PoolDigest, PoolId, Site};
 
     use super::*;
@@ -214,7 +214,7 @@ mod tests {
     async fn replicas_are_proposed_before_a_daily_peak_that_edges_have_reported() {
         let text = "models: [{name: m, serving: {placement: {weights_gb: 1}, speed: {first_token_ms: 1, prefill_tokens_per_s: 1000, decode_tokens_per_s: 100, slots: 9}}}]";
         let (mut catalog, mut agreed) = (Catalog::default(), Agreed::default());
-        let read = files::read(
+        let read = yaml::read(
             &[Source { name: String::new(), text: text.to_owned() }],
             &catalog,
             &BTreeSet::new(),

@@ -9,7 +9,7 @@ use wire::regions::{PoolId, Site, SiteName, Weights};
 
 use super::Regions;
 use super::survey::{Heard, Survey};
-use crate::admin::api;
+use crate::api;
 
 impl Regions {
     pub(crate) fn overview(&self) -> api::Regions {

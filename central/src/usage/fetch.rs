@@ -10,9 +10,9 @@ use wire::codec;
 use wire::control::{NodeAddr, Opening};
 use wire::frame::Kind;
 
-use super::feed::Fed;
 use super::{Usage, UsageError, lacks};
 use crate::consensus::Consensus;
+use crate::receipt_feed::Fed;
 
 /// How long another node may take for a page.
 const ANSWER_WITHIN: Duration = Duration::from_secs(15);

@@ -9,8 +9,9 @@ use runtime::Host;
 use tokio::sync::{OwnedSemaphorePermit, mpsc, watch};
 use usage_store::{Batch, Place, Span, Store, StoreError};
 
-use super::feed::Fed;
-use super::{Books, Standing, UsageError};
+use super::{Books, UsageError};
+use crate::receipt_feed::Fed;
+use crate::receipt_feed::Standing;
 
 /// Receipts in one transaction; more only when one entry has more.
 const MAX_BATCH: usize = 8_192;

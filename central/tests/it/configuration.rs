@@ -1,7 +1,7 @@
 //! Large configurations, and the secrets in a configuration.
 
 use base::Epoch;
-use central::admin::api;
+use central::api;
 use http::{Method, StatusCode};
 use serde_json::json;
 use wire::catalog::{Catalog, Change};

@@ -1,7 +1,7 @@
 //! The gates that keep a mesh of two releases at a format level that all of its nodes can read.
 
 use base::Only;
-use central::admin::api;
+use central::api;
 use http::{Method, StatusCode};
 use serde_json::{Value, json};
 use wire::control::{ToCentral, ToEdge};

@@ -9,7 +9,7 @@ mod world;
 use std::time::Duration;
 
 use base::{Amount, Epoch, WindowId};
-use central::admin::api;
+use central::api;
 use http::{Method, StatusCode};
 use serde_json::json;
 use tokio::io::AsyncReadExt as _;

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use base::{Epoch, NodeId, Role, Stamp};
 use bytes::Bytes;
-use central::admin::api::Problem;
+use central::api::Problem;
 use central::config::{Config, Member, Mesh};
 use central::node::{Node, NodeError};
 use http::{Method, Request, StatusCode};

@@ -3,15 +3,14 @@
 //! Exit codes: 0 done; 1 something failed on this machine; 2 wrong usage; 3 files or configuration are invalid, nothing
 //! was changed; 4 no central node could be reached; 5 the mesh refused; 6 a check found something wrong.
 
-mod admin;
 mod args;
 mod bills;
-pub mod demo;
+mod client;
+mod commands;
 mod failure;
 mod files;
 mod models;
 mod node;
-mod operator;
 mod out;
 mod pki;
 mod tokenizer;
@@ -45,24 +44,24 @@ fn run(arguments: Arguments) -> Outcome {
         Command::Central(arguments) => node::central(&arguments),
         Command::Up(arguments) => up::run(&arguments),
         Command::Demo(arguments) => node::demo(arguments),
-        Command::Status { all, report } => operator::status(&report, all),
-        Command::Plan { files, report } if files.files.is_empty() => operator::regions::plan(&report),
-        Command::Plan { files, report } => operator::plan(&files, &report.reach),
-        Command::Regions(command) => operator::regions::run(command),
-        Command::Apply { files, note, base, reach } => operator::apply(&files, &note, base, &reach),
-        Command::Get { kind, name, report } => operator::get(kind.as_deref(), name.as_deref(), &report),
-        Command::Epochs(report) => operator::epochs(&report),
-        Command::Rollback { epoch, reach } => operator::rollback(epoch, &reach),
-        Command::Keys { command } => operator::keys(&command),
-        Command::Ledger { command } => operator::ledger(&command),
-        Command::Budgets(asked) => operator::budgets(&asked),
-        Command::Leases(asked) => operator::leases(&asked),
-        Command::Usage(asked) => operator::usage(&asked),
-        Command::Bills { command } => operator::bills(&command),
-        Command::Receipts(asked) => operator::receipts(&asked),
-        Command::ExplainRefusal { request, report } => operator::explain_refusal(request, &report),
-        Command::Level { to, reach } => operator::level(to, &reach),
-        Command::Members { command } => operator::members(command),
+        Command::Status { all, report } => commands::status(&report, all),
+        Command::Plan { files, report } if files.files.is_empty() => commands::regions::plan(&report),
+        Command::Plan { files, report } => commands::plan(&files, &report.reach),
+        Command::Regions(command) => commands::regions::run(command),
+        Command::Apply { files, note, base, reach } => commands::apply(&files, &note, base, &reach),
+        Command::Get { kind, name, report } => commands::get(kind.as_deref(), name.as_deref(), &report),
+        Command::Epochs(report) => commands::epochs(&report),
+        Command::Rollback { epoch, reach } => commands::rollback(epoch, &reach),
+        Command::Keys { command } => commands::keys(&command),
+        Command::Ledger { command } => commands::ledger(&command),
+        Command::Budgets(asked) => commands::budgets(&asked),
+        Command::Leases(asked) => commands::leases(&asked),
+        Command::Usage(asked) => commands::usage(&asked),
+        Command::Bills { command } => commands::bills(&command),
+        Command::Receipts(asked) => commands::receipts(&asked),
+        Command::ExplainRefusal { request, report } => commands::explain_refusal(request, &report),
+        Command::Level { to, reach } => commands::level(to, &reach),
+        Command::Members { command } => commands::members(command),
         Command::Models { command } => models::run(&command),
         Command::Dialects => {
             out::raw(&dialect::fidelity_table());

@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
 use base::KeyHash;
-use central_core::files::{self as config, Source};
+use central_core::yaml::{self as config, Source};
 use settings::{Fault, Fields, Node};
 use wire::catalog::{Catalog, Change};
 

@@ -7,13 +7,13 @@ use std::path::Path;
 use std::time::Duration;
 
 use base::Role;
+use demo::Options;
 use mesh::Credentials;
 use runtime::{Host, Stop, Stopper};
 use telemetry::logs::Format;
 use tokio::signal::unix::{SignalKind, signal};
 
 use crate::args::{Demo, Node};
-use crate::demo::{self, Options};
 use crate::failure::{Exit, Failure, Outcome};
 use crate::{files, out};
 

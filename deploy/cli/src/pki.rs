@@ -16,7 +16,7 @@ use rustls_pki_types::pem::PemObject as _;
 use crate::args::Pki;
 use crate::failure::{Exit, Failure, Outcome};
 use crate::files::{self, Readers};
-use crate::operator::status::utc;
+use crate::out::utc;
 use crate::{node, out};
 
 const CA_KEY: &str = "ca.key";

@@ -9,7 +9,7 @@ mod children;
 mod files;
 mod layout;
 mod ready;
-pub(crate) mod tell;
+pub(crate) mod summary;
 mod upstream;
 mod wan;
 
@@ -46,7 +46,7 @@ pub(crate) fn run(arguments: &Up) -> Outcome {
         out::remark("stopping every process of the mesh; Ctrl-C again kills them…");
         children.stop(&host, &signals.now).await;
         // Nobody shall look for a mesh that is gone.
-        disk::remove(&layout.path(tell::FACTS))?;
+        disk::remove(&layout.path(crate::files::FACTS))?;
         if result.is_err() {
             home.keep();
         }
@@ -72,8 +72,8 @@ async fn serve(host: &Host, plan: &Plan<'_>, children: &mut Children, stop: &Sto
         ready = Box::pin(ready::wait(host, plan.layout, plan.mesh)) => ready,
     };
     ready?;
-    tell::facts(plan.layout, plan.mesh, children)?;
-    tell::next_steps(plan.layout, plan.mesh, children, plan.upstream, host.now().since(started));
+    summary::facts(plan.layout, plan.mesh, children)?;
+    summary::next_steps(plan.layout, plan.mesh, children, plan.upstream, host.now().since(started));
     loop {
         tokio::select! {
             biased;

@@ -496,12 +496,4 @@ pub(crate) enum Mutant {
 }
 
 #[cfg(test)]
-mod economy;
-#[cfg(test)]
-mod interleavings;
-#[cfg(test)]
-mod law;
-#[cfg(test)]
-mod scale;
-#[cfg(test)]
 mod tests;

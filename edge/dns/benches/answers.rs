@@ -9,12 +9,12 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use geo::Atlas;
-use geo::sample::{city, database};
+use geo::testing::{city, database};
 use geodns::Service;
 use runtime::{Host, Stopper};
 use telemetry::metrics::GeoMetrics;
 use zone::config::Config;
-use zone::sample::{self, query};
+use zone::testing::{self, query};
 use zone::{Asker, Chart, Outcome, RoundTrips, Standing, State, Transport, Zone};
 
 /// Queries under way at once.
@@ -30,7 +30,7 @@ async fn main() {
         runtime::write_atomic(&**host.disk(), &files[0], made_up().into()).await.unwrap();
     }
     let config =
-        Config { answers_per_s: 10_000_000, ..sample::config(&(4..=12).map(region).collect::<String>()) };
+        Config { answers_per_s: 10_000_000, ..testing::config(&(4..=12).map(region).collect::<String>()) };
     let client = |n: u32| Ipv4Addr::from_bits(n.wrapping_mul(0x9e37_79b9)).to_string();
     let queries: Vec<_> =
         (0..500_000).map(|n| query("api.mesh.test", [1, 28, 65][n as usize % 3], &client(n))).collect();

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use geo::Country;
-use geo::sample::{country, database};
+use geo::testing::{country, database};
 use quinn::udp::{RecvMeta, Transmit};
 use runtime::{ByteStream, Host, Stopper};
 use telemetry::metrics::GeoMetrics;
@@ -14,7 +14,7 @@ use tempfile::TempDir;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use zone::State;
 use zone::config::Config;
-use zone::sample::{self, Told, query};
+use zone::testing::{self, Told, query};
 
 use super::*;
 
@@ -60,7 +60,7 @@ async fn new_files_come_into_force_and_a_broken_one_changes_nothing() {
 #[tokio::test(start_paused = true)]
 async fn a_verdict_is_in_force_within_a_tenth_of_a_second() {
     let host = Host::real();
-    let board = Arc::new(Board::new(&host, &sample::config(""), "eu".parse().unwrap()));
+    let board = Arc::new(Board::new(&host, &testing::config(""), "eu".parse().unwrap()));
     let _keeping = host.spawn("board", Arc::clone(&board).keep(GeoMetrics::default())).bound();
     host.sleep(Duration::from_millis(2)).await;
     board.rule_out(["ap".parse().unwrap()].into());
@@ -121,7 +121,7 @@ impl Server {
 async fn bind(dir: &Path) -> Result<Service, StartError> {
     let listen = vec![([0; 4], 0).into()];
     let config =
-        Config { listen, answers_per_s: 1, round_trips: Some(dir.join("trips")), ..sample::config("") };
+        Config { listen, answers_per_s: 1, round_trips: Some(dir.join("trips")), ..testing::config("") };
     Service::bind(&Host::real(), &[dir.join("places")], Some(&config), &"sa".parse().unwrap()).await
 }
 

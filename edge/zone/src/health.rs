@@ -237,7 +237,7 @@ mod tests {
         fn new() -> Self {
             let now = Mono::default();
             let mut story =
-                Self { health: Health::new(&crate::sample::config(""), "eu".parse().unwrap(), now), now };
+                Self { health: Health::new(&crate::testing::config(""), "eu".parse().unwrap(), now), now };
             assert_eq!(story.states(250, [LEAVING, WELL, None]), [Down, Up, Doubted]);
             assert_eq!(story.states(5_000, [WELL; 3]), [Up; 3], "who starts is on no probation");
             story

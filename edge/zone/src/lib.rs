@@ -15,8 +15,8 @@ mod query;
 mod records;
 mod reply;
 mod round_trips;
-#[cfg(any(test, feature = "sample"))]
-pub mod sample;
+#[cfg(any(test, feature = "testing"))]
+pub mod testing;
 
 pub use answer::{Asker, Transport, Zone};
 pub use chart::Chart;

@@ -1,10 +1,10 @@
 use geo::Atlas;
-use geo::sample::{asn, city, country, database};
+use geo::testing::{asn, city, country, database};
 use hickory_proto::rr::RecordType::{self, A, AAAA, ANY, AXFR, CAA, HINFO, HTTPS, NS, SOA, TXT};
 use proptest::prelude::*;
 
 use super::*;
-use crate::sample::{Told, ZONE, with_subnet};
+use crate::testing::{Told, ZONE, with_subnet};
 
 const API: &str = "api.mesh.test";
 const EU: &str = "192.0.2.1";
@@ -198,7 +198,7 @@ fn each_fault_of_the_configuration_is_told_with_its_place() {
         assert!(faults.contains(told), "{faults}");
     }
     let measured = "from = [{ country = 'DE', ms = { sa = 1 } }, { country = 'QQ' }, { country = 'SE', ms = { eu = nan } }]";
-    assert_eq!(RoundTrips::parse("", measured, &sample::config("").regions).unwrap_err().len(), 3);
+    assert_eq!(RoundTrips::parse("", measured, &testing::config("").regions).unwrap_err().len(), 3);
 }
 
 #[test]
@@ -260,7 +260,7 @@ fn the_longest_name_is_answered_and_a_longer_one_is_none() {
 }
 
 fn query(name: &str, kind: RecordType, client: &str) -> Vec<u8> {
-    sample::query(name, kind.into(), client)
+    testing::query(name, kind.into(), client)
 }
 
 struct World {
@@ -272,7 +272,7 @@ struct World {
 
 impl World {
     fn new(more: &str, measured: &str) -> Self {
-        let config = sample::config(more);
+        let config = testing::config(more);
         let places = database(&[
             ("11.0.0.0/8", city("DE", 52.5, 13.4)),
             ("12.0.0.0/24", city("US", 42.4, -71.1)),

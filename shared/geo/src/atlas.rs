@@ -153,7 +153,7 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
-    use crate::sample::{self, asn, city, country, database, flat_city};
+    use crate::testing::{self, asn, city, country, database, flat_city};
     use crate::{Country, Point};
 
     #[test]
@@ -196,7 +196,7 @@ mod tests {
         let whole = mixed();
         assert!((0..whole.len()).all(|len| Atlas::read(&whole[..len]).is_err()));
         let doubling: Vec<_> = (1..=90).map(|next| [next; 2]).collect();
-        assert!(matches!(Atlas::read(&sample::file(&doubling, &[])), Err(AtlasError::Endless)));
+        assert!(matches!(Atlas::read(&testing::file(&doubling, &[])), Err(AtlasError::Endless)));
         assert!(matches!(Atlas::read(&database(&[("11.0.0.0/8", country("ZZ"))])), Err(AtlasError::Empty)));
     }
 

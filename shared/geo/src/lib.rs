@@ -10,8 +10,8 @@ mod countries;
 mod place;
 mod record;
 mod runs;
-#[cfg(any(test, feature = "sample"))]
-pub mod sample;
+#[cfg(any(test, feature = "testing"))]
+pub mod testing;
 
 pub use atlas::{Atlas, AtlasError};
 pub use block::Block;

@@ -5,14 +5,9 @@
 //! speaks them, meet the same links. Needs `CAP_NET_ADMIN` and `/dev/net/tun`; nothing outside the namespaces that it
 //! made is touched. Who has no such right puts hosts on the [`Loopback`] device, with fewer faults. The emulator reports how late it was: a run on a machine too busy for it says nothing.
 
-mod emulator;
-mod lateness;
-mod loopback;
-mod medium;
 mod mounts;
 mod namespace;
 mod process;
-mod streams;
 mod thread;
 mod tun;
 

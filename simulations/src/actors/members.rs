@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use base::NodeId;
-use central::admin::api::AddMember;
+use central::api::AddMember;
 use runtime::{Lock, Stop};
 use simulation_hooks::Random;
 

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use central::admin::api::Status;
+use central::api::Status;
 use runtime::Stop;
 
 use crate::faults::{Field, Kind};

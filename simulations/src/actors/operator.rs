@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use central::admin::api::Changed;
+use central::api::Changed;
 use runtime::Stop;
 use simulation_hooks::Random;
 

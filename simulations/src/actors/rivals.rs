@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use central::admin::api::Files;
-use central_core::files::Source;
+use central::api::Files;
+use central_core::yaml::Source;
 use runtime::{Lock, Stop};
 use simulation_hooks::Random;
 

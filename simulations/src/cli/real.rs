@@ -4,7 +4,7 @@ use std::io::{self, Write as _};
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
-use central::admin::api::LedgerRow;
+use central::api::LedgerRow;
 use clap::Args;
 
 use super::{CliError, Out, words};

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use base::Mono;
-use central::admin::api::{Catalog, EpochRow, Ledger};
+use central::api::{Catalog, EpochRow, Ledger};
 use serde_json::Value;
 
 use super::WriteOutcome;

@@ -2,7 +2,7 @@
 //! model servers told of answered calls (design.md §4 "billed exactly once"). The calls of a life of an edge that ended
 //! are covered by its crash charge.
 
-use central::admin::api::{Ledger, LedgerRow};
+use central::api::{Ledger, LedgerRow};
 
 use super::{Violation, violation};
 use crate::evidence::{Evidence, Record};

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use central::admin::api::LedgerRow;
+use central::api::LedgerRow;
 
 use super::metered::bound;
 use super::{Violation, summary};

@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use central::admin::api::LedgerRow;
+use central::api::LedgerRow;
 
 use super::{Violation, summary};
 use crate::evidence::Evidence;

@@ -1,7 +1,7 @@
 //! When no call is in progress any more, edges keep standing credit at most, and all of it comes back once the budget runs
 //! low: a hold that stays behind keeps credit from everybody else (design.md §4). Edges that no heal reaches keep theirs.
 
-use central::admin::api::LedgerRow;
+use central::api::LedgerRow;
 
 use super::{Violation, violation};
 use crate::evidence::Evidence;

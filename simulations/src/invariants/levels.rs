@@ -112,11 +112,7 @@ fn differs(evidence: &Evidence, level: &Level) -> Option<Violation> {
     (settled != recorded && evidence.ledger.is_some()).then(|| violation("levels", None, what()))
 }
 
-pub(super) fn rows(
-    evidence: &Evidence,
-    level: &Level,
-    part: fn(&central::admin::api::LedgerRow) -> u64,
-) -> u128 {
+pub(super) fn rows(evidence: &Evidence, level: &Level, part: fn(&central::api::LedgerRow) -> u64) -> u128 {
     let rows = evidence.ledger.iter().flat_map(|ledger| &ledger.rows);
     rows.filter(|row| row.budget.as_str() == level.name).map(|row| u128::from(part(row))).sum()
 }

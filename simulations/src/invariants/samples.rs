@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use base::{Amount, BudgetId, Mono, Unit, WindowId};
-use central::admin::api::{Ledger, LedgerRow};
+use central::api::{Ledger, LedgerRow};
 
 use crate::evidence::{Evidence, Facts, InForce, Paid, Record};
 use crate::faults::Kind;

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::time::Duration;
 
-use central::admin::api::Ledger;
+use central::api::Ledger;
 
 use super::setup::{RECORDS, REVOKED, Stage};
 use crate::actors::{CallerSetup, observation};

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use central::admin::api::{Ledger, LedgerRow};
+use central::api::{Ledger, LedgerRow};
 use serde_json::{Value, json};
 
 use super::Stage;

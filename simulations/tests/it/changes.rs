@@ -6,7 +6,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use central::admin::api::Changed;
+use central::api::Changed;
 use runtime::Lock;
 use simulations::deployment::{Deployment, Layout};
 use simulations::engine::{Cut, Link, Machine, Options, PowerLoss, World, run};

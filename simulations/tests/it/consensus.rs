@@ -243,7 +243,7 @@ impl Cluster {
             round_trip: 40 * MS,
             first_members: self.members.clone(),
             patience: 2 * SECOND,
-            feed: central::usage::Feed::default(),
+            feed: central::receipt_feed::Feed::default(),
         };
         let running = Arc::clone(&self.running);
         drop(host.spawn(

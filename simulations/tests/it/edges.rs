@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use base::{Amount, Mono, NodeId};
-use central::admin::api::{AddMember, LedgerRow};
+use central::api::{AddMember, LedgerRow};
 use runtime::Lock;
 use simulations::caller::{Answer, Caller};
 use simulations::deployment::{Deployment, Layout, MODELS, PROVIDER_KEY};

@@ -7,7 +7,7 @@
 use std::time::Duration;
 
 use base::Amount;
-use central::admin::api::LedgerRow;
+use central::api::LedgerRow;
 use simulations::caller::Caller;
 use simulations::deployment::{Deployment, Layout, MODELS};
 use simulations::engine::{Link, Options, PowerLoss, World, run};

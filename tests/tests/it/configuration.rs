@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
 use base::KeyHash;
-use central_core::files::{Source, read};
+use central_core::yaml::{Source, read};
 use wire::catalog::Catalog;
 
 #[test]

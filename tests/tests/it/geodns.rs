@@ -2,12 +2,12 @@
 
 #![expect(clippy::unwrap_used, reason = "a helper's failure is the test's failure")]
 
-use geo::sample::{country, database};
+use geo::testing::{country, database};
 use runtime::Host;
 use tests::mesh::{self, Mesh};
 use tests::until::until;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
-use zone::sample::{Told, ZONE, query};
+use zone::testing::{Told, ZONE, query};
 
 const EU: &str = "192.0.2.1";
 const US: &str = "192.0.2.2";

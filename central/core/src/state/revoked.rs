@@ -6,7 +6,7 @@ use wire::catalog::Catalog;
 
 use super::State;
 use crate::catalog::IndexedCatalog;
-use crate::files::RevokedSecrets;
+use crate::yaml::RevokedSecrets;
 
 /// Most hashes of gone keys remembered: 2 MiB of state. Beyond, revoked keys must stay configured.
 const MOST_REMEMBERED: usize = 65_536;

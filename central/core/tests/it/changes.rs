@@ -8,7 +8,7 @@ use std::sync::Arc;
 use base::{Epoch, KeyHash, Only, Revision, WallMs};
 use central_core::catalog::limits::{MAX_SIZE_AT_LEVEL_1, TooLarge, check_change, check_size};
 use central_core::catalog::{IndexedCatalog, check};
-use central_core::files::{self, Source};
+use central_core::yaml::{self, Source};
 use central_core::{CatalogChange, Command, Entry, LogMs, Refusal, Reply, StagedChange, State};
 use proptest::prelude::*;
 use proptest::test_runner::RngSeed;
@@ -133,7 +133,7 @@ fn level_1_refuses_what_the_first_release_cannot_decode_and_lets_it_shrink() {
 fn objects(text: &str) -> Vec<Object> {
     let source = Source { name: "test".into(), text: text.into() };
     let hash = |secret: &[u8]| KeyHash([secret.first().copied().unwrap(); 32]);
-    files::read(&[source], &Catalog::default(), &BTreeSet::new(), &hash).unwrap().objects
+    yaml::read(&[source], &Catalog::default(), &BTreeSet::new(), &hash).unwrap().objects
 }
 
 fn puts(text: &str) -> Vec<Change> {

@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 
 use base::KeyHash;
-use central_core::files::{self, Source};
 use central_core::plan::{Known, resolve};
+use central_core::yaml::{self, Source};
 use wire::catalog::Catalog;
 use wire::codec::required_level;
 
@@ -45,7 +45,7 @@ fn both_settings_need_level_2_and_survive_an_export() {
         let mut mesh = Mesh::default();
         mesh.apply(&text).unwrap();
         assert_eq!(required_level(&mesh.catalog).unwrap(), level, "{text}");
-        let exported = files::export(&mesh.catalog);
+        let exported = yaml::export(&mesh.catalog);
         let mut copy = Mesh { sealed: mesh.sealed.clone(), ..Mesh::default() };
         copy.apply(&exported.to_string()).unwrap();
         assert_eq!(copy.catalog, mesh.catalog);
@@ -66,7 +66,7 @@ struct Mesh {
 impl Mesh {
     fn apply(&mut self, text: &str) -> Result<(), String> {
         let source = Source { name: "mesh.yaml".into(), text: text.into() };
-        let parsed = files::read(&[source], &self.catalog, &BTreeSet::new(), &|_| KeyHash([0; 32]));
+        let parsed = yaml::read(&[source], &self.catalog, &BTreeSet::new(), &|_| KeyHash([0; 32]));
         let parsed = parsed.map_err(|faults| settings::list_faults(&faults))?;
         let resolved =
             resolve(&self.catalog, parsed, false, &Known { sealed: self.sealed.clone(), ..Known::default() });

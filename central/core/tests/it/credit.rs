@@ -1,6 +1,6 @@
 //! The credit settings of budgets in operators' files, and the plan's remarks on holds that are large beside a budget.
 
-use central_core::files;
+use central_core::yaml;
 use wire::catalog::{Catalog, WhenShort};
 use wire::codec;
 
@@ -27,7 +27,7 @@ fn credit_settings_are_exported_and_only_their_defaults_stay_at_level_1() {
         (set.budgets["b"].credit.when_short, set.budgets["b"].standing_ms()),
         (WhenShort::LowerCap, 0)
     );
-    assert_eq!(applied(&Catalog::default(), &files::export(&set).to_string()), set);
+    assert_eq!(applied(&Catalog::default(), &yaml::export(&set).to_string()), set);
 }
 
 #[test]

@@ -6,8 +6,8 @@ use std::collections::BTreeSet;
 
 use base::{KeyHash, NanoUsd, Price, PriceVersion, Rates, Tier, Tokens, Unit, WallMs};
 use central_core::KeyOf;
-use central_core::files::{self, Parsed, Source};
 use central_core::plan::{Known, Resolved, resolve};
+use central_core::yaml::{self, Parsed, Source};
 use proptest::prelude::*;
 use settings::Fault;
 use wire::catalog::{Catalog, Change, Object, ObjectId, Scope, Window};
@@ -26,7 +26,7 @@ fn source(text: &str) -> Source {
 
 fn read(current: &Catalog, sources: &[Source]) -> Result<Parsed, Vec<Fault>> {
     let revoked: BTreeSet<_> = current.keys.values().filter(|key| key.revoked).map(|key| key.hash).collect();
-    files::read(sources, current, &revoked, &hash)
+    yaml::read(sources, current, &revoked, &hash)
 }
 
 pub(super) fn faults(current: &Catalog, text: &str) -> Vec<String> {
@@ -92,7 +92,7 @@ fn a_key_keeps_the_credential_that_is_sealed_and_a_new_one_needs_its_own() {
     ];
     assert_eq!(secrets, expected);
     let catalog = applied(&Catalog::default(), GOOD);
-    assert!(!files::export(&catalog).to_string().contains("sk-vendor"));
+    assert!(!yaml::export(&catalog).to_string().contains("sk-vendor"));
 }
 
 /// What a provider's account may have is counted over all edges, as a budget is.
@@ -103,7 +103,7 @@ fn a_providers_limits_are_budgets_that_come_and_go_with_them() {
     let of = (&budget.scope, budget.unit, budget.window, budget.limit.0);
     let vendor = Scope::Provider("vendor".parse().unwrap());
     assert_eq!(of, (&vendor, Unit::Tokens, Window::Rolling { seconds: 60 }, 90_000));
-    let shown = files::export(&catalog);
+    let shown = yaml::export(&catalog);
     let providers = shown["providers"].as_array().unwrap();
     let vendor = providers.iter().find(|provider| provider["name"] == "vendor").unwrap();
     assert_eq!(vendor["limits"], serde_json::json!({"requests_per_min": 600, "tokens_per_min": 90_000}));
@@ -200,7 +200,7 @@ fn no_file_reopens_a_secret_that_was_revoked() {
     let mut catalog = applied(&Catalog::default(), GOOD);
     let mut key = catalog.keys["acme-chat"].clone();
     key.revoked = true;
-    let shown = files::export(&catalog).to_string();
+    let shown = yaml::export(&catalog).to_string();
     catalog.apply(Change::Put(Object::Key(key.clone())));
     let got = faults(&catalog, &shown);
     assert!(got.len() == 1 && got[0].contains("].revoked: this secret was revoked, and"), "{got:?}");
@@ -209,7 +209,7 @@ fn no_file_reopens_a_secret_that_was_revoked() {
     let digits: String = bytes.iter().map(|byte| format!("{byte:02x}")).collect();
     let again = format!("keys:\n  - {{name: k, tenant: acme, app: chat, hash: \"sha256:{digits}\"}}\n");
     let none = Catalog::default();
-    let got = files::read(&[source(&again)], &none, &BTreeSet::from([key.hash]), &hash).unwrap_err();
+    let got = yaml::read(&[source(&again)], &none, &BTreeSet::from([key.hash]), &hash).unwrap_err();
     assert!(got[0].to_string().starts_with("mesh.yaml:2:5: keys[0].revoked: "), "{}", got[0]);
     let fresh = "keys:\n  - {name: acme-chat, tenant: acme, app: chat, secret: sk-another-secret-000000}\n";
     assert!(!applied_upsert(&catalog, fresh).keys["acme-chat"].revoked);
@@ -290,7 +290,7 @@ fn prices_read_with_their_kinds_tiers_and_versions() {
     assert_eq!((long.rates.input, long.rates.output), (NanoUsd(2_000_000_000), NanoUsd(4_000_000_000)));
     assert_eq!((longer.rates.input, longer.rates.call), (NanoUsd(1_000_000_000), NanoUsd(10_000_000)));
     assert_eq!(longer.rates.reasoning, second.rates.reasoning, "what a tier leaves out is as below it");
-    assert_eq!(applied(&Catalog::default(), &files::export(&catalog).to_string()), catalog);
+    assert_eq!(applied(&Catalog::default(), &yaml::export(&catalog).to_string()), catalog);
 }
 
 #[test]
@@ -361,7 +361,7 @@ proptest! {
             model.timeouts.total_ms = 86_400_000;
             model.timeouts.idle_ms = 1 + number % 86_000_000;
         }
-        let shown = files::export(&catalog).to_string();
+        let shown = yaml::export(&catalog).to_string();
         prop_assert_eq!(applied(&Catalog::default(), &shown), catalog);
     }
 
@@ -437,9 +437,8 @@ fn b096_no_route_leads_to_a_route() {
 #[test]
 fn a_preset_gives_default_prices_only_at_a_level_that_can_store_them() {
     let sources = [source("providers: [{name: vendor, preset: anthropic}]")];
-    let objects = |level| {
-        files::read_at(level, &sources, &Catalog::default(), &BTreeSet::new(), &hash).unwrap().objects
-    };
+    let objects =
+        |level| yaml::read_at(level, &sources, &Catalog::default(), &BTreeSet::new(), &hash).unwrap().objects;
     assert_eq!([1, 2].map(|level| wire::codec::required_level(&objects(level)).unwrap()), [1, 2]);
 }
 
@@ -455,7 +454,7 @@ fn a_model_inherits_default_prices_and_the_policy_that_it_does_not_give() {
              models: [{{name: m, provider: vendor, dialect: gemini, {own}}}]"
         );
         let catalog = applied(&Catalog::default(), &text);
-        assert_eq!(applied(&Catalog::default(), &files::export(&catalog).to_string()), catalog);
+        assert_eq!(applied(&Catalog::default(), &yaml::export(&catalog).to_string()), catalog);
         let mut model = catalog.models["m"].clone();
         model.inherit_pricing(&catalog.providers["vendor"]);
         let price = &model.price.unwrap().versions[0];
@@ -499,7 +498,7 @@ fn a_bad_service_tier_or_policy_is_refused_at_its_place() {
 
 #[test]
 fn every_preset_and_scheme_reads_and_is_shown_as_it_can_be_applied_again() {
-    let presets = files::json(&settings::yaml(files::PRESETS).unwrap()).unwrap();
+    let presets = yaml::json(&settings::yaml(yaml::PRESETS).unwrap()).unwrap();
     let own_auth = [
         ("bedrock", "{region: eu-west-1}"),
         ("vertex", "{claims: {iss: us}}"),
@@ -526,7 +525,7 @@ fn every_preset_and_scheme_reads_and_is_shown_as_it_can_be_applied_again() {
         presets.as_object().unwrap().keys().map(of_preset).chain([PRIVATE, SCHEMAS].map(str::to_owned))
     {
         let catalog = applied(&Catalog::default(), &text);
-        let shown = files::export(&catalog).to_string();
+        let shown = yaml::export(&catalog).to_string();
         assert_eq!(resolved(&catalog, &shown, true).changes, [], "{shown}");
         assert!(!shown.contains("example-secret"));
     }
@@ -596,7 +595,7 @@ models: [{name: m, serving: {balance: headroom, hedge: false, latch_after_s: 120
   speed: {first_token_ms: 1, prefill_tokens_per_s: 2, decode_tokens_per_s: 3, slots: 4}, placement: {weights_gb: 5, regions: [eu]}}}]";
     let none = Catalog::default();
     let catalog = applied(&none, text);
-    assert_eq!(applied(&none, &files::export(&catalog).to_string()), catalog);
+    assert_eq!(applied(&none, &yaml::export(&catalog).to_string()), catalog);
     for (right, wrong, told) in [
         ("[eu, ch]", "[]", "allows no region"),
         ("[unknown]", "[DE]", "named twice"),
@@ -618,7 +617,7 @@ groups: [{name: g, models: [a]}]
 routes: [{name: r, targets: [g], stale_if_error_s: 60, last_resort: b}]";
     let none = Catalog::default();
     let catalog = applied(&none, text);
-    assert_eq!(applied(&none, &files::export(&catalog).to_string()), catalog);
+    assert_eq!(applied(&none, &yaml::export(&catalog).to_string()), catalog);
     for (right, wrong, told) in [
         ("resort: b", "resort: a", "among the targets"),
         ("resort: b", "resort: g", "is one model"),
@@ -636,7 +635,7 @@ models: [{name: a, provider: p}, {name: b, provider: p}]
 groups: [{name: g, models: [{model: a, quality: 90, weight: 3}, b], score: {quality: 2, latency: 1, queue: 0}}]";
     let none = Catalog::default();
     let catalog = applied(&none, text);
-    assert_eq!(applied(&none, &files::export(&catalog).to_string()), catalog);
+    assert_eq!(applied(&none, &yaml::export(&catalog).to_string()), catalog);
     for (right, wrong, told) in [
         ("cost: 5", "cost: 0", "nothing counts"),
         ("cost: 5", "cost: 5, costs: 1", "costs"),

@@ -304,7 +304,7 @@ async fn what_was_forgotten_first_is_told_and_passed_over() {
         let far = base::WallMs::from_millis(u64::MAX >> 1);
         let keep =
             usage_store::Keep { receipts_from: far, hours_from: base::WallMs::from_millis(0), held: None };
-        while usage.order(|done| super::super::feed::Fed::Prune { keep, done }).await.unwrap() {}
+        while usage.order(|done| crate::receipt_feed::Fed::Prune { keep, done }).await.unwrap() {}
     };
     bill(consensus.clone(), "early".parse().unwrap(), 2, 10).await;
     usage.reach(None).await.unwrap();

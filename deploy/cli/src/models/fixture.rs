@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use base::ModelName;
 use bytes::Bytes;
-use central_core::files::json;
+use central_core::yaml::json;
 use dialect::canon::{Losses, Unfit};
 use dialect::openai::chat::Stamp;
 use dialect::openai::{self, BadReply, UpstreamError};

@@ -185,7 +185,7 @@ fn catalog(layout: &Layout, key: &str, provider_key: &str, upstream: Option<&Ups
     };
     let replicas =
         format!("replicas: [{}]", regional.into_iter().map(replica).collect::<Vec<_>>().join(", "));
-    let context = crate::demo::CONTEXT;
+    let context = demo::CONTEXT;
     let _infallible = write!(
         text,
         "models:\n\

@@ -14,9 +14,9 @@ use telemetry::names::LINK_RTT_SECONDS;
 
 use super::files::Written;
 use super::layout::Layout;
-use crate::admin::Admin;
+use crate::client::Admin;
+use crate::commands::catalog;
 use crate::failure::{Exit, Failure, Outcome};
-use crate::operator::catalog;
 use crate::out;
 
 /// How long a mesh may take to serve; a few seconds are usual.

@@ -12,7 +12,7 @@ use base::{Amount, Mono};
 
 use super::demand::Demand;
 #[cfg(test)]
-use super::interleavings::AtomicU64;
+use super::tests::loom::AtomicU64;
 
 /// Credit on offer. It has a cache line of its own, so that calls under different budgets do not slow each other.
 #[derive(Debug, Default)]

@@ -1,3 +1,10 @@
+//! Tests of the wallet, and the helpers that they share.
+
+mod efficiency;
+mod invariants;
+pub(super) mod loom;
+mod scale;
+
 use std::collections::BTreeMap;
 use std::time::Duration;
 

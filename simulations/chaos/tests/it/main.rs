@@ -2,4 +2,3 @@
 
 mod hosts;
 mod links;
-mod loopback;

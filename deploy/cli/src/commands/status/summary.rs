@@ -1,0 +1,113 @@
+//! Shortens the lists of a status to fit a screen: a long list keeps only the rows that need attention.
+
+use base::Epoch;
+use central::api::{BudgetRow, EdgeRow, KeyModelRow, KeyRow, ModelRow, Status};
+
+/// Most rows shown of one list.
+const ROWS: usize = 12;
+
+/// A budget needs attention from this share of its limit on, in percent.
+const NEARLY_SPENT: u128 = 90;
+
+/// The rows that were left out.
+#[derive(Debug, Default)]
+pub(super) struct Summary {
+    /// One line for each list that was shortened.
+    counts: Vec<String>,
+    /// Whether there are too many nodes for a table of round trips.
+    pub(super) omits_links: bool,
+}
+
+impl Summary {
+    pub(super) fn shorten(status: &mut Status) -> Self {
+        let mut summary = Self { counts: Vec::new(), omits_links: status.edges.len() > ROWS };
+        let epoch = status.epoch;
+        summary.list(&mut status.edges, "edges", "away, draining, behind or lacking a tokenizer", |edge| {
+            is_troubled(edge, epoch)
+        });
+        summary.list(&mut status.models, "models", "without a price or an upstream", is_unusable);
+        summary.list(
+            &mut status.budgets,
+            "budgets",
+            &format!("at least {NEARLY_SPENT} % spent"),
+            is_nearly_spent,
+        );
+        let is_held_back = |of: &KeyModelRow| of.suspended_ms.is_some() || of.spent_ms.is_some();
+        summary.list(&mut status.keys, "provider keys, by central node", "held back", |key: &KeyRow| {
+            key.suspended_ms.is_some() || key.paced_ms.is_some() || key.models.iter().any(is_held_back)
+        });
+        let keys = status.keys.iter_mut().enumerate();
+        let mut of_models: Vec<_> = keys
+            .flat_map(|(at, key)| std::mem::take(&mut key.models).into_iter().map(move |of| (at, of)))
+            .collect();
+        summary.list(&mut of_models, "provider keys, for single models", "held back", |(_at, of)| {
+            is_held_back(of)
+        });
+        for (at, of) in of_models {
+            if let Some(key) = status.keys.get_mut(at) {
+                key.models.push(of);
+            }
+        }
+        summary
+    }
+
+    /// The closing section; empty when nothing was left out.
+    pub(super) fn text(&self) -> String {
+        if self.counts.is_empty() {
+            return String::new();
+        }
+        format!("\nlong lists (`portolan status --all` shows every row)\n  {}\n", self.counts.join("\n  "))
+    }
+
+    fn list<T>(
+        &mut self,
+        rows: &mut Vec<T>,
+        name: &str,
+        condition: &str,
+        needs_attention: impl Fn(&T) -> bool,
+    ) {
+        let total = rows.len();
+        if total <= ROWS {
+            return;
+        }
+        rows.retain(needs_attention);
+        let shown = if rows.len() > ROWS { format!(" (the first {ROWS} are shown)") } else { String::new() };
+        self.counts.push(format!("{name}: {total}, of which {} {condition}{shown}", rows.len()));
+        rows.truncate(ROWS);
+    }
+}
+
+fn is_troubled(edge: &EdgeRow, epoch: Epoch) -> bool {
+    let is_behind = edge.epoch.is_none_or(|applied| applied < epoch);
+    !edge.left && (is_behind || edge.draining || !edge.missing_tokenizers.is_empty())
+}
+
+const fn is_unusable(model: &ModelRow) -> bool {
+    !model.priced || (model.replicas.is_empty() && model.provider.is_none())
+}
+
+fn is_nearly_spent(budget: &BudgetRow) -> bool {
+    u128::from(budget.spent.0) * 100 >= u128::from(budget.limit.0) * NEARLY_SPENT
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_short_list_stays_and_a_long_one_keeps_the_first_rows_that_need_attention() {
+        let mut summary = Summary::default();
+        let mut shorten = |count: u32, every: u32| {
+            let mut rows: Vec<u32> = (0..count).collect();
+            summary.list(&mut rows, "budgets", "spent", |row| row % every == 0);
+            rows
+        };
+        assert_eq!(shorten(12, 5).len(), 12);
+        assert_eq!(shorten(13, 5), [0, 5, 10]);
+        assert_eq!(shorten(10_000, 2).len(), 12);
+        assert_eq!(
+            summary.counts,
+            ["budgets: 13, of which 3 spent", "budgets: 10000, of which 5000 spent (the first 12 are shown)"]
+        );
+    }
+}

@@ -1,0 +1,202 @@
+//! The wallet and its fast path under loom: calls on other threads take credit while the wallet hands it over, gives it back or
+//! closes it. Each model says whether the law held; two planted faults must each break one. Loom explores the allowances'
+//! atomics and the wallet's lock; a look at the table of listings is one step to it.
+
+mod atomic;
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+
+use base::{Amount, BudgetId, Era, Incarnation, WindowId};
+use loom::sync::Mutex;
+use loom::thread::{self, JoinHandle};
+use wire::control::Welcome;
+use wire::ledger::GrantRow;
+
+use super::{FIRST, ONE, START, TWO, flush, grant, grants, held, row, wallet};
+use crate::wallet::{Decision, Held, Record, Taken, Wallet};
+pub(in crate::wallet) use atomic::AtomicU64;
+use atomic::{MODEL, Variant};
+
+/// Each budget has credit for one such hold, and not for two.
+const HOLD: Amount = Amount(6);
+const CREDIT: u64 = 10;
+
+#[test]
+fn of_two_calls_exactly_one_gets_the_last_credit() {
+    assert_eq!(violations(Variant::Sound, two_takes), 0);
+}
+
+#[test]
+fn loom_finds_a_take_that_is_not_atomic() {
+    assert!(violations(Variant::TornTake, two_takes) > 0);
+}
+
+#[test]
+fn recalled_credit_is_returned_or_held_and_never_both() {
+    assert_eq!(violations(Variant::Sound, recall), 0);
+}
+
+#[test]
+fn loom_finds_a_drain_that_is_not_atomic() {
+    assert!(violations(Variant::TornDrain, recall) > 0);
+}
+
+#[test]
+fn a_hold_that_is_undone_leaves_nothing_held_and_costs_no_other_call_its_credit() {
+    assert_eq!(violations(Variant::Sound, undo), 0);
+}
+
+#[test]
+fn a_ceiling_is_never_lowered_below_a_hold() {
+    assert_eq!(violations(Variant::Sound, lower_ceiling), 0);
+}
+
+#[test]
+fn a_raised_ceiling_is_handed_over_once_and_only_when_durable() {
+    assert_eq!(violations(Variant::Sound, raise_ceiling), 0);
+}
+
+#[test]
+fn a_hold_belongs_to_the_window_that_paid_for_it() {
+    assert_eq!(violations(Variant::Sound, change_window), 0);
+}
+
+#[test]
+fn a_hold_has_one_incarnation_whose_last_word_waits_for_it() {
+    assert_eq!(violations(Variant::Sound, change_incarnation), 0);
+}
+
+fn two_takes() -> bool {
+    let wallet = funded();
+    let calls = [take(&wallet, &[(ONE, HOLD)]), take(&wallet, &[(ONE, HOLD)])];
+    calls.into_iter().filter_map(hold_of).count() == 1 && held_under(&wallet, ONE) == HOLD
+}
+
+fn recall() -> bool {
+    let mut wallet = funded();
+    let call = take(&wallet, &[(ONE, HOLD)]);
+    wallet.granted(&grants(GrantRow { keep: Some(Amount::ZERO), ..row(ONE, CREDIT) }), START);
+    let taken = amount(hold_of(call));
+    marked(&flush(&mut wallet), WindowId(0)) == Some((taken, CREDIT - taken))
+}
+
+fn undo() -> bool {
+    let wallet = funded();
+    let fast = wallet.fast_path();
+    let wallet = Arc::new(Mutex::new(wallet));
+    let calls = [vec![(ONE, HOLD), (TWO, Amount(5_000))], vec![(ONE, HOLD)]].map(|asks| {
+        let (fast, wallet) = (Arc::clone(&fast), Arc::clone(&wallet));
+        thread::spawn(move || match fast.take(&asks, START) {
+            Taken::All(held) | Taken::Low(held) => Decision::Held(held),
+            Taken::Short(partial) => wallet.lock().unwrap().ask_after(partial, &asks, START),
+        })
+    });
+    let [too_dear, other] = calls.map(|call| call.join().unwrap());
+    let mut wallet = wallet.lock().unwrap();
+    let served = matches!(other, Decision::Held(_)) || matches!(wallet.decided()[..], [(_, Ok(_))]);
+    let held = [ONE, TWO].map(|budget| held_under(&wallet, budget));
+    matches!(too_dear, Decision::Refused(_)) && served && held == [HOLD, Amount::ZERO]
+}
+
+fn lower_ceiling() -> bool {
+    let mut wallet = funded();
+    let call = take(&wallet, &[(ONE, HOLD)]);
+    wallet.rest();
+    marked(&flush(&mut wallet), WindowId(0)) == Some((amount(hold_of(call)), 0))
+}
+
+fn raise_ceiling() -> bool {
+    let mut wallet = funded();
+    let _first = held(&mut wallet, &[(ONE, HOLD)]);
+    let early = take(&wallet, &[(ONE, HOLD)]);
+    wallet.granted(&grants(row(ONE, 2 * CREDIT)), START);
+    let early = hold_of(early);
+    let call = take(&wallet, &[(ONE, Amount(3))]);
+    flush(&mut wallet);
+    let taken = amount(hold_of(call));
+    let left = wallet.lines[&ONE].open().unwrap().1.allowance.left();
+    early.is_none() && taken == 3 && HOLD.0 + taken + left.0 == 2 * CREDIT
+}
+
+fn change_window() -> bool {
+    let mut wallet = funded();
+    let call = take(&wallet, &[(ONE, HOLD)]);
+    wallet.granted(&grants(GrantRow { window: WindowId(1), ..row(ONE, CREDIT) }), START);
+    let records = flush(&mut wallet);
+    let window = hold_of(call).map(|held| held.parts[0].window);
+    let [old, new] = [0, 1].map(|number| if window == Some(WindowId(number)) { HOLD.0 } else { 0 });
+    marked(&records, WindowId(0)) == Some((old, CREDIT - old)) && held_under(&wallet, ONE).0 == new
+}
+
+fn change_incarnation() -> bool {
+    let mut wallet = funded();
+    let call = take(&wallet, &[(ONE, HOLD), (TWO, HOLD)]);
+    let mut next = grants(row(TWO, CREDIT));
+    next.incarnation = Incarnation(2);
+    wallet.welcome(&Welcome { level: 1, era: Era(0), incarnation: next.incarnation });
+    wallet.granted(&next, START);
+    flush(&mut wallet);
+    let waited = wallet.finals().is_empty();
+    match call.join().unwrap() {
+        Taken::All(held) | Taken::Low(held) => {
+            waited && wallet.settle(held, &[]).incarnation == Some(FIRST) && wallet.is_quiet()
+        }
+        Taken::Short(partial) => {
+            drop(wallet.ask_after(partial, &[], START));
+            wallet.is_quiet()
+        }
+    }
+}
+
+/// In how many of its executions a model does not hold.
+fn violations(variant: Variant, holds: fn() -> bool) -> usize {
+    let counts = Arc::new([0, 0].map(AtomicUsize::new));
+    let counting = Arc::clone(&counts);
+    MODEL.set(Some(variant));
+    loom::model(move || {
+        counting[usize::from(holds())].fetch_add(1, Ordering::Relaxed);
+    });
+    MODEL.set(None);
+    let [broken, kept] = counts.each_ref().map(|count| count.load(Ordering::Relaxed));
+    assert!(kept > 0 && broken + kept > 1, "the outcome is not a race: {kept} held, {broken} did not");
+    broken
+}
+
+fn funded() -> Wallet {
+    let mut wallet = wallet();
+    grant(&mut wallet, ONE, CREDIT);
+    grant(&mut wallet, TWO, CREDIT);
+    wallet
+}
+
+fn take(wallet: &Wallet, asks: &'static [(BudgetId, Amount)]) -> JoinHandle<Taken> {
+    let fast = wallet.fast_path();
+    let call = thread::spawn(move || fast.take(asks, START));
+    // Loom sees no race in the table: a call that began only after its account was unlisted would never be tried earlier.
+    thread::yield_now();
+    call
+}
+
+fn hold_of(call: JoinHandle<Taken>) -> Option<Held> {
+    match call.join().unwrap() {
+        Taken::All(held) | Taken::Low(held) => Some(held),
+        Taken::Short(_partial) => None,
+    }
+}
+
+fn amount(held: Option<Held>) -> u64 {
+    held.map_or(0, |held| held.parts[0].amount.0)
+}
+
+fn held_under(wallet: &Wallet, budget: BudgetId) -> Amount {
+    wallet.stands(budget).unwrap().held
+}
+
+/// The ceiling and what is returned, by the last record of a window of the first budget.
+fn marked(records: &[Record], window: WindowId) -> Option<(u64, u64)> {
+    records.iter().rev().find_map(|record| {
+        let Record::Mark(mark) = record else { return None };
+        ((mark.budget, mark.window) == (ONE, window)).then_some((mark.ceiling.0, mark.returned.0))
+    })
+}

@@ -1,0 +1,124 @@
+//! A wallet with a budget for each of many keys, against the real ledger.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use base::{Amount, BudgetId, Era, Incarnation, Mono, Name, WallMs, WindowId};
+use central_core::LogMs;
+use central_core::ledger::Ledger;
+use wire::catalog::{Budget, Scope};
+use wire::control::Welcome;
+use wire::ledger::{FinalReport, Report};
+
+use super::{FIRST, START, budget, flush};
+use crate::wallet::{Decision, REPORT_ROWS, Recovered, TICK, Wallet, Why};
+
+const USED: u32 = 10_000;
+
+#[test]
+fn ticks_and_reports_visit_only_accounts_in_use_and_reports_are_bounded() {
+    let mut edge = Edge::new(100_000);
+    assert_eq!((edge.wallet.lines.len(), edge.wallet.active_accounts()), (0, 0));
+    edge.call(1..=USED);
+    edge.now = edge.now + Duration::from_secs(2);
+    (0..3).for_each(|_tick| edge.tick());
+    assert_eq!(edge.ledger.leases().filter(|lease| lease.unspent > Amount::ZERO).count(), USED as usize);
+    assert_eq!((edge.wallet.active_accounts(), edge.largest_report), (0, REPORT_ROWS));
+
+    edge.wallet.detached();
+    edge.wallet.welcome(&Welcome { level: 1, era: Era(0), incarnation: FIRST });
+    assert_eq!(edge.wallet.report(edge.now), None, "a new session repeats nothing");
+    edge.call(7..=7);
+    edge.wallet.update_budgets([&budget(BudgetId(100_001))], [BudgetId(9)]);
+    assert_eq!(edge.wallet.active_accounts(), 2);
+    let removed = edge.wallet.ask(&[(BudgetId(9), Amount(1))], edge.now);
+    assert!(matches!(removed, Decision::Refused(refused) if refused.why == Why::Unavailable));
+    assert!(matches!(edge.wallet.ask(&[(BudgetId(100_001), Amount(1))], edge.now), Decision::Wait { .. }));
+}
+
+#[test]
+fn a_large_final_report_goes_ahead_in_pages_and_closes_at_the_same_figures() {
+    let mut edge = Edge::new(u64::from(USED));
+    edge.call(1..=USED);
+    // Users that central has settled and forgotten make up the rest.
+    let each = Budget { scope: Scope::EachUser("acme".parse().unwrap(), None), ..budget(BudgetId(0xFFFF)) };
+    edge.ledger.set_budget(&each);
+    let accounts =
+        (1..=USED).map(|id| BudgetId(id.into())).chain((1..=100_000).map(|user| each.id.of_user(user)));
+    let rows = accounts.map(|account| (account, WindowId(0), Amount(3))).collect();
+    let whole = FinalReport { incarnation: FIRST, rows, receipts: 0 };
+    edge.ledger.register(&name(), 2, None, None);
+    edge.wallet.welcome(&Welcome { level: 1, era: Era(0), incarnation: Incarnation(2) });
+    let mut unpaged = edge.ledger.clone();
+    let expected = unpaged.close(&name(), &whole).unwrap();
+
+    assert_eq!(edge.wallet.fit_final(whole.clone()), None);
+    let lost = edge.wallet.final_page(edge.now);
+    assert!(lost.is_some() && edge.wallet.final_page(edge.now).is_none());
+    while let Some(page) = edge.wallet.final_page(edge.now + Duration::from_secs(1)) {
+        edge.send(page);
+    }
+    let rest = edge.wallet.fit_final(whole).unwrap();
+    assert_eq!((rest.rows.len(), edge.largest_report), (0, REPORT_ROWS));
+    assert_eq!(expected.crash.len(), USED as usize);
+    assert_eq!(edge.ledger.close(&name(), &rest), Some(expected));
+    assert_eq!(edge.ledger.check(), unpaged.check());
+}
+
+struct Edge {
+    wallet: Wallet,
+    ledger: Ledger,
+    now: Mono,
+    largest_report: usize,
+}
+
+impl Edge {
+    fn new(count: u64) -> Self {
+        let budgets = (1..=count).map(|id| budget(BudgetId(id.into())));
+        let budgets: BTreeMap<_, _> = budgets.map(|budget| (budget.name.clone(), budget)).collect();
+        let (mut wallet, mut ledger) = (Wallet::new(Recovered::default()), Ledger::default());
+        budgets.values().for_each(|budget| ledger.set_budget(budget));
+        ledger.register(&name(), 1, None, None);
+        wallet.install(&budgets);
+        wallet.welcome(&Welcome { level: 1, era: Era(0), incarnation: FIRST });
+        Self { wallet, ledger, now: START, largest_report: 0 }
+    }
+
+    /// One call under each of these budgets, all at once.
+    fn call(&mut self, budgets: std::ops::RangeInclusive<u32>) {
+        let count = budgets.map(|id| self.wallet.ask(&[(BudgetId(id.into()), Amount(2))], self.now)).count();
+        self.exchange();
+        let decided = self.wallet.decided();
+        assert_eq!(decided.len(), count);
+        for (_id, held) in decided {
+            let held = held.unwrap();
+            let cost = [(held.parts[0].budget, Amount(1))];
+            drop(self.wallet.settle(held, &cost));
+        }
+    }
+
+    fn tick(&mut self) {
+        self.now = self.now + TICK;
+        self.wallet.tick(self.now);
+        self.exchange();
+    }
+
+    fn exchange(&mut self) {
+        flush(&mut self.wallet);
+        while let Some(report) = self.wallet.report(self.now) {
+            self.send(report);
+            flush(&mut self.wallet);
+        }
+    }
+
+    fn send(&mut self, report: Report) {
+        self.largest_report = self.largest_report.max(report.rows.len());
+        for (_edge, grants) in self.ledger.report((WallMs::default(), LogMs(0)), &[(name(), report)]) {
+            self.wallet.granted(&grants, self.now);
+        }
+    }
+}
+
+fn name() -> Name {
+    "edge".parse().unwrap()
+}

@@ -1,0 +1,39 @@
+//! A network emulator for real processes: one thread delays, drops, duplicates or holds every packet between two hosts.
+//!
+//! Packets come from a [`Medium`]. This package relays sockets on the loopback device, which needs no privilege and is what
+//! `portolan up --wan` uses. The simulator adds a medium of TUN devices. [`Lateness`] reports how far behind schedule
+//! packets were delivered, so that a run on an overloaded machine can be discarded.
+
+mod emulator;
+mod lateness;
+mod loopback;
+mod medium;
+mod streams;
+
+pub use emulator::{Emulator, Fate, Fates};
+pub use lateness::Lateness;
+pub use loopback::{Loopback, Ports, Relayed};
+pub use medium::{Medium, Taken};
+
+/// The emulator cannot be started, or has failed.
+#[derive(Debug, thiserror::Error)]
+pub enum NetemError {
+    /// A system call failed.
+    #[error("{doing}")]
+    Kernel {
+        /// The operation that failed.
+        doing: String,
+        /// The operating system's error.
+        source: std::io::Error,
+    },
+    /// The emulator's thread ended.
+    #[error("the link emulator's thread ended early")]
+    Ended,
+}
+
+impl NetemError {
+    pub(crate) fn kernel(doing: impl Into<String>) -> impl FnOnce(std::io::Error) -> Self {
+        let doing = doing.into();
+        move |source| Self::Kernel { doing, source }
+    }
+}
