@@ -16,7 +16,6 @@ mod regions;
 mod staging;
 mod usage;
 
-use std::future::Future;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -25,15 +24,13 @@ use axum::extract::DefaultBodyLimit;
 use axum::routing::{delete, get, post};
 use base::Role;
 use bytes::Bytes;
-use hyper::server::conn::http1;
-use hyper_util::rt::{TokioIo, TokioTimer};
-use hyper_util::service::TowerToHyperService;
 use mesh::{Credentials, Identity, tls};
 use runtime::{ByteStream, Host, Late, Listener, Stop};
 use serde::de::DeserializeOwned;
 use tokio_rustls::TlsAcceptor;
 
 use crate::consensus::Consensus;
+use crate::http_server::{accept, exchange};
 use crate::metrics::Metrics;
 use crate::regions::Regions;
 use crate::seal::SealKeys;
@@ -49,15 +46,6 @@ const LARGEST: usize = 16 * 1024 * 1024;
 
 /// How long a handshake may take.
 const HANDSHAKE: Duration = Duration::from_secs(5);
-
-/// How long a request's headers may take; also how long a connection may be silent between two requests.
-const HEADERS: Duration = Duration::from_secs(30);
-
-/// Connections served at once.
-const CONNECTIONS: usize = 256;
-
-/// How long to wait after accepting failed, as when no descriptor is free.
-const PAUSE: Duration = Duration::from_millis(100);
 
 /// What the handlers need.
 #[derive(Debug)]
@@ -141,42 +129,6 @@ pub(crate) async fn serve(
     Ok(())
 }
 
-/// Gives each connection its own task until `stop`, then waits for them.
-pub(crate) async fn accept<F>(
-    host: &Host,
-    listener: Box<dyn Listener>,
-    stop: Stop,
-    each: impl Fn(ByteStream, Stop) -> F,
-) where
-    F: Future<Output = ()> + Send + 'static,
-{
-    let slots = Arc::new(tokio::sync::Semaphore::new(CONNECTIONS));
-    loop {
-        let accepted = tokio::select! {
-            biased;
-            () = stop.wanted() => break,
-            accepted = listener.accept() => accepted,
-        };
-        match accepted {
-            Ok((stream, _peer)) => {
-                let Ok(slot) = Arc::clone(&slots).try_acquire_owned() else { continue };
-                let serving = each(stream, stop.clone());
-                drop(host.spawn("admin-connection", async move {
-                    serving.await;
-                    drop(slot);
-                }));
-            }
-            Err(error) => {
-                tracing::warn!(%error, "a connection could not be accepted");
-                host.sleep(PAUSE).await;
-            }
-        }
-    }
-    drop(listener);
-    // All slots are back when all connections have ended.
-    drop(slots.acquire_many(u32::try_from(CONNECTIONS).unwrap_or(u32::MAX)).await);
-}
-
 async fn connection(host: Host, acceptor: TlsAcceptor, router: Router, stream: ByteStream, stop: Stop) {
     let stream = match host.timeout(HANDSHAKE, acceptor.accept(stream)).await {
         Ok(Ok(stream)) => stream,
@@ -191,50 +143,7 @@ async fn connection(host: Host, acceptor: TlsAcceptor, router: Router, stream: B
     exchange(router, stream, stop).await;
 }
 
-/// Serves HTTP/1.1 on one stream; on `stop`, ends after the request under way.
-pub(crate) async fn exchange<S>(router: Router, stream: S, stop: Stop)
-where
-    S: tokio::io::AsyncRead + tokio::io::AsyncWrite + Send + Unpin + 'static,
-{
-    let service = TowerToHyperService::new(router);
-    let mut http = http1::Builder::new();
-    http.timer(TokioTimer::new()).header_read_timeout(HEADERS);
-    let mut serving = std::pin::pin!(http.serve_connection(TokioIo::new(stream), service));
-    let ended = tokio::select! {
-        biased;
-        ended = serving.as_mut() => ended,
-        () = stop.wanted() => {
-            serving.as_mut().graceful_shutdown();
-            serving.await
-        }
-    };
-    if let Err(error) = ended {
-        tracing::debug!(%error, "an admin connection broke off");
-    }
-}
-
 fn parsed<T: DeserializeOwned>(body: &Bytes) -> Result<T, Refused> {
     serde_json::from_slice(body)
         .map_err(|error| Refused::bad_request(format!("the body does not fit: {error}")))
-}
-
-#[cfg(test)]
-mod tests {
-    use runtime::Stopper;
-    use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
-
-    use super::*;
-
-    #[tokio::test(start_paused = true)]
-    async fn who_begins_a_request_and_never_ends_it_loses_its_place() {
-        let host = Host::real();
-        let (mut caller, served) = tokio::io::duplex(1_024);
-        let (_stopper, stop) = Stopper::new();
-        let serving = host.spawn("served", exchange(Router::new(), served, stop));
-        caller.write_all(b"GET /healthz HTTP/1.1\r\nx: ").await.unwrap();
-        let mut answer = Vec::new();
-        let ended = caller.read_to_end(&mut answer);
-        host.timeout(HEADERS * 2, ended).await.expect("its connection is closed").unwrap();
-        drop(serving);
-    }
 }

@@ -14,10 +14,8 @@ use egress::Origin;
 use settings::{Fault, Fields, Node, Value, address, collector, list_faults, path, text, whole, word};
 use wire::control::NodeAddr;
 
+use crate::consensus::timing::LONGEST_RTT_MS;
 use crate::usage::{ClickHouse, Kept};
-
-/// Longest round trip between members that is believed. Beyond it, elections would take minutes.
-pub(crate) const LONGEST_RTT_MS: u32 = 2_000;
 
 /// Round trip that a node assumes which was told none and has measured none: that of neighbouring continents.
 const ASSUMED_RTT_MS: u32 = 100;

@@ -26,7 +26,7 @@ mod status;
 mod store;
 #[cfg(test)]
 mod tests;
-mod timing;
+pub(crate) mod timing;
 mod types;
 mod wall_clock;
 mod watch;

@@ -6,9 +6,12 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use axum::response::{IntoResponse as _, Response};
 use base::{Amount, Epoch, Name, NodeId};
 use central_core::State;
 use egress::{Egress, KeyModelState, KeyState};
+use http::header::{ACCEPT, CONTENT_TYPE};
+use http::{HeaderMap, StatusCode};
 use mesh::Links;
 use prometheus_client::metrics::counter::Counter;
 use runtime::{Host, Lock, Stop};
@@ -218,4 +221,13 @@ fn levels(state: &KeyState) -> KeyLevels {
 
 fn signed(number: u64) -> i64 {
     i64::try_from(number).unwrap_or(i64::MAX)
+}
+
+/// The metrics as a scraper reads them.
+pub(crate) fn exposition(counted: &Metrics, headers: &HeaderMap) -> Response {
+    let accept = headers.get(ACCEPT).and_then(|value| value.to_str().ok());
+    match counted.exposition().render(accept) {
+        Ok(page) => ([(CONTENT_TYPE, page.content_type)], page.text).into_response(),
+        Err(error) => (StatusCode::INTERNAL_SERVER_ERROR, error.to_string()).into_response(),
+    }
 }

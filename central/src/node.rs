@@ -26,7 +26,6 @@ use crate::metrics::Metrics;
 use crate::relay::Relay;
 use crate::seal::{SealError, SealKeys};
 use crate::usage::{ClickHouse, Usage};
-pub(crate) use probes::exposition;
 use tasks::Parts;
 
 /// How long a proposal or a read looks for a leader: an election at the longest round trips, and some more.

@@ -8,20 +8,44 @@ use std::sync::Arc;
 use base::{Name, Revision, WallMs};
 use central_core::Effect;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot, watch};
-use usage_store::{Batch, Keep, Page, Progress};
+use usage_store::{Batch, Keep, Page, Progress, Span, StoreError};
 use wire::ledger::Receipt;
 
-use crate::receipt_feed::Standing;
-use crate::usage::UsageError;
-
 /// Receipts that may wait for the store: some 40 MB.
-pub(super) const MAX_WAITING: usize = 65_536;
+pub(crate) const MAX_WAITING: usize = 65_536;
 
-type Done<T> = oneshot::Sender<Result<T, UsageError>>;
+type Done<T> = oneshot::Sender<Result<T, FeedError>>;
+
+/// How a store stands.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Standing {
+    /// The last entry of the log it knows of.
+    pub(crate) head: Revision,
+    /// Entries up to there whose receipts it lacks.
+    pub(crate) missing: Vec<Span>,
+    /// Why it cannot be written.
+    pub(crate) failing: Option<String>,
+    /// Receipts written since the start.
+    pub(crate) written: u64,
+}
+
+/// The store's writer could not carry out a request.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum FeedError {
+    /// An earlier write failed, for the given reason, and the store has not recovered.
+    #[error("this node's usage store cannot be written: {0}")]
+    Failing(String),
+    /// The store failed on this request.
+    #[error(transparent)]
+    Store(#[from] StoreError),
+    /// The node is stopping.
+    #[error("the node is stopping")]
+    Stopping,
+}
 
 /// What the store's writer is told, in the order of the log.
 #[derive(Debug)]
-pub(super) enum Fed {
+pub(crate) enum Fed {
     /// An entry made these receipts count. The room is free again once they are written.
     Receipts { batch: Batch, room: OwnedSemaphorePermit },
     /// Receipts of entries up to here that were not told before never will be.
@@ -36,10 +60,10 @@ pub(super) enum Fed {
 
 /// The queue's near end.
 #[derive(Debug)]
-pub(super) struct Queue {
-    pub(super) items: mpsc::UnboundedSender<Fed>,
-    pub(super) room: Arc<Semaphore>,
-    pub(super) standing: watch::Receiver<Standing>,
+pub(crate) struct Queue {
+    pub(crate) items: mpsc::UnboundedSender<Fed>,
+    pub(crate) room: Arc<Semaphore>,
+    pub(crate) standing: watch::Receiver<Standing>,
 }
 
 /// Where applied receipts go; by default nowhere. Cheap to clone.
@@ -47,7 +71,7 @@ pub(super) struct Queue {
 pub struct Feed(Option<Arc<Queue>>);
 
 impl Feed {
-    pub(super) const fn new(queue: Arc<Queue>) -> Self {
+    pub(crate) const fn new(queue: Arc<Queue>) -> Self {
         Self(Some(queue))
     }
 

@@ -9,7 +9,6 @@ pub(crate) mod clickhouse;
 mod fetch;
 mod writer;
 
-pub use crate::receipt_feed::Feed;
 pub use clickhouse::ClickHouse;
 
 use std::path::Path;
@@ -21,10 +20,10 @@ use central_core::State;
 use mesh::Links;
 use runtime::{Bound, Host, Lock};
 use tokio::sync::{Semaphore, mpsc, oneshot, watch};
-use usage_store::{Held, Keep, Place, Span, Store, StoreError, View};
+use usage_store::{Held, Keep, Place, Store, StoreError, View};
 
 use crate::consensus::{Consensus, ReadError};
-use crate::receipt_feed::{Fed, MAX_WAITING, Queue};
+use crate::receipt_feed::{Fed, Feed, FeedError, MAX_WAITING, Queue, Standing};
 use writer::Writer;
 
 /// The store's file in the data directory; the database keeps two more beside it.
@@ -53,19 +52,6 @@ impl Default for Kept {
     }
 }
 
-/// How a store stands.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Standing {
-    /// The last entry of the log it knows of.
-    pub(crate) head: Revision,
-    /// Entries up to there whose receipts it lacks.
-    pub(crate) missing: Vec<Span>,
-    /// Why it cannot be written.
-    pub(crate) failing: Option<String>,
-    /// Receipts written since the start.
-    pub(crate) written: u64,
-}
-
 /// Why a question about usage has no answer here.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum UsageError {
@@ -86,6 +72,16 @@ pub enum UsageError {
     /// The node is stopping.
     #[error("the node is stopping")]
     Stopping,
+}
+
+impl From<FeedError> for UsageError {
+    fn from(error: FeedError) -> Self {
+        match error {
+            FeedError::Failing(why) => Self::Failing(why),
+            FeedError::Store(error) => Self::Store(error),
+            FeedError::Stopping => Self::Stopping,
+        }
+    }
 }
 
 /// This node's usage store. Cheap to clone.
@@ -205,11 +201,11 @@ impl Usage {
 
     async fn order<T>(
         &self,
-        item: impl FnOnce(oneshot::Sender<Result<T, UsageError>>) -> Fed,
+        item: impl FnOnce(oneshot::Sender<Result<T, FeedError>>) -> Fed,
     ) -> Result<T, UsageError> {
         let (done, outcome) = oneshot::channel();
         self.queue.items.send(item(done)).map_err(|_ended| UsageError::Stopping)?;
-        outcome.await.map_err(|_ended| UsageError::Stopping)?
+        Ok(outcome.await.map_err(|_ended| UsageError::Stopping)??)
     }
 
     /// Forgets what need not be kept, now and then.

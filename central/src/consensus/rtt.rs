@@ -13,7 +13,7 @@ use base::Name;
 use bytes::Bytes;
 use runtime::Host;
 
-use crate::consensus::timing::LONGEST_RTT_MS;
+use super::timing::LONGEST_RTT_MS;
 
 /// The file's name in a member's data directory; it holds whole milliseconds.
 pub const FILE: &str = "round-trip";

@@ -12,6 +12,8 @@ use std::time::Duration;
 
 use openraft::{Config, ConfigError, SnapshotPolicy};
 
+/// Longest round trip between members that is believed. Beyond it, elections would take minutes.
+pub(crate) const LONGEST_RTT_MS: u32 = 2_000;
 /// The shortest interval: even nearby nodes share processors with other work.
 const SHORTEST: Duration = Duration::from_millis(100);
 /// Largest read of entries for one message, in entries; bytes bound it as well.

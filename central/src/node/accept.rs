@@ -110,7 +110,9 @@ impl Acceptor {
                 claims::answer(&self.consensus, &self.sessions, &peer.node, sender, receiver).await
             }
             Opening::Regions => self.regions.serve(peer, sender, receiver).await,
-            Opening::Credentials(_) => self.relay.deliver((&self.host, &self.sessions), peer, sender).await,
+            Opening::Credentials(_) => {
+                self.relay.deliver(&self.host, || self.sessions.is_current(), peer, sender).await
+            }
             Opening::Detour(_) => self.detour(connection, sender, receiver).await,
             Opening::Ping(_) => Connection::pong(sender).await,
             Opening::Rpc => self.consensus.answer(connection, sender, receiver).await,

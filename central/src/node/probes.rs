@@ -5,12 +5,11 @@ use std::sync::Arc;
 use axum::Router;
 use axum::response::{IntoResponse as _, Response};
 use axum::routing::get;
-use http::header::{ACCEPT, CONTENT_TYPE};
 use http::{HeaderMap, StatusCode};
 use runtime::{Host, Listener, Stop};
 
-use crate::admin;
-use crate::metrics::Metrics;
+use crate::http_server;
+use crate::metrics::{Metrics, exposition};
 use crate::sessions::Sessions;
 
 /// Serves probes until `stop`.
@@ -26,8 +25,8 @@ pub(super) async fn serve(
         .route("/metrics", get(move |headers: HeaderMap| std::future::ready(exposition(&counted, &headers))))
         .route("/healthz", get(|| std::future::ready("ok\n")))
         .route("/readyz", get(ready));
-    crate::http_server::accept(&host, listener, stop, move |stream, stop| {
-        crate::http_server::exchange(router.clone(), stream, stop)
+    http_server::accept(&host, listener, stop, move |stream, stop| {
+        http_server::exchange(router.clone(), stream, stop)
     })
     .await;
 }
@@ -37,14 +36,5 @@ fn readiness(sessions: &Sessions) -> Response {
         "ready\n".into_response()
     } else {
         (StatusCode::SERVICE_UNAVAILABLE, "no contact with a majority of central\n").into_response()
-    }
-}
-
-/// The metrics as a scraper reads them.
-pub(crate) fn exposition(counted: &Metrics, headers: &HeaderMap) -> Response {
-    let accept = headers.get(ACCEPT).and_then(|value| value.to_str().ok());
-    match counted.exposition().render(accept) {
-        Ok(page) => ([(CONTENT_TYPE, page.content_type)], page.text).into_response(),
-        Err(error) => (StatusCode::INTERNAL_SERVER_ERROR, error.to_string()).into_response(),
     }
 }

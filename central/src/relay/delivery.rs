@@ -14,7 +14,6 @@ use wire::credentials::{CredentialSet, KeySecret, UpstreamCredentials, UpstreamI
 use wire::frame::Kind;
 
 use super::Relay;
-use crate::sessions::Sessions;
 
 /// Interval at which a node without a majority checks whether it has one again.
 const RECHECK: Duration = Duration::from_millis(250);
@@ -76,12 +75,14 @@ impl RegionCredentials {
 
 impl Relay {
     /// Sends an edge its region's credentials, and again after each change, until the edge closes the stream.
+    /// Nothing is sent while `is_current` is false, that is, while this node has no contact with a majority.
     ///
     /// # Errors
     /// [`MeshError`] when the edge is gone.
     pub(crate) async fn deliver(
         &self,
-        (host, sessions): (&Host, &Sessions),
+        host: &Host,
+        is_current: impl Fn() -> bool,
         edge: &Identity,
         mut sender: Sender,
     ) -> Result<(), MeshError> {
@@ -89,7 +90,7 @@ impl Relay {
         let sending = async {
             loop {
                 // A node without a majority may still hold credentials that have been withdrawn.
-                while !sessions.is_current() {
+                while !is_current() {
                     host.sleep(RECHECK).await;
                 }
                 let set = issued.borrow_and_update().of_region(&edge.region);

@@ -1,10 +1,12 @@
 //! One control session, from hello to its end.
 
+mod mutants;
+
 use std::time::Duration;
 
 use base::Name;
 use bytes::Bytes;
-use central_core::{Command, Effect, Entry, LogMs, Registration, Reply, State};
+use central_core::{Command, Registration, Reply, State};
 use mesh::{Connection, MeshError, Receiver, Sender};
 use runtime::{Bound, Host, Late};
 use tokio::sync::mpsc;
@@ -227,7 +229,7 @@ fn heard(live: &Live, said: ToCentral) {
     match said {
         ToCentral::Report(report) => {
             if base::mutant!(GrantBeforeCommit) {
-                grant_early(live, &report);
+                mutants::grant_early(live, &report);
             }
             sessions.reports.take(&live.edge, report);
         }
@@ -243,20 +245,6 @@ fn heard(live: &Live, said: ToCentral) {
         ToCentral::Hello(_again) => tracing::debug!(edge = %live.edge, "an edge said hello twice"),
         // Its reader ends the session.
         ToCentral::Bye => {}
-    }
-}
-
-/// The planted fault: the edge hears what this node thinks that its report will come to.
-fn grant_early(live: &Live, report: &wire::ledger::Report) {
-    let command = Command::Reports(vec![(live.edge.clone(), report.clone())]);
-    let at = live.sessions.shared.host.wall();
-    let entry = Entry { at, clock: LogMs::default(), command };
-    let mut state = live.sessions.shared.consensus.read(State::clone);
-    let revision = state.newest_stamp().revision;
-    for effect in state.apply(revision, &entry).effects {
-        if let Effect::Grants { edge, grants } = effect {
-            live.sessions.send(&edge, &ToEdge::Grants(grants));
-        }
     }
 }
 

@@ -9,9 +9,8 @@ use runtime::Host;
 use tokio::sync::{OwnedSemaphorePermit, mpsc, watch};
 use usage_store::{Batch, Place, Span, Store, StoreError};
 
-use super::{Books, UsageError};
-use crate::receipt_feed::Fed;
-use crate::receipt_feed::Standing;
+use super::Books;
+use crate::receipt_feed::{Fed, FeedError, Standing};
 
 /// Receipts in one transaction; more only when one entry has more.
 const MAX_BATCH: usize = 8_192;
@@ -84,7 +83,7 @@ impl Writer {
                     self.flush(upto).await;
                 }
                 let failing = self.told.borrow().failing.clone();
-                drop(done.send(failing.map_or(Ok(()), |why| Err(UsageError::Failing(why)))));
+                drop(done.send(failing.map_or(Ok(()), |why| Err(FeedError::Failing(why)))));
             }
             Fed::Page { page, done } => drop(done.send(self.work(move |store| store.import(&page)).await)),
             Fed::Prune { keep, done } => drop(done.send(self.work(move |store| store.prune(&keep)).await)),
@@ -120,7 +119,7 @@ impl Writer {
     async fn work<T: Send + 'static>(
         &mut self,
         work: impl FnOnce(&mut Store) -> Result<T, StoreError> + Send + 'static,
-    ) -> Result<T, UsageError> {
+    ) -> Result<T, FeedError> {
         let books = self.books.clone();
         let worked = self.host.compute(move || {
             books.with(|store| {
@@ -137,7 +136,7 @@ impl Writer {
                 self.failed(&error).await;
                 Err(error.into())
             }
-            Err(_gone) => Err(UsageError::Stopping),
+            Err(_gone) => Err(FeedError::Stopping),
         }
     }
 
