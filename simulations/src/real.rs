@@ -15,8 +15,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use base::Mono;
+use netem::Lateness;
 use runtime::Host;
-use simulation_chaos::{ChaosError, Lateness};
+use simulation_chaos::ChaosError;
 use thiserror::Error;
 use tokio::signal::unix::{SignalKind, signal};
 

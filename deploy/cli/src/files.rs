@@ -9,6 +9,9 @@ use std::path::{Path, PathBuf};
 
 use crate::failure::{Exit, Failure};
 
+/// Where programs read the mesh's facts.
+pub(crate) const FACTS: &str = "mesh.json";
+
 /// Who may read a file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Readers {

@@ -5,6 +5,8 @@
 use std::fmt::{Display, Write as _};
 use std::io::{self, Write as _};
 
+use time::OffsetDateTime;
+
 /// Writes a result, and ends the line.
 pub(crate) fn line(text: impl Display) {
     raw(&format!("{text}\n"));
@@ -74,6 +76,19 @@ impl Table {
         }
         text
     }
+}
+
+/// Milliseconds since 1970 as a date and time, in UTC.
+pub(crate) fn utc(ms: u64) -> String {
+    let at = i64::try_from(ms / 1_000).ok().and_then(|s| OffsetDateTime::from_unix_timestamp(s).ok());
+    at.map_or_else(
+        || format!("{ms} ms"),
+        |at| {
+            let (month, day) = (u8::from(at.month()), at.day());
+            let (hour, minute, second) = at.to_hms();
+            format!("{}-{month:02}-{day:02} {hour:02}:{minute:02}:{second:02}Z", at.year())
+        },
+    )
 }
 
 #[cfg(test)]

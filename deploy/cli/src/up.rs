@@ -9,7 +9,7 @@ mod children;
 mod files;
 mod layout;
 mod ready;
-pub(crate) mod summary;
+mod summary;
 mod upstream;
 mod wan;
 
@@ -46,7 +46,7 @@ pub(crate) fn run(arguments: &Up) -> Outcome {
         out::remark("stopping every process of the mesh; Ctrl-C again kills them…");
         children.stop(&host, &signals.now).await;
         // Nobody shall look for a mesh that is gone.
-        disk::remove(&layout.path(crate::files::FACTS))?;
+        disk::remove(&layout.path(disk::FACTS))?;
         if result.is_err() {
             home.keep();
         }

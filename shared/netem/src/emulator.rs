@@ -12,7 +12,7 @@ use rustix::event::{Timespec, epoll};
 
 use crate::loopback::Datagrams;
 use crate::medium::{Medium, Taken};
-use crate::{ChaosError, Lateness, Loopback, Namespace, Ports, Relayed, streams, thread, tun};
+use crate::{Lateness, Loopback, NetemError, Ports, Relayed, streams};
 
 /// Packets read from one host before the others have their turn.
 const BATCH: usize = 64;
@@ -75,20 +75,18 @@ impl<F> Shared<F> {
 }
 
 impl<F: Fates> Emulator<F> {
-    /// Starts to carry packets between `hosts`.
+    /// Starts to carry datagrams and streams between hosts of the loopback device. See [`Self::over`] for `raise_priority`.
     ///
     /// # Errors
-    /// [`ChaosError`] when a host's device is taken already or the kernel refuses.
-    pub fn start(hosts: &mut [Namespace], fates: F) -> Result<Self, ChaosError> {
-        Self::over(tun::Tuns::of(hosts)?, fates)
-    }
-
-    /// Starts to carry datagrams and streams between hosts of the loopback device.
-    ///
-    /// # Errors
-    /// [`ChaosError`] when an address is taken or the kernel refuses.
-    pub fn on_loopback(loopback: Loopback, ports: &Ports<'_>, fates: F) -> Result<Self, ChaosError> {
-        let mut emulator = Self::between(&loopback.relayed(ports.datagrams), fates)?;
+    /// [`NetemError`] when an address is taken or the kernel refuses.
+    pub fn on_loopback(
+        loopback: Loopback,
+        ports: &Ports<'_>,
+        fates: F,
+        raise_priority: fn() -> bool,
+    ) -> Result<Self, NetemError> {
+        let datagrams = Datagrams::bind(&loopback.relayed(ports.datagrams))?;
+        let mut emulator = Self::over(datagrams, fates, raise_priority)?;
         emulator.streams = Some(streams::serve(loopback, ports.streams, &emulator.shared)?);
         Ok(emulator)
     }
@@ -96,13 +94,18 @@ impl<F: Fates> Emulator<F> {
     /// Starts to carry datagrams between `hosts`.
     ///
     /// # Errors
-    /// [`ChaosError`] when an address is taken or the kernel refuses.
-    pub fn between(hosts: &[Relayed], fates: F) -> Result<Self, ChaosError> {
-        Self::over(Datagrams::bind(hosts)?, fates)
+    /// [`NetemError`] when an address is taken or the kernel refuses.
+    pub fn between(hosts: &[Relayed], fates: F) -> Result<Self, NetemError> {
+        Self::over(Datagrams::bind(hosts)?, fates, || false)
     }
 
     /// Starts to carry packets over `medium`.
-    pub(crate) fn over(medium: impl Medium, fates: F) -> Result<Self, ChaosError> {
+    ///
+    /// The emulator's thread first calls `raise_priority`, which returns whether that thread now has real-time priority.
+    ///
+    /// # Errors
+    /// [`NetemError`] when the devices cannot be polled or the thread cannot be started.
+    pub fn over(medium: impl Medium, fates: F, raise_priority: fn() -> bool) -> Result<Self, NetemError> {
         let shared = Arc::new(Shared {
             fates: Mutex::new(fates),
             changed: AtomicBool::new(false),
@@ -110,11 +113,11 @@ impl<F: Fates> Emulator<F> {
             begun: Instant::now(),
         });
         let poll = epoll::create(epoll::CreateFlags::CLOEXEC);
-        let poll = poll.map_err(|error| ChaosError::kernel("polling devices")(error.into()))?;
+        let poll = poll.map_err(|error| NetemError::kernel("polling devices")(error.into()))?;
         for (device, number) in medium.devices().into_iter().zip(0..) {
             let data = epoll::EventData::new_u64(number);
             epoll::add(&poll, device, data, epoll::EventFlags::IN)
-                .map_err(|error| ChaosError::kernel("polling a device")(error.into()))?;
+                .map_err(|error| NetemError::kernel("polling a device")(error.into()))?;
         }
         let wires = Wires {
             shared: Arc::clone(&shared),
@@ -126,7 +129,9 @@ impl<F: Fates> Emulator<F> {
             lateness: Lateness::new(),
         };
         let thread = std::thread::Builder::new().name("links".to_owned());
-        let thread = thread.spawn(move || wires.run()).map_err(ChaosError::kernel("starting a thread"))?;
+        let thread = thread
+            .spawn(move || wires.run(raise_priority()))
+            .map_err(NetemError::kernel("starting a thread"))?;
         Ok(Self { shared, thread: Some(thread), streams: None })
     }
 
@@ -140,12 +145,12 @@ impl<F: Fates> Emulator<F> {
     /// Stops, and tells how late packets were.
     ///
     /// # Errors
-    /// [`ChaosError::Ended`] when the thread ended before.
-    pub fn stop(mut self) -> Result<Lateness, ChaosError> {
+    /// [`NetemError::Ended`] when the thread ended before.
+    pub fn stop(mut self) -> Result<Lateness, NetemError> {
         self.shared.stopping.store(true, Memory::Release);
-        let thread = self.thread.take().ok_or(ChaosError::Ended)?;
+        let thread = self.thread.take().ok_or(NetemError::Ended)?;
         // Its streams end with it, in `drop`.
-        thread.join().map_err(|_panic| ChaosError::Ended)
+        thread.join().map_err(|_panic| NetemError::Ended)
     }
 }
 
@@ -181,8 +186,8 @@ struct Wires<F> {
 }
 
 impl<F: Fates> Wires<F> {
-    fn run(mut self) -> Lateness {
-        self.lateness.set_urgent(thread::urgent());
+    fn run(mut self, is_urgent: bool) -> Lateness {
+        self.lateness.set_urgent(is_urgent);
         let mut events = Vec::with_capacity(self.medium.devices().len());
         let mut buffer = vec![0; PACKET].into_boxed_slice();
         while !self.shared.is_stopping() {

@@ -10,7 +10,7 @@ use std::io;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr, UdpSocket};
 use std::os::fd::{AsFd as _, BorrowedFd};
 
-use crate::ChaosError;
+use crate::NetemError;
 use crate::medium::{Medium, Taken};
 
 /// Most hosts: those of one byte.
@@ -96,13 +96,13 @@ pub(crate) struct Datagrams {
 }
 
 impl Datagrams {
-    pub(crate) fn bind(hosts: &[Relayed]) -> Result<Self, ChaosError> {
+    pub(crate) fn bind(hosts: &[Relayed]) -> Result<Self, NetemError> {
         let bind = |at: SocketAddr| {
             let bound = UdpSocket::bind(at).and_then(|socket| {
                 socket.set_nonblocking(true)?;
                 Ok(socket)
             });
-            bound.map_err(ChaosError::kernel(format!("binding {at}")))
+            bound.map_err(NetemError::kernel(format!("binding {at}")))
         };
         let sockets = hosts.iter().map(|host| bind(host.face)).collect::<Result<_, _>>()?;
         Ok(Self { seats: hosts.iter().map(|host| host.seat).collect(), sockets })

@@ -5,19 +5,19 @@ use std::os::fd::BorrowedFd;
 
 /// A packet that a host sent.
 #[derive(Clone, Debug)]
-pub(crate) struct Taken {
+pub struct Taken {
     /// The place of the host that sent it.
-    pub(crate) from: usize,
+    pub from: usize,
     /// The place of the host it goes to.
-    pub(crate) to: usize,
+    pub to: usize,
     /// Whether it is UDP.
-    pub(crate) is_datagram: bool,
+    pub is_datagram: bool,
     /// All of it.
-    pub(crate) bytes: Box<[u8]>,
+    pub bytes: Box<[u8]>,
 }
 
 /// Where the emulator's packets come from.
-pub(crate) trait Medium: Send + 'static {
+pub trait Medium: Send + 'static {
     /// What can be read, a descriptor that does not block for each host.
     fn devices(&self) -> Vec<BorrowedFd<'_>>;
 

@@ -13,7 +13,7 @@ use std::time::Duration;
 use rustix::event::{Timespec, epoll};
 
 use crate::emulator::{Fate, Fates, Shared};
-use crate::{ChaosError, Loopback};
+use crate::{Loopback, NetemError};
 
 /// Bytes carried as one.
 const PIECE: usize = 16 * 1024;
@@ -41,9 +41,9 @@ pub(crate) fn serve<F: Fates>(
     loopback: Loopback,
     ports: &[u16],
     shared: &Arc<Shared<F>>,
-) -> Result<JoinHandle<()>, ChaosError> {
+) -> Result<JoinHandle<()>, NetemError> {
     let poll = epoll::create(epoll::CreateFlags::CLOEXEC);
-    let poll = poll.map_err(|error| ChaosError::kernel("polling listeners")(error.into()))?;
+    let poll = poll.map_err(|error| NetemError::kernel("polling listeners")(error.into()))?;
     let mut doors = Vec::new();
     for (host, port) in (0..loopback.hosts()).flat_map(|host| ports.iter().map(move |port| (host, *port))) {
         let at = SocketAddr::from((loopback.face(host), port));
@@ -51,17 +51,17 @@ pub(crate) fn serve<F: Fates>(
             listener.set_nonblocking(true)?;
             Ok(listener)
         });
-        let listener = bound.map_err(ChaosError::kernel(format!("listening at {at}")))?;
+        let listener = bound.map_err(NetemError::kernel(format!("listening at {at}")))?;
         let data = epoll::EventData::new_u64(doors.len() as u64);
         epoll::add(&poll, &listener, data, epoll::EventFlags::IN)
-            .map_err(|error| ChaosError::kernel("polling a listener")(error.into()))?;
+            .map_err(|error| NetemError::kernel("polling a listener")(error.into()))?;
         doors.push(Door { listener, host, seat: (loopback.seat(host), port).into() });
     }
     let shared = Arc::clone(shared);
     let thread = thread::Builder::new().name("streams".to_owned());
     thread
         .spawn(move || accept(loopback, &poll, &doors, &shared))
-        .map_err(ChaosError::kernel("starting a thread"))
+        .map_err(NetemError::kernel("starting a thread"))
 }
 
 fn accept<F: Fates>(loopback: Loopback, poll: &OwnedFd, doors: &[Door], shared: &Arc<Shared<F>>) {

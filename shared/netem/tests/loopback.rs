@@ -4,7 +4,7 @@ use std::io::{Read as _, Write as _};
 use std::net::{TcpListener, TcpStream, UdpSocket};
 use std::time::{Duration, Instant};
 
-use simulation_chaos::{Emulator, Fate, Fates, Loopback, Ports};
+use netem::{Emulator, Fate, Fates, Loopback, Ports};
 
 const MS: Duration = Duration::from_millis(1);
 
@@ -21,7 +21,7 @@ impl Fates for Alike {
 fn datagrams_come_from_the_face_of_their_sender_after_the_delay() {
     let (loopback, port) = (Loopback::new(2), 7_931);
     let ports = Ports { datagrams: port, streams: &[] };
-    let emulator = Emulator::on_loopback(loopback, &ports, Alike(Some(30 * MS))).unwrap();
+    let emulator = Emulator::on_loopback(loopback, &ports, Alike(Some(30 * MS)), || false).unwrap();
     let [one, other] = [0, 1].map(|host| UdpSocket::bind((loopback.seat(host), port)).unwrap());
     let sent = Instant::now();
     one.send_to(b"hello", (loopback.face(1), port)).unwrap();
@@ -40,7 +40,7 @@ fn datagrams_come_from_the_face_of_their_sender_after_the_delay() {
 fn streams_are_carried_in_order_held_by_a_cut_link_and_end_as_their_sender_does() {
     let (loopback, port) = (Loopback::new(2), 7_932);
     let ports = Ports { datagrams: port, streams: &[port] };
-    let emulator = Emulator::on_loopback(loopback, &ports, Alike(Some(MS))).unwrap();
+    let emulator = Emulator::on_loopback(loopback, &ports, Alike(Some(MS)), || false).unwrap();
     let listener = TcpListener::bind((loopback.seat(1), port)).unwrap();
     let mut caller = TcpStream::connect((loopback.face(1), port)).unwrap();
     let (mut called, _relay) = listener.accept().unwrap();

@@ -1,9 +1,9 @@
 //! Real processes in a hostile network: each host is a network namespace, and every packet between two of them passes
 //! through one thread that delays, loses, doubles or holds it.
 //!
-//! A host's only way out is a TUN device whose other end the [`Emulator`] holds, so that UDP and TCP, as the kernel
+//! A host's only way out is a TUN device whose other end the [`Emulator`](netem::Emulator) holds, so that UDP and TCP, as the kernel
 //! speaks them, meet the same links. Needs `CAP_NET_ADMIN` and `/dev/net/tun`; nothing outside the namespaces that it
-//! made is touched. Who has no such right puts hosts on the [`Loopback`] device, with fewer faults. The emulator reports how late it was: a run on a machine too busy for it says nothing.
+//! made is touched. Who has no such right puts hosts on the [`Loopback`](netem::Loopback) device, with fewer faults. The emulator reports how late it was: a run on a machine too busy for it says nothing.
 
 mod mounts;
 mod namespace;
@@ -11,13 +11,11 @@ mod process;
 mod thread;
 mod tun;
 
-pub use emulator::{Emulator, Fate, Fates};
-pub use lateness::Lateness;
-pub use loopback::{Loopback, Ports, Relayed};
 pub use mounts::{SmallDisk, isolate};
 pub use namespace::{Host, Namespace, forget_dead};
 pub use process::Process;
-pub use thread::{Actor, Ending};
+pub use thread::{Actor, Ending, urgent};
+pub use tun::connect_namespaces;
 
 /// The network of real processes cannot be set up or run.
 #[derive(Debug, thiserror::Error)]
@@ -41,6 +39,15 @@ pub enum ChaosError {
     /// The emulator's thread ended.
     #[error("the link emulator's thread ended early")]
     Ended,
+}
+
+impl From<netem::NetemError> for ChaosError {
+    fn from(error: netem::NetemError) -> Self {
+        match error {
+            netem::NetemError::Kernel { doing, source } => Self::Kernel { doing, source },
+            netem::NetemError::Ended => Self::Ended,
+        }
+    }
 }
 
 impl ChaosError {

@@ -9,7 +9,7 @@ use crate::{ChaosError, Namespace, namespace};
 const PRIORITY: libc::c_int = 10;
 
 /// Gives the calling thread real-time priority, and says whether the kernel let it.
-pub(crate) fn urgent() -> bool {
+pub fn urgent() -> bool {
     let parameters = libc::sched_param { sched_priority: PRIORITY };
     // SAFETY: the kernel reads one `sched_param`, which outlives the call; 0 is the calling thread.
     unsafe { libc::sched_setscheduler(0, libc::SCHED_FIFO, &raw const parameters) == 0 }

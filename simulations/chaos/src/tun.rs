@@ -4,11 +4,11 @@ use std::io;
 use std::net::Ipv4Addr;
 use std::os::fd::{AsFd as _, BorrowedFd, OwnedFd};
 
+use netem::{Emulator, Fates, Medium, Taken};
 use rustix::fs::{Mode, OFlags, open as open_file};
 use rustix::ioctl::{Updater, ioctl};
 
-use crate::medium::{Medium, Taken};
-use crate::{ChaosError, Namespace};
+use crate::{ChaosError, Namespace, thread};
 
 /// `TUNSETIFF`: `_IOW('T', 202, int)`.
 const TUNSETIFF: u32 = 0x4004_54ca;
@@ -47,6 +47,14 @@ pub(crate) fn open(name: &str) -> io::Result<OwnedFd> {
     // no pointer to it.
     unsafe { ioctl(&device, Updater::<TUNSETIFF, Request>::new(&mut request)) }?;
     Ok(device)
+}
+
+/// Starts to carry packets between `hosts`.
+///
+/// # Errors
+/// [`ChaosError`] when a host's device is taken already or the kernel refuses.
+pub fn connect_namespaces<F: Fates>(hosts: &mut [Namespace], fates: F) -> Result<Emulator<F>, ChaosError> {
+    Ok(Emulator::over(Tuns::of(hosts)?, fates, thread::urgent)?)
 }
 
 /// The devices of all hosts.

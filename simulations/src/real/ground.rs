@@ -8,8 +8,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use base::{Mono, WallMs};
+use netem::{Emulator, Lateness};
 use runtime::{Boxed, Clock, Host, Lock};
-use simulation_chaos::{ChaosError, Emulator, Lateness, Process, SmallDisk};
+use simulation_chaos::{ChaosError, Process, SmallDisk};
 use simulation_hooks::Random;
 
 use super::actor::{self, Directory};

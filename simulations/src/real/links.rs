@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use base::Mono;
-use simulation_chaos::{Fate, Fates};
+use netem::{Fate, Fates};
 use simulation_hooks::Random;
 
 use crate::engine::{self, Link, Path};

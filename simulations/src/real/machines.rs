@@ -3,7 +3,8 @@
 use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
 
-use simulation_chaos::{ChaosError, Emulator, Loopback, Namespace, Ports};
+use netem::{Emulator, Loopback, Ports};
+use simulation_chaos::{ChaosError, Namespace};
 
 use super::links::Links;
 use crate::deployment::{ADMIN, CALLS, MESH, MODELS};
@@ -55,10 +56,10 @@ impl Machines {
     /// Starts what is between them.
     pub(super) fn join(&mut self, links: Links) -> Result<Emulator<Links>, ChaosError> {
         match self {
-            Self::Namespaces(namespaces) => Emulator::start(namespaces, links),
+            Self::Namespaces(namespaces) => simulation_chaos::connect_namespaces(namespaces, links),
             Self::Loopback(loopback) => {
                 let ports = Ports { datagrams: MESH, streams: &[ADMIN, CALLS, MODELS] };
-                Emulator::on_loopback(*loopback, &ports, links)
+                Ok(Emulator::on_loopback(*loopback, &ports, links, simulation_chaos::urgent)?)
             }
         }
     }

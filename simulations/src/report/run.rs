@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use netem::Lateness;
 use serde::{Deserialize, Serialize};
-use simulation_chaos::Lateness;
 
 use crate::evidence::Evidence;
 use crate::invariants::Violation;

@@ -4,10 +4,12 @@
 #![expect(clippy::disallowed_methods, reason = "these tests read the project's own files")]
 #![expect(clippy::unwrap_used, reason = "a helper's failure is the test's failure")]
 
+use std::collections::BTreeSet;
 use std::fs;
 use std::path::{Path, PathBuf};
 
 use base::Code;
+use toml::{Table, Value};
 
 /// Packages that decide and never act (their manifests name no I/O, clock or randomness).
 const PURE: [&str; 13] = [
@@ -108,6 +110,42 @@ fn pure_packages_name_no_io_clock_or_randomness() {
             }
         }
     }
+    assert!(faults.is_empty(), "{faults:#?}");
+}
+
+#[test]
+fn the_executable_depends_on_no_simulation_or_test_code() {
+    let workspace = manifest(".");
+    let declared = &workspace["workspace"]["dependencies"];
+    let mut faults = Vec::new();
+    let mut visited = BTreeSet::new();
+    let mut pending = vec!["deploy/cli"];
+    while let Some(package) = pending.pop() {
+        if !visited.insert(package) {
+            continue;
+        }
+        let manifest = manifest(package);
+        let targets = manifest.get("target").and_then(Value::as_table).into_iter().flat_map(Table::values);
+        let tables = targets
+            .chain([&manifest])
+            .flat_map(|scope| ["dependencies", "build-dependencies"].map(|kind| scope.get(kind)?.as_table()));
+        for (name, own) in tables.flatten().flatten() {
+            let inherited = declared.get(name);
+            if own.get("path").is_some() {
+                faults.push(format!("{package} names {name} by path, not through the workspace"));
+            }
+            if name == "tokio" && [Some(own), inherited].into_iter().flatten().any(enables_test_util) {
+                faults.push(format!("{package} enables tokio's test-util"));
+            }
+            match inherited.and_then(|entry| entry.get("path")?.as_str()) {
+                Some(path) if path.starts_with("simulations") || path.starts_with("tests") => {
+                    faults.push(format!("{package} depends on {path}"));
+                }
+                path => pending.extend(path),
+            }
+        }
+    }
+    assert!(visited.contains("shared/runtime"), "dependencies were not followed: {visited:?}");
     assert!(faults.is_empty(), "{faults:#?}");
 }
 
@@ -235,6 +273,16 @@ fn links_between_documents_lead_somewhere() {
 
 fn root() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).parent().unwrap().to_owned()
+}
+
+fn manifest(package: &str) -> Value {
+    let text = fs::read_to_string(root().join(package).join("Cargo.toml")).unwrap();
+    Value::Table(text.parse().unwrap())
+}
+
+fn enables_test_util(dependency: &Value) -> bool {
+    let features = dependency.get("features").and_then(Value::as_array);
+    features.into_iter().flatten().any(|feature| feature.as_str() == Some("test-util"))
 }
 
 fn all_sources() -> Vec<PathBuf> {

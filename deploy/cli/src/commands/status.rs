@@ -4,11 +4,10 @@ mod summary;
 
 use base::{Name, Unit, WindowId};
 use central::api::{BudgetRow, EdgeRow, KeyRow, LinkRow, MemberRow, ModelRow, Status};
-use time::OffsetDateTime;
 
 use crate::client::Admin;
 use crate::failure::Outcome;
-use crate::out::{self, Table};
+use crate::out::{self, Table, utc};
 use summary::Summary;
 
 pub(super) async fn show(admin: &Admin, as_json: bool, all: bool) -> Outcome {
@@ -220,19 +219,6 @@ pub(super) fn amount(unit: Unit, value: u128) -> String {
 /// A window by its start.
 pub(super) fn window(window: WindowId) -> String {
     if window.0 == 0 { "total".to_owned() } else { format!("from {}", utc(window.0)) }
-}
-
-/// Milliseconds since 1970 as a date and time, in UTC.
-pub(crate) fn utc(ms: u64) -> String {
-    let at = i64::try_from(ms / 1_000).ok().and_then(|s| OffsetDateTime::from_unix_timestamp(s).ok());
-    at.map_or_else(
-        || format!("{ms} ms"),
-        |at| {
-            let (month, day) = (u8::from(at.month()), at.day());
-            let (hour, minute, second) = at.to_hms();
-            format!("{}-{month:02}-{day:02} {hour:02}:{minute:02}:{second:02}Z", at.year())
-        },
-    )
 }
 
 fn yes(value: bool) -> String {

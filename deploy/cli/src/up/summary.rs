@@ -14,9 +14,6 @@ use crate::failure::{Failure, Outcome};
 use crate::files::{self, Readers};
 use crate::out;
 
-/// Where programs read the mesh's facts.
-pub(crate) const FACTS: &str = "mesh.json";
-
 pub(super) fn facts(layout: &Layout, written: &Written, children: &Children) -> Outcome {
     let admin: Vec<String> = layout.centrals.iter().map(|central| central.admin.to_string()).collect();
     let facts = json!({
@@ -34,7 +31,7 @@ pub(super) fn facts(layout: &Layout, written: &Written, children: &Children) -> 
     });
     let text = serde_json::to_string_pretty(&facts).map_err(Failure::failed)?;
     // It holds the demo key.
-    files::write(&layout.path(FACTS), &format!("{text}\n"), Readers::Owner)
+    files::write(&layout.path(files::FACTS), &format!("{text}\n"), Readers::Owner)
 }
 
 fn nodes(layout: &Layout, children: &Children) -> Vec<Value> {

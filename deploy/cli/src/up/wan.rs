@@ -6,7 +6,7 @@
 use std::time::Duration;
 
 use base::RegionName;
-use simulation_chaos::{ChaosError, Emulator, Fate, Fates, Relayed};
+use netem::{Emulator, Fate, Fates, NetemError, Relayed};
 
 use super::layout::{Layout, MOST_REGIONS};
 use crate::failure::Failure;
@@ -97,7 +97,7 @@ fn sites(regions: &[RegionName]) -> Vec<Site> {
     regions.iter().map(site).collect()
 }
 
-fn refused(error: &ChaosError) -> Failure {
+fn refused(error: &NetemError) -> Failure {
     let why = std::error::Error::source(error).map(|why| format!(": {why}")).unwrap_or_default();
     Failure::failed(format!("cannot delay the links between regions: {error}{why}"))
         .mend("leave --wan out: the same mesh then runs without delays")

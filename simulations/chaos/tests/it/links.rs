@@ -8,7 +8,8 @@ use std::net::{Ipv4Addr, TcpListener, TcpStream, UdpSocket};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use simulation_chaos::{ChaosError, Emulator, Fate, Fates, Host, Namespace};
+use netem::{Emulator, Fate, Fates};
+use simulation_chaos::{ChaosError, Host, Namespace};
 
 const MS: Duration = Duration::from_millis(1);
 
@@ -56,7 +57,7 @@ fn within<T: Send>(host: &Namespace, work: impl FnOnce() -> T + Send) -> T {
 #[test]
 fn what_the_kernel_sends_is_delayed_held_and_lost() {
     let Some(mut hosts) = pair() else { return };
-    let links = Emulator::start(&mut hosts, Link { delay: 20 * MS, cut: None }).unwrap();
+    let links = simulation_chaos::connect_namespaces(&mut hosts, Link { delay: 20 * MS, cut: None }).unwrap();
     let [one, two] = hosts.as_slice() else { return };
     let (echo, server) = within(two, || {
         (UdpSocket::bind("10.9.0.2:7000").unwrap(), TcpListener::bind("10.9.0.2:7001").unwrap())
