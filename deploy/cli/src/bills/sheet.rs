@@ -1,5 +1,7 @@
 //! Comma-separated values (RFC 4180), each with its place.
 
+use csv::{ReaderBuilder, Terminator};
+
 /// A cell and where it began.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Cell {
@@ -18,11 +20,20 @@ pub(super) struct Broken {
 
 /// Reads rows of cells; rows without any text are passed over.
 pub(super) fn rows(text: &str) -> Result<Vec<Vec<Cell>>, Broken> {
-    let text = text.strip_prefix('\u{feff}').unwrap_or(text);
-    let mut reader = Reader { rest: text.chars().peekable(), line: 1, column: 1 };
+    let text = text.trim_start_matches('\u{feff}');
+    // The `\r` of a CRLF stays in the last field and is trimmed with it, so each separator is one byte.
+    let reader = ReaderBuilder::new()
+        .has_headers(false)
+        .flexible(true)
+        .terminator(Terminator::Any(b'\n'))
+        .from_reader(text.as_bytes());
+    let mut cursor = Cursor { rest: text, line: 1, column: 1 };
     let mut rows = Vec::new();
-    while reader.rest.peek().is_some() {
-        let row = reader.row()?;
+    for record in reader.into_records() {
+        // The reader skips empty lines.
+        cursor.advance(cursor.rest.bytes().take_while(|byte| *byte == b'\n').count());
+        let record = record.map_err(|_error| cursor.broken("is not valid CSV"))?;
+        let row = record.iter().map(|field| cursor.locate(field)).collect::<Result<Vec<_>, _>>()?;
         if row.iter().any(|cell| !cell.text.is_empty()) {
             rows.push(row);
         }
@@ -30,73 +41,81 @@ pub(super) fn rows(text: &str) -> Result<Vec<Vec<Cell>>, Broken> {
     Ok(rows)
 }
 
-struct Reader<'a> {
-    rest: std::iter::Peekable<std::str::Chars<'a>>,
+/// Follows the parsed fields through the source text.
+///
+/// `csv` reports positions only for records and accepts malformed quoting. Comparing each field with its source gives the
+/// field's line and column, and finds quoting errors.
+struct Cursor<'a> {
+    rest: &'a str,
     line: u32,
     column: u32,
 }
 
-impl Reader<'_> {
-    fn row(&mut self) -> Result<Vec<Cell>, Broken> {
-        let mut row = Vec::new();
-        loop {
-            row.push(self.cell()?);
-            match self.take() {
-                Some(',') => {}
-                _end => return Ok(row),
+impl Cursor<'_> {
+    /// Returns `field` with its position, and moves past it and its separator.
+    fn locate(&mut self, field: &str) -> Result<Cell, Broken> {
+        let cell = Cell { text: field.trim().to_owned(), line: self.line, column: self.column };
+        let length = match self.rest.strip_prefix('"') {
+            Some(source) => self.quoted_length(source, field)?,
+            None => field.len(),
+        };
+        self.advance(length + 1);
+        Ok(cell)
+    }
+
+    /// Length in bytes of a quoted field's source, with both quotation marks. `source` begins after the opening one.
+    fn quoted_length(&mut self, source: &str, field: &str) -> Result<usize, Broken> {
+        let escaped = field.replace('"', "\"\"");
+        // The two first differ at the closing quotation mark, which `csv` drops.
+        let closing = source.bytes().zip(escaped.bytes()).take_while(|(left, right)| left == right).count();
+        if closing == source.len() {
+            return Err(self.broken("this quotation mark is never closed"));
+        }
+        if !escaped.get(closing..).unwrap_or_default().trim().is_empty() {
+            self.advance(closing + 2);
+            return Err(self.broken("something follows a closing quotation mark; double those within a cell"));
+        }
+        Ok(escaped.len() + 2)
+    }
+
+    fn advance(&mut self, bytes: usize) {
+        let (passed, rest) = self.rest.split_at_checked(bytes).unwrap_or((self.rest, ""));
+        self.rest = rest;
+        for character in passed.chars() {
+            if character == '\n' {
+                (self.line, self.column) = (self.line.saturating_add(1), 1);
+            } else {
+                self.column = self.column.saturating_add(1);
             }
         }
     }
 
-    /// One cell; what ends it is left.
-    fn cell(&mut self) -> Result<Cell, Broken> {
-        let (line, column) = (self.line, self.column);
-        let text = if self.rest.peek() == Some(&'"') { self.quoted()? } else { self.bare() };
-        Ok(Cell { text: text.trim().to_owned(), line, column })
+    const fn broken(&self, what: &'static str) -> Broken {
+        Broken { what, line: self.line, column: self.column }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn positions_count_characters_across_quotes_and_empty_lines() {
+        let rows = rows("\u{feff}é,\"a\"\"\nb\" ,c\r\n\n\r\n\"\",d").unwrap();
+        let cells: Vec<_> = rows.iter().flatten().map(|cell| (&*cell.text, cell.line, cell.column)).collect();
+        assert_eq!(cells, [("é", 1, 1), ("a\"\nb", 1, 3), ("c", 2, 5), ("", 5, 1), ("d", 5, 4)]);
     }
 
-    fn bare(&mut self) -> String {
-        let mut text = String::new();
-        while let Some(next) = self.rest.peek().copied().filter(|next| !matches!(next, ',' | '\n')) {
-            self.take();
-            text.push(next);
+    #[test]
+    fn malformed_quoting_is_reported_at_its_position() {
+        for (text, column, what) in [
+            ("a,\"b\"\"\nc", 3, "this quotation"),
+            ("a,\"", 3, "this quotation"),
+            ("a,\"b\"c\",d", 6, "something follows"),
+        ] {
+            let broken = rows(text).unwrap_err();
+            assert_eq!((broken.line, broken.column), (1, column), "{text}");
+            assert!(broken.what.starts_with(what), "{text}: {broken:?}");
         }
-        text
-    }
-
-    fn quoted(&mut self) -> Result<String, Broken> {
-        let broken = |at: (u32, u32), what| Broken { what, line: at.0, column: at.1 };
-        let opened = (self.line, self.column);
-        self.take();
-        let mut text = String::new();
-        loop {
-            match self.take() {
-                None => return Err(broken(opened, "this quotation mark is never closed")),
-                Some('"') if self.rest.peek() == Some(&'"') => {
-                    self.take();
-                    text.push('"');
-                }
-                Some('"') => break,
-                Some(other) => text.push(other),
-            }
-        }
-        let behind = (self.line, self.column);
-        if !self.bare().trim().is_empty() {
-            return Err(broken(
-                behind,
-                "something follows a closing quotation mark; double those within a cell",
-            ));
-        }
-        Ok(text)
-    }
-
-    fn take(&mut self) -> Option<char> {
-        let taken = self.rest.next()?;
-        if taken == '\n' {
-            (self.line, self.column) = (self.line.saturating_add(1), 1);
-        } else {
-            self.column = self.column.saturating_add(1);
-        }
-        Some(taken)
     }
 }

@@ -5,9 +5,8 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use bytes::Bytes;
+use egress::Origin;
 use http::{Request, StatusCode};
-use http_body_util::Empty;
-use hyper_util::rt::TokioIo;
 use mesh::Credentials;
 use runtime::Host;
 use telemetry::names::LINK_RTT_SECONDS;
@@ -25,6 +24,8 @@ const PATIENCE: Duration = Duration::from_secs(60);
 const QUIET: Duration = Duration::from_secs(5);
 /// Between two looks.
 const PAUSE: Duration = Duration::from_millis(50);
+/// Largest response that is read from an edge, in bytes.
+const MAX_PAGE: usize = 16 * 1024 * 1024;
 
 pub(super) async fn wait(host: &Host, layout: &Layout, written: &Written) -> Outcome {
     let credentials = Credentials::load(host, &written.operator).await.map_err(Failure::failed)?;
@@ -81,25 +82,19 @@ async fn apply(host: &Host, admin: &Admin, written: &Written) -> Outcome {
 /// Whether an edge serves the demo tenant and reaches the `others`: by itself it is ready before it hears of edges that came later.
 async fn is_ready(host: &Host, at: SocketAddr, key: &str, others: &[&String]) -> bool {
     let ask = async {
-        let stream = host.connect(&at.ip().to_string(), at.port()).await.ok()?;
-        let (mut sender, connection) =
-            hyper::client::conn::http1::handshake(TokioIo::new(stream)).await.ok()?;
-        let connection = host.spawn("readiness", async move { drop(connection.await) }).bound();
+        let origin: Origin = format!("http://{at}").parse().ok()?;
         let mut page = Bytes::new();
         for path in ["/readyz", "/v1/models", "/metrics"] {
             let request = Request::get(path)
-                .header(http::header::HOST, "localhost")
                 .header(http::header::AUTHORIZATION, format!("Bearer {key}"))
-                .body(Empty::<Bytes>::new())
+                .body(Bytes::new())
                 .ok()?;
-            sender.ready().await.ok()?;
-            let answer = sender.send_request(request).await.ok()?;
+            let answer = egress::fetch(host, None, &origin, request, MAX_PAGE).await.ok()?;
             if answer.status() != StatusCode::OK {
                 return None;
             }
-            page = http_body_util::BodyExt::collect(answer.into_body()).await.ok()?.to_bytes();
+            page = answer.into_body();
         }
-        drop(connection);
         let page = std::str::from_utf8(&page).ok()?;
         others
             .iter()

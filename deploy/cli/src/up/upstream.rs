@@ -6,9 +6,8 @@ use std::time::Duration;
 
 use base::ModelName;
 use bytes::Bytes;
+use egress::Origin;
 use http::Request;
-use http_body_util::{BodyExt as _, Empty, Limited};
-use hyper_util::rt::TokioIo;
 use runtime::Host;
 use serde::Deserialize;
 
@@ -97,26 +96,20 @@ fn key(path: &Path) -> Result<String, Failure> {
 type Why = Box<dyn std::error::Error + Send + Sync>;
 
 async fn list(host: &Host, url: &str, key: Option<&str>) -> Result<Vec<ModelName>, Why> {
-    let at: http::Uri = format!("{url}/v1/models").parse()?;
+    let at: http::Uri = url.parse()?;
     if at.scheme_str() != Some("http") {
         return Err("only http:// servers can be asked".into());
     }
-    let name = at.host().ok_or("the URL has no host")?;
-    let stream = host.connect(name, at.port_u16().unwrap_or(80)).await?;
-    let (mut sender, connection) = hyper::client::conn::http1::handshake(TokioIo::new(stream)).await?;
-    let connection = host.spawn("upstream", async move { drop(connection.await) }).bound();
-    let authority = at.authority().map_or(name, http::uri::Authority::as_str);
-    let mut request = Request::get(at.path()).header(http::header::HOST, authority);
+    let origin: Origin = url.parse().map_err(|error| format!("it {error}"))?;
+    let mut request = Request::get("/v1/models");
     if let Some(key) = key {
         request = request.header(http::header::AUTHORIZATION, format!("Bearer {key}"));
     }
-    let answer = sender.send_request(request.body(Empty::<Bytes>::new())?).await?;
+    let answer = egress::fetch(host, None, &origin, request.body(Bytes::new())?, LARGEST).await?;
     if !answer.status().is_success() {
         return Err(format!("it answered {}", answer.status()).into());
     }
-    let body = Limited::new(answer.into_body(), LARGEST).collect().await?.to_bytes();
-    drop(connection);
-    let listed: Listed = serde_json::from_slice(&body)?;
+    let listed: Listed = serde_json::from_slice(answer.body())?;
     // Names that the mesh cannot carry are left out; they can be given another by a file.
     let models: Vec<_> = listed.data.into_iter().filter_map(|model| model.id.parse().ok()).collect();
     if models.is_empty() {
