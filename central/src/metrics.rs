@@ -6,19 +6,22 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use axum::response::{IntoResponse as _, Response};
 use base::{Amount, Epoch, Name, NodeId};
 use central_core::State;
 use egress::{Egress, KeyModelState, KeyState};
+use http::header::{ACCEPT, CONTENT_TYPE};
+use http::{HeaderMap, StatusCode};
 use mesh::Links;
 use prometheus_client::metrics::counter::Counter;
-use seam::{Host, Lock, Stop};
+use runtime::{Host, Lock, Stop};
 use telemetry::metrics::{BudgetLevels, CentralMetrics, Exposition, KeyLevels, KeyMetrics, PlanMetrics};
 use tokio::sync::watch;
 use wire::ledger::Grants;
 
 use self::recalls::Recalls;
-use crate::books;
 use crate::consensus::{Consensus, Standing};
+use crate::ledger_scan;
 use crate::sessions::Sessions;
 use crate::usage::Usage;
 use crate::usage::clickhouse::Shipped;
@@ -186,7 +189,7 @@ impl Metrics {
     /// A budget has gauges from its first use in a window.
     async fn look_at_budgets(&self, consensus: &Consensus) {
         let mut seen = BTreeSet::new();
-        for row in books::rows(consensus).await.into_iter().filter(|row| row.open) {
+        for row in ledger_scan::rows(consensus).await.into_iter().filter(|row| row.open) {
             let granted = u64::try_from(row.granted.saturating_sub(row.returned)).unwrap_or(u64::MAX);
             let levels = BudgetLevels {
                 limit: row.limit,
@@ -218,4 +221,13 @@ fn levels(state: &KeyState) -> KeyLevels {
 
 fn signed(number: u64) -> i64 {
     i64::try_from(number).unwrap_or(i64::MAX)
+}
+
+/// The metrics as a scraper reads them.
+pub(crate) fn exposition(counted: &Metrics, headers: &HeaderMap) -> Response {
+    let accept = headers.get(ACCEPT).and_then(|value| value.to_str().ok());
+    match counted.exposition().render(accept) {
+        Ok(page) => ([(CONTENT_TYPE, page.content_type)], page.text).into_response(),
+        Err(error) => (StatusCode::INTERNAL_SERVER_ERROR, error.to_string()).into_response(),
+    }
 }

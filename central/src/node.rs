@@ -1,8 +1,8 @@
 //! A central node, whole: built in dependency order, bound early, stopped without breaking what is under way.
 
 mod accept;
-mod parts;
 mod probes;
+mod tasks;
 
 use std::collections::BTreeMap;
 use std::io;
@@ -14,7 +14,7 @@ use std::time::Duration;
 use base::{NodeId, Role};
 use egress::{Egress, Tls};
 use mesh::{Credentials, CredentialsError, Endpoint, Identity, MeshError};
-use seam::{Bound, Host, Listener, Stop, Stopper};
+use runtime::{Bound, Host, Listener, Stop, Stopper};
 use telemetry::trace::{self, TraceError, Tracer};
 use tokio::sync::mpsc;
 use wal::WalError;
@@ -26,8 +26,7 @@ use crate::metrics::Metrics;
 use crate::relay::Relay;
 use crate::seal::{SealError, SealKeys};
 use crate::usage::{ClickHouse, Usage};
-use parts::Parts;
-pub(crate) use probes::exposition;
+use tasks::Parts;
 
 /// How long a proposal or a read looks for a leader: an election at the longest round trips, and some more.
 const PATIENCE: Duration = Duration::from_secs(10);

@@ -5,6 +5,7 @@
 //! An edge's name and region are those of its certificate, never what it claims. Whatever changes the ledger is
 //! proposed to the log; this node tells an edge only what was committed.
 
+pub(crate) mod claims;
 mod reports;
 mod serve;
 mod table;
@@ -16,7 +17,7 @@ use std::time::Duration;
 use base::level::FIRST_LEVEL;
 use base::{Epoch, Name, Only, Stamp};
 use central_core::State;
-use seam::{Host, Lock, Stop};
+use runtime::{Host, Lock, Stop};
 use tokio::sync::watch;
 use wire::catalog::Change;
 use wire::control::{ToEdge, Welcome};

@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use base::Mono;
-use seam::{Clock, Lock};
+use runtime::{Clock, Lock};
 
 pub use adjusted::{Adjustment, Terms};
 pub use keyed::{Extra, Keyed, Pass};
@@ -36,7 +36,7 @@ pub struct History {
     /// What central nodes said of the mesh.
     pub observations: Vec<Observation>,
     /// What central nodes said of the budgets.
-    pub ledgers: Vec<(Mono, central::admin::api::Ledger)>,
+    pub ledgers: Vec<(Mono, central::api::Ledger)>,
     /// What model servers were asked.
     pub served: Vec<Served>,
     /// What providers with several keys were asked.

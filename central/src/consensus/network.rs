@@ -21,14 +21,14 @@ use openraft::raft::{
     TransferLeaderResponse, VoteRequest, VoteResponse,
 };
 use openraft::{OptionalSend, RPCTypes, RaftNetworkFactory, RaftNetworkV2};
-use seam::{Host, Late, Lock};
+use runtime::{Host, Late, Lock};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use wire::control::{NodeAddr, Opening};
 use wire::frame::Kind;
 
-use super::machine::Current;
 use super::protocol::{Answer, RaftAsked, RaftQuestion};
+use super::state_machine::Current;
 use super::types::{Place, Snapshot, Types, Vote};
 
 type Failed = RPCError<Types>;

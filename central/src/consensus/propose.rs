@@ -6,7 +6,7 @@ use std::time::Duration;
 use central_core::regions::Steer;
 use openraft::error::ClientWriteError;
 use openraft::impls::ProgressResponder;
-use seam::{Host, Late, Lock};
+use runtime::{Host, Late, Lock};
 use serde::{Deserialize, Serialize};
 use tokio::sync::{mpsc, oneshot, watch};
 use wire::regions::OrderKind;
@@ -17,7 +17,7 @@ use super::clock::LogClock;
 use super::protocol::{LeaderAnswer, LeaderQuestion};
 use super::store::StorageState;
 use super::types::{Proposal, Raft};
-use super::walls::Walls;
+use super::wall_clock::Walls;
 use super::{Consensus, Leader, PAUSE};
 
 /// Entries are at least this far apart; what is proposed meanwhile shares one.

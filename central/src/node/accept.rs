@@ -4,15 +4,15 @@ use std::sync::Arc;
 
 use base::{Name, Role};
 use mesh::{Connection, Endpoint, Links, MeshError, Purpose, Receiver, Sender};
-use seam::{Host, Stop};
+use runtime::{Host, Stop};
 use tokio::sync::watch;
 use wire::control::Opening;
 
-use crate::claims;
 use crate::consensus::Consensus;
 use crate::regions::Regions;
 use crate::relay::Relay;
 use crate::sessions::Sessions;
+use crate::sessions::claims;
 use crate::status::Overview;
 use crate::usage::Usage;
 
@@ -110,7 +110,9 @@ impl Acceptor {
                 claims::answer(&self.consensus, &self.sessions, &peer.node, sender, receiver).await
             }
             Opening::Regions => self.regions.serve(peer, sender, receiver).await,
-            Opening::Credentials(_) => self.relay.deliver((&self.host, &self.sessions), peer, sender).await,
+            Opening::Credentials(_) => {
+                self.relay.deliver(&self.host, || self.sessions.is_current(), peer, sender).await
+            }
             Opening::Detour(_) => self.detour(connection, sender, receiver).await,
             Opening::Ping(_) => Connection::pong(sender).await,
             Opening::Rpc => self.consensus.answer(connection, sender, receiver).await,

@@ -7,13 +7,13 @@ use std::path::Path;
 use std::time::Duration;
 
 use base::Role;
+use demo::Options;
 use mesh::Credentials;
-use seam::{Host, Stop, Stopper};
+use runtime::{Host, Stop, Stopper};
 use telemetry::logs::Format;
 use tokio::signal::unix::{SignalKind, signal};
 
 use crate::args::{Demo, Node};
-use crate::demo::{self, Options};
 use crate::failure::{Exit, Failure, Outcome};
 use crate::{files, out};
 
@@ -198,7 +198,7 @@ async fn end_of_input(host: &Host) {
         // An error ends the input too.
         while let Ok(1..) = io::stdin().read(&mut scrap) {}
     };
-    if let Err(seam::Gone) = host.compute(read).await {
+    if let Err(runtime::Gone) = host.compute(read).await {
         tracing::debug!("reading standard input broke off");
     }
 }

@@ -6,15 +6,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use geo::Country;
-use geo::sample::{country, database};
+use geo::testing::{country, database};
 use quinn::udp::{RecvMeta, Transmit};
-use seam::{ByteStream, Host, Stopper};
+use runtime::{ByteStream, Host, Stopper};
 use telemetry::metrics::GeoMetrics;
 use tempfile::TempDir;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use zone::State;
 use zone::config::Config;
-use zone::sample::{self, Told, query};
+use zone::testing::{self, Told, query};
 
 use super::*;
 
@@ -60,7 +60,7 @@ async fn new_files_come_into_force_and_a_broken_one_changes_nothing() {
 #[tokio::test(start_paused = true)]
 async fn a_verdict_is_in_force_within_a_tenth_of_a_second() {
     let host = Host::real();
-    let board = Arc::new(Board::new(&host, &sample::config(""), "eu".parse().unwrap()));
+    let board = Arc::new(Board::new(&host, &testing::config(""), "eu".parse().unwrap()));
     let _keeping = host.spawn("board", Arc::clone(&board).keep(GeoMetrics::default())).bound();
     host.sleep(Duration::from_millis(2)).await;
     board.rule_out(["ap".parse().unwrap()].into());
@@ -121,12 +121,12 @@ impl Server {
 async fn bind(dir: &Path) -> Result<Service, StartError> {
     let listen = vec![([0; 4], 0).into()];
     let config =
-        Config { listen, answers_per_s: 1, round_trips: Some(dir.join("trips")), ..sample::config("") };
+        Config { listen, answers_per_s: 1, round_trips: Some(dir.join("trips")), ..testing::config("") };
     Service::bind(&Host::real(), &[dir.join("places")], Some(&config), &"sa".parse().unwrap()).await
 }
 
 async fn put(dir: &Path, name: &str, bytes: Vec<u8>) {
-    seam::write_atomic(&**Host::real().disk(), &dir.join(name), bytes.into()).await.unwrap();
+    runtime::write_atomic(&**Host::real().disk(), &dir.join(name), bytes.into()).await.unwrap();
 }
 
 async fn exchange(stream: &mut ByteStream) -> Option<Told> {

@@ -5,8 +5,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use base::NodeId;
-use central::admin::api::AddMember;
-use seam::{Lock, Stop};
+use central::api::AddMember;
+use runtime::{Lock, Stop};
 use simulation_hooks::Random;
 
 use super::Operations;

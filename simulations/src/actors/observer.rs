@@ -3,8 +3,8 @@
 
 use std::time::Duration;
 
-use central::admin::api::Status;
-use seam::Stop;
+use central::api::Status;
+use runtime::Stop;
 
 use crate::faults::{Field, Kind};
 use crate::history::{Observation, Recorder};

@@ -4,8 +4,8 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use central::admin::api::Changed;
-use seam::Stop;
+use central::api::Changed;
+use runtime::Stop;
 use simulation_hooks::Random;
 
 use super::Centrals;

@@ -14,7 +14,7 @@ use central::consensus::{
 };
 use central_core::{Command, Registration, Reply, State};
 use mesh::{Credentials, Endpoint, Purpose};
-use seam::Host;
+use runtime::Host;
 use simulations::authority::Authority;
 use simulations::engine::{Cut, Link, Machine, Options, PowerLoss, Random, World, run, run_twice};
 use wire::control::{Hello, NodeAddr, Opening};
@@ -415,7 +415,7 @@ impl Group {
             round_trip: 40 * MS,
             first_members: self.first.clone(),
             patience: SECOND,
-            feed: central::usage::Feed::default(),
+            feed: central::receipt_feed::Feed::default(),
         };
         let starting = start(host.clone(), self.machines[at].at(PORT), options);
         self.members[at] = Some(host.spawn("central", starting).await.unwrap());

@@ -12,7 +12,7 @@ use base::{Mono, Name, NodeId, Role};
 use central::consensus::{Consensus, Options as Member, ProposeError, StorageState};
 use central_core::{Command, Registration, Reply, State};
 use mesh::{Credentials, Endpoint, Purpose};
-use seam::{Host, Lock};
+use runtime::{Host, Lock};
 use simulations::authority::Authority;
 use simulations::engine::{Cut, Failure, Link, Machine, Options, PowerLoss, Report, World, run, run_twice};
 use wire::control::{Hello, NodeAddr};
@@ -243,7 +243,7 @@ impl Cluster {
             round_trip: 40 * MS,
             first_members: self.members.clone(),
             patience: 2 * SECOND,
-            feed: central::usage::Feed::default(),
+            feed: central::receipt_feed::Feed::default(),
         };
         let running = Arc::clone(&self.running);
         drop(host.spawn(

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use base::{Name, Role};
 use mesh::Identity;
-use seam::Host;
+use runtime::Host;
 
 use super::layout::{Central, Demo, Edge, Layout, PROVIDER};
 use super::upstream::Upstream;
@@ -185,7 +185,7 @@ fn catalog(layout: &Layout, key: &str, provider_key: &str, upstream: Option<&Ups
     };
     let replicas =
         format!("replicas: [{}]", regional.into_iter().map(replica).collect::<Vec<_>>().join(", "));
-    let context = crate::demo::CONTEXT;
+    let context = demo::CONTEXT;
     let _infallible = write!(
         text,
         "models:\n\
