@@ -10,7 +10,7 @@ use central_core::{Command, Registration, Reply, State};
 use mesh::{Connection, MeshError, Receiver, Sender};
 use runtime::{Bound, Host, Late};
 use tokio::sync::mpsc;
-use wire::control::{Hello, ToCentral, ToEdge};
+use wire::control::{Hello, ToCentral};
 use wire::frame::Kind;
 
 use super::table::{Newcomer, Outgoing};

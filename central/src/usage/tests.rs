@@ -4,7 +4,7 @@ use base::{Amount, Incarnation, Name, NanoUsd, NodeId, RequestId, Role, Tokens};
 use central_core::{Command, Effect, Registration, Reply};
 use mesh::{Credentials, Endpoint, Identity, pki};
 use tempfile::TempDir;
-use usage_store::{Question, Total};
+use usage_store::{Question, Span, Total};
 use wire::control::{Hello, NodeAddr};
 use wire::ledger::{Outcome, Receipt, ReceiptBatch, ReceiptKind};
 

@@ -20,7 +20,6 @@ use upstream::{Fault, Health, Verdict, of_fault};
 use wire::call::{CallHead, Hop};
 
 use crate::call::events::Events;
-use crate::call::headers;
 use crate::call::opaque::Opaque;
 use crate::call::source::{Limits, Opened, Source, Timer};
 use crate::credential::{NoToken, Proof};

@@ -8,7 +8,7 @@ use std::net::{Ipv4Addr, TcpListener, TcpStream, UdpSocket};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use netem::{Emulator, Fate, Fates};
+use netem::{Fate, Fates};
 use simulation_chaos::{ChaosError, Host, Namespace};
 
 const MS: Duration = Duration::from_millis(1);
