@@ -107,7 +107,7 @@ pub fn resolve(current: &Catalog, mut parsed: Parsed, prune: bool, known: &Known
     let changes = current.changes_to(&next);
     let plan = Plan {
         base: current.epoch,
-        steps: steps(&changes, (current, &next), &known.regions, faults.is_empty()),
+        steps: steps(&changes, current, &next, &known.regions, faults.is_empty()),
         credentials: credentials.iter().map(|credential| credential.of.clone()).collect(),
     };
     Resolved { plan, changes, credentials, faults, next }
@@ -157,7 +157,8 @@ fn without_credential(
 
 fn steps(
     changes: &[Change],
-    (current, next): (&Catalog, &Catalog),
+    current: &Catalog,
+    next: &Catalog,
     regions: &BTreeSet<RegionName>,
     consistent: bool,
 ) -> Vec<Step> {

@@ -103,7 +103,7 @@ impl State {
             Command::Bye { edge, boot } => self.bye(now, edge, *boot, effects),
             Command::ChangeCatalog(change) => self.change_catalog(now, [], change, effects),
             Command::Staged(staged) => self.stage(now, staged, effects),
-            Command::Rollback { base, to, by } => self.roll_back(now, (*base, *to), by, effects),
+            Command::Rollback { base, to, by } => self.roll_back(now, *base, *to, by, effects),
             Command::RaiseLevel { to } => self.raise_level(*to, effects),
             Command::SetMembers(members) => self.set_members(now, members, effects),
             Command::Joined(members) => self.joined(members),

@@ -23,6 +23,13 @@ const LONGEST: (usize, usize) = (64, 1_024);
 /// Accounts that one audit line names; the decision keeps them all.
 const AUDITED_ROWS: usize = 100;
 
+/// The operator's record of a decision about credit.
+struct Justification {
+    /// Makes a repeated request idempotent. A random one is used if absent.
+    id: Option<String>,
+    reason: String,
+}
+
 pub(super) async fn lost(
     State(door): Shared,
     Extension(by): By,
@@ -30,8 +37,8 @@ pub(super) async fn lost(
     Whole(body): Whole,
 ) -> Answer<api::Decided> {
     let api::Lost { reason, refund, life, id } = parsed(&body)?;
-    let done = door.lost(&by, (edge.clone(), life, refund), (id, reason.clone())).await;
-    audit(&by, if refund { "refund lost edge" } else { "write off lost edge" }, (&edge, &reason), &done);
+    let done = door.lost(&by, edge.clone(), life, refund, Justification { id, reason: reason.clone() }).await;
+    audit(&by, if refund { "refund lost edge" } else { "write off lost edge" }, &edge, &reason, &done);
     done.map(Json)
 }
 
@@ -58,8 +65,8 @@ pub(super) async fn correct(
         Some(user) => Verdict::CorrectUser { budget: of, user, window, amount, credit },
         None => Verdict::Correct { budget: of, window, amount, credit },
     };
-    let done = door.decide(&by, what, (id, reason.clone())).await;
-    audit(&by, "correct budget", (&budget, &reason), &done);
+    let done = door.decide(&by, what, Justification { id, reason: reason.clone() }).await;
+    audit(&by, "correct budget", &budget, &reason, &done);
     done.map(Json)
 }
 
@@ -86,8 +93,8 @@ pub(super) async fn refund_crash(
 ) -> Answer<api::Decided> {
     let api::CrashRefund { reason, id } = parsed(&body)?;
     let of = EdgeLife { edge: edge.clone(), life: Incarnation(life) };
-    let done = door.refund_crash(&by, of, (id, reason.clone())).await;
-    audit(&by, &format!("refund crash of life {life}"), (&edge, &reason), &done);
+    let done = door.refund_crash(&by, of, Justification { id, reason: reason.clone() }).await;
+    audit(&by, &format!("refund crash of life {life}"), &edge, &reason, &done);
     done.map(Json)
 }
 
@@ -106,7 +113,7 @@ fn account(row: &api::DecidedRow) -> String {
 }
 
 /// One line per decision, whatever came of it.
-fn audit(by: &Operator, action: &str, (what, why): (&Name, &str), done: &Result<api::Decided, Refused>) {
+fn audit(by: &Operator, action: &str, what: &Name, why: &str, done: &Result<api::Decided, Refused>) {
     let by = &by.0;
     let why: String = why.chars().take(LONGEST.1).collect();
     match done {
@@ -130,8 +137,10 @@ impl Door {
     async fn lost(
         &self,
         by: &Operator,
-        (edge, life, refund): (Name, Option<Incarnation>, bool),
-        told: (Option<String>, String),
+        edge: Name,
+        life: Option<Incarnation>,
+        refund: bool,
+        told: Justification,
     ) -> Result<api::Decided, Refused> {
         self.consensus.read_index().await?;
         let current = self.consensus.read(|state| {
@@ -156,7 +165,7 @@ impl Door {
         &self,
         by: &Operator,
         of: EdgeLife,
-        told: (Option<String>, String),
+        told: Justification,
     ) -> Result<api::Decided, Refused> {
         self.consensus.read_index().await?;
         if !self.consensus.read(|state| state.ledger().crashes().any(|crash| crash.of == of)) {
@@ -173,7 +182,7 @@ impl Door {
         &self,
         by: &Operator,
         what: Verdict,
-        (id, reason): (Option<String>, String),
+        Justification { id, reason }: Justification,
     ) -> Result<api::Decided, Refused> {
         let (longest_id, longest_reason) = LONGEST;
         if reason.trim().is_empty() || reason.len() > longest_reason || reason.chars().any(char::is_control) {

@@ -28,7 +28,7 @@ pub(super) async fn drain(
     Named(site): Named<SiteName>,
     Whole(body): Whole,
 ) -> Answer<api::Regions> {
-    door.order(&by, ("drain", OrderKind::Drain), site, parsed(&body)?).await
+    door.order(&by, "drain", OrderKind::Drain, site, parsed(&body)?).await
 }
 
 pub(super) async fn shift(
@@ -37,7 +37,7 @@ pub(super) async fn shift(
     Named(site): Named<SiteName>,
     Whole(body): Whole,
 ) -> Answer<api::Regions> {
-    door.order(&by, ("shift", OrderKind::Shift), site, parsed(&body)?).await
+    door.order(&by, "shift", OrderKind::Shift, site, parsed(&body)?).await
 }
 
 pub(super) async fn latch(
@@ -108,7 +108,8 @@ impl Door {
     async fn order(
         &self,
         by: &Operator,
-        (action, kind): (&str, OrderKind),
+        action: &str,
+        kind: OrderKind,
         site: SiteName,
         asked: api::SiteOrder,
     ) -> Answer<api::Regions> {

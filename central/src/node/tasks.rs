@@ -95,7 +95,7 @@ impl Parts {
                 probes::serve(host.clone(), listener, sessions.clone(), Arc::clone(&metrics), stop.clone());
             others.push(host.spawn("probes", probing).bound());
         }
-        let shipping = node.sink.map(|sink| Shipper::start(&host, (&consensus, &usage), sink, stop));
+        let shipping = node.sink.map(|sink| Shipper::start(&host, &consensus, &usage, sink, stop));
         let (shipping, shipped) = shipping.unzip();
         others.extend(shipping);
         let watched = Watched { consensus, sessions, links, usage, egress, shipped };

@@ -119,7 +119,8 @@ impl Shipper {
     /// Starts it; it ends at `stop`.
     pub(crate) fn start(
         host: &Host,
-        (consensus, usage): (&Consensus, &Usage),
+        consensus: &Consensus,
+        usage: &Usage,
         sink: (ClickHouse, Option<Tls>),
         stop: &Stop,
     ) -> (Bound<()>, watch::Receiver<Shipped>) {

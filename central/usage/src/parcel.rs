@@ -115,7 +115,9 @@ fn last_place(of: Revision) -> i64 {
 /// The first receipt behind `after`, before `behind`, that was taken at `from` or later.
 pub(crate) fn first_held(
     connection: &Connection,
-    (after, behind, from): (i64, i64, i64),
+    after: i64,
+    behind: i64,
+    from: i64,
 ) -> Result<Option<i64>, StoreError> {
     let sql = "SELECT min(place) FROM receipts WHERE place > ? AND place < ? AND taken >= ?";
     Ok(connection.query_row(sql, (after, behind, from), |row| row.get(0))?)

@@ -62,7 +62,7 @@ impl Store {
         )?;
         let held = match held {
             Some(Held { after, from }) => {
-                first_held(&transaction, (number(after), behind, number(from.as_millis())))?
+                first_held(&transaction, number(after), behind, number(from.as_millis()))?
             }
             None => None,
         };

@@ -26,7 +26,7 @@ use crate::credential::{NoToken, Proof};
 use crate::forward::errors::{explain, words};
 use crate::pool::Shared;
 use crate::pool::instance::Lease;
-use crate::spans::Trace;
+use crate::spans::{AttemptOutcome, Trace};
 use crate::{Full, Payload};
 
 /// Longest error body that is read, in bytes; callers get no more either.
@@ -125,7 +125,11 @@ impl Trial {
     /// The attempt is over: its span, if it is traced, is handed over.
     pub(crate) fn finish(&self, tracer: &Tracer, status: Option<u16>, error: Option<Code>, now: Mono) {
         if let Some(trace) = &self.trace {
-            trace.finish(tracer, &self.upstream, (self.begun, now), (status, error));
+            trace.finish(
+                tracer,
+                &self.upstream,
+                AttemptOutcome { begun: self.begun, ended: now, status, error },
+            );
         }
     }
 

@@ -10,6 +10,16 @@ use wire::call::CallHead;
 
 use crate::Egress;
 
+/// The duration and result of one attempt, as its span records them.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct AttemptOutcome {
+    pub(crate) begun: Mono,
+    pub(crate) ended: Mono,
+    /// The upstream's HTTP status, if a response arrived.
+    pub(crate) status: Option<u16>,
+    pub(crate) error: Option<Code>,
+}
+
 /// Where an attempt at an upstream stands in its call's trace.
 #[derive(Clone, Debug)]
 pub(crate) struct Trace {
@@ -41,8 +51,7 @@ impl Trace {
         &self,
         tracer: &Tracer,
         upstream: &Name,
-        (begun, ended): (Mono, Mono),
-        (status, error): (Option<u16>, Option<Code>),
+        AttemptOutcome { begun, ended, status, error }: AttemptOutcome,
     ) {
         let mut attributes = vec![
             ("portolan.upstream", upstream.to_string().into()),

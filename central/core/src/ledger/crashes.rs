@@ -107,8 +107,7 @@ impl Ledger {
                 continue;
             };
             let amount = charged.min(spent);
-            if amount > Amount::ZERO
-                && book.correct(now, account.user(), Some(window), (amount, true)).is_ok()
+            if amount > Amount::ZERO && book.correct(now, account.user(), Some(window), amount, true).is_ok()
             {
                 let sum = credited.entry((account.budget(), window)).or_default();
                 *sum = sum.saturating_add(amount);

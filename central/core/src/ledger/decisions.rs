@@ -154,10 +154,10 @@ impl Ledger {
         let rows = match &decision.what {
             Verdict::Lost { edge, life, refund } => self.lose(edge, *life, *refund)?,
             Verdict::Correct { budget, window, amount, credit } => {
-                vec![self.correct((budget, None), *window, (*amount, *credit))?]
+                vec![self.correct(budget, None, *window, *amount, *credit)?]
             }
             Verdict::CorrectUser { budget, user, window, amount, credit } => {
-                vec![self.correct((budget, Some(*user)), *window, (*amount, *credit))?]
+                vec![self.correct(budget, Some(*user), *window, *amount, *credit)?]
             }
             Verdict::RefundCrash(Only(of)) => self.refund_crash(at, of)?,
         };
@@ -212,9 +212,11 @@ impl Ledger {
 
     fn correct(
         &mut self,
-        (budget, user): (&Name, Option<UserHash>),
+        budget: &Name,
+        user: Option<UserHash>,
         window: Option<WindowId>,
-        change: (Amount, bool),
+        amount: Amount,
+        credit: bool,
     ) -> Result<DecidedRow, Undecided> {
         let (id, book) = self
             .books
@@ -222,8 +224,8 @@ impl Ledger {
             .find(|(_id, book)| !book.removed && book.budget.name == *budget)
             .ok_or_else(|| Undecided::NoBudget(budget.clone()))?;
         let user = user.map_or(0, |user| user.0);
-        let window = book.correct(self.now, user, window, change)?;
-        Ok(DecidedRow { budget: id.of_user(user), window, life: None, amount: change.0 })
+        let window = book.correct(self.now, user, window, amount, credit)?;
+        Ok(DecidedRow { budget: id.of_user(user), window, life: None, amount })
     }
 }
 
@@ -233,7 +235,8 @@ impl Book {
         now: WallMs,
         user: u64,
         window: Option<WindowId>,
-        (amount, credit): (Amount, bool),
+        amount: Amount,
+        credit: bool,
     ) -> Result<WindowId, Undecided> {
         if matches!(self.budget.window, Window::Rolling { .. }) {
             return Err(Undecided::Rolling);

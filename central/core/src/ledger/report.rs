@@ -41,7 +41,7 @@ impl Ledger {
         }
         for budget in asked {
             if let Some(book) = self.books.get_mut(&budget.budget()) {
-                book.distribute(budget, (self.now, self.clock), &self.edges, &mut answers);
+                book.distribute(budget, self.now, self.clock, &self.edges, &mut answers);
             }
         }
         let mut sums = BTreeMap::new();
@@ -112,11 +112,19 @@ impl Ledger {
             let sums = sums
                 .entry((*budget, *window))
                 .or_insert_with(|| book.sums((budget.user(), *window), &self.edges));
-            Some(book.answer(*budget, *window, self.now, (&holding, live), *sums))
+            Some(book.answer(*budget, *window, self.now, Reporter { holding: &holding, live }, *sums))
         };
         let rows = rows.iter().filter_map(row).collect();
         (edge, Grants { era: self.era, incarnation, rows })
     }
+}
+
+/// The edge incarnation whose report is answered.
+#[derive(Clone, Copy)]
+struct Reporter<'a> {
+    holding: &'a Holding,
+    /// Whether it is the edge's live incarnation.
+    live: bool,
 }
 
 impl Book {
@@ -165,7 +173,8 @@ impl Book {
     fn distribute(
         &mut self,
         id: BudgetId,
-        (now, clock): (WallMs, LogMs),
+        now: WallMs,
+        clock: LogMs,
         edges: &BTreeMap<Name, Edge>,
         answers: &mut Answers,
     ) {
@@ -223,7 +232,7 @@ impl Book {
         budget: BudgetId,
         window: WindowId,
         now: WallMs,
-        (holding, live): (&Holding, bool),
+        Reporter { holding, live }: Reporter<'_>,
         sums: Sums,
     ) -> GrantRow {
         let account = self.accounts.get(&(budget.user(), window));

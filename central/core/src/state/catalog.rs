@@ -55,7 +55,8 @@ impl State {
     pub(super) fn roll_back(
         &mut self,
         now: Moment,
-        (base, to): (Epoch, Epoch),
+        base: Epoch,
+        to: Epoch,
         by: &str,
         effects: &mut Vec<Effect>,
     ) -> Reply {

@@ -124,7 +124,7 @@ impl Client {
         let batch = format!("{era}-{}-{}", parcel.after, parcel.upto);
         let mut body = format!("INSERT INTO {} FORMAT JSONEachRow\n", self.table("")).into_bytes();
         for placed in &parcel.receipts {
-            row::write(&mut body, (era, &batch), placed)?;
+            row::write(&mut body, era, &batch, placed)?;
         }
         let token = self.tokens.then(|| format!("insert_deduplication_token={batch}"));
         let skip = self.lacks_columns.then(|| "input_format_skip_unknown_fields=1".to_owned());

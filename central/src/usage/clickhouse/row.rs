@@ -65,7 +65,8 @@ struct Paid {
 /// Writes a line.
 pub(super) fn write(
     out: &mut Vec<u8>,
-    (era, batch): (Era, &str),
+    era: Era,
+    batch: &str,
     placed: &Placed,
 ) -> Result<(), serde_json::Error> {
     let (receipt, usage) = (&placed.receipt, &placed.receipt.usage);

@@ -104,7 +104,7 @@ async fn compare(admin: &Admin, asked: &BillsCheck, bill: Bill, names: &Names) -
     bill.lines.retain(|subject, _billed| (since..until).contains(&subject.at));
     let outside = before.saturating_sub(bill.lines.len());
     let bill = bill.named(names);
-    let counted = counted(admin, asked, &bill, names, (since, until)).await?;
+    let counted = counted(admin, asked, &bill, names, since, until).await?;
     let lines = reconcile(&bill, &counted, asked.tolerance);
     Ok(Compared { bill, since, until, outside, lines })
 }
@@ -115,7 +115,8 @@ async fn counted(
     asked: &BillsCheck,
     bill: &Bill,
     names: &Names,
-    (since, until): (i64, i64),
+    since: i64,
+    until: i64,
 ) -> Result<BTreeMap<Subject, Counted>, Failure> {
     let grain = bill.grain;
     let instant = |at: i64| match grain {

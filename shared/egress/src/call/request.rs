@@ -11,11 +11,18 @@ use crate::Upstream;
 use crate::call::{api, headers};
 use crate::credential::Proof;
 
+/// The upstream that a request goes to, and the credential that authenticates the request there.
+#[derive(Clone, Copy)]
+pub(crate) struct Recipient<'a> {
+    pub(crate) upstream: &'a Upstream,
+    pub(crate) proof: Option<&'a Proof>,
+}
+
 /// The head of the request, made within `span` if this node traces it; `absolute` where the target carries scheme and host. `None`
 /// when the origin cannot stand in one, or the upstream's API has no such operation.
 pub(crate) fn build(
     host: &Host,
-    (upstream, proof): (&Upstream, Option<&Proof>),
+    Recipient { upstream, proof }: Recipient<'_>,
     call: &CallHead,
     body: &[u8],
     absolute: bool,

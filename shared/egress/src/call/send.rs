@@ -169,7 +169,8 @@ impl Attempt<'_> {
             let answer = self
                 .in_time(
                     pin!(self.ask(connection, head.map(|()| body), &instance.spec)),
-                    (now, progress.as_deref()),
+                    now,
+                    progress.as_deref(),
                     timer,
                 )
                 .await;
@@ -225,7 +226,7 @@ impl Attempt<'_> {
             host.timeout(self.limits.connect, errand.lease.instance().connect(host, tls.as_ref())).await;
         let ((stream, _h2), now) = (connected.unwrap_or(Err(Fault::Connect))?, self.now());
         trial.connected = Some(now);
-        Ok((self.in_time(pin!(self.converse(stream, errand, trial)), (now, None), timer).await??, now))
+        Ok((self.in_time(pin!(self.converse(stream, errand, trial)), now, None, timer).await??, now))
     }
 
     async fn converse(
@@ -272,7 +273,8 @@ impl Attempt<'_> {
     fn head(&self, errand: Errand<'_>, absolute: bool, trial: &Trial) -> Result<Request<()>, Fault> {
         let (upstream, body) =
             (&errand.lease.instance().spec, errand.body.at_hand().map(Bytes::as_ref).unwrap_or_default());
-        request::build(&self.shared.host, (upstream, errand.proof), self.call, body, absolute, trial.span())
+        let recipient = request::Recipient { upstream, proof: errand.proof };
+        request::build(&self.shared.host, recipient, self.call, body, absolute, trial.span())
             .ok_or(Fault::Malformed)
     }
 
@@ -280,7 +282,8 @@ impl Attempt<'_> {
     async fn in_time<T>(
         &self,
         mut work: Pin<&mut impl Future<Output = T>>,
-        (begun, upload): (Mono, Option<&Progress>),
+        begun: Mono,
+        upload: Option<&Progress>,
         timer: &mut Timer,
     ) -> Result<T, Fault> {
         poll_fn(|cx| {

@@ -12,7 +12,7 @@ use upstream::{Barred, BreakerOptions, Offer, Replicas, Speed};
 use wire::catalog::Serving;
 
 use crate::Upstream;
-use crate::pool::instance::{Instance, Lease, draw};
+use crate::pool::instance::{ChosenSeat, Instance, Lease, draw};
 use crate::pool::provider::Account;
 use crate::pool::waiting::{Places, Wanted};
 use crate::pool::{Place, Shared};
@@ -111,7 +111,8 @@ impl Group {
             });
         };
         let instance = self.instances.iter().find(|one| one.index() == seat.replica())?;
-        Lease::take(instance, (&mut replicas, seat), &self.line, (shared, now), wanted).map(Place::Taken)
+        let chosen = ChosenSeat { replicas: &mut replicas, seat };
+        Lease::take(instance, chosen, &self.line, shared, now, wanted).map(Place::Taken)
     }
 }
 

@@ -16,7 +16,7 @@ use wire::regions::{Outage, replica_key};
 use crate::call::source::Limits;
 use crate::call::{Attempt, Trial};
 use crate::pool::group::Group;
-use crate::pool::instance::{Instance, Lease, draw};
+use crate::pool::instance::{ChosenSeat, Instance, Lease, draw};
 use crate::pool::waiting::{Tried, Wanted};
 use crate::pool::{Place, Shared};
 use crate::{Egress, Upstream, fetch};
@@ -169,9 +169,10 @@ impl Shared {
         }
         let mut lease = Lease::take(
             one,
-            (&mut replicas, seat),
+            ChosenSeat { replicas: &mut replicas, seat },
             &group.line,
-            (self, now),
+            self,
+            now,
             Wanted::by(&call, &Tried::default()),
         )?;
         drop(replicas);

@@ -318,13 +318,20 @@ pub(crate) struct Lease {
     first_token: Duration,
 }
 
+/// A seat at the chosen instance, with the replica set that takes it back if the instance refuses the call.
+pub(crate) struct ChosenSeat<'a> {
+    pub(crate) replicas: &'a mut Replicas,
+    pub(crate) seat: Seat,
+}
+
 impl Lease {
     /// Takes a place; `None` when the offer changed since it was made.
     pub(crate) fn take(
         instance: &Arc<Instance>,
-        (replicas, mut seat): (&mut Replicas, Seat),
+        ChosenSeat { replicas, mut seat }: ChosenSeat<'_>,
         line: &Arc<Places>,
-        (shared, now): (&Arc<Shared>, Mono),
+        shared: &Arc<Shared>,
+        now: Mono,
         wanted: Wanted<'_>,
     ) -> Option<Self> {
         let Some((ticket, key)) = instance.admit(wanted, now) else {

@@ -100,7 +100,7 @@ pub(crate) fn converse(
 ) -> (Uplink, impl Stream<Item = Result<Bytes, Fault>> + use<>) {
     let ((sink, messages), (uplink, said), (reading, unread)) =
         (socket.split(), mpsc::channel(1), Stopper::new());
-    drop(host.spawn("egress-socket", write(host.clone(), sink, (first, said), unread)));
+    drop(host.spawn("egress-socket", write(host.clone(), sink, first, said, unread)));
     let messages = stream::try_unfold((messages, reading), |(mut messages, reading)| async {
         loop {
             match messages.try_next().await.ok().flatten().ok_or(Fault::Cut)? {
@@ -125,7 +125,8 @@ pub fn text(bytes: Bytes) -> Message {
 async fn write(
     host: Host,
     mut sink: SplitSink<Socket, Message>,
-    (first, mut said): (Option<Message>, mpsc::Receiver<Bytes>),
+    first: Option<Message>,
+    mut said: mpsc::Receiver<Bytes>,
     unread: Stop,
 ) {
     let writing = async {

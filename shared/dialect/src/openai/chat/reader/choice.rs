@@ -199,7 +199,7 @@ impl Growing {
             None => Members::of("", Value::Object(Map::new()))?,
         };
         let name = function.text("name")?.unwrap_or_default();
-        let index = self.index_of(item.count("index")?, place, (&id, &name));
+        let index = self.index_of(item.count("index")?, place, &id, &name);
         let arguments = match function.take("arguments") {
             Some(Value::String(text)) => text,
             Some(object @ Value::Object(_)) => object.to_string(),
@@ -221,7 +221,7 @@ impl Growing {
 
     /// The index of the call that a piece belongs to. Another id under a known index is another call, as some servers number
     /// all their calls 0; and without an index so is a name after a call has one.
-    fn index_of(&self, given: Option<u64>, place: u64, (id, name): (&str, &str)) -> u64 {
+    fn index_of(&self, given: Option<u64>, place: u64, id: &str, name: &str) -> u64 {
         let free = self.calls.last_key_value().map_or(0, |(last, _call)| last.saturating_add(1));
         let index = given.unwrap_or_else(|| match self.calls.last_key_value() {
             Some((last, call)) if call.goes_on(id, name) => *last,
