@@ -183,7 +183,7 @@ mod tests {
     use base::{Era, Revision, Stamp};
 
     use super::*;
-    use crate::fixtures;
+    use crate::tests::fixtures;
 
     #[test]
     fn a_key_leads_to_its_holder_whatever_the_case_of_the_scheme() {

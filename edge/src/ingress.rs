@@ -4,18 +4,17 @@
 //! callers, and how a request's body is read. Never here: who the caller is or what becomes of the call. Every request
 //! of every HTTP version goes through one [`Handler`].
 
-mod answer;
-mod arrival;
 mod body;
 mod certificate;
-mod flows;
 mod http;
 mod http3;
+mod io;
 mod listener;
 mod paths;
 pub(crate) mod quic;
+mod response;
 mod shares;
-mod wire;
+mod stalls;
 
 use std::future::Future;
 use std::pin::Pin;
@@ -24,17 +23,19 @@ use std::sync::Arc;
 use ::http::{HeaderValue, Request, Response};
 use prometheus_client::metrics::gauge::Gauge;
 
-pub(crate) use answer::{Answer, Broken, End, Outlet};
-pub(crate) use arrival::{Arrival, BadHeader, Behalf, PRIORITY, SCENARIO, USER, asks_debug, behalf};
+pub(crate) use crate::pipeline::arrival::{
+    Arrival, BadHeader, Behalf, PRIORITY, SCENARIO, USER, asks_debug, behalf,
+};
 pub(crate) use body::{Allowed, BodyError, Upload};
 pub use certificate::TlsError;
-pub(crate) use flows::Flows;
 pub use listener::BindError;
 pub(crate) use listener::Listeners;
 pub(crate) use paths::{
     Asks, Entrance, NoCall, Verb, Wanted, bounded, entrance, form, parameter, query, wanted,
 };
+pub(crate) use response::{Answer, Broken, End, Outlet};
 pub(crate) use shares::read_under_limits;
+pub(crate) use stalls::Flows;
 
 /// What becomes of a request. One boxed future a request: its memory is given back when the head is there, not when
 /// the connection ends.

@@ -10,54 +10,20 @@
 //! and `scratch` take uploads, and `kept` and `answers` have what outlives a request.
 //! `dns` is how callers find the node, `regions` what it knows of the others, `placement` how it starts and stops model servers.
 
-mod admission;
-mod answers;
-mod call;
+mod api;
+pub mod budget;
 pub mod config;
-mod convert;
-mod count;
-mod counting;
-mod credentials;
-mod debug;
-mod dice;
-mod dispatch;
-mod dns;
-mod doors;
-mod fallback;
-mod hall;
-mod idempotency;
+pub mod control;
 mod identity;
 mod ingress;
-mod journal;
-mod kept;
-pub mod link;
-mod losses;
-mod metrics;
-mod multipart;
+mod limits;
 pub mod node;
-mod pages;
-mod passes;
-mod payers;
-mod peers;
-mod placement;
-pub mod purse;
-mod record;
-mod refusals;
+mod pipeline;
 mod regions;
 mod rejection;
-mod relay;
-mod routing;
-mod scenarios;
-mod scores;
-mod scratch;
-mod settle;
+mod rng;
 pub mod snapshot;
-mod spans;
-mod spool;
-mod thresholds;
-mod translate;
+mod tokenize;
 
-#[cfg(test)]
-mod fixtures;
 #[cfg(test)]
 mod tests;

@@ -1,6 +1,10 @@
 //! An edge: built in the order its parts need one another, its addresses bound before anything else, run until it is
 //! told to stop, and drained: nothing new is taken, every call in progress ends, what was granted goes back.
 
+mod credentials;
+mod dns;
+pub(crate) mod peers;
+mod placement;
 pub(crate) mod upstreams;
 
 use std::net::SocketAddr;
@@ -19,27 +23,26 @@ use telemetry::record::Recorder;
 use telemetry::trace::{self, TraceError, Tracer};
 use wal::WalError;
 
-use crate::answers::Answers;
-use crate::call::{self, Edge};
+use crate::api::stored::{self, Kept};
+use crate::budget::{Purse, StorageError};
 use crate::config::Config;
-use crate::counting::Counting;
-use crate::dice::Dice;
-use crate::dispatch::Dispatcher;
-use crate::dns;
-use crate::hall::Hall;
-use crate::idempotency::{Idempotency, Remote};
+use crate::control::{self, Link, LinkError};
 pub use crate::ingress::{BindError, TlsError};
 use crate::ingress::{Flows, Handler, Listeners};
-use crate::kept::{self, Kept};
-use crate::link::{self, Link, LinkError};
-use crate::metrics::Counters;
-use crate::peers::{self, Calls, Serving};
-use crate::purse::{Purse, StorageError};
-use crate::refusals::Refusals;
-use crate::routing::{View, detours};
-use crate::scenarios::Scenarios;
+use crate::limits::queue::Hall;
+use crate::pipeline::cache::Answers;
+use crate::pipeline::dispatch::Dispatcher;
+use crate::pipeline::idempotency::{Idempotency, Remote};
+use crate::pipeline::observe::metrics::Counters;
+use crate::pipeline::observe::refusals::Refusals;
+use crate::pipeline::routing::{View, detours};
+use crate::pipeline::settle::scenarios::Scenarios;
+use crate::pipeline::{self, Edge};
+use crate::regions;
+use crate::rng::Dice;
 use crate::snapshot::Snapshots;
-use crate::{placement, regions};
+use crate::tokenize::Counting;
+use peers::{Calls, Serving};
 
 /// How long links and pools may take to stand before the node calls itself ready without them.
 const WARM: Duration = Duration::from_secs(2);
@@ -194,7 +197,7 @@ impl Node {
         let recorder = Recorder::start(&host, sink, metrics.records_dropped.clone(), rest.clone());
         let snapshots = Snapshots::new(identity.region.clone());
         let (purse, keeper) = Purse::open(&host, &config.data).await?;
-        let options = link::Options {
+        let options = control::Options {
             seeds: config.central.clone(),
             advertise,
             data: config.data.clone(),
@@ -273,7 +276,7 @@ async fn attend(
     let host = &edge.host;
     placement::start(edge, config).await.map_err(NodeError::Placement)?;
     regions::start(edge, &config.data, rest.clone()).await;
-    drop(host.spawn("kept", kept::keep(Arc::clone(edge))));
+    drop(host.spawn("kept", stored::keep(Arc::clone(edge))));
     dns::start(geo, edge, edge.dispatcher.mesh(), rest);
     keep_tokenizers(edge, config.tokenizers.clone(), rest.clone());
     drop(host.spawn("flows", edge.flows.clone().watch(host.clone(), config.guard.stall_time, rest.clone())));
@@ -283,7 +286,7 @@ async fn attend(
 /// Starts the tasks that keep certificates, credentials, links and upstreams up to date.
 async fn follow(edge: &Arc<Edge>, (credentials, config): (Credentials, &Config), view: View, rest: &Stop) {
     let (host, egress, links) = (&edge.host, edge.dispatcher.egress(), edge.dispatcher.mesh().clone());
-    let secrets = crate::credentials::start(edge, credentials.clone(), &config.data, rest.clone()).await;
+    let secrets = credentials::start(edge, credentials.clone(), &config.data, rest.clone()).await;
     let until = rest.clone();
     drop(host.spawn("credentials", async move { credentials.watch(until).await }));
     drop(host.spawn("detours", detours::maintain(Arc::clone(edge), view.clone(), rest.clone())));
@@ -342,12 +345,12 @@ async fn egress_options(
 async fn listen(listeners: Listeners, edge: Arc<Edge>, drain: Stop) {
     let metrics = edge.metrics.edge().clone();
     let handler: Handler =
-        Arc::new(move |request, via| Box::pin(call::handle(Arc::clone(&edge), request, Arc::clone(via))));
+        Arc::new(move |request, via| Box::pin(pipeline::handle(Arc::clone(&edge), request, Arc::clone(via))));
     listeners.run(&handler, &metrics, drain).await;
 }
 
 /// Puts each configuration in force in the parts that hold something of it.
-async fn apply(edge: Arc<Edge>, egress: Egress, mut secrets: crate::credentials::Current, stop: Stop) {
+async fn apply(edge: Arc<Edge>, egress: Egress, mut secrets: credentials::Current, stop: Stop) {
     let mut changes = edge.snapshots.watch();
     let mut guidance = edge.dispatcher.regions().guidance.subscribe();
     let mut last = None;

@@ -5,12 +5,13 @@
 //! place that has its model. Residency is not decided here: only paths within it are ever offered.
 
 mod billing;
-mod chart;
-mod flight;
-mod guidance;
-mod keeper;
+mod in_flight;
 mod neighbours;
 mod pick;
+mod plan;
+pub(crate) mod reachability;
+mod routers;
+mod ticker;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -22,14 +23,14 @@ use telemetry::metrics::SteeringMetrics;
 use tokio::sync::watch;
 use wire::regions::{Digest, Fleet};
 
-use crate::dice::Dice;
+use crate::rng::Dice;
 use billing::Audit;
-use chart::Chart;
-pub(crate) use flight::Flight;
-use guidance::Guidance;
-pub(crate) use keeper::start;
+pub(crate) use in_flight::Flight;
 use neighbours::Neighbours;
 pub(crate) use pick::{Course, Leg};
+use plan::Guidance;
+use routers::Chart;
+pub(crate) use ticker::start;
 
 #[derive(Debug)]
 pub(crate) struct Regions {

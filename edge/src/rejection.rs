@@ -5,8 +5,6 @@
 //! fault is the caller's.
 
 mod protocols;
-mod repeats;
-mod texts;
 
 use std::borrow::Cow;
 use std::time::Duration;
@@ -18,10 +16,10 @@ use http::header::{ALLOW, CONTENT_TYPE, HeaderMap, HeaderValue, RETRY_AFTER, WWW
 use http::{Response, StatusCode};
 use wire::call::Failure;
 
-use crate::debug;
 use crate::ingress::Answer;
-use crate::settle::Stopped;
-pub(crate) use texts::over;
+pub(crate) use crate::pipeline::errors::over;
+use crate::pipeline::observe::debug;
+use crate::pipeline::settle::Stopped;
 
 const JSON: HeaderValue = HeaderValue::from_static("application/json");
 
@@ -60,11 +58,16 @@ impl Rejection {
         Self { debug: told.map(Box::new), ..self }
     }
 
-    fn about(self, param: impl Into<Cow<'static, str>>) -> Self {
+    pub(crate) fn about(self, param: impl Into<Cow<'static, str>>) -> Self {
         Self { param: Some(param.into()), ..self }
     }
 
-    fn rates(self, told: HeaderMap) -> Self {
+    /// Sets the `Allow` header of a 405 response.
+    pub(crate) fn allow(self, methods: &'static str) -> Self {
+        Self { allow: Some(methods), ..self }
+    }
+
+    pub(crate) fn rates(self, told: HeaderMap) -> Self {
         Self { rates: (!told.is_empty()).then(|| Box::new(told)), ..self }
     }
 
@@ -131,12 +134,12 @@ fn seconds(wait: Duration) -> u64 {
 
 /// Why a stream ends that broke off. No finish is invented.
 pub(crate) fn cut(code: Code) -> Rejection {
-    Rejection::new(code, texts::cut(code))
+    Rejection::new(code, errors::cut(code))
 }
 
 /// Why a stream ends for which a budget holds no more.
 pub(crate) fn stopped(stopped: &Stopped) -> Rejection {
-    Rejection::new(Code::BudgetExceeded, texts::stopped(stopped))
+    Rejection::new(Code::BudgetExceeded, errors::stopped(stopped))
 }
 
 impl From<Failure> for Rejection {

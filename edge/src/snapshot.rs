@@ -6,7 +6,8 @@
 //!
 //! A snapshot shares with its predecessor everything that a change leaves alone, so compiling costs in proportion to the change.
 
-mod callers;
+pub(crate) mod budgets;
+mod principals;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -21,9 +22,9 @@ use tokio::sync::watch;
 use wire::catalog::{Budget, Catalog, Scope};
 use wire::control::NodeAddr;
 
-use crate::payers::ModelBudgets;
-use callers::{Callers, carry_over};
-pub use callers::{Principal, SharedGate};
+use budgets::ModelBudgets;
+use principals::{Callers, carry_over};
+pub use principals::{Principal, SharedGate};
 
 /// One configuration, compiled for one region.
 #[derive(Debug, Default)]

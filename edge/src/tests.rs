@@ -6,6 +6,7 @@ mod caller;
 mod debugging;
 mod detours;
 mod fallback;
+pub(crate) mod fixtures;
 mod framing;
 mod golden;
 mod holding;

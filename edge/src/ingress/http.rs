@@ -19,10 +19,10 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::OwnedSemaphorePermit;
 use tokio_rustls::TlsAcceptor;
 
-use super::answer::Session;
+use super::io::{Spoken, Wire};
 use super::listener::Door;
 use super::paths::HEADROOM;
-use super::wire::{Spoken, Wire};
+use super::response::Session;
 use super::{Upload, Via};
 
 /// How often a silent HTTP/2 connection is asked whether it lives, and how long it may take to answer.

@@ -16,12 +16,12 @@ use runtime::{Host, Late, QuicRuntime, Stop};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use super::Upload;
-use super::answer::Answer;
 use super::certificate::Certificate;
 use super::http::{Open, REST, begun};
 use super::listener::{BindError, Door};
 use super::paths::HEADROOM;
 use super::quic::{self, Signals};
+use super::response::Answer;
 use crate::config::Guard;
 
 /// A connection without a packet for so long is gone.

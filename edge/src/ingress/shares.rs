@@ -14,11 +14,11 @@ use edge_core::limits::Ask;
 use egress::{Gathering, Room};
 
 use super::Via;
-use crate::admission::Denied;
-use crate::call::Edge;
 use crate::config::Guard;
 use crate::identity::Caller;
-use crate::passes::{Level, Passes, Wish};
+use crate::limits::{Level, Passes, Wish};
+use crate::pipeline::Edge;
+use crate::pipeline::admission::Denied;
 use crate::rejection::Rejection;
 
 /// A request counts under its caller's limits once its body has taken this long. Until then it does not, so that a

@@ -78,7 +78,7 @@ pub(crate) fn one(model: &Model, replica: &Replica) -> Result<Upstream, BadOrigi
         origin: replica.url.parse()?,
         region: Some(replica.region.clone()),
         serving: Arc::clone(&model.serving),
-        probe: crate::convert::probe(model),
+        probe: crate::pipeline::convert::probe(model),
         keys: Vec::new(),
         credential: None,
         terms: Terms {

@@ -15,7 +15,7 @@ use wire::catalog::{Operation, Residency};
 use wire::regions::{Legend, Site, Sites};
 
 use super::Regions;
-use super::chart::Pool;
+use super::routers::Pool;
 use crate::identity::Caller;
 
 /// What steers one call, whichever model it comes to.

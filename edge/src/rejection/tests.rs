@@ -7,10 +7,10 @@ use wire::calendar::Zone;
 use wire::catalog::{Budget, Mode, Scope, Window};
 
 use super::*;
-use crate::admission::{Denied, Level};
+use crate::budget::Refusal;
 use crate::identity::Unknown;
-use crate::passes::{Allowance, Limited};
-use crate::purse::Refusal;
+use crate::limits::{Allowance, Limited};
+use crate::pipeline::admission::{Denied, Level};
 
 #[tokio::test]
 async fn an_error_is_openais_shape_with_a_code_and_advice() {

@@ -6,7 +6,7 @@ use proptest::test_runner::RngSeed;
 use wire::catalog::{App, Change, Key, Limits, Object, ObjectId, Tenant};
 
 use super::*;
-use crate::fixtures;
+use crate::tests::fixtures;
 
 const HASHES: u8 = 5;
 

@@ -7,7 +7,7 @@ use base::{NanoUsd, Price, Rates, Unit};
 use super::caller::{ALL, Over};
 use super::server::{Act, Server};
 use super::world::World;
-use crate::fixtures;
+use crate::tests::fixtures;
 
 const CHAT: &str = r#"{"model":"tiny","messages":[{"role":"user","content":"hi"}]}"#;
 

@@ -13,7 +13,8 @@ use super::server::{Act, COMPLETION, Server};
 use super::stage::{self, PRICE, until, with};
 use super::world::World;
 use crate::config::Config;
-use crate::{fixtures, thresholds};
+use crate::pipeline::admission::thresholds;
+use crate::tests::fixtures;
 
 const PATH: &str = "/v1/chat/completions";
 const CHAT: &str = r#"{"model":"smart","messages":[{"role":"user","content":"hi"}]}"#;

@@ -11,7 +11,7 @@ fn released_journal_records_keep_their_bytes() {
 
 #[test]
 fn released_spool_records_keep_their_bytes() {
-    check::<crate::spool::Entry>(include_str!("../../../tests/compat/level-1/spool.hex"));
+    check::<crate::budget::spool::Entry>(include_str!("../../../tests/compat/level-1/spool.hex"));
 }
 
 fn check<T: Serialize + DeserializeOwned>(lines: &str) {

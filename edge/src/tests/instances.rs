@@ -9,7 +9,7 @@ use wire::catalog::Replica;
 use super::caller::{Answered, Caller, Over};
 use super::server::{Act, Server};
 use super::world::World;
-use crate::fixtures;
+use crate::tests::fixtures;
 
 const CHAT: &str = r#"{"model":"tiny","messages":[{"role":"user","content":"hi"}]}"#;
 const OOPS: Act = Act::Fail(500, r#"{"error":{"message":"oops"}}"#);

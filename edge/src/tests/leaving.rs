@@ -14,7 +14,7 @@ use super::instances::waiting;
 use super::peering::Pair;
 use super::server::{Act, Server};
 use super::world::World;
-use crate::fixtures;
+use crate::tests::fixtures;
 
 #[tokio::test]
 async fn who_leaves_the_line_of_a_model_server_here_pays_nothing() {

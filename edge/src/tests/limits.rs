@@ -10,8 +10,8 @@ use wire::catalog::{Group, Limits};
 use super::caller::{Answered, Caller, Over};
 use super::server::{Act, Server};
 use super::world::World;
-use crate::admission::Level;
-use crate::fixtures;
+use crate::pipeline::admission::Level;
+use crate::tests::fixtures;
 
 const CHAT: &str = r#"{"model":"tiny","messages":[{"role":"user","content":"hi"}]}"#;
 const STREAM: &str = r#"{"model":"tiny","messages":[{"role":"user","content":"hi"}],"stream":true}"#;

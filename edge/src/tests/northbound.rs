@@ -13,7 +13,7 @@ use wire::ledger::Outcome;
 use super::caller::{ALL, Answered, Caller, Over};
 use super::server::{Act, Server};
 use super::world::World;
-use crate::fixtures;
+use crate::tests::fixtures;
 
 const MESSAGES: &str = "/v1/messages";
 const GENERATE: &str = "/v1beta/models/tiny:generateContent";

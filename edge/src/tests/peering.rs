@@ -12,7 +12,7 @@ use super::caller::Over;
 use super::server::{Act, COMPLETION, Server};
 use super::stage::until;
 use super::world::World;
-use crate::fixtures;
+use crate::tests::fixtures;
 
 const CHAT: &str = r#"{"model":"remote","messages":[{"role":"user","content":"hi"}]}"#;
 const STREAM: &str = r#"{"model":"remote","messages":[{"role":"user","content":"hi"}],"stream":true}"#;

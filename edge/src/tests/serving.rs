@@ -7,7 +7,7 @@ use wire::catalog::{Replica, Timeouts};
 use super::caller::{ALL, Over};
 use super::server::{Act, COMPLETION, Server};
 use super::world::World;
-use crate::fixtures;
+use crate::tests::fixtures;
 
 const CHAT: &str = r#"{"model":"tiny","messages":[{"role":"user","content":"hi"}],"x_mine":[1, 2]}"#;
 const STREAM: &str = r#"{"model":"tiny","messages":[{"role":"user","content":"hi"}],"stream":true}"#;

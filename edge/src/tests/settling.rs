@@ -11,7 +11,7 @@ use super::caller::Over;
 use super::peering::Pair;
 use super::server::{Act, LAST, Server, word};
 use super::world::World;
-use crate::fixtures;
+use crate::tests::fixtures;
 
 const HI: &str = r#""messages":[{"role":"user","content":"hi"}]"#;
 /// The estimate of [`HI`]: one word and OpenAI's template.

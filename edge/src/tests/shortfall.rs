@@ -11,7 +11,7 @@ use wire::catalog::{Budget, CreditPolicy, WhenShort, Window};
 use super::caller::Answered;
 use super::server::{Act, Server};
 use super::world::World;
-use crate::fixtures;
+use crate::tests::fixtures;
 
 const CHAT: &str = r#"{"model":"tiny","messages":[{"role":"user","content":"hi"}]}"#;
 const TOKEN: u64 = 15_000;

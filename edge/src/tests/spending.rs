@@ -11,7 +11,7 @@ use wire::ledger::{Outcome, Receipt};
 use super::caller::Over;
 use super::server::{Act, Server};
 use super::world::World;
-use crate::fixtures;
+use crate::tests::fixtures;
 
 const STREAM: &str = r#"{"model":"tiny","messages":[{"role":"user","content":"hi"}],"stream":true}"#;
 

@@ -24,7 +24,7 @@ use wire::ledger::Receipt;
 use super::caller::{Answered, Over};
 use super::world::World;
 use crate::config::Config;
-use crate::fixtures;
+use crate::tests::fixtures;
 
 /// A nano-dollar for each token read, ten for each written.
 pub(super) const PRICE: &str = "price: {input: 0.001, output: 0.01}";

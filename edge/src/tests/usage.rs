@@ -8,7 +8,7 @@ use wire::catalog::Catalog;
 use super::caller::Over;
 use super::server::{Act, Server};
 use super::world::World;
-use crate::fixtures;
+use crate::tests::fixtures;
 
 const STREAM: &str = r#"{"model":"tiny","messages":[{"role":"user","content":"hi"}],"stream":true"#;
 

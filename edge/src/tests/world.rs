@@ -19,10 +19,10 @@ use wire::control::{NodeAddr, Welcome};
 use wire::ledger::Receipt;
 
 use super::caller::Caller;
-use crate::call::Edge;
 use crate::config::{Config, Files, Guard, Ingress, Mesh, Record, Tls};
-use crate::fixtures;
 use crate::node::{Node, Running};
+use crate::pipeline::Edge;
+use crate::tests::fixtures;
 
 /// A running edge.
 pub(super) struct World {

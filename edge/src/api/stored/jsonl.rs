@@ -1,0 +1,136 @@
+//! The lines of a batch's file, read one at a time, and those of its results.
+
+use std::collections::BTreeSet;
+use std::io;
+
+use base::RequestId;
+use bytes::Bytes;
+use serde::Deserialize;
+use serde::de::IgnoredAny;
+use serde_json::value::RawValue;
+use serde_json::{Value, json};
+
+use crate::pipeline::upload::temp_file::Stored;
+
+/// Most calls of a batch, as in OpenAI's API.
+const MOST: usize = 50_000;
+
+/// Longest line in bytes.
+const LONGEST: usize = 8 << 20;
+
+/// Most faults of a file that are told.
+const TOLD: usize = 20;
+
+pub(super) struct Input {
+    pub(super) data: Stored,
+    pub(super) size: u64,
+}
+
+/// One call.
+#[derive(Deserialize)]
+pub(super) struct Line {
+    pub(super) custom_id: String,
+    method: String,
+    url: String,
+    pub(super) body: Box<RawValue>,
+}
+
+#[derive(Deserialize)]
+struct Body {
+    stream: Option<bool>,
+}
+
+impl Input {
+    /// The line at `at` of a file that was found good, and where the next begins.
+    pub(super) async fn line(&self, at: u64) -> io::Result<Option<(Line, u64)>> {
+        let text = self.text(at).await?;
+        if text.trim_ascii().is_empty() {
+            Ok(None)
+        } else {
+            Ok(Some((serde_json::from_slice(&text)?, at + text.len() as u64)))
+        }
+    }
+
+    /// How many calls of `endpoint` it has, and what is wrong with it.
+    pub(super) async fn validate(&self, endpoint: &str) -> io::Result<(usize, Vec<Value>)> {
+        let (mut ids, mut errors, mut at, mut number) = (BTreeSet::new(), Vec::new(), 0, 1);
+        let breaks = |text: &[u8]| memchr::memchr_iter(b'\n', text).count();
+        while at < self.size && errors.len() < TOLD {
+            let text = self.text(at).await?;
+            let is_end = at > 0 && text.trim_ascii().is_empty() && text.len() < LONGEST;
+            if let Some((code, message)) = fault(&text, endpoint, &mut ids).filter(|_fault| !is_end) {
+                errors.push(
+                    json!({"code": code, "message": message, "line": number + breaks(text.trim_ascii_end())}),
+                );
+            }
+            (at, number) = (at + text.len() as u64, number + breaks(&text));
+        }
+        Ok((ids.len(), errors))
+    }
+
+    /// The next line that is not blank, with those before it and its end.
+    async fn text(&self, at: u64) -> io::Result<Bytes> {
+        let mut most = 4 * 1024;
+        loop {
+            let mut read = self.data.start(at..self.size, most).await?;
+            let said = read.trim_ascii_start();
+            match memchr::memchr(b'\n', said).map(|end| read.len() - said.len() + end + 1) {
+                Some(len) => return Ok(read.split_to(len)),
+                None if read.len() < most || most >= LONGEST => return Ok(read),
+                None => most *= 2,
+            }
+        }
+    }
+}
+
+/// The result of a call that was answered, well or not.
+pub(super) fn answered(custom_id: &str, request: RequestId, status: u16, body: &[u8]) -> Bytes {
+    let text = String::from_utf8_lossy(body);
+    let body = if serde_json::from_str::<IgnoredAny>(&text).is_ok() {
+        text.replace(['\r', '\n'], " ")
+    } else {
+        json!(text).to_string()
+    };
+    result(
+        custom_id,
+        request,
+        &format!(r#"{{"status_code":{status},"request_id":"{request}","body":{body}}}"#),
+        &Value::Null,
+    )
+}
+
+/// The result of one that was not.
+pub(super) fn unanswered(custom_id: &str, request: RequestId, (code, message): (&str, &str)) -> Bytes {
+    result(custom_id, request, "null", &json!({"code": code, "message": message}))
+}
+
+fn result(custom_id: &str, request: RequestId, response: &str, error: &Value) -> Bytes {
+    (format!(
+        r#"{{"id":"batch_{request}","custom_id":{},"response":{response},"error":{error}}}"#,
+        json!(custom_id)
+    ) + "\n")
+        .into()
+}
+
+fn fault(text: &[u8], endpoint: &str, ids: &mut BTreeSet<String>) -> Option<(&'static str, &'static str)> {
+    let line = serde_json::from_slice::<Line>(text).ok().filter(|_line| text.len() < LONGEST);
+    let Some(line) = line else {
+        return Some((
+            "invalid_json_line",
+            "A line must be a JSON object of less than 8 MiB with `custom_id`, `method`, `url` and `body`.",
+        ));
+    };
+    if line.method != "POST" || line.url != endpoint {
+        Some(("invalid_url", "`method` must be POST, and `url` the batch's endpoint."))
+    } else if !serde_json::from_str(line.body.get()).is_ok_and(|Body { stream }| stream != Some(true)) {
+        Some(("invalid_request", "`body` must be an object that asks for no stream."))
+    } else if ids.len() >= MOST {
+        Some(("too_many_requests", "A batch has at most 50,000 calls; split the file."))
+    } else if line.custom_id.len() > 512 {
+        Some(("invalid_request", "`custom_id` must be of at most 512 bytes."))
+    } else if !ids.insert(line.custom_id) {
+        Some(("duplicate_custom_id", "`custom_id` must be unique in its file."))
+    } else {
+        None
+    }
+}

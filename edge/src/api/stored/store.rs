@@ -1,0 +1,312 @@
+//! Files and batches on the disk: `ID.json` says what one is and is replaced atomically; `ID.data` has a file's bytes, which are
+//! durable before it is told of. Callers are shown only what is durable.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use base::{Code, Name, TenantName};
+use runtime::{Host, Lock, write_atomic};
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+use tokio::sync::{Mutex, MutexGuard, OnceCell};
+
+use super::batch::{self, Batch};
+use super::files::{self, File};
+use super::runner;
+use crate::config::Files;
+use crate::identity::Caller;
+use crate::pipeline::Edge;
+use crate::rejection::Rejection;
+
+/// How long anything is kept, in seconds: 30 days, as OpenAI keeps the files of batches.
+pub(super) const KEPT_S: u64 = 30 * 86_400;
+
+/// What anything counts as at least, in bytes, so that the bounds of bytes bound numbers too.
+pub(super) const LEAST: u64 = 256 * 1024;
+
+#[derive(Debug)]
+pub(super) struct Store {
+    host: Host,
+    dir: PathBuf,
+    /// With whether each is durable; one that is not takes its room already.
+    entries: Lock<BTreeMap<String, (Entry, bool)>>,
+    opened: OnceCell<()>,
+    changing: Mutex<()>,
+}
+
+/// The application whose keys may see a thing.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Owner {
+    pub(super) tenant: TenantName,
+    app: Name,
+}
+
+/// Times are in seconds since 1970.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(super) struct Entry {
+    pub(super) id: String,
+    pub(super) owner: Owner,
+    pub(super) created_at: u64,
+    pub(super) kept_until: u64,
+    pub(super) thing: Thing,
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(super) enum Thing {
+    File(File),
+    Batch(Box<Batch>),
+}
+
+impl Owner {
+    pub(super) fn of(caller: &Caller) -> Self {
+        Self { tenant: caller.principal().tenant.clone(), app: caller.principal().app.clone() }
+    }
+}
+
+impl Entry {
+    /// As its API has it.
+    pub(super) fn told(&self) -> Value {
+        match &self.thing {
+            Thing::File(file) => file.told(self),
+            Thing::Batch(batch) => batch.told(self),
+        }
+    }
+
+    /// Its batch, while that is not over.
+    pub(super) fn running(&self) -> Option<&Batch> {
+        if let Thing::Batch(batch) = &self.thing { (!batch.is_over()).then_some(batch) } else { None }
+    }
+
+    fn bytes(&self) -> u64 {
+        LEAST.max(match &self.thing {
+            Thing::File(file) => file.bytes,
+            Thing::Batch(_) => {
+                self.running().map_or(0, |batch| batch.progress.results.iter().map(|file| file.bytes).sum())
+            }
+        })
+    }
+}
+
+impl Store {
+    pub(super) fn new(host: &Host, dir: PathBuf) -> Self {
+        Self {
+            host: host.clone(),
+            dir,
+            entries: Lock::default(),
+            opened: OnceCell::new(),
+            changing: Mutex::new(()),
+        }
+    }
+
+    /// The edge's store. The first time, it is read, and its batches go on.
+    pub(super) async fn open(edge: &Arc<Edge>) -> io::Result<&Self> {
+        let store = &edge.kept.store;
+        let opening = || async {
+            store
+                .load()
+                .await
+                .map(|()| store.running().into_iter().for_each(|entry| runner::start(edge, entry.id)))
+        };
+        store.opened.get_or_try_init(opening).await?;
+        Ok(store)
+    }
+
+    pub(super) fn now(&self) -> u64 {
+        self.host.wall().as_millis() / 1_000
+    }
+
+    /// A new entry that is kept for so many seconds.
+    pub(super) fn entry(&self, id: String, owner: Owner, kept_s: u64, thing: Thing) -> Entry {
+        Entry { id, owner, created_at: self.now(), kept_until: self.now() + kept_s, thing }
+    }
+
+    pub(super) fn get(&self, id: &str) -> Option<Entry> {
+        self.entries
+            .lock()
+            .get(id)
+            .filter(|(_entry, durable)| *durable)
+            .map(|(entry, _durable)| entry.clone())
+    }
+
+    /// What is another's is not there.
+    pub(super) fn find(&self, owner: &Owner, prefix: &str, id: &str) -> Result<Entry, Rejection> {
+        let kind = prefix.trim_end_matches(['-', '_']);
+        self.get(id).filter(|entry| entry.owner == *owner && id.starts_with(prefix)).ok_or_else(|| {
+            Rejection::new(
+                Code::NotFound,
+                format!("Your application has no such {kind}; it may have expired."),
+            )
+        })
+    }
+
+    pub(super) fn list(&self, owner: &Owner, prefix: &str) -> Value {
+        self.those(|entry| entry.owner == *owner && entry.id.starts_with(prefix))
+            .iter()
+            .map(Entry::told)
+            .collect()
+    }
+
+    pub(super) fn running(&self) -> Vec<Entry> {
+        self.those(|entry| entry.running().is_some())
+    }
+
+    /// Whether a batch reads or writes this file, or is this and not over.
+    pub(super) fn is_in_use(&self, id: &str) -> bool {
+        let uses = |batch: &Batch| {
+            batch.order.input_file_id == id || batch.progress.results.iter().any(|file| file.id == id)
+        };
+        !self.those(|entry| entry.running().is_some_and(|batch| entry.id == id || uses(batch))).is_empty()
+    }
+
+    /// Whether the node and the tenant are within their bytes.
+    pub(super) fn has_room(&self, tenant: &TenantName, config: &Files) -> Result<(), Rejection> {
+        let entries = self.entries.lock();
+        let sum = |all: bool| {
+            entries
+                .values()
+                .filter(|(entry, _)| all || entry.owner.tenant == *tenant)
+                .map(|(entry, _)| entry.bytes())
+                .sum::<u64>()
+        };
+        if sum(false) > config.tenant_bytes as u64 {
+            return Err(Rejection::new(
+                Code::BodyTooLarge,
+                format!("Your tenant's files would exceed {} bytes. Delete some.", config.tenant_bytes),
+            ));
+        }
+        if sum(true) > config.stored_bytes as u64 {
+            Err(Rejection::new(
+                Code::StorageFull,
+                "This node keeps as many files as it may. Ask your operator.",
+            ))
+        } else {
+            Ok(())
+        }
+    }
+
+    /// Takes room for a new entry, does what comes `first`, and makes it durable.
+    pub(super) async fn add(
+        &self,
+        entry: Entry,
+        config: &Files,
+        first: impl Future<Output = io::Result<()>>,
+    ) -> Result<Value, Rejection> {
+        let (id, told) = (entry.id.clone(), entry.told());
+        self.entries.lock().insert(id.clone(), (entry.clone(), false));
+        let adding = async {
+            self.has_room(&entry.owner.tenant, config)?;
+            self.host.disk().create_dir_all(&self.dir).await?;
+            first.await?;
+            Ok(self.put(entry).await?)
+        };
+        let added = adding.await;
+        if added.is_err() {
+            self.entries.lock().remove(&id);
+            drop(self.remove(&id).await);
+        }
+        added.map(|()| told)
+    }
+
+    pub(super) async fn put(&self, entry: Entry) -> io::Result<()> {
+        write_atomic(
+            &**self.host.disk(),
+            &self.dir.join(format!("{}.json", entry.id)),
+            serde_json::to_vec(&entry)?.into(),
+        )
+        .await?;
+        self.entries.lock().insert(entry.id.clone(), (entry, true));
+        Ok(())
+    }
+
+    /// Held from reading an entry until what follows from it is written.
+    pub(super) async fn change(&self) -> MutexGuard<'_, ()> {
+        self.changing.lock().await
+    }
+
+    pub(super) async fn update(&self, id: &str, change: impl FnOnce(&mut Batch)) -> io::Result<Entry> {
+        let _changing = self.change().await;
+        let mut entry = self.get(id).ok_or(io::ErrorKind::NotFound)?;
+        if let Thing::Batch(batch) = &mut entry.thing {
+            change(batch);
+        }
+        self.put(entry.clone()).await.map(|()| entry)
+    }
+
+    pub(super) async fn remove(&self, id: &str) -> io::Result<()> {
+        for path in [self.dir.join(format!("{id}.json")), self.data(id)] {
+            absent_is_fine(self.host.disk().remove(&path).await)?;
+            self.entries.lock().remove(id);
+        }
+        self.host.disk().sync_dir(&self.dir).await
+    }
+
+    pub(super) fn data(&self, id: &str) -> PathBuf {
+        self.dir.join(format!("{id}.data"))
+    }
+
+    /// Forgets a tenant's oldest batches that are over, beyond so many: no caller can delete one. Their files stay.
+    pub(super) async fn forget_batches(&self, tenant: &TenantName, kept: usize) -> io::Result<()> {
+        let over = self.those(|entry| {
+            entry.owner.tenant == *tenant && matches!(&entry.thing, Thing::Batch(batch) if batch.is_over())
+        });
+        for entry in over.iter().rev().skip(kept) {
+            self.remove(&entry.id).await?;
+        }
+        Ok(())
+    }
+
+    pub(super) async fn sweep(&self) -> io::Result<()> {
+        let now = self.now();
+        for entry in self.those(|entry| entry.kept_until <= now) {
+            let _changing = self.change().await;
+            if !self.is_in_use(&entry.id) {
+                self.remove(&entry.id).await?;
+            }
+        }
+        Ok(())
+    }
+
+    fn those(&self, wanted: impl Fn(&Entry) -> bool) -> Vec<Entry> {
+        self.entries
+            .lock()
+            .values()
+            .filter(|(entry, durable)| *durable && wanted(entry))
+            .map(|(entry, _durable)| entry.clone())
+            .collect()
+    }
+
+    /// Removes what a crash left half made. Names that are not ours are left alone.
+    async fn load(&self) -> io::Result<()> {
+        let disk = self.host.disk();
+        disk.restrict(&self.dir).await;
+        let mut names = absent_is_fine(disk.list(&self.dir).await)?;
+        names.retain(|name| {
+            [files::PREFIX, batch::PREFIX, "upload-"].iter().any(|prefix| {
+                name.strip_prefix(prefix)
+                    .and_then(|rest| rest.get(..32))
+                    .is_some_and(|number| u128::from_str_radix(number, 16).is_ok())
+            })
+        });
+        let (entries, others): (Vec<_>, Vec<_>) = names.into_iter().partition(|name| name.ends_with(".json"));
+        for name in entries {
+            let read = serde_json::from_slice(&disk.read(&self.dir.join(&name)).await?);
+            let entry: Entry =
+                read.map_err(|_damaged| io::Error::other(format!("{name} is damaged; move it away")))?;
+            self.entries.lock().insert(entry.id.clone(), (entry, true));
+        }
+        for name in others {
+            if !name.strip_suffix(".data").is_some_and(|id| self.get(id).is_some() || self.is_in_use(id)) {
+                absent_is_fine(disk.remove(&self.dir.join(name)).await)?;
+            }
+        }
+        Ok(())
+    }
+}
+
+fn absent_is_fine<T: Default>(result: io::Result<T>) -> io::Result<T> {
+    result
+        .or_else(|error| if error.kind() == io::ErrorKind::NotFound { Ok(T::default()) } else { Err(error) })
+}

@@ -1,0 +1,180 @@
+//! The intent log: the requests in flight and the receipts that the spool has not synced yet.
+//!
+//! Each record is one plain write into the kernel's page cache, with no sync and no other thread. It survives the death
+//! of the process but not of the machine, so the log is trusted only under the boot id that wrote it. The next process
+//! then spools the receipts that were lost and one estimated crash receipt for each request in flight. Receipts so cover
+//! all that the incarnation spent, and its journal ceilings are not charged. Whenever the log is absent, of another boot
+//! or at odds with the spool, the ceilings are charged.
+//!
+//! Invariant: while the log on disk can be trusted, no request that holds credit is dispatched without a record in it.
+
+mod charge;
+mod files;
+mod recover;
+mod table;
+
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+use base::{Incarnation, Mono, RequestId, Tokens};
+use runtime::{Host, Lock};
+
+use crate::budget::spool::{Entry, Spool};
+pub(crate) use charge::{HeldBudget, Intent};
+use files::Files;
+use table::{Record, Table};
+
+/// A stream records its progress at most this often.
+pub(crate) const PROGRESS_EACH: Duration = Duration::from_secs(1);
+
+/// A handle on the intent log. Cheap to clone. The default has no log, as on a system without a boot id.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Intents(Option<Arc<Lock<Log>>>);
+
+#[derive(Debug)]
+struct Log {
+    table: Table,
+    /// `None` once the log is closed.
+    files: Option<Files>,
+    /// Whether the files hold all of `table`. After a failed write they do not, until a checkpoint succeeds.
+    in_step: bool,
+}
+
+impl Intents {
+    /// Opens the log in `dir`, adds to `spool` what a crashed process left, and records the spool's entries from here
+    /// on. `last` is the highest incarnation in the journal. The caller holds the spool's lock.
+    pub(crate) async fn open(host: &Host, dir: &Path, spool: &mut Spool, last: Option<Incarnation>) -> Self {
+        let Some(boot_id) = host.disk().boot_id().await else {
+            return Self::without_log(host, dir, "the system has no boot id").await;
+        };
+        let (files, found) = match Files::open(host, dir, &boot_id).await {
+            Ok(opened) => opened,
+            Err(error) => return Self::without_log(host, dir, &error.to_string()).await,
+        };
+        let table = Table::new(boot_id, last, spool);
+        let log = Arc::new(Lock::new(Log { table, files: Some(files), in_step: false }));
+        let intents = Self(Some(Arc::clone(&log)));
+        spool.mirror_to(intents.clone());
+        let found = found.filter(|_table| !base::mutant!(IntentsIgnored));
+        let itemized = found.map(|found| recover::recover(found, spool, last)).unwrap_or_default();
+        let mut log = log.lock();
+        log.table.itemized.extend(&itemized);
+        log.table.recovered = itemized;
+        log.checkpoint();
+        intents
+    }
+
+    async fn without_log(host: &Host, dir: &Path, why: &str) -> Self {
+        tracing::warn!(why, "no intent log is kept: a crash is charged up to the journal's ceilings");
+        files::remove(host, dir).await;
+        Self(None)
+    }
+
+    /// Whether there is a log.
+    pub(crate) const fn is_kept(&self) -> bool {
+        self.0.is_some()
+    }
+
+    /// Records an attempt in place of the request's previous one. Returns whether it may be dispatched.
+    pub(crate) fn begin(&self, intent: Intent) -> bool {
+        let Some(log) = &self.0 else { return true };
+        let (request, holds_credit) = (intent.receipt.request, intent.holds_credit());
+        let mut log = log.lock();
+        log.record(Record::Attempt(Box::new(intent)));
+        let refused = holds_credit && !log.in_step;
+        if refused {
+            log.table.apply(Record::AttemptEnded(request));
+        }
+        !refused
+    }
+
+    /// Records the output tokens that a response has had until `now`.
+    pub(crate) fn progress(&self, request: RequestId, output: Tokens, now: Mono) {
+        self.with(|log| log.record(Record::Progress { request, output, at_ms: millis(now) }));
+    }
+
+    /// The request has no attempt in flight, and its receipt is still to come.
+    pub(crate) fn attempt_ended(&self, request: RequestId) {
+        self.with(|log| log.record(Record::AttemptEnded(request)));
+    }
+
+    /// Central gave this incarnation. Call it before the journal learns of it.
+    pub(crate) fn began(&self, incarnation: Incarnation) {
+        self.with(|log| {
+            if log.table.last < Some(incarnation) {
+                log.record(Record::Began(incarnation));
+            }
+        });
+    }
+
+    /// The spool made its entry `number`, after which the entry's incarnation has `next` receipts. Entries below
+    /// `durable` are synced.
+    pub(crate) fn spooled(&self, (number, entry): (u64, &Entry), next: u64, durable: u64) {
+        self.with(|log| {
+            log.table.synced(durable);
+            log.record(Record::Spooled { number, entry: entry.clone(), next });
+        });
+    }
+
+    /// Records that the process is alive, which bounds the time of a crash, or repairs the log after a failed write.
+    pub(crate) fn tick(&self, now: Mono) {
+        self.with(|log| {
+            if !log.in_step {
+                log.checkpoint();
+            } else if !log.table.in_flight.is_empty() {
+                log.record(Record::Alive { at_ms: millis(now) });
+            }
+        });
+    }
+
+    /// Whether an earlier process left this incarnation, and receipts cover all that it spent.
+    pub(crate) fn is_recovered(&self, incarnation: Incarnation) -> bool {
+        self.0.as_ref().is_some_and(|log| log.lock().table.recovered.contains(&incarnation))
+    }
+
+    /// Writes nothing more, so that another process may open the log.
+    pub(crate) fn close(&self) {
+        self.with(|log| (log.files, log.in_step) = (None, false));
+    }
+
+    fn with(&self, work: impl FnOnce(&mut Log)) {
+        if let Some(log) = &self.0 {
+            work(&mut log.lock());
+        }
+    }
+}
+
+impl Log {
+    fn record(&mut self, record: Record) {
+        let appended = self.files.as_mut().filter(|_| self.in_step).map(|files| files.append(&record));
+        self.table.apply(record);
+        match appended {
+            Some(Ok(files::Appended::Written)) | None => {}
+            Some(Ok(files::Appended::Full)) => self.checkpoint(),
+            Some(Err(error)) => self.failed(&error),
+        }
+    }
+
+    fn checkpoint(&mut self) {
+        match self.files.as_mut().map(|files| files.checkpoint(&self.table)) {
+            Some(Ok(())) => self.in_step = true,
+            Some(Err(error)) => self.failed(&error),
+            None => {}
+        }
+    }
+
+    fn failed(&mut self, error: &std::io::Error) {
+        if std::mem::take(&mut self.in_step) {
+            tracing::error!(%error, "the intent log cannot be written: strict calls are refused until it can");
+        }
+    }
+}
+
+/// Milliseconds since the process started.
+pub(crate) const fn millis(at: Mono) -> u64 {
+    at.as_nanos() / 1_000_000
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,78 @@
+//! Brings the spool up to date from the intent log of a process that ended during this boot.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use base::Incarnation;
+
+use super::table::Table;
+use crate::budget::spool::{Entry, Spool, UNASSIGNED};
+
+/// Spools the receipts that were not synced, and crash receipts for the requests in flight. Returns the incarnations
+/// whose receipts then cover all that they spent. `last` is the highest incarnation in the journal.
+pub(super) fn recover(found: Table, spool: &mut Spool, last: Option<Incarnation>) -> BTreeSet<Incarnation> {
+    // A build that keeps no intent log may have used the directory in between.
+    if last > found.last || is_behind(&found, spool) {
+        tracing::warn!("the intent log is out of date: a crash is charged up to the journal's ceilings");
+        return BTreeSet::new();
+    }
+    replay(&found, spool);
+    if found.counts.iter().any(|(incarnation, count)| spool.next(*incarnation) != *count) {
+        tracing::warn!("the spool lacks receipts: a crash is charged up to the journal's ceilings");
+        return BTreeSet::new();
+    }
+    if !found.in_flight.is_empty() {
+        let requests = found.in_flight.len();
+        tracing::warn!(
+            requests,
+            "requests were in flight when the last process ended; each is charged an estimate"
+        );
+    }
+    for intent in found.in_flight.into_values() {
+        let incarnation = intent.incarnation;
+        for receipt in intent.into_receipts(found.alive_ms) {
+            spool.push(incarnation, Arc::new(receipt));
+        }
+    }
+    found.itemized
+}
+
+/// Whether the spool has receipts that the log does not know of.
+fn is_behind(found: &Table, spool: &Spool) -> bool {
+    let mut known: BTreeMap<Incarnation, u64> = found.counts.clone();
+    // The spool still has these incarnations if the entry that removes them was not synced.
+    known.extend(found.unsynced.iter().filter_map(|(_number, entry)| match entry {
+        Entry::Assigned { .. } => Some((UNASSIGNED, u64::MAX)),
+        Entry::Closed { incarnation } => Some((*incarnation, u64::MAX)),
+        Entry::Receipt { .. } | Entry::Acked { .. } => None,
+    }));
+    spool.counts().any(|(incarnation, count)| count > known.get(&incarnation).copied().unwrap_or(0))
+}
+
+/// Makes again the entries that the spool lost. It has a prefix of them, since it is written in order.
+fn replay(found: &Table, spool: &mut Spool) {
+    let entries = || found.unsynced.iter().map(|(_number, entry)| entry);
+    let closed = entries().filter_map(|entry| match entry {
+        Entry::Closed { incarnation } => Some(*incarnation),
+        Entry::Receipt { .. } | Entry::Acked { .. } | Entry::Assigned { .. } => None,
+    });
+    let closed: BTreeSet<Incarnation> = closed.collect();
+    // Positions of unassigned receipts start anew at each assignment, so those before one that is synced are skipped.
+    let is_synced = |entry: &Entry| {
+        matches!(entry, Entry::Assigned { incarnation, base }
+            if closed.contains(incarnation) || spool.next(*incarnation) > *base)
+    };
+    let first = entries().rposition(is_synced).map_or(0, |synced| synced + 1);
+    for entry in entries().skip(first) {
+        match entry {
+            Entry::Receipt { incarnation, position, receipt } => {
+                if !closed.contains(incarnation) && *position == spool.next(*incarnation) {
+                    spool.push(Some(*incarnation), Arc::clone(receipt));
+                }
+            }
+            Entry::Assigned { incarnation, .. } => spool.assign(*incarnation),
+            Entry::Closed { incarnation } => spool.closed(*incarnation),
+            Entry::Acked { .. } => {}
+        }
+    }
+}

@@ -1,0 +1,121 @@
+//! The intent log's records and the state that they add up to.
+//!
+//! The format lasts one boot: a build that cannot decode it falls back to the journal's ceilings.
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+
+use base::{Incarnation, RequestId, Tokens};
+use serde::{Deserialize, Serialize};
+use wire::ledger::{Receipt, ReceiptKind};
+
+use super::charge::{Intent, Progress};
+use crate::budget::spool::{Entry, Spool, UNASSIGNED};
+
+/// One change of a [`Table`]. Times are milliseconds since the process started.
+#[derive(Debug, Serialize, Deserialize)]
+pub(super) enum Record {
+    Began(Incarnation),
+    Attempt(Box<Intent>),
+    Progress { request: RequestId, output: Tokens, at_ms: u64 },
+    AttemptEnded(RequestId),
+    Spooled { number: u64, entry: Entry, next: u64 },
+    Alive { at_ms: u64 },
+}
+
+/// Everything that the next process needs after a crash.
+#[derive(Debug, Serialize, Deserialize)]
+pub(super) struct Table {
+    pub(super) boot_id: String,
+    /// The highest incarnation known.
+    pub(super) last: Option<Incarnation>,
+    /// Open incarnations whose every attempt and receipt went through the log.
+    pub(super) itemized: BTreeSet<Incarnation>,
+    /// Those of them that an earlier process left.
+    pub(super) recovered: BTreeSet<Incarnation>,
+    /// Receipts ever spooled, by incarnation.
+    pub(super) counts: BTreeMap<Incarnation, u64>,
+    /// Spool entries that may not be synced, with their numbers, oldest first.
+    pub(super) unsynced: VecDeque<(u64, Entry)>,
+    pub(super) in_flight: BTreeMap<RequestId, Intent>,
+    /// The latest time at which the process is known to have run.
+    pub(super) alive_ms: u64,
+}
+
+impl Table {
+    pub(super) fn new(boot_id: String, last: Option<Incarnation>, spool: &Spool) -> Self {
+        Self {
+            boot_id,
+            last,
+            itemized: BTreeSet::new(),
+            recovered: BTreeSet::new(),
+            counts: spool.counts().collect(),
+            unsynced: VecDeque::new(),
+            in_flight: BTreeMap::new(),
+            alive_ms: 0,
+        }
+    }
+
+    pub(super) fn apply(&mut self, record: Record) {
+        match record {
+            Record::Began(incarnation) => {
+                self.last = Some(incarnation);
+                self.itemized.insert(incarnation);
+            }
+            Record::Attempt(intent) => {
+                self.alive_ms = self.alive_ms.max(intent.begun_ms);
+                self.in_flight.insert(intent.receipt.request, *intent);
+            }
+            Record::Progress { request, output, at_ms } => {
+                self.alive_ms = self.alive_ms.max(at_ms);
+                if let Some(intent) = self.in_flight.get_mut(&request) {
+                    intent.progress = Some(Progress { output, at_ms });
+                }
+            }
+            Record::AttemptEnded(request) => drop(self.in_flight.remove(&request)),
+            Record::Spooled { number, entry, next } => {
+                self.spooled(&entry, next);
+                self.unsynced.push_back((number, entry));
+            }
+            Record::Alive { at_ms } => self.alive_ms = self.alive_ms.max(at_ms),
+        }
+    }
+
+    /// Forgets the spool's entries below this number.
+    pub(super) fn synced(&mut self, durable: u64) {
+        let synced = self.unsynced.partition_point(|(number, _entry)| *number < durable);
+        self.unsynced.drain(..synced);
+    }
+
+    fn spooled(&mut self, entry: &Entry, next: u64) {
+        match entry {
+            Entry::Receipt { incarnation, receipt, .. } => {
+                self.counts.insert(*incarnation, next);
+                self.billed(receipt);
+            }
+            Entry::Assigned { incarnation, .. } => {
+                self.counts.remove(&UNASSIGNED);
+                self.counts.insert(*incarnation, next);
+            }
+            Entry::Closed { incarnation } => {
+                self.counts.remove(incarnation);
+                self.itemized.remove(incarnation);
+                self.recovered.remove(incarnation);
+            }
+            Entry::Acked { .. } => {}
+        }
+    }
+
+    /// One record both adds a receipt and ends the intent, so that a crash finds exactly one of them.
+    fn billed(&mut self, receipt: &Receipt) {
+        match receipt.kind {
+            ReceiptKind::Call | ReceiptKind::Crash => drop(self.in_flight.remove(&receipt.request)),
+            ReceiptKind::Overhead => {
+                if let Some(intent) = self.in_flight.get_mut(&receipt.request) {
+                    intent
+                        .budgets
+                        .retain(|held| receipt.charges.iter().all(|paid| paid.budget != held.budget));
+                }
+            }
+        }
+    }
+}

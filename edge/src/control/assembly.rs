@@ -1,0 +1,164 @@
+//! Builds the next configuration from central's messages, and puts it in force.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use base::{Epoch, Mono, Stamp};
+use runtime::Lock;
+use wire::catalog::{Catalog, Change, Object};
+use wire::control::CatalogPart;
+
+use crate::budget::Purse;
+use crate::snapshot::{Snapshot, Snapshots};
+
+/// Most objects of a configuration whose parts are arriving: four times what central accepts.
+const MAX_OBJECTS: usize = 2_000_000;
+
+/// Budgets handed to the purse at once. Requests wait for its lock meanwhile.
+const BUDGETS_AT_ONCE: usize = 1_024;
+
+/// The configuration that one session's messages build.
+#[derive(Debug, Default)]
+pub(super) struct Assembly {
+    /// The result of the parts so far, and whether they are parts of a snapshot.
+    partial: Option<(Catalog, bool)>,
+}
+
+impl Assembly {
+    /// Adds a part.
+    ///
+    /// # Errors
+    /// Why the session must end.
+    pub(super) fn part(&mut self, current: &Snapshot, part: CatalogPart) -> Result<(), String> {
+        let catalog = self.extended(current, part.is_whole, part.changes)?;
+        if catalog.object_count() > MAX_OBJECTS {
+            return Err(format!("central sends a configuration of more than {MAX_OBJECTS} objects"));
+        }
+        self.partial = Some((catalog, part.is_whole));
+        Ok(())
+    }
+
+    /// Concludes a snapshot.
+    ///
+    /// # Errors
+    /// Why the session must end.
+    pub(super) fn snapshot(
+        &mut self,
+        current: &Snapshot,
+        epoch: Epoch,
+        objects: Vec<Object>,
+    ) -> Result<Catalog, String> {
+        Ok(Catalog { epoch, ..self.extended(current, true, objects.into_iter().map(Change::Put))? })
+    }
+
+    /// Concludes the changes from epoch `from` to `epoch`.
+    ///
+    /// # Errors
+    /// Why the session must end.
+    pub(super) fn delta(
+        &mut self,
+        current: &Snapshot,
+        (from, epoch): (Epoch, Epoch),
+        changes: Vec<Change>,
+    ) -> Result<Catalog, String> {
+        let catalog = self.extended(current, false, changes)?;
+        if catalog.epoch != from {
+            return Err(format!("a change builds on epoch {from}, but this edge is at {}", catalog.epoch));
+        }
+        Ok(Catalog { epoch, ..catalog })
+    }
+
+    fn extended(
+        &mut self,
+        current: &Snapshot,
+        is_whole: bool,
+        changes: impl IntoIterator<Item = Change>,
+    ) -> Result<Catalog, String> {
+        let mut catalog = match self.partial.take() {
+            Some((catalog, began_whole)) if began_whole == is_whole => catalog,
+            Some(_other_kind) => return Err("central mixes parts of a snapshot and of a change".to_owned()),
+            None if is_whole => Catalog::default(),
+            None => current.catalog().clone(),
+        };
+        changes.into_iter().for_each(|change| catalog.apply(change));
+        Ok(catalog)
+    }
+}
+
+/// Puts configurations in force in the snapshot and in the purse. Cheap to clone.
+#[derive(Clone, Debug)]
+pub(super) struct Installer {
+    snapshots: Snapshots,
+    purse: Purse,
+    /// An installation can outlive its session, and the next must start from its result.
+    turn: Arc<Lock<()>>,
+}
+
+impl Installer {
+    pub(super) fn new(snapshots: &Snapshots, purse: &Purse) -> Self {
+        Self { snapshots: snapshots.clone(), purse: purse.clone(), turn: Arc::default() }
+    }
+
+    /// Installs a configuration that central sent at `now`, unless a newer one is in force.
+    pub(super) fn install(&self, stamp: Stamp, catalog: &Catalog, now: Mono) {
+        let _turn = self.turn.lock();
+        let before = self.snapshots.load();
+        if !self.snapshots.accepts(stamp) {
+            return;
+        }
+        // The purse knows a budget for as long as any snapshot in force names it.
+        add_budgets(&self.purse, before.catalog(), catalog);
+        self.snapshots.install(stamp, catalog.clone(), now);
+        remove_budgets(&self.purse, before.catalog(), catalog);
+        tracing::info!(epoch = %catalog.epoch, "configuration in force");
+    }
+}
+
+/// Tells the purse of the budgets that are new or changed in `new`.
+pub(super) fn add_budgets(purse: &Purse, old: &Catalog, new: &Catalog) {
+    let changed: Vec<_> = old.budgets.diff(&new.budgets).filter_map(|budget| budget.new).collect();
+    for budgets in changed.chunks(BUDGETS_AT_ONCE) {
+        purse.update_budgets(budgets.iter().copied(), []);
+    }
+}
+
+fn remove_budgets(purse: &Purse, old: &Catalog, new: &Catalog) {
+    let changed = || old.budgets.diff(&new.budgets);
+    let kept: BTreeSet<_> = changed().filter_map(|budget| Some(budget.new?.id)).collect();
+    let removed: Vec<_> =
+        changed().filter_map(|budget| Some(budget.old?.id)).filter(|id| !kept.contains(id)).collect();
+    for ids in removed.chunks(BUDGETS_AT_ONCE) {
+        purse.update_budgets([], ids.iter().copied());
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use wire::catalog::ObjectId;
+
+    use super::*;
+    use crate::tests::fixtures;
+
+    #[test]
+    fn parts_build_on_nothing_for_a_snapshot_and_on_the_configuration_in_force_for_a_delta() {
+        let (whole, snapshots) = (fixtures::catalog(), Snapshots::new("eu".parse().unwrap()));
+        snapshots.install(Stamp::default(), whole.clone(), Mono::ZERO);
+        let (current, mut assembly) = (snapshots.load(), Assembly::default());
+        let part = |is_whole, change| CatalogPart { is_whole, changes: vec![change] };
+        let mut objects: Vec<_> = whole.objects().collect();
+        let last = objects.pop().unwrap();
+
+        assembly.part(&current, part(true, Change::Put(last.clone()))).unwrap();
+        assert_eq!(assembly.snapshot(&current, whole.epoch, objects.clone()), Ok(whole.clone()));
+        assert_eq!(assembly.snapshot(&current, whole.epoch, Vec::new()).unwrap().object_count(), 0);
+
+        let gone: ObjectId = last.id();
+        assembly.part(&current, part(false, Change::Remove(gone.clone()))).unwrap();
+        let next = assembly.delta(&current, (whole.epoch, Epoch(99)), Vec::new()).unwrap();
+        assert_eq!((next.epoch, next.objects().collect::<Vec<_>>()), (Epoch(99), objects));
+        assert!(assembly.delta(&current, (Epoch(98), Epoch(99)), Vec::new()).is_err());
+
+        assembly.part(&current, part(false, Change::Remove(gone))).unwrap();
+        assert!(assembly.snapshot(&current, whole.epoch, Vec::new()).is_err());
+    }
+}

@@ -1,0 +1,201 @@
+//! The last snapshot on disk: whole or absent, checked, with the time at which central last proved it current.
+//!
+//! File at level 1: `PSNP`, format version, CRC32C of the rest (both big-endian u32), then the encoded contents. The first
+//! release reads only this form, so each change rewrites it. From level 2 on, changes are [`appended`].
+
+mod appended;
+
+use std::convert::Infallible;
+use std::future::Future;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use base::level::FIRST_LEVEL;
+use base::{Epoch, Stamp, WallMs};
+use bytes::{BufMut as _, Bytes, BytesMut};
+use runtime::Host;
+use serde::{Deserialize, Serialize};
+use wire::catalog::{Catalog, Change, Object};
+use wire::codec;
+use wire::control::NodeAddr;
+
+use super::assembly::add_budgets;
+use crate::budget::Purse;
+use crate::snapshot::Snapshots;
+use appended::Appender;
+
+const MAGIC: &[u8; 4] = b"PSNP";
+const VERSION: u32 = 1;
+const HEADER: usize = 12;
+/// The time of proof is written down this often when nothing else changes.
+const REFRESH: Duration = Duration::from_secs(60);
+
+#[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
+struct Saved {
+    stamp: Stamp,
+    epoch: Epoch,
+    proved: WallMs,
+    objects: Vec<Object>,
+    nodes: Vec<NodeAddr>,
+}
+
+/// The contents of the file, in either form.
+#[derive(Clone, Debug, PartialEq, Eq)]
+struct Contents {
+    stamp: Stamp,
+    proved: WallMs,
+    catalog: Catalog,
+    nodes: Vec<NodeAddr>,
+}
+
+impl From<Saved> for Contents {
+    fn from(saved: Saved) -> Self {
+        let mut catalog = Catalog { epoch: saved.epoch, ..Catalog::default() };
+        saved.objects.into_iter().for_each(|object| catalog.apply(Change::Put(object)));
+        Self { stamp: saved.stamp, proved: saved.proved, catalog, nodes: saved.nodes }
+    }
+}
+
+impl From<Contents> for Saved {
+    fn from(Contents { stamp, proved, catalog, nodes }: Contents) -> Self {
+        Self { stamp, epoch: catalog.epoch, proved, objects: catalog.objects().collect(), nodes }
+    }
+}
+
+/// Puts the snapshot on disk in force, if there is a good one.
+pub(super) async fn restore(host: &Host, path: &Path, snapshots: &Snapshots, purse: &Purse) {
+    let bytes = match host.disk().read(path).await {
+        Ok(bytes) => bytes,
+        Err(absent) if absent.kind() == std::io::ErrorKind::NotFound => return,
+        Err(error) => {
+            tracing::warn!(%error, path = %path.display(), "cannot read the last snapshot");
+            return;
+        }
+    };
+    let Some(saved) = appended::parse(&bytes).or_else(|| parse::<Saved>(&bytes).map(Contents::from)) else {
+        tracing::warn!(path = %path.display(), "the last snapshot is damaged; waiting for central");
+        return;
+    };
+    let age = host.wall().since(saved.proved);
+    if snapshots.restore(saved.stamp, saved.catalog.clone(), host.now(), age) {
+        add_budgets(purse, &Catalog::default(), &saved.catalog);
+        snapshots.install_nodes(saved.nodes);
+        tracing::info!(epoch = %saved.catalog.epoch, age_s = age.as_secs(), "serving from the snapshot on disk");
+    }
+}
+
+/// Writes each new snapshot down, for ever.
+pub(super) fn keep(
+    host: &Host,
+    path: &Path,
+    snapshots: &Snapshots,
+) -> impl Future<Output = Infallible> + use<> {
+    let (host, path, snapshots): (Host, PathBuf, Snapshots) =
+        (host.clone(), path.to_owned(), snapshots.clone());
+    async move {
+        let (mut changes, mut appender) = (snapshots.watch(), None);
+        loop {
+            // A refresh is due or something changed; both are a reason to write.
+            let _changed = host.timeout(REFRESH, changes.next()).await;
+            if let Err(error) = write(&host, &path, &snapshots, &mut appender).await {
+                tracing::warn!(%error, path = %path.display(), "cannot write the snapshot down");
+            }
+        }
+    }
+}
+
+async fn write(
+    host: &Host,
+    path: &Path,
+    snapshots: &Snapshots,
+    appender: &mut Option<Appender>,
+) -> std::io::Result<()> {
+    let snapshot = snapshots.load();
+    if snapshot.epoch() == Epoch(0) {
+        return Ok(());
+    }
+    let mut age = u64::try_from(snapshots.age(host.now()).as_millis()).unwrap_or(u64::MAX);
+    if base::mutant!(AgeForgotten) {
+        age = 0;
+    }
+    let contents = Contents {
+        stamp: snapshot.stamp(),
+        proved: WallMs::from_millis(host.wall().as_millis().saturating_sub(age)),
+        catalog: snapshot.catalog().clone(),
+        nodes: snapshots.nodes().to_vec(),
+    };
+    if host.formats().in_force() == FIRST_LEVEL {
+        let bytes = encode_apart(host, move || format(&Saved::from(contents))).await?;
+        return replace(host, path, bytes).await;
+    }
+    *appender = Some(match appender.take() {
+        Some(open) => open.append(host, path, contents).await?,
+        None => Appender::create(host, path, contents).await?,
+    });
+    Ok(())
+}
+
+/// Encodes away from the tasks.
+async fn encode_apart(
+    host: &Host,
+    encode: impl FnOnce() -> Result<Bytes, codec::CodecError> + Send + 'static,
+) -> std::io::Result<Bytes> {
+    let encoded =
+        host.compute(encode).await.map_err(|_gone| std::io::Error::other("encoding was interrupted"))?;
+    encoded.map_err(std::io::Error::other)
+}
+
+/// Writes a file of this format, whole or not at all.
+pub(crate) async fn store(host: &Host, path: &Path, saved: &(impl Serialize + Sync)) -> std::io::Result<()> {
+    replace(host, path, format(saved).map_err(std::io::Error::other)?).await
+}
+
+async fn replace(host: &Host, path: &Path, bytes: Bytes) -> std::io::Result<()> {
+    if let Some(dir) = path.parent() {
+        host.disk().create_dir_all(dir).await?;
+    }
+    runtime::write_atomic(host.disk().as_ref(), path, bytes).await
+}
+
+fn format(saved: &impl Serialize) -> Result<Bytes, codec::CodecError> {
+    let payload = codec::encode(saved)?;
+    let mut bytes = BytesMut::with_capacity(HEADER + payload.len());
+    bytes.put_slice(MAGIC);
+    bytes.put_u32(VERSION);
+    bytes.put_u32(crc32c::crc32c(&payload));
+    bytes.put_slice(&payload);
+    Ok(bytes.freeze())
+}
+
+pub(crate) fn parse<T: serde::de::DeserializeOwned>(bytes: &[u8]) -> Option<T> {
+    let (header, payload) = bytes.split_at_checked(HEADER)?;
+    let mut good = BytesMut::with_capacity(HEADER);
+    good.put_slice(MAGIC);
+    good.put_u32(VERSION);
+    good.put_u32(crc32c::crc32c(payload));
+    if header != good { None } else { codec::decode(payload).ok() }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_damaged_snapshot_is_not_read() {
+        let saved = Saved {
+            stamp: Stamp::default(),
+            epoch: Epoch(3),
+            proved: WallMs::from_millis(5),
+            objects: Vec::new(),
+            nodes: Vec::new(),
+        };
+        let good = format(&saved).unwrap();
+        assert_eq!(parse::<Saved>(&good), Some(saved));
+        for at in 0..good.len() {
+            let mut bad = good.to_vec();
+            bad[at] ^= 1;
+            assert_eq!(parse::<Saved>(&bad), None, "byte {at}");
+            assert_eq!(parse::<Saved>(&good[..at]), None, "cut at {at}");
+        }
+    }
+}

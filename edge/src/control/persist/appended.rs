@@ -1,0 +1,168 @@
+//! The saved configuration from level 2 on: a whole configuration, followed by the changes since.
+//!
+//! File: `PSNP`, format version 2, then records. A record is its length and the CRC32C of its payload (big-endian u32, as the
+//! version), then the payload. Reading stops at the first damaged record, which a crash during an append leaves behind. The
+//! file is replaced atomically at a process's first write, after a failed append, and when the changes outgrow the whole.
+
+use std::io;
+use std::path::Path;
+
+use base::{Epoch, Stamp, WallMs};
+use bytes::{BufMut as _, Bytes, BytesMut};
+use runtime::{File, Host, Open};
+use serde::{Deserialize, Serialize};
+use wire::catalog::{Catalog, Change};
+use wire::codec::{self, CodecError};
+use wire::control::NodeAddr;
+
+use super::Contents;
+
+const HEADER: &[u8; 8] = b"PSNP\0\0\0\x02";
+
+/// Bytes that may be appended to any file, however small its whole configuration is.
+const SLACK: u64 = 256 * 1024;
+
+#[derive(Debug, Serialize, Deserialize)]
+struct Record {
+    stamp: Stamp,
+    epoch: Epoch,
+    proved: WallMs,
+    nodes: Vec<NodeAddr>,
+    body: Body,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+enum Body {
+    Whole(Catalog),
+    Changes(Vec<Change>),
+}
+
+/// The open file.
+#[derive(Debug)]
+pub(super) struct Appender {
+    file: Box<dyn File>,
+    /// The configuration that the file holds.
+    catalog: Catalog,
+    end: u64,
+    /// The length beyond which the file is replaced.
+    limit: u64,
+}
+
+impl Appender {
+    /// Replaces the file by one that holds `contents` whole.
+    pub(super) async fn create(host: &Host, path: &Path, contents: Contents) -> io::Result<Self> {
+        let catalog = contents.catalog.clone();
+        let bytes = super::encode_apart(host, move || {
+            encode(HEADER, &contents, Body::Whole(contents.catalog.clone()))
+        })
+        .await?;
+        let end = bytes.len() as u64;
+        super::replace(host, path, bytes).await?;
+        let file = host.disk().open(path, Open::Write).await?;
+        Ok(Self { file, catalog, end, limit: end.saturating_mul(2).saturating_add(SLACK) })
+    }
+
+    /// Makes the file hold `contents`.
+    pub(super) async fn append(self, host: &Host, path: &Path, contents: Contents) -> io::Result<Self> {
+        let (old, new) = (self.catalog.clone(), contents.clone());
+        let record =
+            super::encode_apart(host, move || encode(&[], &new, Body::Changes(old.changes_to(&new.catalog))))
+                .await?;
+        let end = self.end.saturating_add(record.len() as u64);
+        if end > self.limit {
+            return Self::create(host, path, contents).await;
+        }
+        self.file.write_at(self.end, record).await?;
+        self.file.sync_data().await?;
+        Ok(Self { catalog: contents.catalog, end, ..self })
+    }
+}
+
+/// Reads a file up to its first damaged record; `None` when it has another format or no whole configuration.
+pub(super) fn parse(bytes: &[u8]) -> Option<Contents> {
+    let mut rest = bytes.strip_prefix(HEADER)?;
+    let mut contents: Option<Contents> = None;
+    while let Some(Record { stamp, epoch, proved, nodes, body }) = next_record(&mut rest) {
+        let catalog = match body {
+            Body::Whole(catalog) => catalog,
+            Body::Changes(changes) => {
+                let mut catalog = contents?.catalog;
+                changes.into_iter().for_each(|change| catalog.apply(change));
+                catalog
+            }
+        };
+        contents = Some(Contents { stamp, proved, catalog: Catalog { epoch, ..catalog }, nodes });
+    }
+    contents
+}
+
+fn next_record(bytes: &mut &[u8]) -> Option<Record> {
+    let (length, rest) = bytes.split_first_chunk()?;
+    let (checksum, rest) = rest.split_first_chunk()?;
+    let (payload, rest) = rest.split_at_checked(usize::try_from(u32::from_be_bytes(*length)).ok()?)?;
+    if crc32c::crc32c(payload) != u32::from_be_bytes(*checksum) {
+        return None;
+    }
+    *bytes = rest;
+    codec::decode_state(payload).ok()
+}
+
+fn encode(header: &[u8], contents: &Contents, body: Body) -> Result<Bytes, CodecError> {
+    let Contents { stamp, proved, catalog, nodes } = contents;
+    let record = Record { stamp: *stamp, epoch: catalog.epoch, proved: *proved, nodes: nodes.clone(), body };
+    let payload = codec::encode_state(&record)?;
+    let mut bytes = BytesMut::with_capacity(header.len() + 8 + payload.len());
+    bytes.put_slice(header);
+    // A state has at most 1 GiB.
+    bytes.put_u32(u32::try_from(payload.len()).unwrap_or(u32::MAX));
+    bytes.put_u32(crc32c::crc32c(&payload));
+    bytes.put_slice(&payload);
+    Ok(bytes.freeze())
+}
+
+#[cfg(test)]
+mod tests {
+    use wire::catalog::{Key, Object};
+
+    use super::*;
+    use crate::tests::fixtures;
+
+    fn with_keys(mut contents: Contents, numbers: std::ops::Range<u32>) -> Contents {
+        let first = contents.catalog.keys.values().next().unwrap().clone();
+        for number in numbers {
+            let key = Key { name: format!("key-{number}").parse().unwrap(), ..first.clone() };
+            contents.catalog.apply(Change::Put(Object::Key(key)));
+        }
+        contents.catalog.epoch.0 += 1;
+        contents
+    }
+
+    #[tokio::test]
+    async fn a_change_is_appended_a_torn_one_is_ignored_and_a_large_one_replaces_the_file() {
+        let (host, dir) = (Host::real(), tempfile::tempdir().unwrap());
+        let path = dir.path().join("snapshot");
+        let read = async || host.disk().read(&path).await.unwrap();
+        let catalog = fixtures::catalog();
+        let small =
+            Contents { stamp: Stamp::default(), proved: WallMs::default(), catalog, nodes: Vec::new() };
+        let first = with_keys(small, 0..100);
+        let appender = Appender::create(&host, &path, first.clone()).await.unwrap();
+        let whole = read().await;
+
+        let second = with_keys(first.clone(), 100..101);
+        let appender = appender.append(&host, &path, second.clone()).await.unwrap();
+        let appended = read().await;
+        assert!(appended.starts_with(&whole) && appended.len() < whole.len() + 128, "{}", appended.len());
+        assert_eq!(parse(&appended), Some(second.clone()));
+        for cut in whole.len()..appended.len() {
+            assert_eq!(parse(&appended[..cut]).as_ref(), Some(&first), "cut at {cut}");
+        }
+        assert_eq!(parse(&whole[..whole.len() - 1]), None);
+
+        let third = with_keys(second, 101..6_000);
+        appender.append(&host, &path, third.clone()).await.unwrap();
+        let replaced = read().await;
+        assert!(!replaced.starts_with(&whole));
+        assert_eq!(parse(&replaced), Some(third));
+    }
+}

@@ -1,0 +1,277 @@
+//! Carries central's placement out in this region (PLC-4, PLC-7).
+//!
+//! A replica's life is one function: its driver starts it, it answers real inferences, central lists it, and in the end central takes
+//! it off the list, its last call at any edge of the region ends, and its driver stops it. Which life begins or ends is `roster`'s to
+//! say. The roster is on disk before a driver is asked, so a restart forgets no server; without central nothing is started or retired.
+
+mod drivers;
+mod kubernetes;
+mod roster;
+
+use std::collections::BTreeMap;
+use std::io;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use base::{ModelName, Mono, Name};
+use egress::Tls;
+use futures_util::StreamExt as _;
+use futures_util::stream::FuturesUnordered;
+use runtime::Lock;
+use tokio::sync::Mutex;
+use wire::catalog::{Model, PLACED};
+use wire::regions::{Fleet, Placed, Stage, gpus_for, replica_key};
+
+use crate::config::Config;
+use crate::config::placement::Placement;
+use crate::control::persist;
+use crate::node::upstreams;
+use crate::pipeline::Edge;
+use roster::{Entry, Roster};
+
+const LOOK: Duration = Duration::from_millis(250);
+/// How long a model is left alone after its driver failed.
+const AGAIN: Duration = Duration::from_secs(15);
+/// How long a stop may take, and a start beyond three times the model's `load_s`.
+const PATIENCE: Duration = Duration::from_secs(60);
+/// A replica that is out for this long is replaced.
+const DEAD: Duration = Duration::from_secs(60);
+/// Inferences that a replica answers before any caller's: the first ones compile kernels and fill caches.
+const WARM_UP: usize = 3;
+
+struct Agent {
+    edge: Arc<Edge>,
+    config: Placement,
+    tls: Tls,
+    path: PathBuf,
+    roster: Lock<Roster>,
+    /// Held while the roster, or a count of it, is written somewhere, so that an older one overwrites no newer.
+    writing: Mutex<()>,
+    /// The last of each model that is not as wanted, and until when it is left alone.
+    troubles: Lock<BTreeMap<ModelName, (String, Mono)>>,
+}
+
+/// Places replicas until the edge drains, if it has a driver. They run on without it.
+pub(crate) async fn start(edge: &Arc<Edge>, config: &Config) -> Result<(), String> {
+    let (Some(placement), path) = (&config.placement, config.data.join("replicas")) else { return Ok(()) };
+    let roster = match edge.host.disk().read(&path).await {
+        Ok(bytes) => persist::parse(&bytes).ok_or_else(|| {
+            format!("{} is damaged; stop the placed servers by hand and remove it", path.display())
+        })?,
+        Err(absent) if absent.kind() == io::ErrorKind::NotFound => Roster::default(),
+        Err(error) => return Err(format!("{}: {error}", path.display())),
+    };
+    let tls = drivers::trust(&edge.host, &placement.driver).await?;
+    let agent = Agent {
+        edge: Arc::clone(edge),
+        config: placement.clone(),
+        tls,
+        path,
+        roster: Lock::new(roster),
+        writing: Mutex::default(),
+        troubles: Lock::default(),
+    };
+    drop(edge.host.spawn("placement", agent.run()));
+    Ok(())
+}
+
+impl Agent {
+    async fn run(self) {
+        let (host, regions) = (&self.edge.host, self.edge.dispatcher.regions());
+        let mut lives: FuturesUnordered<_> =
+            self.roster.lock().resume().into_iter().map(|entry| self.live(entry)).collect();
+        while !self.edge.draining.is_wanted() {
+            let guidance = regions.guidance.borrow().clone();
+            if guidance.is_current(host.now()) && self.edge.snapshots.age(host.now()) < AGAIN {
+                lives.extend(
+                    self.reconcile(&guidance.notice.wanted).into_iter().map(|entry| self.live(entry)),
+                );
+            }
+            *regions.fleet.lock() = Some(self.fleet());
+            tokio::select! {
+                biased;
+                Some(()) = lives.next() => {}
+                () = host.sleep(LOOK) => {}
+            }
+        }
+    }
+
+    fn fleet(&self) -> Fleet {
+        Fleet {
+            nodes: self.config.nodes.iter().map(|(_, gpus)| *gpus).collect(),
+            gpu_gb: self.config.gpu_gb,
+            cost_percent: self.config.cost_percent,
+            replicas: self.roster.lock().entries().map(|entry| entry.placed.clone()).collect(),
+            troubles: self
+                .troubles
+                .lock()
+                .iter()
+                .map(|(model, (why, _))| format!("{model}: {why}"))
+                .collect(),
+        }
+    }
+
+    /// Retires what is too much, and gives what is to start.
+    fn reconcile(&self, wanted: &BTreeMap<ModelName, u16>) -> Vec<Entry> {
+        let (snapshot, now, mut roster) =
+            (self.edge.snapshots.load(), self.edge.host.now(), self.roster.lock());
+        let lacking = roster.reconcile(snapshot.catalog(), wanted);
+        let mut troubles = self.troubles.lock();
+        troubles
+            .retain(|model, _| roster.is_changing(model) || lacking.iter().any(|other| other.name == *model));
+        let mut new = Vec::new();
+        for model in lacking {
+            if troubles.get(&model.name).is_some_and(|(_, until)| now < *until) {
+                continue;
+            }
+            match self.enrol(&mut roster, model) {
+                Some(entry) => new.push(entry),
+                None if roster.entries().any(|entry| entry.placed.stage == Stage::Draining) => {}
+                None => drop(troubles.insert(
+                    model.name.clone(),
+                    ("no node has enough free GPUs for one more replica".to_owned(), now),
+                )),
+            }
+        }
+        new
+    }
+
+    fn enrol(&self, roster: &mut Roster, model: &Model) -> Option<Entry> {
+        let (needs, host) = (model.serving.placement.as_ref()?, &self.edge.host);
+        let name = format!("{PLACED}{}-{:08x}", self.edge.region, host.random_u64() >> 32).parse().ok()?;
+        let placed = Placed {
+            model: model.name.clone(),
+            version: needs.version.clone(),
+            name,
+            url: String::new(),
+            stage: Stage::Starting,
+            since: host.wall(),
+        };
+        roster.add(placed, gpus_for(needs.weights_gb, needs.cache_gb, self.config.gpu_gb)?, &self.config)
+    }
+
+    async fn live(&self, entry: Entry) {
+        let (Placed { model, name, stage, .. }, host) = (&entry.placed, &self.edge.host);
+        if *stage == Stage::Starting
+            && let Err(why) = self.bring_up(&entry).await
+        {
+            self.trouble(model, format!("a replica did not start: {why}"));
+        } else {
+            self.serve(model, name).await;
+        }
+        if let Err(why) = self.note(name, |entry| entry.placed.stage = Stage::Draining).await {
+            self.trouble(model, why);
+        }
+        self.drain(model, name).await;
+        while let Err(why) = host
+            .timeout(PATIENCE, self.stop(&entry))
+            .await
+            .unwrap_or_else(|_late| Err("no end in time".to_owned()))
+        {
+            self.trouble(model, format!("{name} did not stop: {why}"));
+            host.sleep(AGAIN).await;
+        }
+        self.roster.lock().remove(name);
+        if let Err(why) = self.save().await {
+            self.trouble(model, why);
+        }
+        tracing::info!(%model, replica = %name, "a replica is stopped");
+    }
+
+    /// Starts, verifies and warms a replica, unless it is called off.
+    async fn bring_up(&self, entry: &Entry) -> Result<(), String> {
+        let (snapshot, host) = (self.edge.snapshots.load(), &self.edge.host);
+        let model = snapshot.catalog().models.get(&entry.placed.model).ok_or("its model is gone")?;
+        let load_time =
+            Duration::from_secs(model.serving.placement.as_ref().map_or(0, |needs| needs.load_s.into()));
+        let (patience, mut overdue) = (PATIENCE + 3 * load_time, Some(host.now() + load_time + PATIENCE / 2));
+        self.save().await?;
+        let mut last =
+            "its driver has not finished (a start command must end, and leave the server running)".to_owned();
+        let starting = async {
+            let placed =
+                Placed { url: self.launch(entry).await?, stage: Stage::Ready, ..entry.placed.clone() };
+            let upstream = upstreams::one(model, &placed.replica(&self.edge.region))
+                .map_err(|bad| format!("its URL {bad}"))?;
+            last = "it does not answer".to_owned();
+            for _ in 0..WARM_UP {
+                while let Err(why) = self.edge.dispatcher.egress().verify(upstream.clone()).await {
+                    if overdue.take_if(|at| host.now() >= *at).is_some() {
+                        self.trouble(&model.name, format!("a replica is long past its `load_s`: {why}"));
+                    }
+                    last = why;
+                    host.sleep(LOOK).await;
+                }
+            }
+            Ok::<_, String>(placed)
+        };
+        let called_off = async {
+            while self.is(&entry.placed.name, Stage::Starting) {
+                host.sleep(LOOK).await;
+            }
+        };
+        let started = tokio::select! {
+            biased;
+            () = called_off => return Ok(()),
+            started = host.timeout(patience, Box::pin(starting)) => started,
+        };
+        if !self.is(&entry.placed.name, Stage::Starting) {
+            return Ok(());
+        }
+        let placed = started.map_err(|_late| format!("after {} s: {last}", patience.as_secs()))??;
+        tracing::info!(model = %placed.model, replica = %placed.name, "a replica is ready");
+        self.note(&entry.placed.name, |entry| entry.placed = placed).await
+    }
+
+    /// Waits until it is retired, or dead.
+    async fn serve(&self, model: &ModelName, name: &Name) {
+        let (host, digest) = (&self.edge.host, &self.edge.dispatcher.regions().digest);
+        let mut alive = host.now();
+        while self.is(name, Stage::Ready) {
+            if !digest.borrow().outages.iter().any(|outage| outage.replica == *name) {
+                alive = host.now();
+            }
+            if host.now() >= alive + DEAD {
+                return tracing::warn!(%model, replica = %name, "a replica has long failed; it is replaced");
+            }
+            host.sleep(LOOK).await;
+        }
+    }
+
+    /// Waits until no edge of the region uses it. Calls have deadlines, so that comes.
+    async fn drain(&self, model: &ModelName, name: &Name) {
+        let (dispatcher, key) = (&self.edge.dispatcher, replica_key(model, name));
+        // Long enough for word of it that is on its way, from central or from a neighbour.
+        self.edge.host.sleep(8 * LOOK).await;
+        while dispatcher.egress().in_flight().contains_key(&key)
+            || dispatcher.regions().neighbours.lock().in_flight(key).is_some()
+        {
+            self.edge.host.sleep(LOOK).await;
+        }
+    }
+
+    fn is(&self, name: &Name, stage: Stage) -> bool {
+        self.roster.lock().get(name).is_some_and(|entry| entry.placed.stage == stage)
+    }
+
+    async fn note(&self, name: &Name, change: impl FnOnce(&mut Entry)) -> Result<(), String> {
+        if let Some(entry) = self.roster.lock().get(name) {
+            change(entry);
+        }
+        self.save().await
+    }
+
+    async fn save(&self) -> Result<(), String> {
+        let _turn = self.writing.lock().await;
+        let roster = self.roster.lock().clone();
+        persist::store(&self.edge.host, &self.path, &roster)
+            .await
+            .map_err(|error| format!("cannot write {}: {error}", self.path.display()))
+    }
+
+    fn trouble(&self, model: &ModelName, why: String) {
+        tracing::warn!(%model, why, "placement is held up");
+        self.troubles.lock().insert(model.clone(), (why, self.edge.host.now() + AGAIN));
+    }
+}

@@ -1,0 +1,318 @@
+//! Where a call may go: what its name stands for, what each of its models can cost at most, and the walk over them.
+//!
+//! Pure but for one view that a task refreshes: which links stand and how long they take. Asked again after each
+//! failure.
+
+mod caps;
+pub(crate) mod detours;
+pub(crate) mod scores;
+
+use std::sync::Arc;
+
+use base::{Amount, BudgetId, ModelName, Name, RegionName, Tokens, WallMs};
+use edge_core::bound::{Bound, Lacks, Size};
+use edge_core::plan::{Attempt, Candidate, Culprit, Links, Offer, Plan};
+use wire::catalog::{Budget, Operation, Residency};
+
+use crate::identity::Caller;
+use crate::ingress::Behalf;
+use crate::pipeline::admission::thresholds::Economy;
+use crate::pipeline::convert::Call;
+pub(crate) use crate::regions::reachability::View;
+use crate::regions::{Course, Leg, Regions};
+use crate::snapshot::budgets::{Payer, payers};
+use scores::{Asking, Scores};
+
+/// Why a call has nowhere to go.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub(crate) enum NoRoute {
+    /// Nothing has the name.
+    #[error("no such model")]
+    Unknown,
+    /// The key may not ask for it.
+    #[error("the key may not ask for the model")]
+    Forbidden,
+    /// None of its models is served where the call may go.
+    #[error("the model is not served in {0}")]
+    Abroad(Residency),
+    /// None of its models offers the operation.
+    #[error("the model does not offer {}", .0.as_str())]
+    Unsupported(Operation),
+    /// A strict budget pays and none of its models has a bound.
+    #[error("nothing bounds what budget {budget} would pay for {model}")]
+    Unbounded {
+        /// Which budget.
+        budget: Name,
+        /// The model that comes first.
+        model: ModelName,
+        /// What it lacks.
+        lacks: Lacks,
+    },
+}
+
+impl NoRoute {
+    /// The budget that refused.
+    pub(crate) const fn budget(&self) -> Option<&Name> {
+        match self {
+            Self::Unbounded { budget, .. } => Some(budget),
+            Self::Unknown | Self::Forbidden | Self::Abroad(_) | Self::Unsupported(_) => None,
+        }
+    }
+}
+
+/// The walk of one call, and what its budgets must hold.
+#[derive(Debug)]
+pub(crate) struct Route {
+    plan: Plan,
+    course: Course,
+    /// Models that may be used, and their bounds.
+    bounds: Vec<(usize, Bound)>,
+    /// What pays for it.
+    payers: Vec<Payer>,
+    offer: Arc<Offer>,
+    stream: bool,
+    is_economized: bool,
+    region: RegionName,
+    /// When the call came: prices in force then count.
+    at: WallMs,
+}
+
+/// Finds where a call that came `at` may go, and which budgets pay. `drawn` is a random number.
+///
+/// # Errors
+/// [`NoRoute`] says why it may go nowhere.
+pub(crate) fn route(
+    caller: &Caller,
+    call: &Call,
+    behalf: &Behalf,
+    at_edge: (&RegionName, &Scores),
+    chance: (WallMs, u64),
+) -> Result<Route, NoRoute> {
+    let offer = caller.snapshot().offer(call.model()).ok_or(NoRoute::Unknown)?;
+    if !caller.principal().may_ask(call.model()) {
+        return Err(NoRoute::Forbidden);
+    }
+    over(offer, (caller, call, behalf), at_edge, chance)
+}
+
+/// The same over an offer that the caller may have.
+///
+/// # Errors
+/// [`NoRoute`] says why it may go nowhere.
+pub(crate) fn over(
+    offer: &Arc<Offer>,
+    (caller, call, behalf): (&Caller, &Call, &Behalf),
+    (home, scores): (&RegionName, &Scores),
+    (at, drawn): (WallMs, u64),
+) -> Result<Route, NoRoute> {
+    let operation = call.operation();
+    let offered = || offer.candidates().filter(|candidate| candidate.model.operations.contains(&operation));
+    if offered().next().is_none() {
+        return Err(NoRoute::Unsupported(operation));
+    }
+    let residency = caller.residency().clone();
+    let offered =
+        || offered().filter(|candidate| residency.regions().is_none() || candidate.is_within(&residency));
+    if offered().next().is_none() {
+        return Err(NoRoute::Abroad(residency));
+    }
+    let has_affinity =
+        offered().any(|candidate| candidate.is_scored || candidate.model.serving.speed.is_some());
+    let session = has_affinity.then(|| behalf.session.or_else(|| call.opening())).flatten();
+    let of_models = caller.snapshot().model_budgets();
+    let payers = payers(caller.principal(), behalf, offered().map(AsRef::as_ref), of_models);
+    let bound = |candidate: &Candidate| {
+        let is_paid = payers.iter().any(|payer| payer.pays_for(candidate.index));
+        Bound::of(&call.size(&candidate.model), operation, &candidate.model, is_paid, at)
+    };
+    let offered: Vec<_> = offered().map(|candidate| (candidate, bound(candidate))).collect();
+    if let Some(refused) = unbounded(&offered, &payers) {
+        return Err(refused);
+    }
+    let payable =
+        |(candidate, bound): &(&Arc<Candidate>, Bound)| unpayable(candidate.index, bound, &payers).is_none();
+    let bounds = offered.into_iter().filter(payable);
+    let bounds: Vec<_> = bounds.map(|(candidate, bound)| (candidate.index, bound)).collect();
+    let course = Course::new(caller, behalf.priority, session);
+    let ranked =
+        ranked(offer, &bounds, (caller, scores), Asking { stream: call.stream(), session: course.session });
+    let plan = Plan::new(ranked, operation, drawn).within(residency.clone());
+    let offer = Arc::clone(offer);
+    Ok(Route {
+        plan,
+        course,
+        bounds,
+        payers,
+        offer,
+        stream: call.stream(),
+        is_economized: false,
+        region: home.clone(),
+        at,
+    })
+}
+
+/// An offer with the models of groups that score them in this call's order.
+fn ranked(
+    offer: &Arc<Offer>,
+    bounds: &[(usize, Bound)],
+    (caller, scores): (&Caller, &Scores),
+    asking: Asking,
+) -> Arc<Offer> {
+    let ranked = offer.ranked(|scoring, models| {
+        let usable: Vec<_> =
+            models.iter().filter_map(|model| Some((model, bound_at(bounds, model)?))).collect();
+        *models = scores.rank(&usable, (scoring, caller.principal().steering.emphasis.as_ref()), asking);
+    });
+    ranked.map_or_else(|| Arc::clone(offer), Arc::new)
+}
+
+fn bound_at<'a>(bounds: &'a [(usize, Bound)], candidate: &Candidate) -> Option<&'a Bound> {
+    bounds.iter().find(|(index, _)| *index == candidate.index).map(|(_, bound)| bound)
+}
+
+/// A budget that has no bound to hold.
+fn unpayable<'p>(model: usize, bound: &Bound, payers: &'p [Payer]) -> Option<&'p Budget> {
+    let mut budgets = payers.iter().filter(|payer| payer.pays_for(model)).map(|payer| payer.budget.as_ref());
+    budgets.find(|budget| bound.amount(budget.unit).is_none())
+}
+
+/// Why no model can be paid for, told by the first.
+fn unbounded(offered: &[(&Arc<Candidate>, Bound)], payers: &[Payer]) -> Option<NoRoute> {
+    if offered.iter().any(|(candidate, bound)| unpayable(candidate.index, bound, payers).is_none()) {
+        return None;
+    }
+    let (candidate, bound) = offered.first()?;
+    let budget = unpayable(candidate.index, bound, payers)?;
+    let (model, lacks) = (candidate.model.name.clone(), bound.lacks(budget.unit));
+    Some(NoRoute::Unbounded { budget: budget.name.clone(), model, lacks })
+}
+
+impl Route {
+    /// What each budget must hold: the most that it would pay, whichever of its models answers.
+    pub(crate) fn asks(&self) -> Vec<(BudgetId, Amount)> {
+        let priced = if base::mutant!(FirstModelHeld) { 1 } else { self.bounds.len() };
+        let most = |payer: &Payer| {
+            let paid = self.bounds.iter().filter(|(model, _)| payer.pays_for(*model));
+            paid.take(priced).filter_map(|(_, bound)| bound.amount(payer.budget.unit)).max()
+        };
+        self.payers.iter().filter_map(|payer| Some((payer.id(), most(payer)?))).collect()
+    }
+
+    /// Tokens that the call likely needs, whichever model answers.
+    pub(crate) fn likely_tokens(&self) -> u64 {
+        self.bounds.iter().map(|(_model, bound)| bound.likely_tokens()).max().unwrap_or_default()
+    }
+
+    /// The model that is tried first, if not one of those `over` their limits; `None` when nothing can be reached.
+    pub(crate) fn first(&self, links: &Links, over: &[usize]) -> Option<Arc<Candidate>> {
+        let usable = |candidate: &Candidate| self.may_use(candidate) && !over.contains(&candidate.index);
+        self.plan.next(links, usable).map(|attempt| attempt.candidate)
+    }
+
+    /// Leaves out models.
+    pub(crate) fn leave_out_models(&mut self, models: &[usize]) {
+        self.bounds.retain(|(model, _bound)| !models.contains(model));
+    }
+
+    /// What pays for it.
+    pub(crate) fn payers(&self) -> &[Payer] {
+        &self.payers
+    }
+
+    /// Leaves out the models that a budget pays for which cannot. Whether others are left.
+    pub(crate) fn leave_out(&mut self, budget: BudgetId) -> bool {
+        let Some(payer) = self.payers.iter().find(|payer| payer.id() == budget && payer.is_of_models())
+        else {
+            return false;
+        };
+        if self.bounds.iter().all(|(model, _)| payer.pays_for(*model)) {
+            return false;
+        }
+        self.bounds.retain(|(model, _)| !payer.pays_for(*model));
+        self.payers.retain(|payer| payer.id() != budget);
+        true
+    }
+
+    /// Makes the call cheaper: a smaller cap goes on the wire, and only the cheapest models are left.
+    pub(crate) fn economize(&mut self, call: &Call, economy: &Economy) {
+        self.is_economized |= *economy != Economy::default();
+        let cap = economy.output_cap.filter(|_| call.operation().is_capped());
+        if cap.is_some() || !economy.off.is_empty() {
+            self.shrink(call, cap);
+        }
+        // What is likely compares models that are bounded by other means.
+        let least = self.bounds.iter().filter_map(|(_, bound)| bound.likely_cost).min();
+        if economy.cheapest
+            && let Some(least) = least
+        {
+            self.bounds.retain(|(_, bound)| bound.likely_cost == Some(least));
+        }
+    }
+
+    /// Whether thresholds have made the call cheaper.
+    pub(crate) const fn is_economized(&self) -> bool {
+        self.is_economized
+    }
+
+    /// What the call may go on to when every target has failed.
+    pub(crate) fn last_resort(&self) -> Option<&Arc<Offer>> {
+        self.offer.last_resort()
+    }
+
+    /// Bounds the call anew: as what it is by now, and with a smaller cap, if there is one.
+    fn shrink(&mut self, call: &Call, cap: Option<Tokens>) {
+        for (model, bound) in &mut self.bounds {
+            let candidate = self.offer.candidates().find(|candidate| candidate.index == *model);
+            let Some(candidate) = candidate else { continue };
+            let size = call.size(&candidate.model);
+            let smaller = cap.filter(|cap| size.cap.is_none_or(|given| given > *cap));
+            let is_paid = self.payers.iter().any(|payer| payer.pays_for(*model));
+            let size = Size { cap: smaller.or(size.cap), ..size };
+            *bound = Bound::of(&size, call.operation(), &candidate.model, is_paid, self.at);
+            // The caller gave none, or a larger one.
+            bound.wire_cap = bound.wire_cap.or(smaller);
+        }
+    }
+
+    /// Whether an event stream was asked for.
+    pub(crate) const fn stream(&self) -> bool {
+        self.stream
+    }
+
+    /// The region that took the call.
+    pub(crate) const fn region(&self) -> &RegionName {
+        &self.region
+    }
+
+    /// The next attempt; `None` when nothing is left to try.
+    pub(crate) fn next(&mut self, links: &Links, regions: &Regions) -> Option<Leg> {
+        let Self { plan, course, bounds, .. } = self;
+        let bound = |candidate: &Candidate| bound_at(bounds, candidate);
+        plan.choose(
+            links,
+            |candidate| bound(candidate).is_some(),
+            |candidate, paths, last_resort| {
+                regions.pick(course, (candidate, bound(candidate)?), paths, last_resort)
+            },
+        )
+    }
+
+    /// What steers it among regions.
+    pub(crate) const fn course(&self) -> &Course {
+        &self.course
+    }
+
+    fn may_use(&self, candidate: &Candidate) -> bool {
+        self.bounds.iter().any(|(index, _)| *index == candidate.index)
+    }
+
+    /// What the call can be and cost at most at a model of this route.
+    pub(crate) fn bound(&self, candidate: &Candidate) -> Option<&Bound> {
+        bound_at(&self.bounds, candidate)
+    }
+
+    /// An attempt failed.
+    pub(crate) fn failed(&mut self, attempt: &Attempt, culprit: Culprit) {
+        self.plan.failed(attempt, culprit);
+    }
+}

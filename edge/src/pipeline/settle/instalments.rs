@@ -1,0 +1,62 @@
+//! A session pays response by response: each gets a receipt of its own, and the budgets hold anew for the next.
+
+use base::{Mono, RequestId, Tokens, Usage};
+use wire::call::Tail;
+use wire::ledger::{Outcome, Receipt};
+
+use super::{Account, Bill, Closed};
+use crate::pipeline::admission::thresholds;
+use crate::pipeline::convert::Call;
+use crate::pipeline::observe;
+
+/// What a session's earlier receipts cover.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Paid {
+    pub(super) tokens: Tokens,
+    pub(super) busy_ms: u32,
+    /// When the last response ended, and its input, which the next one reads again.
+    pub(super) last: Option<(Mono, Tokens)>,
+}
+
+impl Account {
+    /// Pays for one response, by an estimate where it reported no `usage`. Says whether the budgets hold for another.
+    pub(crate) async fn instalment(&mut self, call: &Call, usage: Option<Usage>) -> bool {
+        let Some(open) = self.0.as_deref_mut() else { return false };
+        let (edge, ended) = (&open.edge, open.edge.host.now());
+        let tail = Tail { usage, ..Tail::without_usage(Outcome::Complete, None, true, Vec::new()) };
+        let mut bill = Bill::of(open, &tail, ended);
+        // Budgets for overhead alone hold once for the whole session, so only those that pay for answers take the risk.
+        for (budget, worst) in
+            open.remaining_risk(&bill, &tail, ended).into_iter().flat_map(|risk| risk.actual)
+        {
+            bill.actual
+                .iter_mut()
+                .filter(|(paying, _)| *paying == budget)
+                .for_each(|(_, amount)| *amount = worst);
+        }
+        let receipt = Receipt {
+            request: RequestId::new(edge.host.wall(), edge.dice.draw_wide()),
+            ..open.receipt(&bill, Outcome::Complete, None)
+        };
+        let closed = Closed { open, receipt: &receipt, ended };
+        edge.metrics.closed(&closed);
+        observe::keep(edge, &closed);
+        open.paid.tokens =
+            open.paid.tokens.saturating_add(bill.usage.input).saturating_add(bill.usage.output);
+        open.paid.last = Some((ended, bill.usage.input));
+        open.paid.busy_ms = open.paid.busy_ms.saturating_add(bill.usage.busy_ms);
+        let payers: Vec<_> = open.payers().cloned().collect();
+        let asks: Vec<_> = open
+            .asks()
+            .iter()
+            .copied()
+            .filter(|(id, _most)| payers.iter().any(|payer| payer.id() == *id))
+            .collect();
+        open.end_intent();
+        let Some(hold) = &mut open.permit.hold else { return false };
+        hold.settle_part(receipt, &bill.actual);
+        thresholds::reached(call, &payers, open.caller.principal(), &edge.purse).refused.is_none()
+            && (asks.is_empty() || hold.renew(&asks).await)
+            && open.record_intent(true)
+    }
+}

@@ -1,0 +1,81 @@
+//! Records a call's attempts in the intent log, so that a crash of the process charges an estimate for each.
+
+use std::time::Duration;
+
+use base::{Mono, NanoUsd, Tokens, Usage};
+use edge_core::wallet::{Part, Wallet};
+use wire::catalog::Operation;
+use wire::ledger::{Outcome, Receipt, ReceiptKind};
+
+use super::estimate::estimated_input;
+use super::{Account, Bill, Open};
+use crate::budget::spool::intents::{HeldBudget, Intent, PROGRESS_EACH, millis};
+
+impl Account {
+    /// Records the attempt that is about to be dispatched; `queued` says that it may wait for a place at its upstream.
+    /// Returns whether it may be dispatched.
+    pub(crate) fn record_intent(&mut self, queued: bool) -> bool {
+        self.0.as_deref_mut().is_none_or(|open| open.record_intent(queued))
+    }
+}
+
+impl Open {
+    pub(super) fn record_intent(&mut self, queued: bool) -> bool {
+        self.progress_due = Mono::ZERO;
+        let intents = self.edge.purse.intents();
+        !intents.is_kept() || self.intent(queued).is_none_or(|intent| intents.begin(intent))
+    }
+
+    /// Records a stream's output so far, at its first text and then at most every [`PROGRESS_EACH`].
+    pub(super) fn record_progress(&mut self, now: Mono) {
+        let Some(((attempt, _bound), text)) = self.attempt.as_ref().zip(self.output.as_ref()) else { return };
+        if now >= self.progress_due && text.bytes() > 0 {
+            // The estimate from characters: a tokenizer would cost too much each second.
+            let output =
+                self.edge.counting.calibration(&attempt.candidate.model.name).output(text.estimate());
+            self.edge.purse.intents().progress(self.arrival.request, output, now);
+            self.progress_due = now + PROGRESS_EACH;
+        }
+    }
+
+    /// No attempt is in flight any more.
+    pub(super) fn end_intent(&self) {
+        self.edge.purse.intents().attempt_ended(self.arrival.request);
+    }
+
+    fn intent(&self, queued: bool) -> Option<Intent> {
+        let ((attempt, bound), held) = (self.attempt.as_ref()?, self.permit.hold.as_ref()?.held()?);
+        let held_budget = |part: &Part| {
+            let payer = self.permit.payers.iter().find(|payer| payer.id() == part.budget)?;
+            Some(HeldBudget {
+                budget: part.budget,
+                window: part.window,
+                held: part.amount,
+                unit: payer.budget.unit,
+                pays_response: payer.pays(attempt),
+                of_provider: payer.pays_overhead(attempt),
+            })
+        };
+        let (now, price) = (self.edge.host.now(), self.price());
+        let calibration = self.edge.counting.calibration(&attempt.candidate.model.name);
+        let bill = Bill {
+            usage: self.with_pieces(Usage::of_text(estimated_input(bound, &calibration), Tokens(0)), now),
+            estimated: true,
+            price_from: price.map(|price| price.from),
+            cost: NanoUsd(0),
+            actual: Vec::new(),
+        };
+        Some(Intent {
+            incarnation: held.incarnation(),
+            receipt: Receipt { kind: ReceiptKind::Crash, ..self.receipt(&bill, Outcome::Lost, None) },
+            begun_ms: millis(now),
+            waiting: queued || self.arrival.operation == Operation::Realtime,
+            streams: self.stream,
+            per_second: calibration.output_after(Duration::from_secs(1)),
+            price: price.cloned(),
+            output_cap: bound.output,
+            budgets: Wallet::parts(held).iter().filter_map(held_budget).collect(),
+            progress: None,
+        })
+    }
+}

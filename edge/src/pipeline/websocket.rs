@@ -1,0 +1,108 @@
+//! The server's side of a WebSocket's opening and closing (RFC 6455 §4.2, §7).
+
+use base::Code;
+use dialect::MAX_EVENT;
+use egress::transport::websocket::{self, CLOSE_WITHIN, CloseCode, CloseFrame, Message, Role, Socket};
+use futures_util::{SinkExt as _, StreamExt as _};
+use http::header::{
+    CONNECTION, SEC_WEBSOCKET_ACCEPT, SEC_WEBSOCKET_KEY, SEC_WEBSOCKET_PROTOCOL, SEC_WEBSOCKET_VERSION,
+    UPGRADE,
+};
+use http::request::Parts;
+use http::{HeaderMap, HeaderValue, Method, Response, StatusCode, Version};
+
+use crate::identity;
+use crate::ingress::Answer;
+use crate::pipeline::Edge;
+use crate::rejection::Rejection;
+
+/// The headers that accept a handshake.
+pub(crate) fn handshake(head: &Parts) -> Result<HeaderMap, Rejection> {
+    let says = |name, wanted: &[u8]| {
+        head.headers.get(name).is_some_and(|value| value.as_bytes().eq_ignore_ascii_case(wanted))
+    };
+    let is_one = head.version == Version::HTTP_11
+        && head.method == Method::GET
+        && says(UPGRADE, b"websocket")
+        && says(SEC_WEBSOCKET_VERSION, b"13");
+    let key = head.headers.get(SEC_WEBSOCKET_KEY).filter(|_key| is_one).ok_or_else(|| {
+        Rejection::new(
+            Code::InvalidRequest,
+            "This path takes a WebSocket of version 13, opened over HTTP/1.1.",
+        )
+    })?;
+    let accept = websocket::accept(key.as_bytes());
+    // A browser gives up unless one of its offers is taken.
+    let protocol = identity::protocols(&head.headers).find(|offer| ["realtime", "chat"].contains(offer));
+    let headers = [
+        (CONNECTION, Some("Upgrade")),
+        (UPGRADE, Some("websocket")),
+        (SEC_WEBSOCKET_ACCEPT, Some(&*accept)),
+        (SEC_WEBSOCKET_PROTOCOL, protocol),
+    ];
+    Ok(headers
+        .into_iter()
+        .filter_map(|(name, value)| Some((name, HeaderValue::from_str(value?).ok()?)))
+        .collect())
+}
+
+/// The answer after which `session` has the socket.
+pub(crate) fn switch<F: Future<Output = ()> + Send + 'static>(
+    edge: &Edge,
+    session: impl FnOnce(Socket) -> F + Send + 'static,
+) -> Response<Answer> {
+    let limit = edge.guard.body_bytes.min(MAX_EVENT);
+    let mut response = Response::new(Answer::upgrade(move |upgraded| async move {
+        session(websocket::socket(upgraded, Role::Server, limit).await).await;
+    }));
+    *response.status_mut() = StatusCode::SWITCHING_PROTOCOLS;
+    response
+}
+
+/// Closes a socket, after an error event where there is a reason `why`.
+pub(crate) async fn close(edge: &Edge, mut socket: Socket, why: Option<Rejection>) {
+    let code = match why.as_ref().map(Rejection::code) {
+        None => CloseCode::Normal,
+        Some(Code::Draining) => CloseCode::Away,
+        Some(code) if code.status() < 500 => CloseCode::Policy,
+        Some(_of_ours) => CloseCode::Error,
+    };
+    let error =
+        why.as_ref().map(|why| websocket::text(dialect::openai::realtime::error(why.code(), why.message())));
+    let last =
+        Message::Close(Some(CloseFrame { code, reason: why.map_or("", |why| why.code().as_str()).into() }));
+    let closing = async {
+        // Neither is sent to a caller who closed first; reading on answers that one.
+        for message in error.into_iter().chain([last]) {
+            drop(socket.send(message).await);
+        }
+        drop(socket.flush().await);
+        while let Some(Ok(_unwanted)) = socket.next().await {}
+    };
+    let (Ok(()) | Err(runtime::Late)) = edge.host.timeout(CLOSE_WITHIN, closing).await;
+}
+
+/// What a caller says next; `None` when it closed. Cancel safe.
+pub(crate) async fn said<E>(
+    socket: &mut (impl futures_util::Stream<Item = Result<Message, E>> + Unpin),
+) -> Result<Option<bytes::Bytes>, Rejection> {
+    loop {
+        match socket.next().await {
+            Some(Ok(message @ (Message::Text(_) | Message::Binary(_)))) => {
+                return Ok(Some(message.into_data()));
+            }
+            Some(Ok(Message::Ping(_) | Message::Pong(_) | Message::Frame(_))) => {}
+            Some(Ok(Message::Close(_))) | None => return Ok(None),
+            Some(Err(_broken)) => {
+                return Err(Rejection::new(
+                    Code::CallerGone,
+                    "A message was too large or broke the protocol.",
+                ));
+            }
+        }
+    }
+}
+
+pub(crate) fn draining() -> Rejection {
+    Rejection::new(Code::Draining, "This node is leaving. Open a new socket.")
+}
