@@ -7,6 +7,8 @@ mod files;
 mod grpc;
 pub(crate) mod info;
 mod kserve;
+mod realtime;
+pub(crate) mod router;
 pub(crate) mod stored;
 
 use std::sync::Arc;
@@ -15,22 +17,23 @@ use base::{KeyHash, RequestId};
 use bytes::Bytes;
 use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
+use http::Method;
 use http::header::{CONTENT_ENCODING, CONTENT_LENGTH, CONTENT_TYPE};
 use http::request::Parts;
-use http::{Method, Response};
 
 use crate::identity::{Caller, Unknown};
-use crate::ingress::{self, Answer, Arrival, Asks, Entrance, NoCall, Upload, Via};
-use crate::pipeline::{self, Edge, idempotency};
+use crate::ingress::{Asks, Entrance, NoCall, Upload, Via, headers};
+use crate::pipeline::arrival::{self, Arrival};
+use crate::pipeline::services::Edge;
+use crate::pipeline::{self, Handled, idempotency};
 use crate::rejection::Rejection;
-
-/// What a request came to.
-pub(crate) type Handled = Result<Response<Answer>, Rejection>;
+use stored::Kept;
 
 /// The request by which a caller came.
 #[derive(Debug)]
 pub(crate) struct Door {
     pub(crate) edge: Arc<Edge>,
+    pub(crate) kept: Arc<Kept>,
     pub(crate) request: RequestId,
     pub(crate) key: Result<KeyHash, Unknown>,
     pub(crate) via: Arc<Via>,
@@ -58,8 +61,8 @@ impl Door {
         for of_the_door in [CONTENT_TYPE, CONTENT_LENGTH, CONTENT_ENCODING] {
             headers.remove(of_the_door);
         }
-        let debug = ingress::asks_debug(&headers, &self.head.uri);
-        let arrival = pipeline::arrive(&edge, (request, self.key), asks, &self.via, headers);
+        let debug = headers::asks_debug(&headers, &self.head.uri);
+        let arrival = arrival::arrive(&edge, (request, self.key), asks, &self.via, headers);
         async move { pipeline::call(&edge, Arrival { debug, ..arrival? }, Upload::Whole(Some(body))).await }
             .boxed()
     }

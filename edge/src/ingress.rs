@@ -6,6 +6,7 @@
 
 mod body;
 mod certificate;
+pub(crate) mod headers;
 mod http;
 mod http3;
 mod io;
@@ -23,9 +24,6 @@ use std::sync::Arc;
 use ::http::{HeaderValue, Request, Response};
 use prometheus_client::metrics::gauge::Gauge;
 
-pub(crate) use crate::pipeline::arrival::{
-    Arrival, BadHeader, Behalf, PRIORITY, SCENARIO, USER, asks_debug, behalf,
-};
 pub(crate) use body::{Allowed, BodyError, Upload};
 pub use certificate::TlsError;
 pub use listener::BindError;
@@ -34,7 +32,6 @@ pub(crate) use paths::{
     Asks, Entrance, NoCall, Verb, Wanted, bounded, entrance, form, parameter, query, wanted,
 };
 pub(crate) use response::{Answer, Broken, End, Outlet};
-pub(crate) use shares::read_under_limits;
 pub(crate) use stalls::Flows;
 
 /// What becomes of a request. One boxed future a request: its memory is given back when the head is there, not when

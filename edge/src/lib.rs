@@ -1,14 +1,19 @@
 //! The edge: a regional node that takes calls and answers them.
 //!
-//! In the order of a call's path: [`ingress`] (bytes become an arrival), `identity` (who calls), `convert` (what is
-//! asked), `idempotency` (whether it was made before),
-//! `counting` (how many tokens it has), `routing` and `scores` (where it may go), `admission` (whether it may be made now), `dispatch` (attempts until one
-//! answers), `fallback` (when none does), `relay` (the answer on its way), `settle` (exactly one receipt); [`call`] walks them in one function. Around
-//! them: [`config`] and [`snapshot`] (what the operator said), `rejection` (what callers are told), `record`, `debug`
-//! and `metrics` (what is seen of a call), `pages` (what is no call), `peers` (calls of other nodes), [`node`] (all of it,
-//! started and stopped). Protocols other than one request and its answer come in by `doors`, which make calls of them; `multipart`
-//! and `scratch` take uploads, and `kept` and `answers` have what outlives a request.
-//! `dns` is how callers find the node, `regions` what it knows of the others, `placement` how it starts and stops model servers.
+//! The modules form layers. Each imports only from the rows below its own, and a test enforces that. To follow a
+//! request, start at `pipeline.rs`.
+//!
+//! | Modules | Responsibility |
+//! |---|---|
+//! | [`node`] | Startup, graceful shutdown, streams from peers, DNS and replica placement. |
+//! | `api` | The HTTP router, and endpoints that are not one plain call: WebSocket, gRPC, files and batches. |
+//! | `pipeline` | The stages of a call, from arrival to settlement. |
+//! | `regions` | The choice of a region. |
+//! | [`control`] | The session with central, the control plane. |
+//! | [`budget`], `limits`, `tokenize`, `identity` | Budgets, rate and concurrency limits, token counts, authentication. |
+//! | [`snapshot`], `rejection` | The configuration in force; error responses. |
+//! | `ingress` | Listeners, HTTP, bodies, paths and headers. |
+//! | [`config`], `rng` | The configuration file; random numbers. |
 
 mod api;
 pub mod budget;

@@ -23,6 +23,7 @@ use telemetry::record::Recorder;
 use telemetry::trace::{self, TraceError, Tracer};
 use wal::WalError;
 
+use crate::api::router;
 use crate::api::stored::{self, Kept};
 use crate::budget::{Purse, StorageError};
 use crate::config::Config;
@@ -35,14 +36,16 @@ use crate::pipeline::dispatch::Dispatcher;
 use crate::pipeline::idempotency::{Idempotency, Remote};
 use crate::pipeline::observe::metrics::Counters;
 use crate::pipeline::observe::refusals::Refusals;
-use crate::pipeline::routing::{View, detours};
+use crate::pipeline::routing::detours;
+use crate::pipeline::services::{Calls, Edge};
 use crate::pipeline::settle::scenarios::Scenarios;
-use crate::pipeline::{self, Edge};
-use crate::regions;
+use crate::pipeline::upload::Uploads;
+use crate::regions::reachability::View;
+use crate::regions::{self, LocalEdge};
 use crate::rng::Dice;
 use crate::snapshot::Snapshots;
 use crate::tokenize::Counting;
-use peers::{Calls, Serving};
+use peers::Serving;
 
 /// How long links and pools may take to stand before the node calls itself ready without them.
 const WARM: Duration = Duration::from_secs(2);
@@ -229,7 +232,7 @@ impl Node {
             refusals: Refusals::default(),
             idempotency: Idempotency::start(&host, remote, rest.clone()),
             stale: Answers::default(),
-            kept: Kept::new(&host, &config),
+            uploads: Uploads::new(&host, &config),
             scenarios: Scenarios::default(),
             sampling: config.record.sampling,
             tracer,
@@ -241,16 +244,18 @@ impl Node {
             leaving: AtomicBool::new(false),
             draining: drain.clone(),
         });
-        attend(&edge, &config, geo, rest).await?;
+        let kept = Arc::new(Kept::new(&edge, &config));
+        attend(&edge, &kept, &config, geo, &view, rest).await?;
         follow(&edge, (credentials, &config), view, rest).await;
         let egress = edge.dispatcher.egress().clone();
-        let serving = Serving { edge: Arc::clone(&edge), egress, calls: calls.clone() };
+        let serving =
+            Serving { edge: Arc::clone(&edge), kept: Arc::clone(&kept), egress, calls: calls.clone() };
         drop(host.spawn("peers", peers::serve(host.clone(), endpoint.clone(), serving)));
         let (leaving, leave) = Stopper::new();
         let linking = host.spawn("link", link.run(leave));
         let (closing, close) = Stopper::new();
         let keeping = host.spawn("purse", keeper.run(close));
-        let listening = host.spawn("listeners", listen(listeners, Arc::clone(&edge), drain.clone()));
+        let listening = host.spawn("listeners", listen(listeners, Arc::clone(&edge), kept, drain.clone()));
         Ok(Running {
             host,
             edge,
@@ -269,14 +274,25 @@ impl Node {
 /// Starts what works beside calls.
 async fn attend(
     edge: &Arc<Edge>,
+    kept: &Arc<Kept>,
     config: &Config,
     geo: Option<geodns::Service>,
+    view: &View,
     rest: &Stop,
 ) -> Result<(), NodeError> {
     let host = &edge.host;
     placement::start(edge, config).await.map_err(NodeError::Placement)?;
-    regions::start(edge, &config.data, rest.clone()).await;
-    drop(host.spawn("kept", stored::keep(Arc::clone(edge))));
+    let local = LocalEdge {
+        host: host.clone(),
+        node: edge.node.clone(),
+        region: edge.region.clone(),
+        snapshots: edge.snapshots.clone(),
+        mesh: edge.dispatcher.mesh().clone(),
+        view: view.clone(),
+        egress: edge.dispatcher.egress().clone(),
+    };
+    regions::start(local, Arc::clone(edge.dispatcher.regions()), &config.data, rest.clone()).await;
+    drop(host.spawn("kept", stored::keep(Arc::clone(kept))));
     dns::start(geo, edge, edge.dispatcher.mesh(), rest);
     keep_tokenizers(edge, config.tokenizers.clone(), rest.clone());
     drop(host.spawn("flows", edge.flows.clone().watch(host.clone(), config.guard.stall_time, rest.clone())));
@@ -342,10 +358,11 @@ async fn egress_options(
 }
 
 /// Serves callers until `drain`.
-async fn listen(listeners: Listeners, edge: Arc<Edge>, drain: Stop) {
+async fn listen(listeners: Listeners, edge: Arc<Edge>, kept: Arc<Kept>, drain: Stop) {
     let metrics = edge.metrics.edge().clone();
-    let handler: Handler =
-        Arc::new(move |request, via| Box::pin(pipeline::handle(Arc::clone(&edge), request, Arc::clone(via))));
+    let handler: Handler = Arc::new(move |request, via| {
+        Box::pin(router::handle(Arc::clone(&edge), Arc::clone(&kept), request, Arc::clone(via)))
+    });
     listeners.run(&handler, &metrics, drain).await;
 }
 

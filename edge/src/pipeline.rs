@@ -1,4 +1,22 @@
 //! The path of a call, top to bottom: every stage takes what the one before it gave, so that none can be left out.
+//!
+//! | Stage | Responsibility |
+//! |---|---|
+//! | [`arrival`] | Applies the node's own limits and parses the request headers. |
+//! | [`crate::identity`] | Authenticates the API key, before the body is read. |
+//! | [`upload`] | Reads the body within its size and time limits. |
+//! | [`convert`] | Parses the body in the caller's dialect, and later writes it in the target's. |
+//! | [`idempotency`] | Claims the `Idempotency-Key`, or replays the first response from [`cache`]. |
+//! | [`routing`] | Resolves the model name to targets and bounds the cost of each. |
+//! | [`admission`] | Checks rate and concurrency limits, then places a hold on the budgets. |
+//! | [`dispatch`](mod@dispatch) | Tries the targets, with retries and hedging, until one responds. |
+//! | [`fallback`] | Serves a cached response or the fallback model when every target has failed. |
+//! | [`respond`] | Sends the response to the caller; [`realtime`] does so for a WebSocket session. |
+//! | [`settle`] | Bills the call: writes its receipt and releases its hold. |
+//! | [`observe`] | Emits the call's record, spans and metrics. |
+//!
+//! The functions below run the stages in this order. [`services`] holds the state that the stages share, and
+//! [`errors`] turns their errors into messages for callers.
 
 pub(crate) mod admission;
 pub(crate) mod arrival;
@@ -12,6 +30,7 @@ pub(crate) mod observe;
 pub(crate) mod realtime;
 pub(crate) mod respond;
 pub(crate) mod routing;
+pub(crate) mod services;
 pub(crate) mod settle;
 pub(crate) mod upload;
 pub(crate) mod websocket;
@@ -19,224 +38,32 @@ pub(crate) mod websocket;
 use std::ops::ControlFlow::{self, Break, Continue};
 use std::pin::{Pin, pin};
 use std::sync::Arc;
-use std::sync::atomic::AtomicBool;
 
-use base::{Code, KeyHash, Mono, Name, RegionName, RequestId};
-use bytes::Bytes;
-use dialect::Api;
-use edge_core::limits::Ask;
-use egress::Room;
+use base::{Code, Mono};
 use futures_util::TryFutureExt as _;
-use http::header::{ALT_SVC, CONNECTION, CONTENT_LENGTH, HeaderValue};
-use http::{HeaderMap, HeaderName, Request, Response};
-use runtime::{Host, Late, Stop};
-use telemetry::record::{Recorder, Sampling};
-use telemetry::trace::{Context, Tracer};
+use http::Response;
+use runtime::Late;
 use wire::catalog::Operation;
 use wire::idempotency::{Claim, Key};
 
-use crate::api::stored::{self, Kept};
-use crate::api::{Door, count_tokens, info};
-use crate::budget::Purse;
-use crate::config::Guard;
 use crate::identity;
-use crate::ingress::{self, Allowed, Answer, Arrival, Asks, Flows, Upload, Verb, Via, Wanted};
-use crate::limits::queue::Hall;
-use crate::limits::{Passes, Wish};
-use crate::node::peers::Calls;
+use crate::ingress::{Answer, Upload, headers};
 use crate::rejection::Rejection;
-use crate::rng::Dice;
-use crate::snapshot::{SharedGate, Snapshots};
-use crate::tokenize::Counting;
-use admission::{Denied, Level, Permit, thresholds};
-use cache::{Answers, Replayed};
+use admission::{Permit, shares};
+use arrival::Arrival;
+use cache::Replayed;
 use convert::Call;
-use dispatch::{Begun, Dispatcher};
+use dispatch::Begun;
 use fallback::Slot;
-use idempotency::{Entry, Idempotency};
-use observe::metrics::Counters;
-use observe::refusals::Refusals;
-use observe::{Known, debug, spans};
+use idempotency::Entry;
+use observe::{Known, refusals};
 use routing::Route;
-use settle::scenarios::Scenarios;
+use services::Edge;
 use settle::{Account, Times};
-use upload::Multipart;
+use upload::body;
 
-const X_REQUEST_ID: HeaderName = HeaderName::from_static("x-request-id");
-
-/// As clients of Anthropic's API know it.
-const REQUEST_ID: HeaderName = HeaderName::from_static("request-id");
-
-/// Everything the stages share: no call's, each part made for many threads.
-#[derive(Debug)]
-pub(crate) struct Edge {
-    pub(crate) host: Host,
-    pub(crate) node: Name,
-    pub(crate) region: RegionName,
-    pub(crate) guard: Guard,
-    pub(crate) debug: bool,
-    pub(crate) snapshots: Snapshots,
-    pub(crate) gate: SharedGate,
-    /// Streams that wait under limits.
-    pub(crate) hall: Hall,
-    /// Room for the bodies of calls.
-    pub(crate) bodies: Room,
-    /// How many tokens calls have.
-    pub(crate) counting: Counting,
-    pub(crate) purse: Purse,
-    pub(crate) dispatcher: Dispatcher,
-    pub(crate) metrics: Counters,
-    pub(crate) recorder: Recorder,
-    pub(crate) refusals: Refusals,
-    pub(crate) idempotency: Arc<Idempotency>,
-    /// Answers that are kept against an outage, by their call.
-    pub(crate) stale: Answers<fallback::Asked>,
-    pub(crate) kept: Kept,
-    /// The scenarios that receipts tell.
-    pub(crate) scenarios: Scenarios,
-    pub(crate) sampling: Sampling,
-    pub(crate) tracer: Tracer,
-    pub(crate) traced_per_mille: u16,
-    pub(crate) dice: Dice,
-    pub(crate) flows: Flows,
-    /// Calls that were left by their callers and of which another node says in a moment how far they came.
-    pub(crate) left: Calls,
-    /// Set once links and pools had their chance to stand.
-    pub(crate) warm: AtomicBool,
-    /// Set when the node will leave in a moment; it still serves.
-    pub(crate) leaving: AtomicBool,
-    /// Asked for when the node leaves.
-    pub(crate) draining: Stop,
-}
-
-impl Edge {
-    /// Who calls with `key` over a connection.
-    pub(crate) fn caller(
-        &self,
-        key: Result<KeyHash, identity::Unknown>,
-        via: &Via,
-    ) -> Result<identity::Caller, identity::Unknown> {
-        identity::identify(key, &self.snapshots, self.host.now())?.calling_from(via.whence, &self.region)
-    }
-}
-
-/// Handles one request, a call or a page. Whatever becomes of it, the answer names the request.
-pub(crate) async fn handle(edge: Arc<Edge>, request: Request<Upload>, via: Arc<Via>) -> Response<Answer> {
-    let id = RequestId::new(edge.host.wall(), edge.dice.draw_wide());
-    let (head, body) = request.into_parts();
-    let form = ingress::form(&head.uri, &head.headers);
-    let wanted =
-        ingress::bounded(&head, edge.guard.header_bytes).and_then(|()| match ingress::entrance(&head) {
-            Some(entrance) => Ok(Wanted::Door(entrance)),
-            None => ingress::wanted(&head.method, &head.uri, form, &via),
-        });
-    // Only Gemini's API has keys in its URLs.
-    let query = ingress::query(&head.uri).filter(|_pair| form.api == Api::Gemini);
-    let key = identity::sent(&head.headers, query);
-    let handled =
-        match wanted {
-            Ok(Wanted::Call(asks)) => {
-                let (debug, verb) = (ingress::asks_debug(&head.headers, &head.uri), asks.verb);
-                let resumable = key.ok().filter(|_key| stored::is_resumable(&head.headers));
-                match arrive(&edge, (id, key), asks, &via, head.headers) {
-                    Ok(arrival) if verb == Verb::Count => count_tokens::answer(&edge, arrival, body).await,
-                    Ok(arrival) => call(&edge, Arrival { debug, sees_head: true, ..arrival }, body)
-                        .await
-                        .map(|response| match resumable {
-                            Some(key) => stored::resumable(&edge, id, key, response),
-                            None => response,
-                        }),
-                    Err(rejection) => Err(rejection),
-                }
-            }
-            Ok(Wanted::Door(entrance)) => {
-                let door = Door { edge: Arc::clone(&edge), request: id, key, via: Arc::clone(&via), head };
-                Box::pin(door.enter(entrance, body)).await
-            }
-            Ok(Wanted::Models) => info::models(&edge, key, form.api),
-            Ok(Wanted::Model(name)) => info::model(&edge, key, form.api, &name),
-            Ok(Wanted::Health) => Ok(info::health()),
-            Ok(Wanted::Ready) => Ok(info::ready(&edge)),
-            Ok(Wanted::Metrics) => info::metrics(&edge, &head.headers),
-            Err(no_call) => Err(no_call.into()),
-        };
-    let mut response = handled.unwrap_or_else(|rejection| {
-        edge.metrics.rejected(rejection.code());
-        rejection.response(form.api)
-    });
-    let headers = response.headers_mut();
-    if let Ok(id) = HeaderValue::try_from(id.to_string()) {
-        if form.api == Api::Anthropic {
-            headers.insert(REQUEST_ID, id.clone());
-        }
-        headers.insert(X_REQUEST_ID, id);
-    }
-    if via.must_close() {
-        headers.insert(CONNECTION, HeaderValue::from_static("close"));
-    }
-    if let Some(alt_svc) = &via.alt_svc {
-        headers.insert(ALT_SVC, alt_svc.clone());
-    }
-    response
-}
-
-/// The request is a call: it takes one of the node's places before a byte of its body is read.
-pub(crate) fn arrive(
-    edge: &Edge,
-    (request, key): (RequestId, Result<KeyHash, identity::Unknown>),
-    asks: Asks,
-    via: &Arc<Via>,
-    headers: HeaderMap,
-) -> Result<Arrival, Rejection> {
-    let (started, at) = (edge.host.now(), edge.host.wall());
-    let ask = Ask { enters: true, ..Ask::default() };
-    let wish = Wish { level: Level::Node, gate: Arc::clone(&edge.gate), ask };
-    let (mut pass, _allowance) = Passes::take(&edge.hall, &[wish], started).map_err(|limited| {
-        let denied = Denied::Limit(limited);
-        edge.metrics.denied(&denied);
-        denied.told(started, at, asks.form.api)
-    })?;
-    // Whatever becomes of it, the node had to look at it.
-    pass.settle(0);
-    let (trace, parent) = trace(edge, &headers);
-    let via = Arc::clone(via);
-    let behalf = ingress::behalf(&headers)?;
-    let idempotency_key = idempotency::key(&headers)?;
-    Ok(Arrival {
-        request,
-        started,
-        at,
-        operation: asks.verb.operation(),
-        asks,
-        key,
-        via,
-        headers,
-        behalf,
-        idempotency_key,
-        claim: None,
-        sees_head: false,
-        slot: None,
-        debug: false,
-        trace,
-        parent,
-        _pass: pass,
-        share: None,
-    })
-}
-
-/// The call's place in its caller's trace, or a new trace. A trace that no span of ours goes to is left as it came.
-fn trace(edge: &Edge, headers: &HeaderMap) -> (Context, Option<u64>) {
-    let brought = headers.get("traceparent").and_then(|value| Context::parse(value.to_str().ok()?));
-    match brought {
-        Some(caller) if edge.tracer.traces(caller) => (caller.child(edge.dice.draw()), Some(caller.span)),
-        Some(caller) => (caller, None),
-        None => {
-            let (wide, narrow) = (edge.dice.draw_wide(), edge.dice.draw());
-            let sampled = edge.tracer.is_on() && narrow % 1_000 < u64::from(edge.traced_per_mille);
-            (Context::root((wide, narrow), sampled), None)
-        }
-    }
-}
+/// What a request came to.
+pub(crate) type Handled = Result<Response<Answer>, Rejection>;
 
 /// The stages of a call, in order.
 pub(crate) async fn call(
@@ -248,7 +75,9 @@ pub(crate) async fn call(
     // Who calls: before anything of the body is read, so that nobody unknown sends much.
     let caller = match edge.caller(arrival.key, &arrival.via) {
         Ok(caller) => caller,
-        Err(unknown) => return Err(refused(edge, &arrival, None, &Known::default(), unknown.into())),
+        Err(unknown) => {
+            return Err(refusals::refused(edge, &arrival, None, &Known::default(), unknown.into()));
+        }
     };
     let identified = Some(host.now());
     let known = Known { identified, ..Known::default() };
@@ -267,7 +96,7 @@ pub(crate) async fn call(
         }
         Err(rejection) => {
             arrival.claim = None;
-            Err(refused(edge, &arrival, Some(&caller), &known, rejection))
+            Err(refusals::refused(edge, &arrival, Some(&caller), &known, rejection))
         }
     };
     if let Some(slot) = slot {
@@ -281,56 +110,6 @@ pub(crate) async fn call(
 
 /// A call that may be made, where it may go, and what was taken for it.
 type Admitted = (Call, Route, Permit);
-
-/// Makes a call that was admitted. From here on it owes a receipt, whatever becomes of it.
-fn make(
-    edge: &Arc<Edge>,
-    arrival: Arrival,
-    caller: identity::Caller,
-    identified: Option<Mono>,
-    (call, route, permit): Admitted,
-) -> impl Future<Output = Result<Response<Answer>, Rejection>> {
-    let host = &edge.host;
-    if let Some(claim) = &arrival.claim {
-        claim.admitted();
-    }
-    let waited_for_credit = permit.waited();
-    let times = Times { identified, admitted: Some(host.now()), waited_for_credit, ..Times::default() };
-    let (notices, rates) =
-        (permit.notices.clone(), permit.allowance.headers(arrival.asks.form.api, host.wall()));
-    let account = Account::open(edge, arrival, caller, &call, permit, times);
-    answered(edge, call, route, account).map_ok(move |mut response| {
-        response.headers_mut().extend(rates);
-        // A last resort has told of its own budgets.
-        if !response.headers().contains_key(thresholds::HEADER) {
-            response.headers_mut().extend(notices.into_iter().map(|notice| (thresholds::HEADER, notice)));
-        }
-        response
-    })
-}
-
-/// The answer of a call that was admitted.
-async fn answered(
-    edge: &Arc<Edge>,
-    call: Call,
-    route: Route,
-    account: Account,
-) -> Result<Response<Answer>, Rejection> {
-    if call.operation() == Operation::Realtime {
-        return Box::pin(realtime::open(edge, call, route, account)).await;
-    }
-    let (host, stream, form) = (&edge.host, call.stream() && call.operation().has_events(), call.form());
-    let mut dispatching: Dispatching = Box::pin(dispatch(Arc::clone(edge), call, route, account));
-    if !stream {
-        let (dispatched, account) = dispatching.await;
-        return respond::respond(edge, dispatched, account);
-    }
-    // A stream's head waits for its first event, but not so long that something on the way gives up.
-    match host.timeout(edge.guard.keep_alive, &mut dispatching).await {
-        Ok((dispatched, account)) => respond::respond(edge, dispatched, account),
-        Err(Late) => Ok(respond::respond_ahead(edge, dispatching, form)),
-    }
-}
 
 /// A known caller's call until it is admitted or refused. Dropped before that, its caller is gone: it is recorded too.
 struct Entering<'a> {
@@ -347,8 +126,8 @@ impl Entering<'_> {
         let host = &edge.host;
         arrival.share = arrival.via.count_call(caller)?;
         let mut call = {
-            let reading = pin!(read(edge, (arrival, caller), body, known));
-            ingress::read_under_limits(edge, (caller, arrival.asks.form.api), reading).await?
+            let reading = pin!(body::read(edge, (arrival, caller), body, known));
+            shares::read_under_limits(edge, (caller, arrival.asks.form.api), reading).await?
         };
         // Whether it was made before: ahead of limits and budgets, which the first call may have used up.
         if let Some((hash, fingerprint)) = arrival.idempotency_key.zip(known.fingerprint) {
@@ -387,52 +166,62 @@ impl Entering<'_> {
     }
 }
 
-/// What is asked: the body, whole and within bounds.
-pub(crate) async fn read(
-    edge: &Edge,
-    (arrival, caller): (&Arrival, &identity::Caller),
-    body: Upload,
-    known: &mut Known,
-) -> Result<Call, Rejection> {
-    let (asks, headers) = (&arrival.asks, &arrival.headers);
-    let (mut call, said) = if convert::is_multipart(arrival.operation, headers) {
-        let form = Box::pin(Multipart::read(edge, caller, headers, body)).await?;
-        known.bytes_in = form.size();
-        let said = Bytes::copy_from_slice(form.digest());
-        (Box::pin(convert::read_multipart(asks, form)).await?, said)
-    } else {
-        convert::readable(headers)?;
-        let body = whole(edge, caller, headers, body).await?;
-        known.bytes_in = body.len() as u64;
-        (convert::read_whole(asks, headers, body.clone())?, body)
-    };
-    call.resolve(caller.snapshot().offers())?;
-    let is_kept = caller.snapshot().offer(call.model()).is_some_and(|offer| offer.stale_if_error().is_some());
-    known.fingerprint =
-        (is_kept || arrival.idempotency_key.is_some()).then(|| idempotency::fingerprint(asks, &said));
-    (known.asked, known.stream) = (call.model().parse().ok(), call.stream());
-    Ok(call)
-}
-
-/// A body that is held in memory, within the share of the caller's tenant.
-pub(crate) async fn whole(
-    edge: &Edge,
-    caller: &identity::Caller,
-    headers: &HeaderMap,
-    body: Upload,
-) -> Result<Bytes, Rejection> {
-    let announced = headers.get(CONTENT_LENGTH).and_then(|value| value.to_str().ok()?.parse().ok());
-    let room = &edge.bodies.share(&caller.principal().tenant);
-    let allowed = Allowed { limit: edge.guard.body_bytes, within: edge.guard.body_time, room };
-    Ok(body.read(&edge.host, announced, allowed).await?)
-}
-
 impl Drop for Entering<'_> {
     fn drop(&mut self) {
         if !self.decided {
             let gone = Code::CallerGone;
-            ended(self.edge, self.arrival, Some(self.caller), &self.known, (gone, gone.status()));
+            refusals::ended(self.edge, self.arrival, Some(self.caller), &self.known, (gone, gone.status()));
         }
+    }
+}
+
+/// Makes a call that was admitted. From here on it owes a receipt, whatever becomes of it.
+fn make(
+    edge: &Arc<Edge>,
+    arrival: Arrival,
+    caller: identity::Caller,
+    identified: Option<Mono>,
+    (call, route, permit): Admitted,
+) -> impl Future<Output = Result<Response<Answer>, Rejection>> {
+    let host = &edge.host;
+    if let Some(claim) = &arrival.claim {
+        claim.admitted();
+    }
+    let waited_for_credit = permit.waited();
+    let times = Times { identified, admitted: Some(host.now()), waited_for_credit, ..Times::default() };
+    let (notices, rates) =
+        (permit.notices.clone(), permit.allowance.headers(arrival.asks.form.api, host.wall()));
+    let account = Account::open(edge, arrival, caller, &call, permit, times);
+    answered(edge, call, route, account).map_ok(move |mut response| {
+        response.headers_mut().extend(rates);
+        // A last resort has told of its own budgets.
+        if !response.headers().contains_key(headers::BUDGET) {
+            response.headers_mut().extend(notices.into_iter().map(|notice| (headers::BUDGET, notice)));
+        }
+        response
+    })
+}
+
+/// The answer of a call that was admitted.
+async fn answered(
+    edge: &Arc<Edge>,
+    call: Call,
+    route: Route,
+    account: Account,
+) -> Result<Response<Answer>, Rejection> {
+    if call.operation() == Operation::Realtime {
+        return Box::pin(realtime::open(edge, call, route, account)).await;
+    }
+    let (host, stream, form) = (&edge.host, call.stream() && call.operation().has_events(), call.form());
+    let mut dispatching: Dispatching = Box::pin(dispatch(Arc::clone(edge), call, route, account));
+    if !stream {
+        let (dispatched, account) = dispatching.await;
+        return respond::respond(edge, dispatched, account);
+    }
+    // A stream's head waits for its first event, but not so long that something on the way gives up.
+    match host.timeout(edge.guard.keep_alive, &mut dispatching).await {
+        Ok((dispatched, account)) => respond::respond(edge, dispatched, account),
+        Err(Late) => Ok(respond::respond_ahead(edge, dispatching, form)),
     }
 }
 
@@ -450,28 +239,4 @@ async fn dispatch(edge: Arc<Edge>, mut call: Call, mut route: Route, mut account
         }
     };
     (dispatched, account)
-}
-
-/// A call that was not admitted is recorded, counted and traced, and told of when it may be.
-pub(crate) fn refused(
-    edge: &Edge,
-    arrival: &Arrival,
-    caller: Option<&identity::Caller>,
-    known: &Known,
-    rejection: Rejection,
-) -> Rejection {
-    ended(edge, arrival, caller, known, (rejection.code(), rejection.status()));
-    if let Some(caller) = caller {
-        edge.refusals.keep((arrival, caller), known, &rejection, edge.purse.is_attached());
-    }
-    let times = Times { identified: known.identified, ..Times::default() };
-    let told = caller.and_then(|caller| debug::refused(edge, arrival, caller, &times));
-    rejection.debugged(told)
-}
-
-/// What operators see of a call that was not admitted.
-fn ended(edge: &Edge, arrival: &Arrival, caller: Option<&identity::Caller>, known: &Known, end: (Code, u16)) {
-    observe::refused(edge, arrival, caller, known, end);
-    spans::refused(edge, arrival, known, end);
-    edge.metrics.refused(arrival.operation, caller, known, observe::outcome(end.0));
 }

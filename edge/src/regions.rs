@@ -1,7 +1,7 @@
 //! What this edge knows of regions, and how that steers calls (`docs/regions.md`). The deciding is the package `steering`'s.
 //!
-//! Calls read the [`Chart`] and ask it for a site (`pick`), then tell how it went (`flight`, `billing`). One task (`keeper`) renews the chart from
-//! what other edges signal (`neighbours`) and what central pushes (`guidance`). Without any of these a call goes to the nearest
+//! Calls read the [`Chart`] and ask it for a site (`pick`), then tell how it went (`in_flight`, `billing`). One task (`ticker`) renews the chart from
+//! what other edges signal (`neighbours`) and what central pushes (`plan`). Without any of these a call goes to the nearest
 //! place that has its model. Residency is not decided here: only paths within it are ever offered.
 
 mod billing;
@@ -30,7 +30,7 @@ use neighbours::Neighbours;
 pub(crate) use pick::{Course, Leg};
 use plan::Guidance;
 use routers::Chart;
-pub(crate) use ticker::start;
+pub(crate) use ticker::{LocalEdge, start};
 
 #[derive(Debug)]
 pub(crate) struct Regions {

@@ -16,10 +16,7 @@ use http::header::{ALLOW, CONTENT_TYPE, HeaderMap, HeaderValue, RETRY_AFTER, WWW
 use http::{Response, StatusCode};
 use wire::call::Failure;
 
-use crate::ingress::Answer;
-pub(crate) use crate::pipeline::errors::over;
-use crate::pipeline::observe::debug;
-use crate::pipeline::settle::Stopped;
+use crate::ingress::{Answer, headers};
 
 const JSON: HeaderValue = HeaderValue::from_static("application/json");
 
@@ -118,7 +115,7 @@ impl Rejection {
             headers.insert(ALLOW, HeaderValue::from_static(methods));
         }
         if let Some(told) = self.debug {
-            headers.insert(debug::HEADER, *told);
+            headers.insert(headers::DEBUG, *told);
         }
         if status == StatusCode::UNAUTHORIZED {
             headers.insert(WWW_AUTHENTICATE, HeaderValue::from_static("Bearer"));
@@ -130,16 +127,6 @@ impl Rejection {
 /// Whole seconds, rounded up: coming back earlier would be too early. At least one.
 fn seconds(wait: Duration) -> u64 {
     wait.as_secs().saturating_add(u64::from(wait.subsec_nanos() > 0)).max(1)
-}
-
-/// Why a stream ends that broke off. No finish is invented.
-pub(crate) fn cut(code: Code) -> Rejection {
-    Rejection::new(code, errors::cut(code))
-}
-
-/// Why a stream ends for which a budget holds no more.
-pub(crate) fn stopped(stopped: &Stopped) -> Rejection {
-    Rejection::new(Code::BudgetExceeded, errors::stopped(stopped))
 }
 
 impl From<Failure> for Rejection {

@@ -15,10 +15,9 @@ use futures_util::{SinkExt as _, StreamExt as _};
 use serde_json::{Map, Value, json};
 use wire::catalog::Overrides;
 
-use super::{Door, Handled};
-use crate::ingress::{Asks, BodyError, Broken};
-use crate::pipeline::convert::losses;
-use crate::pipeline::websocket;
+use super::Door;
+use crate::ingress::{Asks, BodyError, Broken, headers};
+use crate::pipeline::{Handled, websocket};
 use crate::rejection::Rejection;
 
 /// A socket without a call for so long is closed.
@@ -96,7 +95,7 @@ async fn answer(
         Overrides { set: [("stream".to_owned(), "true".to_owned())].into(), ..Overrides::default() };
     let (head, mut events) =
         door.call(request, Asks::default(), dialect::overridden(&body, &streamed)).await?.into_parts();
-    last.extend(head.headers.get(losses::HEADER).map(|lost| ("lost".to_owned(), json!(lost.to_str().ok()))));
+    last.extend(head.headers.get(headers::LOST).map(|lost| ("lost".to_owned(), json!(lost.to_str().ok()))));
     let mut kind = Err(Broken);
     while let Some(piece) = events.piece().await? {
         let payloads = sse::payloads(&piece);

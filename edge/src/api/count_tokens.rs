@@ -7,19 +7,19 @@ use std::sync::Arc;
 
 use dialect::Api;
 use http::header::CONTENT_TYPE;
-use http::{HeaderName, HeaderValue, Response};
+use http::{HeaderValue, Response};
 use wire::catalog::Operation;
 
 use crate::identity::Caller;
-use crate::ingress::{Answer, Arrival, Upload};
+use crate::ingress::{Answer, Upload, headers};
+use crate::pipeline::admission;
+use crate::pipeline::arrival::Arrival;
 use crate::pipeline::convert::Call;
-use crate::pipeline::observe::Known;
+use crate::pipeline::observe::{Known, refusals};
 use crate::pipeline::routing::NoRoute;
-use crate::pipeline::{self, Edge, admission};
+use crate::pipeline::services::Edge;
+use crate::pipeline::upload::body;
 use crate::rejection::Rejection;
-
-/// Says how: `counted`, or `estimated` where no tokenizer of the model is known, or media have no exact size.
-const HEADER: HeaderName = HeaderName::from_static("x-portolan-count");
 
 /// The answer to a question for a count.
 ///
@@ -33,11 +33,11 @@ pub(crate) async fn answer(
     let mut known = Known::default();
     let caller = match edge.caller(arrival.key, &arrival.via) {
         Ok(caller) => caller,
-        Err(unknown) => return Err(pipeline::refused(edge, &arrival, None, &known, unknown.into())),
+        Err(unknown) => return Err(refusals::refused(edge, &arrival, None, &known, unknown.into())),
     };
     known.identified = Some(edge.host.now());
     let counted = count(edge, &arrival, &caller, body, &mut known).await;
-    counted.map_err(|rejection| pipeline::refused(edge, &arrival, Some(&caller), &known, rejection))
+    counted.map_err(|rejection| refusals::refused(edge, &arrival, Some(&caller), &known, rejection))
 }
 
 async fn count(
@@ -54,7 +54,7 @@ async fn count(
         known.limit = denied.limit();
         denied.told(host.now(), host.wall(), api)
     })?;
-    let mut call = pipeline::read(edge, (arrival, caller), body, known).await?;
+    let mut call = body::read(edge, (arrival, caller), body, known).await?;
     let offer = caller.snapshot().offer(call.model()).cloned().ok_or(NoRoute::Unknown)?;
     if !caller.principal().may_ask(call.model()) {
         return Err(NoRoute::Forbidden.into());
@@ -79,6 +79,6 @@ fn told(api: Api, tokens: u64, exact: bool) -> Response<Answer> {
     let mut response = Response::new(Answer::whole(api.write_counted(tokens).into()));
     let headers = response.headers_mut();
     headers.insert(CONTENT_TYPE, HeaderValue::from_static("application/json"));
-    headers.insert(HEADER, HeaderValue::from_static(if exact { "counted" } else { "estimated" }));
+    headers.insert(headers::COUNT, HeaderValue::from_static(if exact { "counted" } else { "estimated" }));
     response
 }

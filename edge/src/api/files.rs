@@ -9,25 +9,22 @@ use http::{HeaderValue, Response};
 use serde_json::{Value, json};
 use wire::stored::Ask;
 
-use super::{Door, Handled};
+use super::Door;
 use crate::api::info;
 use crate::api::stored::{self, Order};
 use crate::identity::Caller;
-use crate::ingress::{self, NoCall, Upload};
+use crate::ingress::{self, NoCall, Upload, headers};
 use crate::limits::Passes;
-use crate::pipeline::upload::Multipart;
-use crate::pipeline::{self, admission, convert};
+use crate::pipeline::upload::{Multipart, body};
+use crate::pipeline::{Handled, admission, convert};
 use crate::rejection::Rejection;
-
-/// How many edges did not answer for a list.
-const UNREACHED: &str = "x-portolan-unreached";
 
 pub(super) async fn files(door: &Door, body: Upload) -> Handled {
     let (caller, _passes) = admit(door)?;
     match (door.head.method.as_str(), segments(door).as_slice()) {
         ("POST", []) => {
             let form = Multipart::read(&door.edge, &caller, &door.head.headers, body).await?;
-            Ok(info::json(stored::upload(&door.edge, &caller, form).await?.to_string().into()))
+            Ok(info::json(stored::upload(&door.kept, &caller, form).await?.to_string().into()))
         }
         ("GET", []) => list(door, Ask::Files, 10_000).await,
         ("GET", [id]) => ask(door, id, Ask::File).await,
@@ -43,11 +40,11 @@ pub(super) async fn batches(door: &Door, body: Upload) -> Handled {
     match (door.head.method.as_str(), segments(door).as_slice()) {
         ("POST", []) => {
             convert::readable(&door.head.headers)?;
-            ingress::behalf(&door.head.headers)?;
+            headers::behalf(&door.head.headers)?;
             let given =
                 |name: &str| Some((name.to_owned(), door.head.headers.get(name)?.as_bytes().to_vec()));
-            let behalf = [ingress::USER, ingress::SCENARIO].into_iter().filter_map(given).collect();
-            let body = pipeline::whole(&door.edge, &caller, &door.head.headers, body).await?;
+            let behalf = [headers::USER, headers::SCENARIO].into_iter().filter_map(given).collect();
+            let body = body::whole(&door.edge, &caller, &door.head.headers, body).await?;
             ask(door, &Order::read(&body)?.input_file_id, |_file| Ask::Submit(body, behalf)).await
         }
         ("GET", []) => list(door, Ask::Batches, 20).await,
@@ -108,7 +105,7 @@ async fn list(door: &Door, ask: Ask, usual_limit: usize) -> Handled {
         json!({"object": "list", "data": all, "first_id": first, "last_id": last, "has_more": has_more});
     let mut response = info::json(page.to_string().into());
     if unreached > 0 {
-        response.headers_mut().insert(UNREACHED, unreached.into());
+        response.headers_mut().insert(headers::UNREACHED, unreached.into());
     }
     Ok(response)
 }

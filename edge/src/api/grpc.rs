@@ -16,9 +16,10 @@ use tonic::metadata::MetadataMap;
 use tonic::server::{Grpc, StreamingService};
 use tonic::{Status, Streaming};
 
-use super::{Door, Handled, kserve};
+use super::{Door, kserve};
 use crate::api::info;
 use crate::ingress::{Answer, Asks, BodyError, Upload, Verb};
+use crate::pipeline::Handled;
 use crate::rejection::Rejection;
 
 type Messages = BoxStream<'static, Result<Bytes, Status>>;

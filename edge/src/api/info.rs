@@ -17,7 +17,7 @@ use wire::catalog::Operation;
 
 use crate::identity::{self, Caller, Unknown};
 use crate::ingress::Answer;
-use crate::pipeline::Edge;
+use crate::pipeline::services::Edge;
 use crate::rejection::Rejection;
 
 /// The key that was sent.

@@ -15,11 +15,13 @@ use percent_encoding::percent_decode_str;
 use serde_json::{Value, json};
 use wire::catalog::{Operation, schema};
 
-use super::{Door, Handled};
+use super::Door;
 use crate::api::info;
 use crate::ingress::{self, Answer, Asks, BodyError, NoCall, Upload, Verb};
-use crate::pipeline;
+use crate::pipeline::Handled;
+use crate::pipeline::admission::shares;
 use crate::pipeline::routing::NoRoute;
+use crate::pipeline::upload::body;
 use crate::rejection::Rejection;
 
 pub(super) async fn enter(door: &Door, body: Upload) -> Handled {
@@ -118,8 +120,8 @@ fn described(model: &ModelMetadata) -> Value {
 
 async fn infer(door: &Door, model: String, body: Upload) -> Handled {
     let (edge, headers, caller) = (&door.edge, &door.head.headers, door.caller()?);
-    let reading = std::pin::pin!(pipeline::whole(edge, &caller, headers, body));
-    let mut body = ingress::read_under_limits(edge, (&caller, Api::Openai), reading).await?;
+    let reading = std::pin::pin!(body::whole(edge, &caller, headers, body));
+    let mut body = shares::read_under_limits(edge, (&caller, Api::Openai), reading).await?;
     if let Some(coding) = headers.get(CONTENT_ENCODING).filter(|coding| *coding != "identity").cloned() {
         let (room, limit) = (door.bodies(), edge.guard.body_bytes);
         body = edge

@@ -13,12 +13,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use base::{Code, Name, RequestId, Role};
-use egress::Room;
 use mesh::{MeshError, Receiver, Sender};
-use runtime::Host;
 use serde_json::Value;
 use wire::call::Failure;
-
 use wire::control::{NodeAddr, Opening};
 use wire::frame::Kind;
 use wire::stored::{Ask, Question};
@@ -27,8 +24,7 @@ use crate::api::Door;
 use crate::config::{Config, Files};
 use crate::identity::{self, Caller};
 use crate::ingress::{Answer, End};
-use crate::pipeline::Edge;
-use crate::pipeline::upload::temp_file::Scratch;
+use crate::pipeline::services::Edge;
 use crate::rejection::Rejection;
 pub(crate) use batch::Order;
 pub(crate) use files::upload;
@@ -44,26 +40,25 @@ const SWEEP: Duration = Duration::from_secs(60);
 
 #[derive(Debug)]
 pub(crate) struct Kept {
-    pub(crate) config: Files,
-    pub(crate) scratch: Scratch,
+    edge: Arc<Edge>,
+    config: Files,
     store: Store,
     streams: Streams,
 }
 
 impl Kept {
     /// Touches no disk yet.
-    pub(crate) fn new(host: &Host, config: &Config) -> Self {
-        let dir = config.files.directory.clone().unwrap_or_else(|| config.data.join("files"));
-        let scratch =
-            Scratch { host: host.clone(), dir: dir.clone(), room: Room::new(config.files.uploading_bytes) };
-        Self { config: config.files.clone(), scratch, store: Store::new(host, dir), streams: Streams::new() }
+    pub(crate) fn new(edge: &Arc<Edge>, config: &Config) -> Self {
+        let store = Store::new(&edge.host, edge.uploads.scratch.dir.clone());
+        Self { edge: Arc::clone(edge), config: config.files.clone(), store, streams: Streams::new() }
     }
 }
 
 /// Takes up the batches of an earlier process and removes what expires, until the node drains.
-pub(crate) async fn keep(edge: Arc<Edge>) {
+pub(crate) async fn keep(kept: Arc<Kept>) {
+    let edge = &kept.edge;
     loop {
-        if let Err(error) = async { Store::open(&edge).await?.sweep().await }.await {
+        if let Err(error) = async { Store::open(&kept).await?.sweep().await }.await {
             tracing::warn!(%error, "the directory of callers' files cannot be used");
         }
         edge.stale.sweep(edge.host.now());
@@ -105,7 +100,7 @@ pub(crate) async fn ask(door: &Door, keeper: &str, ask: Ask) -> Result<Answer, R
         .iter()
         .find(|node| node.role == Role::Edge && node.name.as_str() == keeper && node.name != edge.node);
     let Some(other) = other.filter(|other| may_fetch(edge, &caller, other)) else {
-        return answer(edge, question).await;
+        return answer(&door.kept, question).await;
     };
     let asked = edge.host.timeout(PATIENCE.1, ask_other(edge, other, &question)).await.ok().flatten();
     let mut receiver = asked.ok_or_else(|| {
@@ -127,7 +122,7 @@ pub(crate) async fn ask(door: &Door, keeper: &str, ask: Ask) -> Result<Answer, R
 
 /// Answers another edge.
 pub(crate) async fn serve(
-    edge: &Arc<Edge>,
+    kept: &Arc<Kept>,
     peer: &mesh::Identity,
     mut sender: Sender,
     mut receiver: Receiver,
@@ -136,8 +131,8 @@ pub(crate) async fn serve(
         return Ok(());
     }
     let question: Question = receiver.expect(Kind::RPC_REQUEST).await?;
-    let answered = if edge.snapshots.may_send(&question.api_key, &peer.region) {
-        answer(edge, question).await
+    let answered = if kept.edge.snapshots.may_send(&question.api_key, &peer.region) {
+        answer(kept, question).await
     } else {
         Err(identity::Unknown::Abroad.into())
     };
@@ -161,16 +156,17 @@ async fn ask_other(edge: &Edge, node: &NodeAddr, question: &Question) -> Option<
     Some(receiver.expect::<Result<(), Failure>>(Kind::RPC_REPLY).await.ok()?.map(|()| receiver))
 }
 
-async fn answer(edge: &Arc<Edge>, Question { api_key, ask }: Question) -> Result<Answer, Rejection> {
+async fn answer(kept: &Arc<Kept>, Question { api_key, ask }: Question) -> Result<Answer, Rejection> {
+    let edge = &kept.edge;
     let caller = identity::identify(Ok(api_key), &edge.snapshots, edge.host.now())?;
-    let (owner, own) = (Owner::of(&caller), Arc::clone(edge));
+    let (owner, own) = (Owner::of(&caller), Arc::clone(kept));
     let told = match ask {
-        Ask::Resume(request, after) => return resumable::attach(edge, (request, api_key), after),
-        Ask::Content(id) => return files::content(edge, &owner, &id).await,
-        Ask::Files => Store::open(edge).await?.list(&owner, files::PREFIX),
-        Ask::Batches => Store::open(edge).await?.list(&owner, batch::PREFIX),
-        Ask::File(id) => Store::open(edge).await?.find(&owner, files::PREFIX, &id)?.told(),
-        Ask::Batch(id) => Store::open(edge).await?.find(&owner, batch::PREFIX, &id)?.told(),
+        Ask::Resume(request, after) => return resumable::attach(kept, (request, api_key), after),
+        Ask::Content(id) => return files::content(kept, &owner, &id).await,
+        Ask::Files => Store::open(kept).await?.list(&owner, files::PREFIX),
+        Ask::Batches => Store::open(kept).await?.list(&owner, batch::PREFIX),
+        Ask::File(id) => Store::open(kept).await?.find(&owner, files::PREFIX, &id)?.told(),
+        Ask::Batch(id) => Store::open(kept).await?.find(&owner, batch::PREFIX, &id)?.told(),
         Ask::Delete(id) => to_its_end(edge, files::delete(own, owner, id)).await?,
         Ask::Cancel(id) => to_its_end(edge, batch::cancel(own, owner, id)).await?,
         Ask::Submit(order, behalf) => {

@@ -18,7 +18,7 @@ use wire::control::Opening;
 use wire::credentials::CredentialSet;
 use wire::frame::Kind;
 
-use crate::pipeline::Edge;
+use crate::pipeline::services::Edge;
 use crate::snapshot::Snapshots;
 use file::SealedFile;
 

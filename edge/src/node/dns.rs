@@ -14,7 +14,7 @@ use wire::health::{BEAT, Vitals};
 
 use crate::api::info;
 use crate::config::Config;
-use crate::pipeline::Edge;
+use crate::pipeline::services::Edge;
 
 /// Reads the places and binds the name server, where they are wanted.
 pub(crate) async fn bind(

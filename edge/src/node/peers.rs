@@ -10,22 +10,20 @@ use std::sync::Arc;
 use base::{Name, Role};
 use egress::Egress;
 use mesh::{Connection, Endpoint, Purpose, Receiver, Sender};
-use runtime::{Host, Stop};
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use runtime::Host;
+use tokio::sync::OwnedSemaphorePermit;
 use wire::control::Opening;
 
-use crate::api::stored;
+use crate::api::stored::{self, Kept};
 use crate::node::dns;
-use crate::pipeline::Edge;
-
-/// Calls of other nodes at once; more wait at their senders, which the mesh bounds too. And calls that were left.
-const CALLS: usize = 8_192;
+use crate::pipeline::services::{Calls, Edge};
 
 /// What other nodes are answered from.
 #[derive(Clone, Debug)]
 pub(crate) struct Serving {
     pub(crate) egress: Egress,
     pub(crate) edge: Arc<Edge>,
+    pub(crate) kept: Arc<Kept>,
     pub(crate) calls: Calls,
 }
 
@@ -38,35 +36,6 @@ pub(crate) async fn serve(host: Host, endpoint: Endpoint, serving: Serving) {
             }
             Purpose::Consensus => connection.close("an edge takes no part in consensus"),
         }
-    }
-}
-
-/// Calls that no connection of a caller keeps: those of other nodes in progress, or those that were left.
-#[derive(Clone, Debug)]
-pub(crate) struct Calls(Arc<Semaphore>);
-
-impl Calls {
-    pub(crate) fn new() -> Self {
-        Self(Arc::new(Semaphore::new(CALLS)))
-    }
-
-    /// A place for one more; `None` once the node drains. What got a place is waited for.
-    async fn begin(&self, draining: &Stop) -> Option<OwnedSemaphorePermit> {
-        tokio::select! {
-            biased;
-            () = draining.wanted() => None,
-            place = Arc::clone(&self.0).acquire_owned() => place.ok(),
-        }
-    }
-
-    /// A place for one more, if there is any.
-    pub(crate) fn enter(&self) -> Option<OwnedSemaphorePermit> {
-        Arc::clone(&self.0).try_acquire_owned().ok()
-    }
-
-    /// Waits until none is in progress.
-    pub(crate) async fn ended(&self) {
-        drop(self.0.acquire_many(u32::try_from(CALLS).unwrap_or(u32::MAX)).await);
     }
 }
 
@@ -130,10 +99,10 @@ async fn connected(host: Host, connection: Connection, serving: Serving) {
                 }));
             }
             Opening::Kept => {
-                let (edge, peer, place) =
-                    (Arc::clone(&serving.edge), connection.peer().clone(), serving.calls.enter());
+                let (kept, peer, place) =
+                    (Arc::clone(&serving.kept), connection.peer().clone(), serving.calls.enter());
                 drop(host.spawn("kept", async move {
-                    if let Err(error) = stored::serve(&edge, &peer, sender, receiver).await {
+                    if let Err(error) = stored::serve(&kept, &peer, sender, receiver).await {
                         tracing::debug!(%error, "what is kept here was not wanted any more");
                     }
                     drop(place);

@@ -27,7 +27,7 @@ use crate::config::Config;
 use crate::config::placement::Placement;
 use crate::control::persist;
 use crate::node::upstreams;
-use crate::pipeline::Edge;
+use crate::pipeline::services::Edge;
 use roster::{Entry, Roster};
 
 const LOOK: Duration = Duration::from_millis(250);

@@ -5,6 +5,7 @@
 //! amount. Limits are this node's own and work without central; budgets are asked last, since what they hold others
 //! cannot spend.
 
+pub(crate) mod shares;
 mod shortfall;
 pub(crate) mod thresholds;
 
@@ -20,13 +21,13 @@ use wire::catalog::Budget;
 
 use crate::budget::{Billed, Hold, Refusal};
 use crate::identity::Caller;
-use crate::ingress::Arrival;
 pub(crate) use crate::limits::Level;
 use crate::limits::queue::{Passed, Way};
 use crate::limits::{Allowance, Limited, Passes, Wish};
-use crate::pipeline::Edge;
+use crate::pipeline::arrival::Arrival;
 use crate::pipeline::convert::Call;
 use crate::pipeline::routing::Route;
+use crate::pipeline::services::Edge;
 use crate::snapshot::SharedGate;
 use crate::snapshot::budgets::Payer;
 use shortfall::{LoweredCap, Shortfall};

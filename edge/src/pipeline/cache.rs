@@ -13,8 +13,7 @@ use http_body_util::BodyExt as _;
 use runtime::Lock;
 use wire::idempotency::StoredAnswer;
 
-use crate::ingress::{Answer, End, Flows, Outlet};
-use crate::pipeline::convert::losses;
+use crate::ingress::{Answer, End, Flows, Outlet, headers};
 
 /// The longest body that is kept, in bytes: a stream of some 15,000 events.
 const LONGEST: usize = 4 * 1024 * 1024;
@@ -24,9 +23,6 @@ const BYTES: usize = 128 * 1024 * 1024;
 const COPYING_BYTES: usize = 64 * 1024 * 1024;
 /// What an answer takes beside its headers and body, in bytes.
 const OVERHEAD: usize = 512;
-
-/// Names the request that the answer was made for.
-const ORIGINAL: HeaderName = HeaderName::from_static("x-portolan-original-request");
 
 /// Answers, each by an API key and a `K`.
 #[derive(Debug)]
@@ -132,8 +128,8 @@ fn head(response: &Response<Answer>) -> StoredAnswer {
     let headers = [
         CONTENT_TYPE,
         CACHE_CONTROL,
-        losses::HEADER,
-        crate::pipeline::fallback::HEADER,
+        headers::LOST,
+        crate::ingress::headers::FALLBACK,
         HeaderName::from_static(dialect::kserve::rest::JSON_LENGTH),
     ]
     .into_iter()
@@ -166,7 +162,7 @@ impl Replayed {
             }
         }
         headers.extend(marks);
-        headers.extend(HeaderValue::try_from(self.of.to_string()).map(|of| (ORIGINAL, of)));
+        headers.extend(HeaderValue::try_from(self.of.to_string()).map(|of| (headers::ORIGINAL, of)));
         response
     }
 

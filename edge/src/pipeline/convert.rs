@@ -36,7 +36,8 @@ use wire::call::{CallHead, ServeAt};
 use wire::catalog::{Dialect, Feature, Model, Operation, Timeouts};
 
 use crate::identity::Caller;
-use crate::ingress::{Arrival, Asks, Verb};
+use crate::ingress::{Asks, Verb};
+use crate::pipeline::arrival::Arrival;
 use crate::pipeline::upload::Multipart;
 use crate::rejection::Rejection;
 use crate::tokenize::{Counting, Said};

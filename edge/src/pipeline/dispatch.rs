@@ -22,11 +22,13 @@ use wire::call::CallHead;
 
 use crate::limits::Limited;
 use crate::pipeline::convert::{self, Call, Outbound, Trying, Unsent};
+use crate::pipeline::errors;
+use crate::pipeline::routing::Route;
 use crate::pipeline::routing::scores::{Asking, Scores};
-use crate::pipeline::routing::{Route, View};
 use crate::pipeline::settle::Account;
+use crate::regions::reachability::View;
 use crate::regions::{Course, Leg, Regions};
-use crate::rejection::{self, Rejection};
+use crate::rejection::Rejection;
 pub(crate) use first_byte::{Begun, Rest};
 
 /// What attempts are made with.
@@ -197,7 +199,7 @@ impl Dispatcher {
                 }
             };
         }
-        let over = over.map(|limited: Box<Limited>| rejection::over(&limited, self.host.now()));
+        let over = over.map(|limited: Box<Limited>| errors::over(&limited, self.host.now()));
         let unfit = unfit.map(Rejection::from);
         Err(explained(
             last.map(Rejection::from).or(unfit).or(over).unwrap_or_else(nothing_left),

@@ -15,7 +15,8 @@ use wire::catalog::{Budget, Feature, Scope, Window};
 
 use crate::budget::Refusal;
 use crate::identity::Unknown;
-use crate::ingress::{BadHeader, BodyError, Broken, NoCall, PRIORITY, USER};
+use crate::ingress::headers::{BadHeader, PRIORITY, USER};
+use crate::ingress::{BodyError, Broken, NoCall};
 use crate::limits::Limited;
 use crate::pipeline::admission::{Denied, Level};
 use crate::pipeline::convert::Unreadable;
@@ -27,8 +28,18 @@ use crate::rejection::Rejection;
 /// When to come back after a limit on what is in progress: when something ends, nobody knows.
 pub(super) const SOON: Duration = Duration::from_secs(1);
 
+/// Why a stream ends that broke off. No finish is invented.
+pub(crate) fn cut(code: Code) -> Rejection {
+    Rejection::new(code, cut_message(code))
+}
+
+/// Why a stream ends for which a budget holds no more.
+pub(crate) fn stopped(stopped: &Stopped) -> Rejection {
+    Rejection::new(Code::BudgetExceeded, stopped_message(stopped))
+}
+
 /// What a caller is told whose stream broke off.
-pub(crate) const fn cut(code: Code) -> &'static str {
+const fn cut_message(code: Code) -> &'static str {
     match code {
         Code::UpstreamTimeout => "The model stopped sending; the answer is incomplete.",
         Code::DeadlineExceeded => "The call's time is over; the answer is incomplete.",
@@ -38,7 +49,7 @@ pub(crate) const fn cut(code: Code) -> &'static str {
 }
 
 /// What the caller of a stream is told for which a budget holds no more.
-pub(crate) fn stopped(stopped: &Stopped) -> String {
+fn stopped_message(stopped: &Stopped) -> String {
     format!(
         "The model wrote more than it was asked for, and budget {} holds no more for this call; the answer is incomplete.",
         stopped.budget
@@ -172,7 +183,7 @@ impl From<BadForm> for Rejection {
 
 impl From<Broken> for Rejection {
     fn from(Broken: Broken) -> Self {
-        crate::rejection::cut(Code::UpstreamCut)
+        cut(Code::UpstreamCut)
     }
 }
 

@@ -11,23 +11,20 @@ use std::time::Duration;
 use base::{Code, Elsewhere, KeyHash, RequestId};
 use edge_core::plan::Offer;
 use http::header::{AGE, CACHE_CONTROL};
-use http::{HeaderMap, HeaderName, HeaderValue, Response};
+use http::{HeaderMap, HeaderValue, Response};
 use runtime::Lock;
 use wire::idempotency::{Digest, StoredAnswer};
 
-use crate::ingress::{Answer, Arrival};
-use crate::pipeline::Edge;
-use crate::pipeline::admission::thresholds;
+use crate::ingress::{Answer, headers};
+use crate::pipeline::arrival::Arrival;
 use crate::pipeline::cache::Replayed;
 use crate::pipeline::convert::{self, Call};
 use crate::pipeline::dispatch::Begun;
 use crate::pipeline::routing::{self, Route};
+use crate::pipeline::services::Edge;
 use crate::pipeline::settle::Account;
 use crate::rejection::Rejection;
 
-/// Says what answered in place of the route's targets.
-pub(crate) const HEADER: HeaderName = HeaderName::from_static("x-portolan-fallback");
-const CACHED: &str = "cached";
 const LAST_RESORT: &str = "last-resort";
 
 /// The hash of a call's path and body, and of the models that its route led to: a model that is withdrawn takes its answers along.
@@ -94,8 +91,8 @@ async fn last_resort(
     let notices = account.start_anew(call, &mut route).await?;
     let mut begun = edge.dispatcher.dispatch(call, &mut route, account).await.ok()?;
     edge.dispatcher.regions().metrics.fell_back(LAST_RESORT);
-    begun.headers.insert(HEADER, HeaderValue::from_static(LAST_RESORT));
-    begun.headers.extend(notices.into_iter().map(|notice| (thresholds::HEADER, notice)));
+    begun.headers.insert(headers::FALLBACK, HeaderValue::from_static(LAST_RESORT));
+    begun.headers.extend(notices.into_iter().map(|notice| (headers::BUDGET, notice)));
     Some(begun)
 }
 
@@ -172,9 +169,10 @@ impl Drop for Slot {
 impl Stale {
     /// The answer, marked, with its age in seconds (RFC 9111, section 5.1).
     pub(crate) fn response(&self) -> Response<Answer> {
-        self.replayed
-            .clone()
-            .response([(HEADER, HeaderValue::from_static(CACHED)), (AGE, self.age.as_secs().into())])
+        self.replayed.clone().response([
+            (headers::FALLBACK, HeaderValue::from_static(CACHED)),
+            (AGE, self.age.as_secs().into()),
+        ])
     }
 }
 

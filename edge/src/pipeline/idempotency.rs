@@ -21,8 +21,8 @@ use wire::frame::Kind;
 use wire::idempotency::{Claim, Fallback, Holder, Replay, StoredAnswer, Verdict};
 use wire::ledger::Outcome;
 
-use crate::pipeline::Edge;
 use crate::pipeline::cache::{Answers, Replayed};
+use crate::pipeline::services::Edge;
 pub(crate) use guard::Guard;
 use keys::Keys;
 pub(crate) use remote::Remote;

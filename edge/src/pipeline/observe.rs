@@ -15,10 +15,10 @@ use wire::ledger::{Outcome, Usage};
 use wire::refusal::Stood;
 
 use crate::identity::Caller;
-use crate::ingress::Arrival;
-use crate::pipeline::Edge;
+use crate::pipeline::arrival::Arrival;
 use crate::pipeline::cache::Replayed;
 use crate::pipeline::convert::losses;
+use crate::pipeline::services::Edge;
 use crate::pipeline::settle::Closed;
 
 /// Where a call was served, as receipts and records say it.

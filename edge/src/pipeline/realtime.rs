@@ -8,25 +8,22 @@ use std::time::Duration;
 use base::{Code, Usage};
 use bytes::Bytes;
 use dialect::MAX_EVENT;
-use dialect::canon::Unfit;
 use dialect::framing::lines;
 use dialect::openai::realtime::{self, Session};
 use egress::ReplyBody;
 use egress::transport::websocket::{Message, Socket, Uplink, text};
 use futures_util::SinkExt as _;
 use wire::call::Tail;
-use wire::catalog::Operation;
 use wire::ledger::Outcome;
 
-use crate::api::{Door, Handled};
 use crate::identity;
-use crate::ingress::{self, Asks, Verb};
 use crate::pipeline::convert::Call;
 use crate::pipeline::dispatch::Rest;
 use crate::pipeline::routing::Route;
+use crate::pipeline::services::Edge;
 use crate::pipeline::settle::Account;
-use crate::pipeline::{Edge, respond, websocket};
-use crate::rejection::{self, Rejection};
+use crate::pipeline::{Handled, errors, respond, websocket};
+use crate::rejection::Rejection;
 
 /// How long a response that is cancelled has to tell what it used; else it is charged its bounds.
 const LAST_USAGE: Duration = Duration::from_secs(3);
@@ -48,20 +45,6 @@ struct Relay {
     code: Option<Code>,
 }
 
-pub(crate) async fn enter(door: Door) -> Handled {
-    door.caller()?;
-    let headers = websocket::handshake(&door.head)?;
-    let model = ingress::parameter(&door.head.uri, "model")
-        .ok_or_else(|| Unfit::new("model", "is missing; open /v1/realtime?model=NAME"))?;
-    let (asks, fields) = (
-        Asks { verb: Verb::Other(Operation::Realtime), ..Asks::default() },
-        serde_json::json!({"model": model, "stream": true}),
-    );
-    let mut response = door.call(door.request, asks, fields.to_string().into()).await?;
-    response.headers_mut().extend(headers);
-    Ok(response)
-}
-
 /// Opens the session of a call that was admitted.
 pub(crate) async fn open(edge: &Arc<Edge>, call: Call, mut route: Route, mut account: Account) -> Handled {
     let opened = edge.dispatcher.dispatch(&call, &mut route, &mut account).await.and_then(|begun| {
@@ -70,7 +53,7 @@ pub(crate) async fn open(edge: &Arc<Edge>, call: Call, mut route: Route, mut acc
         } else {
             None
         };
-        session.ok_or_else(|| rejection::cut(Code::UpstreamInvalid))
+        session.ok_or_else(|| errors::cut(Code::UpstreamInvalid))
     });
     let (body, uplink) = match opened {
         Ok(opened) => opened,
@@ -118,7 +101,7 @@ impl Relay {
                 }
                 piece = self.body.next() => match piece {
                     Some(piece) => self.heard(&piece).await?,
-                    None => return self.body.tail().code.map_or(Ok(()), |code| Err(rejection::cut(code))),
+                    None => return self.body.tail().code.map_or(Ok(()), |code| Err(errors::cut(code))),
                 },
                 Ok(place) = uplink.reserve(), if self.unsent.is_some() => {
                     place.send(lines::line(&self.unsent.take().unwrap_or_default()));
@@ -130,7 +113,7 @@ impl Relay {
                 },
             };
             for message in told {
-                socket.send(message).await.map_err(|_gone| rejection::cut(Code::CallerGone))?;
+                socket.send(message).await.map_err(|_gone| errors::cut(Code::CallerGone))?;
             }
             if let Some(open) = self.account.view() {
                 identity::identify(open.arrival.key, &edge.snapshots, edge.host.now())?;
@@ -150,8 +133,7 @@ impl Relay {
 
     /// The events in a piece, paid for.
     async fn heard(&mut self, piece: &[u8]) -> Result<Vec<Message>, Rejection> {
-        let (mut events, mut told, invalid) =
-            (Vec::new(), Vec::new(), || rejection::cut(Code::UpstreamInvalid));
+        let (mut events, mut told, invalid) = (Vec::new(), Vec::new(), || errors::cut(Code::UpstreamInvalid));
         self.lines
             .push(piece, |line| events.push(Bytes::copy_from_slice(line)))
             .map_err(|_too_long| invalid())?;

@@ -1,6 +1,6 @@
 //! An answer on its way to the caller.
 //!
-//! What comes of a target that speaks another API than the caller is translated first (`translate`). An answer at hand
+//! What comes of a target that speaks another API than the caller is translated first (`convert::response`). An answer at hand
 //! goes whole, with its length. An event stream goes event by event, as its caller takes it: a slow caller slows the
 //! upstream. Silence is filled with comments between whole events, so that nothing on the way takes the connection for
 //! dead. A stream that breaks off, or that is ended because a strict budget holds no more for it, ends with an error event;
@@ -25,14 +25,15 @@ use wire::call::Tail;
 use wire::catalog::Operation;
 use wire::ledger::Outcome;
 
-use crate::ingress::{Answer, End, Outlet};
+use crate::ingress::{Answer, End, Outlet, headers};
 use crate::pipeline::convert::losses;
 use crate::pipeline::dispatch::{Begun, Rest};
 use crate::pipeline::fallback::Stale;
 use crate::pipeline::observe::debug;
+use crate::pipeline::services::Edge;
 use crate::pipeline::settle::Account;
-use crate::pipeline::{Dispatching, Edge};
-use crate::rejection::{self, Rejection};
+use crate::pipeline::{Dispatching, errors};
+use crate::rejection::Rejection;
 use closing::Closing;
 
 /// How long a stream's end mark is delayed for the upstream's end. A client that has seen the mark counts the request as
@@ -41,9 +42,6 @@ const TAIL_WITHIN: Duration = Duration::from_millis(100);
 
 /// Keeps nginx and its kin from holding a stream back.
 const X_ACCEL_BUFFERING: HeaderName = HeaderName::from_static("x-accel-buffering");
-
-/// Gives the usage that a whole answer is charged when that is an estimate.
-const USAGE: HeaderName = HeaderName::from_static("x-portolan-usage");
 
 /// The answer's head and body for the caller. Closes the account: now, at the end of the stream, or when it is dropped.
 ///
@@ -63,7 +61,7 @@ pub(crate) fn respond(
     let form = form(&account);
     let streams = is_event_stream(&headers);
     if let Some(lost) = account.view().and_then(|open| losses::header(&open.losses)) {
-        headers.insert(losses::HEADER, lost);
+        headers.insert(headers::LOST, lost);
     }
     if streams && form.framing == Framing::Array {
         headers.insert(CONTENT_TYPE, HeaderValue::from_static(form.media_type()));
@@ -99,7 +97,7 @@ fn settle_whole(mut account: Account, tail: Tail, body: Bytes, headers: &mut Hea
     });
     account.count_whole(&body, &tail);
     let Some(usage) = account.close(tail) else { return body };
-    headers.extend(usage_header(&usage).map(|value| (USAGE, value)));
+    headers.extend(usage_header(&usage).map(|value| (headers::USAGE, value)));
     has_usage.then(|| estimated::answer_with_usage(api, &body, &usage)).flatten().unwrap_or(body)
 }
 
@@ -117,7 +115,7 @@ fn unanswered(
     else {
         return Err(failed(edge, account, rejection));
     };
-    response.headers_mut().extend(debug::header(edge, &account, None).map(|told| (debug::HEADER, told)));
+    response.headers_mut().extend(debug::header(edge, &account, None).map(|told| (headers::DEBUG, told)));
     account.fail(rejection.code(), response.status().as_u16());
     Ok(response)
 }
@@ -203,7 +201,7 @@ fn head(status: u16, headers: HeaderMap, told: Option<HeaderValue>, answer: Answ
     *response.status_mut() = StatusCode::from_u16(status).unwrap_or(StatusCode::BAD_GATEWAY);
     *response.headers_mut() = headers;
     if let Some(told) = told {
-        response.headers_mut().insert(debug::HEADER, told);
+        response.headers_mut().insert(headers::DEBUG, told);
     }
     response
 }
@@ -250,7 +248,7 @@ impl Relay {
                 self.account.piece(told.len(), self.spoke);
             }
             if let Some(stopped) = self.account.writes(&events, self.spoke) {
-                let last = rejection::stopped(stopped);
+                let last = errors::stopped(stopped);
                 let last = self.failure(&last);
                 return self.stop(edge, outlet, [told, last]).await;
             }
@@ -279,7 +277,7 @@ impl Relay {
             Outcome::Complete => None,
             Outcome::Cut if base::mutant!(CutAsFinished) => None,
             Outcome::CallerGone | Outcome::Cut | Outcome::Failed | Outcome::Lost => {
-                Some(self.failure(&rejection::cut(tail.code.unwrap_or(Code::UpstreamCut))))
+                Some(self.failure(&errors::cut(tail.code.unwrap_or(Code::UpstreamCut))))
             }
         };
         if !rest.is_empty() {
@@ -323,7 +321,7 @@ impl Relay {
     /// Events that cannot be told to the caller: the upstream's work is cancelled.
     async fn untold(mut self, edge: &Edge, outlet: &Outlet, Untold { before }: Untold) -> End {
         let tail = cut(self.body.tail(), Code::UpstreamInvalid);
-        let last = self.failure(&rejection::cut(Code::UpstreamInvalid));
+        let last = self.failure(&errors::cut(Code::UpstreamInvalid));
         self.end(edge, outlet, [before, last], tail).await
     }
 

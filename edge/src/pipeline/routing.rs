@@ -15,10 +15,9 @@ use edge_core::plan::{Attempt, Candidate, Culprit, Links, Offer, Plan};
 use wire::catalog::{Budget, Operation, Residency};
 
 use crate::identity::Caller;
-use crate::ingress::Behalf;
+use crate::ingress::headers::Behalf;
 use crate::pipeline::admission::thresholds::Economy;
 use crate::pipeline::convert::Call;
-pub(crate) use crate::regions::reachability::View;
 use crate::regions::{Course, Leg, Regions};
 use crate::snapshot::budgets::{Payer, payers};
 use scores::{Asking, Scores};

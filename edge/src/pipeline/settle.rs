@@ -33,14 +33,14 @@ use wire::call::{Hop, Note, Tail};
 use wire::ledger::{Outcome, Receipt};
 
 use crate::identity::Caller;
-use crate::ingress::Arrival;
 use crate::limits::Limited;
-use crate::pipeline::Edge;
 use crate::pipeline::admission::{self, Permit, thresholds};
+use crate::pipeline::arrival::Arrival;
 use crate::pipeline::convert::Call;
 use crate::pipeline::fallback::Stale;
 use crate::pipeline::observe::{self, spans};
 use crate::pipeline::routing::Route;
+use crate::pipeline::services::Edge;
 use crate::regions::Flight;
 use crate::snapshot::budgets::Payer;
 use attempt::Trying;

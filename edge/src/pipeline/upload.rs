@@ -1,28 +1,51 @@
 //! A form with files, read to its end at constant memory before anything is decided: its fields may come in any order, a hold
 //! needs its size, and each attempt reads it anew (decision 0018).
 
+pub(crate) mod body;
 pub(crate) mod temp_file;
 
 use std::ops::Range;
+use std::time::Duration;
 
 use base::Code;
 use dialect::canon::Unfit;
 use dialect::framing::multipart::{BadForm, Head, Item, Parser};
+use egress::Room;
 use http::HeaderMap;
 use http::header::{CONTENT_LENGTH, CONTENT_TYPE};
 use ring::digest::{Context, Digest, SHA256};
+use runtime::Host;
 
+use crate::config::Config;
 use crate::identity::Caller;
 use crate::ingress::{BodyError, Upload};
-use crate::pipeline::{Edge, convert, idempotency};
+use crate::pipeline::services::Edge;
+use crate::pipeline::{convert, idempotency};
 use crate::rejection::Rejection;
-use temp_file::{Stored, Writer};
+use temp_file::{Scratch, Stored, Writer};
 
 /// Most parts of a form: an edit takes 16 images.
 const MOST_PARTS: usize = 64;
 
 /// Most bytes of all its fields that are no files: a prompt for an image may have 32,000 characters.
 const TEXT_BYTES: usize = 256 * 1024;
+
+/// The node's limits and temporary storage for multipart uploads.
+#[derive(Debug)]
+pub(crate) struct Uploads {
+    max_bytes: usize,
+    timeout: Duration,
+    pub(crate) scratch: Scratch,
+}
+
+impl Uploads {
+    /// Performs no I/O: the directory is created when the first upload needs it.
+    pub(crate) fn new(host: &Host, config: &Config) -> Self {
+        let dir = config.files.directory.clone().unwrap_or_else(|| config.data.join("files"));
+        let scratch = Scratch { host: host.clone(), dir, room: Room::new(config.files.uploading_bytes) };
+        Self { max_bytes: config.files.upload_bytes, timeout: config.files.upload_time, scratch }
+    }
+}
 
 #[derive(Debug)]
 pub(crate) struct Multipart {
@@ -63,14 +86,14 @@ impl Multipart {
                 "The body must be `multipart/form-data` with a boundary, as `curl -F` sends it.",
             )
         })?;
-        let (limit, within) = (edge.kept.config.upload_bytes, edge.kept.config.upload_time);
+        let (limit, within) = (edge.uploads.max_bytes, edge.uploads.timeout);
         if told(CONTENT_LENGTH)
             .is_some_and(|length| !length.parse().is_ok_and(|length: usize| length <= limit))
         {
             return Err(BodyError::TooLarge { limit }.into());
         }
         let digest = headers.contains_key(idempotency::HEADER).then(|| Context::new(&SHA256));
-        let writer = edge.kept.scratch.writer(&caller.principal().tenant);
+        let writer = edge.uploads.scratch.writer(&caller.principal().tenant);
         let mut reading = Reading { parts: Vec::new(), writer, digest };
         edge.host
             .timeout(within, reading.all(parser, body, limit))

@@ -13,7 +13,7 @@ use http::{HeaderMap, HeaderValue, Method, Response, StatusCode, Version};
 
 use crate::identity;
 use crate::ingress::Answer;
-use crate::pipeline::Edge;
+use crate::pipeline::services::Edge;
 use crate::rejection::Rejection;
 
 /// The headers that accept a handshake.

@@ -8,27 +8,43 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use base::{ModelName, Mono, Name, Role, Stamp};
-use egress::PoolLoad;
-use runtime::{Bound, Stop};
+use base::{ModelName, Mono, Name, RegionName, Role, Stamp};
+use egress::{Egress, PoolLoad};
+use runtime::{Bound, Host, Stop};
 use upstream::Outcome;
 use wire::control::NodeAddr;
 use wire::regions::{Beacon, Digest, Load, PoolDigest, Signal, Site, SiteName, Sites, Status};
 
 use super::Regions;
-use crate::pipeline::Edge;
+use super::reachability::View;
+use crate::snapshot::Snapshots;
 
 const TICK: Duration = Duration::from_millis(125);
 /// Ticks in which all links of a mesh that starts come to stand: 15 s.
 const STARTING: u64 = 120;
 
+/// The parts of this edge that the ticker uses.
+#[derive(Debug)]
+pub(crate) struct LocalEdge {
+    pub(crate) host: Host,
+    pub(crate) node: Name,
+    pub(crate) region: RegionName,
+    pub(crate) snapshots: Snapshots,
+    /// Connections to other nodes.
+    pub(crate) mesh: mesh::Links,
+    /// Reachability and round-trip times of other nodes, as last sampled.
+    pub(crate) view: View,
+    /// Source of the load of this region's replicas.
+    pub(crate) egress: Egress,
+}
+
 /// Takes up the plan in `data`, and keeps what the edge knows of regions until `stop`.
-pub(crate) async fn start(edge: &Arc<Edge>, data: &Path, stop: Stop) {
-    let (regions, path) = (Arc::clone(edge.dispatcher.regions()), data.join("plan"));
+pub(crate) async fn start(edge: LocalEdge, regions: Arc<Regions>, data: &Path, stop: Stop) {
+    let (host, path) = (edge.host.clone(), data.join("plan"));
     regions.restore(&path).await;
-    let saving = edge.host.spawn("plan-save", Arc::clone(&regions).save(path)).bound();
+    let saving = host.spawn("plan-save", Arc::clone(&regions).save(path)).bound();
     let mut keeper = Keeper {
-        edge: Arc::clone(edge),
+        edge,
         regions,
         ticks: 0,
         charted: None,
@@ -38,7 +54,7 @@ pub(crate) async fn start(edge: &Arc<Edge>, data: &Path, stop: Stop) {
     };
     // No call is to pass an order that is on disk.
     keeper.tick();
-    drop(edge.host.spawn("regions", async move {
+    drop(host.spawn("regions", async move {
         while keeper.edge.host.timeout(TICK, stop.wanted()).await.is_err() {
             keeper.tick();
         }
@@ -47,7 +63,7 @@ pub(crate) async fn start(edge: &Arc<Edge>, data: &Path, stop: Stop) {
 }
 
 struct Keeper {
-    edge: Arc<Edge>,
+    edge: LocalEdge,
     regions: Arc<Regions>,
     ticks: u64,
     /// Of the configuration and the plan in the chart.
@@ -69,7 +85,7 @@ impl Keeper {
         self.consult(&nodes);
         self.chart(digests, now);
         let others: Vec<_> = nodes.iter().filter(|node| node.name != self.edge.node).collect();
-        let silent = self.regions.neighbours.lock().look(&others, self.edge.dispatcher.mesh(), now);
+        let silent = self.regions.neighbours.lock().look(&others, &self.edge.mesh, now);
         self.note_silence(&edges, &silent);
         self.hear(&silent, now);
         let own = beats.then(|| self.beat(&edges, now));
@@ -88,8 +104,7 @@ impl Keeper {
     fn consult(&mut self, nodes: &[NodeAddr]) {
         self.consulting.retain(|name, _| nodes.iter().any(|node| node.name == *name));
         for NodeAddr { name, .. } in nodes.iter().filter(|node| node.role == Role::Central) {
-            let consulting =
-                || Arc::clone(&self.regions).consult(name.clone(), self.edge.dispatcher.mesh().clone());
+            let consulting = || Arc::clone(&self.regions).consult(name.clone(), self.edge.mesh.clone());
             self.consulting
                 .entry(name.clone())
                 .or_insert_with(|| self.edge.host.spawn("plan", consulting()).bound());
@@ -108,7 +123,7 @@ impl Keeper {
                 self.regions.audit.lock().acquit(name);
             }
         }
-        let links = self.edge.dispatcher.links();
+        let links = self.edge.view.load();
         self.rtts.extend(guidance.notice.legend.sites().filter_map(|(name, site)| {
             let rtt = match name {
                 SiteName::Region(region) if *region == self.edge.region => Duration::ZERO,
@@ -150,7 +165,7 @@ impl Keeper {
     /// Of each region the edge counts to which calls go: it knows of its neighbours' calls too.
     fn hear(&self, silent: &BTreeSet<Name>, now: Mono) {
         let (chart, mut heard) = (self.regions.chart.load(), Sites::NONE);
-        for link in self.edge.dispatcher.links().edges().iter().filter(|link| !silent.contains(&link.node)) {
+        for link in self.edge.view.load().edges().iter().filter(|link| !silent.contains(&link.node)) {
             let Some(site) = chart.notice.legend.region(&link.region).filter(|site| !heard.contains(*site))
             else {
                 continue;
@@ -171,7 +186,7 @@ impl Keeper {
     /// Tells this region's load to its own routers and to other regions, and this edge's calls to its neighbours.
     fn beat(&self, edges: &[&NodeAddr], now: Mono) -> BTreeMap<ModelName, PoolLoad> {
         let (chart, egress, neighbours) =
-            (self.regions.chart.load(), self.edge.dispatcher.egress(), self.regions.neighbours.lock());
+            (self.regions.chart.load(), &self.edge.egress, self.regions.neighbours.lock());
         let own = egress.loads(|replica| neighbours.in_flight(replica).unwrap_or_default());
         let (home, mut loads) = (chart.notice.legend.region(&self.edge.region), Vec::new());
         for (home, pool, load) in
@@ -190,9 +205,7 @@ impl Keeper {
                 prefill_us: micros(prefill),
             })
             .collect();
-        for (edge, link) in
-            edges.iter().filter_map(|edge| Some((edge, self.edge.dispatcher.mesh().live(&edge.name)?)))
-        {
+        for (edge, link) in edges.iter().filter_map(|edge| Some((edge, self.edge.mesh.live(&edge.name)?))) {
             let signals = if edge.region == self.edge.region { &in_flight } else { &loads };
             for signals in signals.chunks(Beacon::SIGNALS).chain(signals.is_empty().then_some(&[][..])) {
                 link.send_datagram(&Beacon {
@@ -208,7 +221,7 @@ impl Keeper {
     /// Sends each central node an empty beacon. Central discards it, but QUIC's acknowledgement shows that the node is alive.
     fn probe_central(&self, nodes: &[NodeAddr]) {
         let central = nodes.iter().filter(|node| node.role == Role::Central);
-        for link in central.filter_map(|node| self.edge.dispatcher.mesh().live(&node.name)) {
+        for link in central.filter_map(|node| self.edge.mesh.live(&node.name)) {
             link.send_datagram(&Beacon { sequence: self.ticks, is_deaf: false, signals: Vec::new() });
         }
     }

@@ -8,15 +8,13 @@ use tonic::{Code as Grpc, Status};
 use wire::call::Failure;
 
 use super::Rejection;
-use crate::ingress::Answer;
-
-const HEADER: &str = "x-portolan-error";
+use crate::ingress::{Answer, headers};
 
 impl Rejection {
     pub(crate) fn kserve(self) -> Response<Answer> {
         let (code, body) = (self.code, serde_json::json!({"error": self.message}));
         let mut response = self.response(Api::Openai).map(|_other| Answer::whole(body.to_string().into()));
-        response.headers_mut().insert(HEADER, HeaderValue::from_static(code.as_str()));
+        response.headers_mut().insert(headers::ERROR, HeaderValue::from_static(code.as_str()));
         response
     }
 

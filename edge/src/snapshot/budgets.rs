@@ -8,7 +8,7 @@ use base::{BudgetId, ModelName, Name, TenantName};
 use edge_core::plan::{Attempt, Candidate};
 use wire::catalog::{Budget, Catalog, Scope};
 
-use crate::ingress::Behalf;
+use crate::ingress::headers::Behalf;
 use crate::snapshot::Principal;
 
 /// Budgets of models and of providers.

@@ -13,7 +13,7 @@ use super::server::{Act, COMPLETION, Server};
 use super::stage::{self, PRICE, until, with};
 use super::world::World;
 use crate::config::Config;
-use crate::pipeline::admission::thresholds;
+use crate::ingress::headers;
 use crate::tests::fixtures;
 
 const PATH: &str = "/v1/chat/completions";
@@ -186,7 +186,7 @@ async fn an_answer_that_a_threshold_made_cheaper_is_not_kept() {
         // Thresholds count once central has said what is spent, which it does with its first credit.
         let warming = CHAT.replace("hi", "ho");
         until(async || {
-            world.caller().chat(warming.clone()).await.headers.contains_key(thresholds::HEADER).then_some(())
+            world.caller().chat(warming.clone()).await.headers.contains_key(headers::BUDGET).then_some(())
         })
         .await;
         until(async || (world.caller().chat(CHAT).await.status == 200).then_some(())).await;

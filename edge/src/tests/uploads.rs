@@ -26,7 +26,7 @@ async fn b061_the_model_may_follow_a_large_file_which_is_sent_again_where_an_att
         assert!(find(&sent, part).is_some());
     }
     assert_eq!(stage.receipt(1).await.cost.0, 13);
-    let scratch = &stage.here.edge.kept.scratch;
+    let scratch = &stage.here.edge.uploads.scratch;
     assert_eq!((scratch.room.held(), stage.here.host.disk().list(&scratch.dir).await.unwrap()), (0, vec![]));
 }
 

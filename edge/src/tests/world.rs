@@ -21,7 +21,7 @@ use wire::ledger::Receipt;
 use super::caller::Caller;
 use crate::config::{Config, Files, Guard, Ingress, Mesh, Record, Tls};
 use crate::node::{Node, Running};
-use crate::pipeline::Edge;
+use crate::pipeline::services::Edge;
 use crate::tests::fixtures;
 
 /// A running edge.

@@ -11,9 +11,8 @@ use serde_json::{Map, Value, json};
 use wire::catalog::Operation;
 
 use super::store::{Entry, KEPT_S, LEAST, Owner, Store, Thing};
-use super::{files, new_id, runner};
+use super::{Kept, files, new_id, runner};
 use crate::ingress::{Asks, Verb};
-use crate::pipeline::Edge;
 use crate::rejection::Rejection;
 
 pub(super) const PREFIX: &str = "batch_";
@@ -169,12 +168,12 @@ impl Batch {
 }
 
 pub(super) async fn submit(
-    edge: Arc<Edge>,
+    kept: Arc<Kept>,
     (owner, api_key): (Owner, KeyHash),
     order: Order,
     behalf: Vec<(String, Vec<u8>)>,
 ) -> Result<Value, Rejection> {
-    let store = Store::open(&edge).await?;
+    let store = Store::open(&kept).await?;
     let _changing = store.change().await;
     store.find(&owner, files::PREFIX, &order.input_file_id)?;
     let running = store.running();
@@ -186,9 +185,9 @@ pub(super) async fn submit(
             "Too many batches are not over yet. Wait for one, or cancel one.",
         ));
     }
-    let within_an_eighth = edge.kept.config.tenant_bytes as u64 / 8 / LEAST;
+    let within_an_eighth = kept.config.tenant_bytes as u64 / 8 / LEAST;
     store.forget_batches(&owner.tenant, within_an_eighth.try_into().unwrap_or(usize::MAX)).await?;
-    let results = [(); 2].map(|()| Results { id: new_id(&edge, files::PREFIX), lines: 0, bytes: 0 });
+    let results = [(); 2].map(|()| Results { id: new_id(&kept.edge, files::PREFIX), lines: 0, bytes: 0 });
     let batch = Batch {
         order,
         api_key,
@@ -198,21 +197,19 @@ pub(super) async fn submit(
         errors: Vec::new(),
         progress: Progress { results, ..Progress::default() },
     };
-    let id = new_id(&edge, PREFIX);
+    let id = new_id(&kept.edge, PREFIX);
     let told = store
-        .add(
-            store.entry(id.clone(), owner, KEPT_S, Thing::Batch(Box::new(batch))),
-            &edge.kept.config,
-            async { Ok(()) },
-        )
+        .add(store.entry(id.clone(), owner, KEPT_S, Thing::Batch(Box::new(batch))), &kept.config, async {
+            Ok(())
+        })
         .await?;
-    runner::start(&edge, id);
+    runner::start(&kept, id);
     Ok(told)
 }
 
 /// One that is over stays as it is.
-pub(super) async fn cancel(edge: Arc<Edge>, owner: Owner, id: String) -> Result<Value, Rejection> {
-    let store = Store::open(&edge).await?;
+pub(super) async fn cancel(kept: Arc<Kept>, owner: Owner, id: String) -> Result<Value, Rejection> {
+    let store = Store::open(&kept).await?;
     store.find(&owner, PREFIX, &id)?;
     let cancel = |batch: &mut Batch| {
         if batch.status() < Status::Cancelling {

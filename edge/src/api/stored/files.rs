@@ -10,10 +10,10 @@ use runtime::Open;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
+use super::Kept;
 use super::store::{Entry, KEPT_S, Owner, Store, Thing};
 use crate::identity::Caller;
 use crate::ingress::{Answer, End};
-use crate::pipeline::Edge;
 use crate::pipeline::upload::Multipart;
 use crate::pipeline::upload::temp_file::{PIECE, Stored};
 use crate::rejection::Rejection;
@@ -37,7 +37,7 @@ impl File {
 }
 
 /// Stores the file of a form.
-pub(crate) async fn upload(edge: &Arc<Edge>, caller: &Caller, form: Multipart) -> Result<Value, Rejection> {
+pub(crate) async fn upload(kept: &Arc<Kept>, caller: &Caller, form: Multipart) -> Result<Value, Rejection> {
     let purpose = form.text("purpose")?.filter(|purpose| *purpose == "batch");
     let purpose = purpose.ok_or_else(|| {
         Unfit::new("purpose", "must be `batch`: models do not see stored files; send them the bytes")
@@ -50,20 +50,20 @@ pub(crate) async fn upload(edge: &Arc<Edge>, caller: &Caller, form: Multipart) -
     let filename = part.head.filename.iter().flat_map(|name| name.chars()).take(255).collect();
     let file = File { filename, purpose: purpose.to_owned(), bytes: part.size() };
     let (mut pieces, owner, own) =
-        (form.stored.read(part.range.clone(), PIECE), Owner::of(caller), Arc::clone(edge));
+        (form.stored.read(part.range.clone(), PIECE), Owner::of(caller), Arc::clone(kept));
     let storing = async move {
-        let (store, id) = (Store::open(&own).await?, super::new_id(&own, PREFIX));
+        let (store, id) = (Store::open(&own).await?, super::new_id(&own.edge, PREFIX));
         let copying = async {
-            let (data, mut at) = (own.host.disk().open(&store.data(&id), Open::Create).await?, 0);
+            let (data, mut at) = (own.edge.host.disk().open(&store.data(&id), Open::Create).await?, 0);
             while let Some(piece) = pieces.try_next().await? {
                 data.write_at(at, piece).await?;
                 at += PIECE as u64;
             }
             data.sync_data().await
         };
-        store.add(store.entry(id.clone(), owner, kept_s, Thing::File(file)), &own.kept.config, copying).await
+        store.add(store.entry(id.clone(), owner, kept_s, Thing::File(file)), &own.config, copying).await
     };
-    super::to_its_end(edge, storing).await
+    super::to_its_end(&kept.edge, storing).await
 }
 
 /// For how many seconds a file is kept, where its caller may have `given` that.
@@ -74,10 +74,10 @@ pub(super) fn kept_for(field: &str, given: Option<u64>) -> Result<u64, Unfit> {
         .ok_or_else(|| Unfit::new(field, format!("must be from 3600 to {KEPT_S}")))
 }
 
-pub(super) async fn content(edge: &Arc<Edge>, owner: &Owner, id: &str) -> Result<Answer, Rejection> {
-    let (data, size) = open(edge, &Store::open(edge).await?.find(owner, PREFIX, id)?.id).await?;
+pub(super) async fn content(kept: &Arc<Kept>, owner: &Owner, id: &str) -> Result<Answer, Rejection> {
+    let (data, size) = open(kept, &Store::open(kept).await?.find(owner, PREFIX, id)?.id).await?;
     let mut pieces = data.read(0..size, PIECE);
-    Ok(Answer::flow(&edge.flows, |outlet| async move {
+    Ok(Answer::flow(&kept.edge.flows, |outlet| async move {
         while let Some(piece) = pieces.next().await {
             let Ok(piece) = piece else { return End::Broken };
             outlet.send(piece).await;
@@ -87,16 +87,16 @@ pub(super) async fn content(edge: &Arc<Edge>, owner: &Owner, id: &str) -> Result
 }
 
 /// A file's bytes, and how many it was stored with.
-pub(super) async fn open(edge: &Edge, id: &str) -> io::Result<(Stored, u64)> {
-    let store = &edge.kept.store;
+pub(super) async fn open(kept: &Kept, id: &str) -> io::Result<(Stored, u64)> {
+    let store = &kept.store;
     let Some(Entry { thing: Thing::File(file), .. }) = store.get(id) else {
         return Err(io::ErrorKind::NotFound.into());
     };
-    Ok((Stored::of(edge.host.disk().open(&store.data(id), Open::Read).await?), file.bytes))
+    Ok((Stored::of(kept.edge.host.disk().open(&store.data(id), Open::Read).await?), file.bytes))
 }
 
-pub(super) async fn delete(edge: Arc<Edge>, owner: Owner, id: String) -> Result<Value, Rejection> {
-    let store = Store::open(&edge).await?;
+pub(super) async fn delete(kept: Arc<Kept>, owner: Owner, id: String) -> Result<Value, Rejection> {
+    let store = Store::open(&kept).await?;
     let _changing = store.change().await;
     store.find(&owner, PREFIX, &id)?;
     if store.is_in_use(&id) {

@@ -18,14 +18,13 @@ use http::{HeaderMap, HeaderValue, Response};
 use runtime::Lock;
 use wire::stored::Ask;
 
-use crate::api::{Door, Handled};
+use super::Kept;
+use crate::api::Door;
 use crate::identity;
-use crate::ingress::{Answer, End};
-use crate::pipeline::{Edge, respond};
+use crate::ingress::{Answer, End, headers};
+use crate::pipeline::services::Edge;
+use crate::pipeline::{Handled, respond};
 use crate::rejection::Rejection;
-
-/// Asks for it, and says whether it is so.
-const HEADER: &str = "x-portolan-resumable";
 
 /// What is kept of one stream, in events and in bytes.
 const WINDOW: (usize, usize) = (1_024, 1 << 20);
@@ -79,19 +78,20 @@ impl Streams {
 
 /// Whether a request asks for a resumable stream.
 pub(crate) fn is_resumable(headers: &HeaderMap) -> bool {
-    headers.get(HEADER).is_some_and(|value| value == "true")
+    headers.get(headers::RESUMABLE).is_some_and(|value| value == "true")
 }
 
 /// Makes an answer resumable, if it is an event stream and there is room for one more.
 pub(crate) fn resumable(
-    edge: &Arc<Edge>,
+    kept: &Arc<Kept>,
     request: RequestId,
     api_key: KeyHash,
     mut response: Response<Answer>,
 ) -> Response<Answer> {
-    let shares = respond::is_event_stream(response.headers()).then(|| shares(edge, api_key)).flatten();
+    let edge = &kept.edge;
+    let shares = respond::is_event_stream(response.headers()).then(|| shares(kept, api_key)).flatten();
     let is_kept = if shares.is_some() { "true" } else { "false" };
-    response.headers_mut().insert(HEADER, HeaderValue::from_static(is_kept));
+    response.headers_mut().insert(headers::RESUMABLE, HeaderValue::from_static(is_kept));
     let Some((place, room)) = shares else { return response };
     response.map(|source| {
         let name = format!("{}/{request}", edge.node);
@@ -107,16 +107,16 @@ pub(crate) fn resumable(
             room,
             _place: place,
         }));
-        edge.kept.streams.all.lock().insert((request, api_key), Arc::clone(&stream));
-        drop(edge.host.spawn("resumable", keep(Arc::clone(edge), (request, api_key), Arc::clone(&stream))));
+        kept.streams.all.lock().insert((request, api_key), Arc::clone(&stream));
+        drop(edge.host.spawn("resumable", keep(Arc::clone(kept), (request, api_key), Arc::clone(&stream))));
         Reader { edge: Arc::clone(edge), stream, number: 0, seen: 0 }.flow()
     })
 }
 
 /// A place for one more stream of the key's tenant, and that tenant's room for events.
-fn shares(edge: &Edge, api_key: KeyHash) -> Option<(Gathering, Room)> {
-    let caller = identity::identify(Ok(api_key), &edge.snapshots, edge.host.now()).ok()?;
-    let (streams, tenant) = (&edge.kept.streams, &caller.principal().tenant);
+fn shares(kept: &Kept, api_key: KeyHash) -> Option<(Gathering, Room)> {
+    let caller = identity::identify(Ok(api_key), &kept.edge.snapshots, kept.edge.host.now()).ok()?;
+    let (streams, tenant) = (&kept.streams, &caller.principal().tenant);
     Some((streams.places.share(tenant).take(1).ok()?, streams.room.share(tenant)))
 }
 
@@ -140,11 +140,11 @@ pub(crate) async fn resume(door: &Door) -> Handled {
 }
 
 /// A stream of this edge after so many events.
-pub(super) fn attach(edge: &Arc<Edge>, key: Key, seen: u64) -> Result<Answer, Rejection> {
-    let stream = edge.kept.streams.all.lock().get(&key).cloned();
+pub(super) fn attach(kept: &Arc<Kept>, key: Key, seen: u64) -> Result<Answer, Rejection> {
+    let stream = kept.streams.all.lock().get(&key).cloned();
     let reader = stream.and_then(|stream| {
         let number = stream.lock().take_over(seen)?;
-        Some(Reader { edge: Arc::clone(edge), stream, number, seen })
+        Some(Reader { edge: Arc::clone(&kept.edge), stream, number, seen })
     });
     reader.map(Reader::flow).ok_or_else(|| {
         Rejection::new(
@@ -155,7 +155,8 @@ pub(super) fn attach(edge: &Arc<Edge>, key: Key, seen: u64) -> Result<Answer, Re
 }
 
 /// Gives a stream up once nobody has read it for long enough. A drain waits until its call is settled.
-async fn keep(edge: Arc<Edge>, key: Key, stream: Arc<Lock<Stream>>) {
+async fn keep(kept: Arc<Kept>, key: Key, stream: Arc<Lock<Stream>>) {
+    let edge = &kept.edge;
     let (host, patience, mut awaited) = (&edge.host, edge.guard.resume_time, edge.left.enter());
     let source = loop {
         host.sleep((patience / 8).min(Duration::from_secs(1))).await;
@@ -168,7 +169,7 @@ async fn keep(edge: Arc<Edge>, key: Key, stream: Arc<Lock<Stream>>) {
             break std::mem::replace(&mut stream.source, Err(End::Broken));
         }
     };
-    edge.kept.streams.all.lock().remove(&key);
+    kept.streams.all.lock().remove(&key);
     if let Ok(mut source) = source {
         let _ended_or_not =
             host.timeout(CATCH_UP, async { while let Ok(Some(_unread)) = source.piece().await {} }).await;

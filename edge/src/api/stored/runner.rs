@@ -18,12 +18,12 @@ use prometheus_client::metrics::gauge::Gauge;
 use runtime::{File, Open};
 
 use super::batch::{Batch, Progress, Results, Status};
-use super::files;
 use super::jsonl::{self, Input, Line};
 use super::store::{Entry, Store, Thing};
+use super::{Kept, files};
 use crate::api::Door;
-use crate::ingress::{PRIORITY, Via, Whence};
-use crate::pipeline::Edge;
+use crate::ingress::headers::PRIORITY;
+use crate::ingress::{Via, Whence};
 use crate::rejection::Rejection;
 
 /// Calls of one batch at once; half as many after each refusal, one more after each answer.
@@ -66,26 +66,26 @@ struct Runner<'a> {
 type Made = (u64, String, Result<Bytes, Rejection>);
 
 /// Runs a batch until it is over or the node drains, which waits for its open calls.
-pub(super) fn start(edge: &Arc<Edge>, id: String) {
-    let own = Arc::clone(edge);
-    drop(edge.host.spawn("batch", async move {
-        let _awaited = own.left.enter();
+pub(super) fn start(kept: &Arc<Kept>, id: String) {
+    let own = Arc::clone(kept);
+    drop(kept.edge.host.spawn("batch", async move {
+        let _awaited = own.edge.left.enter();
         while let Err(error) = Box::pin(run(&own, &id)).await {
             tracing::warn!(batch = id, %error, "a batch cannot use the disk");
-            if own.host.timeout(LONGEST_PAUSE, own.draining.wanted()).await.is_ok() {
+            if own.edge.host.timeout(LONGEST_PAUSE, own.edge.draining.wanted()).await.is_ok() {
                 return;
             }
         }
     }));
 }
 
-async fn run(edge: &Arc<Edge>, id: &str) -> io::Result<()> {
-    let store = &edge.kept.store;
+async fn run(kept: &Arc<Kept>, id: &str) -> io::Result<()> {
+    let store = &kept.store;
     let Some((batch, entry)) = store.get(id).and_then(|entry| Some((entry.running()?.clone(), entry))) else {
         return Ok(());
     };
     let input =
-        files::open(edge, &batch.order.input_file_id).await.map(|(data, size)| Input { data, size })?;
+        files::open(kept, &batch.order.input_file_id).await.map(|(data, size)| Input { data, size })?;
     if !batch.history.contains_key(&Status::InProgress) {
         let found = input.validate(&batch.order.endpoint).await?;
         let status = if found.1.is_empty() { Status::InProgress } else { Status::Failed };
@@ -99,8 +99,8 @@ async fn run(edge: &Arc<Edge>, id: &str) -> io::Result<()> {
     }
     let [answers, failures] = &batch.progress.results;
     let (results, progress) =
-        ([reopen(edge, answers).await?, reopen(edge, failures).await?], batch.progress.clone());
-    let (door, pause) = (door(edge, &batch), (Mono::ZERO, Duration::ZERO));
+        ([reopen(kept, answers).await?, reopen(kept, failures).await?], batch.progress.clone());
+    let (door, pause) = (door(kept, &batch), (Mono::ZERO, Duration::ZERO));
     Runner {
         store,
         door,
@@ -164,8 +164,7 @@ impl Runner<'_> {
     }
 
     fn may_begin(&self) -> bool {
-        let (edge, config, hour) =
-            (&self.door.edge, &self.door.edge.kept.config, self.store.now() / 3_600 % 24);
+        let (edge, config, hour) = (&self.door.edge, &self.door.kept.config, self.store.now() / 3_600 % 24);
         self.progress.open.len() < self.width
             && edge.host.now() >= self.pause.0
             && !edge.draining.is_wanted()
@@ -319,8 +318,8 @@ impl Runner<'_> {
 }
 
 /// A file of results, without what was written after the last commit.
-async fn reopen(edge: &Edge, results: &Results) -> io::Result<Box<dyn File>> {
-    let (disk, path) = (edge.host.disk(), edge.kept.store.data(&results.id));
+async fn reopen(kept: &Kept, results: &Results) -> io::Result<Box<dyn File>> {
+    let (disk, path) = (kept.edge.host.disk(), kept.store.data(&results.id));
     let file = match disk.open(&path, Open::Write).await {
         Err(absent) if absent.kind() == io::ErrorKind::NotFound && results.bytes == 0 => {
             disk.open(&path, Open::Create).await?
@@ -330,7 +329,7 @@ async fn reopen(edge: &Edge, results: &Results) -> io::Result<Box<dyn File>> {
     file.set_len(results.bytes).await.map(|()| file)
 }
 
-fn door(edge: &Arc<Edge>, batch: &Batch) -> Door {
+fn door(kept: &Arc<Kept>, batch: &Batch) -> Door {
     let (mut head, ()) = Request::new(()).into_parts();
     let header = |(name, value): &(String, Vec<u8>)| {
         name.parse::<HeaderName>().ok().zip(HeaderValue::from_bytes(value).ok())
@@ -345,5 +344,12 @@ fn door(edge: &Arc<Edge>, batch: &Batch) -> Door {
         whence: Whence::Kept,
         share: None,
     });
-    Door { edge: Arc::clone(edge), request: RequestId::default(), key: Ok(batch.api_key), via, head }
+    Door {
+        edge: Arc::clone(&kept.edge),
+        kept: Arc::clone(kept),
+        request: RequestId::default(),
+        key: Ok(batch.api_key),
+        via,
+        head,
+    }
 }

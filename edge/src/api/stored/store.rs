@@ -14,10 +14,9 @@ use tokio::sync::{Mutex, MutexGuard, OnceCell};
 
 use super::batch::{self, Batch};
 use super::files::{self, File};
-use super::runner;
+use super::{Kept, runner};
 use crate::config::Files;
 use crate::identity::Caller;
-use crate::pipeline::Edge;
 use crate::rejection::Rejection;
 
 /// How long anything is kept, in seconds: 30 days, as OpenAI keeps the files of batches.
@@ -102,13 +101,13 @@ impl Store {
     }
 
     /// The edge's store. The first time, it is read, and its batches go on.
-    pub(super) async fn open(edge: &Arc<Edge>) -> io::Result<&Self> {
-        let store = &edge.kept.store;
+    pub(super) async fn open(kept: &Arc<Kept>) -> io::Result<&Self> {
+        let store = &kept.store;
         let opening = || async {
             store
                 .load()
                 .await
-                .map(|()| store.running().into_iter().for_each(|entry| runner::start(edge, entry.id)))
+                .map(|()| store.running().into_iter().for_each(|entry| runner::start(kept, entry.id)))
         };
         store.opened.get_or_try_init(opening).await?;
         Ok(store)

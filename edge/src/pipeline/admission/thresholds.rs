@@ -4,16 +4,13 @@
 use std::collections::BTreeSet;
 
 use base::{Amount, BudgetId, Tokens};
-use http::{HeaderName, HeaderValue};
+use http::HeaderValue;
 use wire::catalog::{Action, Feature, Threshold};
 
 use crate::budget::Purse;
 use crate::pipeline::convert::{Call, Use};
 use crate::snapshot::Principal;
 use crate::snapshot::budgets::Payer;
-
-/// Tells callers which thresholds their call reached.
-pub(crate) const HEADER: HeaderName = HeaderName::from_static("x-portolan-budget");
 
 /// How a call gets cheaper.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -39,7 +36,7 @@ pub(crate) struct Refused {
 /// What thresholds say of one call.
 #[derive(Debug, Default)]
 pub(crate) struct Reached {
-    /// Values of [`HEADER`].
+    /// Values of [`headers::BUDGET`].
     pub(crate) notices: Vec<HeaderValue>,
     pub(crate) economy: Economy,
     pub(crate) refused: Option<Refused>,

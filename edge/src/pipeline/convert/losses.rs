@@ -3,10 +3,7 @@
 //! Fields are named as the caller wrote them, so that their names are bounded here; what they held is never told.
 
 use dialect::canon::Losses;
-use http::{HeaderName, HeaderValue};
-
-/// Tells the caller.
-pub(crate) const HEADER: HeaderName = HeaderName::from_static("x-portolan-lost");
+use http::HeaderValue;
 
 /// Longest header in bytes.
 const LONGEST: usize = 1_024;

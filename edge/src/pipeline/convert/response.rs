@@ -7,7 +7,7 @@ use dialect::openai::{BadReply, Encoding, write_embeddings};
 use dialect::{Api, Form, MAX_EVENT, Stamp, Target, Translator, Untold};
 use wire::catalog::Operation;
 
-use crate::ingress::Arrival;
+use crate::pipeline::arrival::Arrival;
 use crate::pipeline::convert::Call;
 
 /// Longest whole answer that is translated, in bytes; egress lets none pass that is longer.

@@ -5,19 +5,16 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use base::{Amount, KeyHash, NanoUsd, Usage};
-use http::{HeaderName, HeaderValue, Response};
+use http::{HeaderValue, Response};
 use runtime::{Late, Lock, Stopper};
 use wire::idempotency::{Claim, Conclusion, StoredAnswer, Verdict};
 use wire::ledger::{Outcome, Receipt};
 
 use super::LIFETIME;
-use crate::ingress::Answer;
-use crate::pipeline::Edge;
+use crate::ingress::{Answer, headers};
 use crate::pipeline::cache::Replayed;
+use crate::pipeline::services::Edge;
 use crate::rejection::Rejection;
-
-/// Says `local` when the key was checked at this edge only.
-const SCOPE: HeaderName = HeaderName::from_static("x-portolan-idempotency");
 
 /// How long an error is held back for its key's release to commit, so that a prompt retry finds the key free.
 const RELEASED_WITHIN: Duration = Duration::from_secs(1);
@@ -93,7 +90,7 @@ impl Guard {
 
     fn copied(self: Arc<Self>, mut response: Response<Answer>) -> Response<Answer> {
         if self.is_local {
-            response.headers_mut().insert(SCOPE, HeaderValue::from_static("local"));
+            response.headers_mut().insert(headers::SCOPE, HeaderValue::from_static("local"));
         }
         let edge = Arc::clone(&self.edge);
         edge.idempotency

@@ -4,7 +4,8 @@ use http::HeaderMap;
 use ring::digest::{Context, SHA256};
 use wire::idempotency::Digest;
 
-use crate::ingress::{Asks, BadHeader};
+use crate::ingress::Asks;
+use crate::ingress::headers::BadHeader;
 
 /// Carries the key.
 pub(crate) const HEADER: &str = "idempotency-key";

@@ -4,18 +4,16 @@
 use base::Mono;
 use bytes::Bytes;
 use dialect::Api;
-use http::{HeaderName, HeaderValue};
+use http::HeaderValue;
 use serde::Serialize;
 use telemetry::record::Attempt;
 use wire::call::Tail;
 
 use crate::identity::Caller;
-use crate::ingress::Arrival;
+use crate::pipeline::arrival::Arrival;
+use crate::pipeline::observe;
+use crate::pipeline::services::Edge;
 use crate::pipeline::settle::{Account, Times};
-use crate::pipeline::{Edge, observe};
-
-/// The header that asks and answers.
-pub(crate) const HEADER: HeaderName = HeaderName::from_static("x-portolan-debug");
 
 #[derive(Serialize)]
 struct Told<'a> {

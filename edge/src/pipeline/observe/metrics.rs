@@ -16,9 +16,9 @@ use wire::ledger::{Outcome, Receipt};
 
 use crate::budget::Refusal;
 use crate::identity::Caller;
-use crate::pipeline::Edge;
 use crate::pipeline::admission::{Denied, Permit};
 use crate::pipeline::observe::Known;
+use crate::pipeline::services::Edge;
 use crate::pipeline::settle::Closed;
 
 /// An edge's counters.

@@ -10,9 +10,11 @@ use runtime::Lock;
 use wire::frame::Kind;
 use wire::refusal::Refusal;
 
-use crate::identity::Caller;
-use crate::ingress::Arrival;
-use crate::pipeline::observe::Known;
+use crate::identity::{self, Caller};
+use crate::pipeline::arrival::Arrival;
+use crate::pipeline::observe::{self, Known, debug, spans};
+use crate::pipeline::services::Edge;
+use crate::pipeline::settle::Times;
 use crate::rejection::Rejection;
 
 /// Refusals kept; the oldest goes first. One takes less than a kilobyte, and a few bytes for each budget of the call.
@@ -81,6 +83,36 @@ impl Refusals {
         sender.send(Kind::RPC_REPLY, &self.find(request)).await?;
         sender.finish()
     }
+}
+
+/// A call that was not admitted is recorded, counted and traced, and told of when it may be.
+pub(crate) fn refused(
+    edge: &Edge,
+    arrival: &Arrival,
+    caller: Option<&identity::Caller>,
+    known: &Known,
+    rejection: Rejection,
+) -> Rejection {
+    ended(edge, arrival, caller, known, (rejection.code(), rejection.status()));
+    if let Some(caller) = caller {
+        edge.refusals.keep((arrival, caller), known, &rejection, edge.purse.is_attached());
+    }
+    let times = Times { identified: known.identified, ..Times::default() };
+    let told = caller.and_then(|caller| debug::refused(edge, arrival, caller, &times));
+    rejection.debugged(told)
+}
+
+/// What operators see of a call that was not admitted.
+pub(crate) fn ended(
+    edge: &Edge,
+    arrival: &Arrival,
+    caller: Option<&identity::Caller>,
+    known: &Known,
+    end: (Code, u16),
+) {
+    observe::refused(edge, arrival, caller, known, end);
+    spans::refused(edge, arrival, known, end);
+    edge.metrics.refused(arrival.operation, caller, known, observe::outcome(end.0));
 }
 
 #[cfg(test)]

@@ -5,9 +5,9 @@ use base::{Code, ModelName, Mono};
 use edge_core::plan::Path;
 use telemetry::trace::{Side, Span};
 
-use crate::ingress::Arrival;
-use crate::pipeline::Edge;
+use crate::pipeline::arrival::Arrival;
 use crate::pipeline::observe::Known;
+use crate::pipeline::services::Edge;
 use crate::pipeline::settle::{Closed, Open};
 
 /// A call is over.

@@ -12,8 +12,8 @@ use mesh::Links;
 use runtime::{Bound, Host, Stop};
 use wire::control::NodeAddr;
 
-use super::View;
-use crate::pipeline::Edge;
+use crate::pipeline::services::Edge;
+use crate::regions::reachability::View;
 
 /// The format level from which nodes forward streams.
 const LEVEL: u16 = 2;
