@@ -14,6 +14,7 @@ mod geodns;
 mod hierarchy;
 mod idempotency;
 mod keys;
+mod layers;
 mod lifecycle;
 mod lines;
 mod lost;
