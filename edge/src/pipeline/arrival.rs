@@ -9,7 +9,7 @@ use telemetry::trace::Context;
 use wire::catalog::Operation;
 use wire::idempotency::Digest;
 
-use crate::identity::{self, Unknown};
+use crate::identity::Unknown;
 use crate::ingress::{Asks, Via, headers};
 use crate::limits::{Passes, Wish};
 use crate::pipeline::admission::{Denied, Level};
@@ -62,7 +62,7 @@ pub(crate) struct Arrival {
 /// The request is a call: it takes one of the node's places before a byte of its body is read.
 pub(crate) fn arrive(
     edge: &Edge,
-    (request, key): (RequestId, Result<KeyHash, identity::Unknown>),
+    (request, key): (RequestId, Result<KeyHash, Unknown>),
     asks: Asks,
     via: &Arc<Via>,
     headers: HeaderMap,
