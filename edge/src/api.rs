@@ -62,7 +62,7 @@ impl Door {
             headers.remove(of_the_door);
         }
         let debug = headers::asks_debug(&headers, &self.head.uri);
-        let arrival = arrival::arrive(&edge, (request, self.key), asks, &self.via, headers);
+        let arrival = arrival::arrive(&edge, request, self.key, asks, &self.via, headers);
         async move { pipeline::call(&edge, Arrival { debug, ..arrival? }, Upload::Whole(Some(body))).await }
             .boxed()
     }

@@ -111,13 +111,21 @@ impl Link {
         host: &Host,
         links: Links,
         options: Options,
-        (snapshots, purse, counting): (&Snapshots, &Purse, &Counting),
+        snapshots: &Snapshots,
+        purse: &Purse,
+        counting: &Counting,
     ) -> Self {
         let path = snapshot_path(&options.data);
         level::restore(host, &options.data).await;
         persist::restore(host, &path, snapshots, purse).await;
-        let told = (snapshots.clone(), purse.clone(), counting.clone());
-        let session = Session::new(host, options.advertise, options.draining.clone(), told);
+        let session = Session::new(
+            host,
+            options.advertise,
+            options.draining.clone(),
+            snapshots.clone(),
+            purse.clone(),
+            counting.clone(),
+        );
         Self { host: host.clone(), links, options, session }
     }
 

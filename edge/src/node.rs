@@ -210,7 +210,7 @@ impl Node {
         let bodies = serving.bodies.clone();
         let serving = Options { tracer: tracer.clone(), keys: metrics.keys.clone(), ..serving };
         let (links, counting) = (mesh::Links::new(endpoint.clone()), Counting::new());
-        let link = Link::open(&host, links.clone(), options, (&snapshots, &purse, &counting)).await;
+        let link = Link::open(&host, links.clone(), options, &snapshots, &purse, &counting).await;
         let (view, calls) = (View::default(), Calls::new());
         let remote = Remote::new(&host, &links, &snapshots, &purse);
         let steering = metrics.steering.clone();
@@ -246,7 +246,7 @@ impl Node {
         });
         let kept = Arc::new(Kept::new(&edge, &config));
         attend(&edge, &kept, &config, geo, &view, rest).await?;
-        follow(&edge, (credentials, &config), view, rest).await;
+        follow(&edge, credentials, &config, view, rest).await;
         let egress = edge.dispatcher.egress().clone();
         let serving =
             Serving { edge: Arc::clone(&edge), kept: Arc::clone(&kept), egress, calls: calls.clone() };
@@ -300,7 +300,7 @@ async fn attend(
 }
 
 /// Starts the tasks that keep certificates, credentials, links and upstreams up to date.
-async fn follow(edge: &Arc<Edge>, (credentials, config): (Credentials, &Config), view: View, rest: &Stop) {
+async fn follow(edge: &Arc<Edge>, credentials: Credentials, config: &Config, view: View, rest: &Stop) {
     let (host, egress, links) = (&edge.host, edge.dispatcher.egress(), edge.dispatcher.mesh().clone());
     let secrets = credentials::start(edge, credentials.clone(), &config.data, rest.clone()).await;
     let until = rest.clone();

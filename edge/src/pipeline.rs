@@ -57,7 +57,7 @@ use dispatch::Begun;
 use fallback::Slot;
 use idempotency::Entry;
 use observe::{Known, refusals};
-use routing::Route;
+use routing::{Route, RoutingContext};
 use services::Edge;
 use settle::{Account, Times};
 use upload::body;
@@ -109,7 +109,11 @@ pub(crate) async fn call(
 }
 
 /// A call that may be made, where it may go, and what was taken for it.
-type Admitted = (Call, Route, Permit);
+struct Admitted {
+    call: Call,
+    route: Route,
+    permit: Permit,
+}
 
 /// A known caller's call until it is admitted or refused. Dropped before that, its caller is gone: it is recorded too.
 struct Entering<'a> {
@@ -126,8 +130,8 @@ impl Entering<'_> {
         let host = &edge.host;
         arrival.share = arrival.via.count_call(caller)?;
         let mut call = {
-            let reading = pin!(body::read(edge, (arrival, caller), body, known));
-            shares::read_under_limits(edge, (caller, arrival.asks.form.api), reading).await?
+            let reading = pin!(body::read(edge, arrival, caller, body, known));
+            shares::read_under_limits(edge, caller, arrival.asks.form.api, reading).await?
         };
         // Whether it was made before: ahead of limits and budgets, which the first call may have used up.
         if let Some((hash, fingerprint)) = arrival.idempotency_key.zip(known.fingerprint) {
@@ -147,10 +151,9 @@ impl Entering<'_> {
                 known.fingerprint.and_then(|fingerprint| Slot::of(edge, arrival, fingerprint, &offer));
         }
         // Where it may go, and what it can cost there at most.
-        let chance = (arrival.at, edge.dice.draw());
-        let mut route =
-            routing::route(caller, &call, &arrival.behalf, (&edge.region, edge.dispatcher.scores()), chance)
-                .inspect_err(|no_route| known.budget = no_route.budget().cloned())?;
+        let context = RoutingContext::new(edge, arrival.at);
+        let mut route = routing::route(caller, &call, &arrival.behalf, context)
+            .inspect_err(|no_route| known.budget = no_route.budget().cloned())?;
         // Whether it may be made now: limits, then budgets.
         let admitted = admission::admit(edge, arrival, caller, &mut call, &mut route).await;
         edge.metrics.admitted(&admitted);
@@ -162,7 +165,7 @@ impl Entering<'_> {
         if let Some(slot) = arrival.slot.as_ref().filter(|_| route.is_economized()) {
             slot.degraded();
         }
-        Ok(Continue((call, route, permit)))
+        Ok(Continue(Admitted { call, route, permit }))
     }
 }
 
@@ -181,7 +184,7 @@ fn make(
     arrival: Arrival,
     caller: identity::Caller,
     identified: Option<Mono>,
-    (call, route, permit): Admitted,
+    Admitted { call, route, permit }: Admitted,
 ) -> impl Future<Output = Result<Response<Answer>, Rejection>> {
     let host = &edge.host;
     if let Some(claim) = &arrival.claim {
@@ -235,7 +238,7 @@ async fn dispatch(edge: Arc<Edge>, mut call: Call, mut route: Route, mut account
     let dispatched = match edge.dispatcher.dispatch(&call, &mut route, &mut account).await {
         Ok(begun) => Ok(begun),
         Err(rejection) => {
-            Box::pin(fallback::descend(&edge, (&mut call, &route), &mut account, rejection)).await
+            Box::pin(fallback::descend(&edge, &mut call, &route, &mut account, rejection)).await
         }
     };
     (dispatched, account)

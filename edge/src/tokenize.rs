@@ -202,7 +202,7 @@ impl Shared {
         };
         let estimates = Estimates::of(&texts);
         let exact = tokenizers.into_iter().map(|(named, tokenizer)| {
-            let (counted, rest) = self.exact(&tokenizer, operation, (body, &texts), &estimates);
+            let (counted, rest) = self.exact(&tokenizer, operation, body, &texts, &estimates);
             Exact { named, counted, rest }
         });
         Said { exact: exact.collect(), estimated: estimates.all() }
@@ -213,7 +213,8 @@ impl Shared {
         &self,
         tokenizer: &Tokenizer,
         operation: Operation,
-        (body, texts): (&[u8], &Texts<'_>),
+        body: &[u8],
+        texts: &Texts<'_>,
         estimates: &Estimates,
     ) -> (Counted, Tokens) {
         // Texts of a chat become one; each that is embedded is wrapped.

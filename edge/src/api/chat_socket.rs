@@ -68,7 +68,7 @@ async fn serve(
         let kind = tokio::select! {
             biased;
             cancelled = listener.cancelled() => cancelled.map(|()| Ok("cancelled"))?,
-            answered = answer(door, (request, body), sink, &mut last) => answered,
+            answered = answer(door, request, body, sink, &mut last) => answered,
         };
         let kind = kind.unwrap_or_else(|rejection| {
             let rejection = door.counted(rejection);
@@ -87,7 +87,8 @@ async fn serve(
 /// Sends a call's chunks, and gives the type of its `last` message.
 async fn answer(
     door: &Door,
-    (request, body): (RequestId, Bytes),
+    request: RequestId,
+    body: Bytes,
     sink: &mut Sink,
     last: &mut Map<String, Value>,
 ) -> Result<&'static str, Rejection> {

@@ -54,7 +54,7 @@ async fn count(
         known.limit = denied.limit();
         denied.told(host.now(), host.wall(), api)
     })?;
-    let mut call = body::read(edge, (arrival, caller), body, known).await?;
+    let mut call = body::read(edge, arrival, caller, body, known).await?;
     let offer = caller.snapshot().offer(call.model()).cloned().ok_or(NoRoute::Unknown)?;
     if !caller.principal().may_ask(call.model()) {
         return Err(NoRoute::Forbidden.into());

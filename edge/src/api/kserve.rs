@@ -121,7 +121,7 @@ fn described(model: &ModelMetadata) -> Value {
 async fn infer(door: &Door, model: String, body: Upload) -> Handled {
     let (edge, headers, caller) = (&door.edge, &door.head.headers, door.caller()?);
     let reading = std::pin::pin!(body::whole(edge, &caller, headers, body));
-    let mut body = shares::read_under_limits(edge, (&caller, Api::Openai), reading).await?;
+    let mut body = shares::read_under_limits(edge, &caller, Api::Openai, reading).await?;
     if let Some(coding) = headers.get(CONTENT_ENCODING).filter(|coding| *coding != "identity").cloned() {
         let (room, limit) = (door.bodies(), edge.guard.body_bytes);
         body = edge

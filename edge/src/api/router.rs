@@ -42,7 +42,7 @@ pub(crate) async fn handle(
         Ok(Wanted::Call(asks)) => {
             let (debug, verb) = (headers::asks_debug(&head.headers, &head.uri), asks.verb);
             let resumable = key.ok().filter(|_key| stored::is_resumable(&head.headers));
-            match arrival::arrive(&edge, (id, key), asks, &via, head.headers) {
+            match arrival::arrive(&edge, id, key, asks, &via, head.headers) {
                 Ok(arrival) if verb == Verb::Count => count_tokens::answer(&edge, arrival, body).await,
                 Ok(arrival) => pipeline::call(&edge, Arrival { debug, sees_head: true, ..arrival }, body)
                     .await

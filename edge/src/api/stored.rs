@@ -170,7 +170,7 @@ async fn answer(kept: &Arc<Kept>, Question { api_key, ask }: Question) -> Result
         Ask::Delete(id) => to_its_end(edge, files::delete(own, owner, id)).await?,
         Ask::Cancel(id) => to_its_end(edge, batch::cancel(own, owner, id)).await?,
         Ask::Submit(order, behalf) => {
-            to_its_end(edge, batch::submit(own, (owner, api_key), Order::read(&order)?, behalf)).await?
+            to_its_end(edge, batch::submit(own, owner, api_key, Order::read(&order)?, behalf)).await?
         }
     };
     Ok(Answer::whole(told.to_string().into()))

@@ -58,7 +58,8 @@ impl Assembly {
     pub(super) fn delta(
         &mut self,
         current: &Snapshot,
-        (from, epoch): (Epoch, Epoch),
+        from: Epoch,
+        epoch: Epoch,
         changes: Vec<Change>,
     ) -> Result<Catalog, String> {
         let catalog = self.extended(current, false, changes)?;
@@ -154,9 +155,9 @@ mod tests {
 
         let gone: ObjectId = last.id();
         assembly.part(&current, part(false, Change::Remove(gone.clone()))).unwrap();
-        let next = assembly.delta(&current, (whole.epoch, Epoch(99)), Vec::new()).unwrap();
+        let next = assembly.delta(&current, whole.epoch, Epoch(99), Vec::new()).unwrap();
         assert_eq!((next.epoch, next.objects().collect::<Vec<_>>()), (Epoch(99), objects));
-        assert!(assembly.delta(&current, (Epoch(98), Epoch(99)), Vec::new()).is_err());
+        assert!(assembly.delta(&current, Epoch(98), Epoch(99), Vec::new()).is_err());
 
         assembly.part(&current, part(false, Change::Remove(gone))).unwrap();
         assert!(assembly.snapshot(&current, whole.epoch, Vec::new()).is_err());

@@ -82,7 +82,9 @@ impl Session {
         host: &Host,
         advertise: SocketAddr,
         draining: Stop,
-        (snapshots, purse, counting): (Snapshots, Purse, Counting),
+        snapshots: Snapshots,
+        purse: Purse,
+        counting: Counting,
     ) -> Self {
         let boot = host.random_u64();
         let state = Lock::default();
@@ -283,7 +285,7 @@ impl Session {
             state.assembly = Assembly::default();
             state.applied = Some((current.stamp(), current.epoch()));
         } else {
-            state.assembled = Some((stamp, state.assembly.delta(&current, (from, epoch), changes)?));
+            state.assembled = Some((stamp, state.assembly.delta(&current, from, epoch, changes)?));
         }
         Ok(())
     }

@@ -269,8 +269,8 @@ impl Edge {
         let snapshots = Snapshots::new("eu".parse().unwrap());
         persist::restore(&host, &data.join("snapshot"), &snapshots, &purse).await;
         let advertise: SocketAddr = "127.0.0.1:1".parse().unwrap();
-        let told = (snapshots, purse.clone(), Counting::new());
-        let session = Session::new(&host, advertise, stopper.watch(), told);
+        let session =
+            Session::new(&host, advertise, stopper.watch(), snapshots, purse.clone(), Counting::new());
         Self { host, purse, session, stopper, keeping }
     }
 

@@ -310,7 +310,7 @@ async fn pay(
         match purse.hold_queued(arrival.request, billed(edge, arrival, caller, route), &asks, queue).await {
             Ok(hold) => return Ok((hold, asks, reached.notices, shortfall.lowered)),
             Err(refusal) if budget(&refusal).is_some_and(|id| route.leave_out(id)) => {}
-            Err(refusal) if shortfall.retries(refusal, (call, route), purse, edge.host.now()) => {}
+            Err(refusal) if shortfall.retries(refusal, call, route, purse, edge.host.now()) => {}
             Err(refusal) => {
                 let short = budget(&refusal).and_then(|id| short(id, route.payers(), &asks));
                 return Err(Denied::Budget(refusal, short));

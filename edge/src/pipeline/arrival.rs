@@ -62,7 +62,8 @@ pub(crate) struct Arrival {
 /// The request is a call: it takes one of the node's places before a byte of its body is read.
 pub(crate) fn arrive(
     edge: &Edge,
-    (request, key): (RequestId, Result<KeyHash, Unknown>),
+    request: RequestId,
+    key: Result<KeyHash, Unknown>,
     asks: Asks,
     via: &Arc<Via>,
     headers: HeaderMap,

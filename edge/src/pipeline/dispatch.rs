@@ -154,7 +154,7 @@ impl Dispatcher {
                 next = self.next(route);
                 continue;
             }
-            let outbound = match self.outbound(account, (call, route), (attempt, &bound), place) {
+            let outbound = match self.outbound(account, call, route, (attempt, &bound), place) {
                 Ok(outbound) => outbound,
                 Err(Unsent::TooLate) => return Err(too_late()),
                 Err(Unsent::Unfit(why)) => {
@@ -168,8 +168,7 @@ impl Dispatcher {
             let failed = match self.attempt(&mut leg, (outbound, bound), call, route, account).await {
                 Ok(begun) => {
                     if base::mutant!(AskedBehindAnswer)
-                        && let Ok(again) =
-                            self.outbound(account, (call, route), (&leg.attempt, &bound), place)
+                        && let Ok(again) = self.outbound(account, call, route, (&leg.attempt, &bound), place)
                     {
                         self.ask_again(again);
                     }
@@ -282,7 +281,8 @@ impl Dispatcher {
     fn outbound(
         &self,
         account: &Account,
-        (call, route): (&Call, &Route),
+        call: &Call,
+        route: &Route,
         target: (&Attempt, &Bound),
         place: Duration,
     ) -> Result<Outbound, Unsent> {

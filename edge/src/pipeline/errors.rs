@@ -322,7 +322,7 @@ fn unpaid(refusal: &Refusal, short: Option<&(Arc<Budget>, Amount)>, wall: WallMs
             spent_up(exceeded(short, *limit, *spent, wall), short, wall)
         }
         Refusal::Reached { limit, spent, feature, .. } => {
-            spent_up(reached(name, short, (*limit, *spent), *feature, wall), short, wall)
+            spent_up(reached(name, short, *limit, *spent, *feature, wall), short, wall)
         }
         Refusal::Unavailable { .. } => Rejection::new(
             Code::BudgetUnavailable,
@@ -384,7 +384,8 @@ fn starts_anew(budget: &Budget, wall: WallMs) -> String {
 fn reached(
     name: &str,
     short: Option<&(Arc<Budget>, Amount)>,
-    (limit, spent): (Amount, Amount),
+    limit: Amount,
+    spent: Amount,
     feature: Option<Feature>,
     wall: WallMs,
 ) -> String {

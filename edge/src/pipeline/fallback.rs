@@ -20,7 +20,7 @@ use crate::pipeline::arrival::Arrival;
 use crate::pipeline::cache::Replayed;
 use crate::pipeline::convert::{self, Call};
 use crate::pipeline::dispatch::Begun;
-use crate::pipeline::routing::{self, Route};
+use crate::pipeline::routing::{self, Route, RoutingContext};
 use crate::pipeline::services::Edge;
 use crate::pipeline::settle::Account;
 use crate::rejection::Rejection;
@@ -58,7 +58,8 @@ pub(crate) struct Stale {
 /// `rejection`, also where the last resort fails too: it tells of what was asked for.
 pub(crate) async fn descend(
     edge: &Edge,
-    (call, route): (&mut Call, &Route),
+    call: &mut Call,
+    route: &Route,
     account: &mut Account,
     rejection: Rejection,
 ) -> Result<Begun, Rejection> {
@@ -75,19 +76,15 @@ pub(crate) async fn descend(
         account.stands_in(stale);
         return Err(rejection);
     }
-    last_resort(edge, (call, route), account).await.ok_or(rejection)
+    last_resort(edge, call, route, account).await.ok_or(rejection)
 }
 
-async fn last_resort(
-    edge: &Edge,
-    (call, failed): (&mut Call, &Route),
-    account: &mut Account,
-) -> Option<Begun> {
+async fn last_resort(edge: &Edge, call: &mut Call, failed: &Route, account: &mut Account) -> Option<Begun> {
     let (offer, open) = (failed.last_resort()?, account.view()?);
     open.arrival.slot.iter().for_each(|slot| slot.degraded());
     call.count(&edge.counting, &edge.host, offer).await;
-    let (at_edge, chance) = ((&edge.region, edge.dispatcher.scores()), (open.arrival.at, edge.dice.draw()));
-    let mut route = routing::over(offer, (&open.caller, call, &open.arrival.behalf), at_edge, chance).ok()?;
+    let context = RoutingContext::new(edge, open.arrival.at);
+    let mut route = routing::over(offer, &open.caller, call, &open.arrival.behalf, context).ok()?;
     let notices = account.start_anew(call, &mut route).await?;
     let mut begun = edge.dispatcher.dispatch(call, &mut route, account).await.ok()?;
     edge.dispatcher.regions().metrics.fell_back(LAST_RESORT);

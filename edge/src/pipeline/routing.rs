@@ -18,6 +18,7 @@ use crate::identity::Caller;
 use crate::ingress::headers::Behalf;
 use crate::pipeline::admission::thresholds::Economy;
 use crate::pipeline::convert::Call;
+use crate::pipeline::services::Edge;
 use crate::regions::{Course, Leg, Regions};
 use crate::snapshot::budgets::{Payer, payers};
 use scores::{Asking, Scores};
@@ -76,6 +77,25 @@ pub(crate) struct Route {
     at: WallMs,
 }
 
+/// The inputs of a routing decision that do not come from the request.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct RoutingContext<'a> {
+    /// This edge's region.
+    home: &'a RegionName,
+    scores: &'a Scores,
+    /// Arrival time of the call, which selects the prices.
+    at: WallMs,
+    /// Random number for the choice among weighted targets.
+    drawn: u64,
+}
+
+impl<'a> RoutingContext<'a> {
+    /// Draws one random number from the edge's generator.
+    pub(crate) fn new(edge: &'a Edge, at: WallMs) -> Self {
+        Self { home: &edge.region, scores: edge.dispatcher.scores(), at, drawn: edge.dice.draw() }
+    }
+}
+
 /// Finds where a call that came `at` may go, and which budgets pay. `drawn` is a random number.
 ///
 /// # Errors
@@ -84,14 +104,13 @@ pub(crate) fn route(
     caller: &Caller,
     call: &Call,
     behalf: &Behalf,
-    at_edge: (&RegionName, &Scores),
-    chance: (WallMs, u64),
+    context: RoutingContext<'_>,
 ) -> Result<Route, NoRoute> {
     let offer = caller.snapshot().offer(call.model()).ok_or(NoRoute::Unknown)?;
     if !caller.principal().may_ask(call.model()) {
         return Err(NoRoute::Forbidden);
     }
-    over(offer, (caller, call, behalf), at_edge, chance)
+    over(offer, caller, call, behalf, context)
 }
 
 /// The same over an offer that the caller may have.
@@ -100,9 +119,10 @@ pub(crate) fn route(
 /// [`NoRoute`] says why it may go nowhere.
 pub(crate) fn over(
     offer: &Arc<Offer>,
-    (caller, call, behalf): (&Caller, &Call, &Behalf),
-    (home, scores): (&RegionName, &Scores),
-    (at, drawn): (WallMs, u64),
+    caller: &Caller,
+    call: &Call,
+    behalf: &Behalf,
+    RoutingContext { home, scores, at, drawn }: RoutingContext<'_>,
 ) -> Result<Route, NoRoute> {
     let operation = call.operation();
     let offered = || offer.candidates().filter(|candidate| candidate.model.operations.contains(&operation));
@@ -134,7 +154,7 @@ pub(crate) fn over(
     let bounds: Vec<_> = bounds.map(|(candidate, bound)| (candidate.index, bound)).collect();
     let course = Course::new(caller, behalf.priority, session);
     let ranked =
-        ranked(offer, &bounds, (caller, scores), Asking { stream: call.stream(), session: course.session });
+        ranked(offer, &bounds, caller, scores, Asking { stream: call.stream(), session: course.session });
     let plan = Plan::new(ranked, operation, drawn).within(residency.clone());
     let offer = Arc::clone(offer);
     Ok(Route {
@@ -154,13 +174,14 @@ pub(crate) fn over(
 fn ranked(
     offer: &Arc<Offer>,
     bounds: &[(usize, Bound)],
-    (caller, scores): (&Caller, &Scores),
+    caller: &Caller,
+    scores: &Scores,
     asking: Asking,
 ) -> Arc<Offer> {
     let ranked = offer.ranked(|scoring, models| {
         let usable: Vec<_> =
             models.iter().filter_map(|model| Some((model, bound_at(bounds, model)?))).collect();
-        *models = scores.rank(&usable, (scoring, caller.principal().steering.emphasis.as_ref()), asking);
+        *models = scores.rank(&usable, scoring, caller.principal().steering.emphasis.as_ref(), asking);
     });
     ranked.map_or_else(|| Arc::clone(offer), Arc::new)
 }
@@ -291,7 +312,7 @@ impl Route {
             links,
             |candidate| bound(candidate).is_some(),
             |candidate, paths, last_resort| {
-                regions.pick(course, (candidate, bound(candidate)?), paths, last_resort)
+                regions.pick(course, candidate, bound(candidate)?, paths, last_resort)
             },
         )
     }

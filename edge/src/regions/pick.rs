@@ -92,7 +92,8 @@ impl Regions {
     pub(crate) fn pick(
         &self,
         course: &mut Course,
-        (candidate, bound): (&Arc<Candidate>, &Bound),
+        candidate: &Arc<Candidate>,
+        bound: &Bound,
         paths: Vec<Path>,
         last_resort: bool,
     ) -> Option<Leg> {

@@ -40,7 +40,8 @@ impl Chart {
         catalog: &Catalog,
         guidance: Guidance,
         rtts: &BTreeMap<Site, Duration>,
-        (now, at): (Mono, WallMs),
+        now: Mono,
+        at: WallMs,
     ) -> Self {
         let Guidance { schedule, notice, .. } = guidance;
         let (mut pools, mut latched) = (BTreeMap::new(), BTreeMap::<_, Sites>::new());

@@ -136,7 +136,8 @@ impl Keeper {
             snapshot.catalog(),
             guidance,
             &self.rtts,
-            (now, self.edge.host.wall()),
+            now,
+            self.edge.host.wall(),
         );
         self.regions.chart.store(Arc::new(next));
     }

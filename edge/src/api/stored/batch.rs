@@ -169,7 +169,8 @@ impl Batch {
 
 pub(super) async fn submit(
     kept: Arc<Kept>,
-    (owner, api_key): (Owner, KeyHash),
+    owner: Owner,
+    api_key: KeyHash,
     order: Order,
     behalf: Vec<(String, Vec<u8>)>,
 ) -> Result<Value, Rejection> {

@@ -56,7 +56,8 @@ impl Via {
 /// The error of `reading`, or the refusal of a limit.
 pub(crate) async fn read_under_limits<T>(
     edge: &Edge,
-    (caller, api): (&Caller, Api),
+    caller: &Caller,
+    api: Api,
     mut reading: Pin<&mut impl Future<Output = Result<T, Rejection>>>,
 ) -> Result<T, Rejection> {
     if let Ok(read) = edge.host.timeout(SLOW_BODY, reading.as_mut()).await {

@@ -87,13 +87,14 @@ impl Shortfall {
     pub(super) fn retries(
         &mut self,
         refusal: Refusal,
-        asked: (&Call, &Route),
+        call: &Call,
+        route: &Route,
         purse: &Purse,
         now: Mono,
     ) -> bool {
         match refusal {
             Refusal::Exceeded { budget, .. } | Refusal::Unavailable { budget } => {
-                let Some(lowered) = affordable(budget, asked, purse, now) else { return false };
+                let Some(lowered) = affordable(budget, call, route, purse, now) else { return false };
                 self.lowered = Some(lowered);
                 true
             }
@@ -104,7 +105,7 @@ impl Shortfall {
                     Stage::Last => return false,
                 };
                 self.stage = next;
-                self.lowered = fair((budget, policy), asked, purse, now).or_else(|| self.lowered.take());
+                self.lowered = fair(budget, policy, call, route, purse, now).or_else(|| self.lowered.take());
                 true
             }
             Refusal::Reached { .. }
@@ -116,12 +117,7 @@ impl Shortfall {
 }
 
 /// A cap for a call whose hold exceeds all that is left of a budget.
-fn affordable(
-    account: BudgetId,
-    (call, route): (&Call, &Route),
-    purse: &Purse,
-    now: Mono,
-) -> Option<LoweredCap> {
+fn affordable(account: BudgetId, call: &Call, route: &Route, purse: &Purse, now: Mono) -> Option<LoweredCap> {
     let (payer, hold) = asked_of(account, route)?;
     let (budget, room) = (&payer.budget, purse.room(account, now));
     let payable = match budget.credit.when_short {
@@ -139,8 +135,10 @@ fn affordable(
 
 /// A cap for a call that other calls keep waiting, such that all that wait fit together.
 fn fair(
-    (account, policy): (BudgetId, WhenShort),
-    (call, route): (&Call, &Route),
+    account: BudgetId,
+    policy: WhenShort,
+    call: &Call,
+    route: &Route,
     purse: &Purse,
     now: Mono,
 ) -> Option<LoweredCap> {

@@ -64,13 +64,14 @@ pub(super) async fn begin(
 ) -> Result<Begun, Box<Failed>> {
     let Reply { status, headers, body, provider_key: _told, notes: _noted } = reply;
     let mut reading = Reading { body, left };
-    let begun = read((status, headers), &mut reading.body, stream, telling, room).await;
+    let begun = read(status, headers, &mut reading.body, stream, telling, room).await;
     reading.left = None;
     begun
 }
 
 async fn read(
-    (status, headers): (u16, HeaderMap),
+    status: u16,
+    headers: HeaderMap,
     body: &mut ReplyBody,
     stream: bool,
     telling: Option<&Telling>,

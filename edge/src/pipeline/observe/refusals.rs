@@ -30,7 +30,8 @@ impl Refusals {
     /// Keeps the refusal of a known caller's call.
     pub(crate) fn keep(
         &self,
-        (arrival, caller): (&Arrival, &Caller),
+        arrival: &Arrival,
+        caller: &Caller,
         known: &Known,
         rejection: &Rejection,
         attached: bool,
@@ -95,7 +96,7 @@ pub(crate) fn refused(
 ) -> Rejection {
     ended(edge, arrival, caller, known, (rejection.code(), rejection.status()));
     if let Some(caller) = caller {
-        edge.refusals.keep((arrival, caller), known, &rejection, edge.purse.is_attached());
+        edge.refusals.keep(arrival, caller, known, &rejection, edge.purse.is_attached());
     }
     let times = Times { identified: known.identified, ..Times::default() };
     let told = caller.and_then(|caller| debug::refused(edge, arrival, caller, &times));

@@ -58,7 +58,8 @@ impl Scores {
     pub(crate) fn rank(
         &self,
         models: &[(&Arc<Candidate>, &Bound)],
-        (scoring, own): (&Scoring, Option<&Emphasis>),
+        scoring: &Scoring,
+        own: Option<&Emphasis>,
         asking: Asking,
     ) -> Vec<Arc<Candidate>> {
         let now = self.host.now();

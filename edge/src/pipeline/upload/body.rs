@@ -17,7 +17,8 @@ use crate::rejection::Rejection;
 /// What is asked: the body, whole and within bounds.
 pub(crate) async fn read(
     edge: &Edge,
-    (arrival, caller): (&Arrival, &identity::Caller),
+    arrival: &Arrival,
+    caller: &identity::Caller,
     body: Upload,
     known: &mut Known,
 ) -> Result<Call, Rejection> {
