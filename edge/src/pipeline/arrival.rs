@@ -10,7 +10,8 @@ use wire::catalog::Operation;
 use wire::idempotency::Digest;
 
 use crate::identity::Unknown;
-use crate::ingress::{Asks, Via, headers};
+use crate::ingress::headers::{self, Behalf};
+use crate::ingress::{Asks, Via};
 use crate::limits::{Passes, Wish};
 use crate::pipeline::admission::{Denied, Level};
 use crate::pipeline::fallback::Slot;

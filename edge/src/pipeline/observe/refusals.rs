@@ -1,5 +1,7 @@
 //! The calls that this edge refused last, kept in memory for operators who ask why. Only known callers' calls are kept, so
 //! that nobody unknown pushes them out.
+//!
+//! [`refused`] and [`ended`] also emit the record, spans and metrics of a call that was not admitted.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -10,7 +12,7 @@ use runtime::Lock;
 use wire::frame::Kind;
 use wire::refusal::Refusal;
 
-use crate::identity::{self, Caller};
+use crate::identity::Caller;
 use crate::pipeline::arrival::Arrival;
 use crate::pipeline::observe::{self, Known, debug, spans};
 use crate::pipeline::services::Edge;
@@ -90,7 +92,7 @@ impl Refusals {
 pub(crate) fn refused(
     edge: &Edge,
     arrival: &Arrival,
-    caller: Option<&identity::Caller>,
+    caller: Option<&Caller>,
     known: &Known,
     rejection: Rejection,
 ) -> Rejection {
@@ -107,7 +109,7 @@ pub(crate) fn refused(
 pub(crate) fn ended(
     edge: &Edge,
     arrival: &Arrival,
-    caller: Option<&identity::Caller>,
+    caller: Option<&Caller>,
     known: &Known,
     end: (Code, u16),
 ) {
