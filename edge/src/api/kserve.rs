@@ -17,7 +17,7 @@ use wire::catalog::{Operation, schema};
 
 use super::Door;
 use crate::api::info;
-use crate::ingress::{self, Answer, Asks, BodyError, NoCall, Upload, Verb};
+use crate::ingress::{Answer, Asks, BodyError, NoCall, Upload, Verb};
 use crate::pipeline::Handled;
 use crate::pipeline::admission::shares;
 use crate::pipeline::routing::NoRoute;

@@ -129,7 +129,7 @@ fn head(response: &Response<Answer>) -> StoredAnswer {
         CONTENT_TYPE,
         CACHE_CONTROL,
         headers::LOST,
-        crate::ingress::headers::FALLBACK,
+        headers::FALLBACK,
         HeaderName::from_static(dialect::kserve::rest::JSON_LENGTH),
     ]
     .into_iter()

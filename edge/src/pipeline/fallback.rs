@@ -25,6 +25,7 @@ use crate::pipeline::services::Edge;
 use crate::pipeline::settle::Account;
 use crate::rejection::Rejection;
 
+const CACHED: &str = "cached";
 const LAST_RESORT: &str = "last-resort";
 
 /// The hash of a call's path and body, and of the models that its route led to: a model that is withdrawn takes its answers along.
