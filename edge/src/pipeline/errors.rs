@@ -20,7 +20,6 @@ use crate::ingress::{BodyError, Broken, NoCall};
 use crate::limits::Limited;
 use crate::pipeline::admission::{Denied, Level};
 use crate::pipeline::convert::Unreadable;
-use crate::pipeline::idempotency;
 use crate::pipeline::routing::NoRoute;
 use crate::pipeline::settle::Stopped;
 use crate::rejection::Rejection;
@@ -81,7 +80,7 @@ impl From<BadHeader> for Rejection {
     fn from(BadHeader(name): BadHeader) -> Self {
         let is = match name {
             USER => "1 to 256 bytes, once",
-            idempotency::HEADER => "1 to 255 printable ASCII characters, once",
+            super::idempotency::HEADER => "1 to 255 printable ASCII characters, once",
             PRIORITY => "`interactive` or `batch`, once",
             _scenario => "one name of letters, digits, `-`, `_` and `.`",
         };
