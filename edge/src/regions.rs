@@ -1,16 +1,17 @@
 //! What this edge knows of regions, and how that steers calls (`docs/regions.md`). The deciding is the package `steering`'s.
 //!
-//! Calls read the [`Chart`] and ask it for a site (`pick`), then tell how it went (`flight`, `billing`). One task (`keeper`) renews the chart from
-//! what other edges signal (`neighbours`) and what central pushes (`guidance`). Without any of these a call goes to the nearest
+//! Calls read the [`Chart`] and ask it for a site (`pick`), then tell how it went (`in_flight`, `billing`). One task (`ticker`) renews the chart from
+//! what other edges signal (`neighbours`) and what central pushes (`plan`). Without any of these a call goes to the nearest
 //! place that has its model. Residency is not decided here: only paths within it are ever offered.
 
 mod billing;
-mod chart;
-mod flight;
-mod guidance;
-mod keeper;
+mod in_flight;
 mod neighbours;
 mod pick;
+mod plan;
+pub(crate) mod reachability;
+mod routers;
+mod ticker;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -22,14 +23,14 @@ use telemetry::metrics::SteeringMetrics;
 use tokio::sync::watch;
 use wire::regions::{Digest, Fleet};
 
-use crate::dice::Dice;
+use crate::rng::Dice;
 use billing::Audit;
-use chart::Chart;
-pub(crate) use flight::Flight;
-use guidance::Guidance;
-pub(crate) use keeper::start;
+pub(crate) use in_flight::Flight;
 use neighbours::Neighbours;
 pub(crate) use pick::{Course, Leg};
+use plan::Guidance;
+use routers::Chart;
+pub(crate) use ticker::{LocalEdge, start};
 
 #[derive(Debug)]
 pub(crate) struct Regions {

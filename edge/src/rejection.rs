@@ -5,8 +5,6 @@
 //! fault is the caller's.
 
 mod protocols;
-mod repeats;
-mod texts;
 
 use std::borrow::Cow;
 use std::time::Duration;
@@ -18,10 +16,7 @@ use http::header::{ALLOW, CONTENT_TYPE, HeaderMap, HeaderValue, RETRY_AFTER, WWW
 use http::{Response, StatusCode};
 use wire::call::Failure;
 
-use crate::debug;
-use crate::ingress::Answer;
-use crate::settle::Stopped;
-pub(crate) use texts::over;
+use crate::ingress::{Answer, headers};
 
 const JSON: HeaderValue = HeaderValue::from_static("application/json");
 
@@ -60,11 +55,16 @@ impl Rejection {
         Self { debug: told.map(Box::new), ..self }
     }
 
-    fn about(self, param: impl Into<Cow<'static, str>>) -> Self {
+    pub(crate) fn about(self, param: impl Into<Cow<'static, str>>) -> Self {
         Self { param: Some(param.into()), ..self }
     }
 
-    fn rates(self, told: HeaderMap) -> Self {
+    /// Sets the `Allow` header of a 405 response.
+    pub(crate) fn allow(self, methods: &'static str) -> Self {
+        Self { allow: Some(methods), ..self }
+    }
+
+    pub(crate) fn rates(self, told: HeaderMap) -> Self {
         Self { rates: (!told.is_empty()).then(|| Box::new(told)), ..self }
     }
 
@@ -115,7 +115,7 @@ impl Rejection {
             headers.insert(ALLOW, HeaderValue::from_static(methods));
         }
         if let Some(told) = self.debug {
-            headers.insert(debug::HEADER, *told);
+            headers.insert(headers::DEBUG, *told);
         }
         if status == StatusCode::UNAUTHORIZED {
             headers.insert(WWW_AUTHENTICATE, HeaderValue::from_static("Bearer"));
@@ -127,16 +127,6 @@ impl Rejection {
 /// Whole seconds, rounded up: coming back earlier would be too early. At least one.
 fn seconds(wait: Duration) -> u64 {
     wait.as_secs().saturating_add(u64::from(wait.subsec_nanos() > 0)).max(1)
-}
-
-/// Why a stream ends that broke off. No finish is invented.
-pub(crate) fn cut(code: Code) -> Rejection {
-    Rejection::new(code, texts::cut(code))
-}
-
-/// Why a stream ends for which a budget holds no more.
-pub(crate) fn stopped(stopped: &Stopped) -> Rejection {
-    Rejection::new(Code::BudgetExceeded, texts::stopped(stopped))
 }
 
 impl From<Failure> for Rejection {

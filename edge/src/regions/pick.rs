@@ -15,7 +15,7 @@ use wire::catalog::{Operation, Residency};
 use wire::regions::{Legend, Site, Sites};
 
 use super::Regions;
-use super::chart::Pool;
+use super::routers::Pool;
 use crate::identity::Caller;
 
 /// What steers one call, whichever model it comes to.
@@ -92,7 +92,8 @@ impl Regions {
     pub(crate) fn pick(
         &self,
         course: &mut Course,
-        (candidate, bound): (&Arc<Candidate>, &Bound),
+        candidate: &Arc<Candidate>,
+        bound: &Bound,
         paths: Vec<Path>,
         last_resort: bool,
     ) -> Option<Leg> {
