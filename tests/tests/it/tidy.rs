@@ -30,7 +30,7 @@ const PURE: [&str; 13] = [
 
 /// The files that may use what `.clippy.toml` bans, in whole or in one place: the seam itself, what stands outside of
 /// every node, and tests of what is real. Nothing else of a node may.
-const DOORS: [&str; 39] = [
+const DOORS: [&str; 40] = [
     "central/usage/src/tests.rs",
     "deploy/cli/src/files.rs",
     "deploy/cli/tests/it/commands.rs",
@@ -65,6 +65,7 @@ const DOORS: [&str; 39] = [
     "tests/src/lib.rs",
     "tests/tests/it/configuration.rs",
     "tests/tests/it/direct.rs",
+    "tests/tests/it/layers.rs",
     "tests/tests/it/operating.rs",
     "tests/tests/it/rotation.rs",
     "tests/tests/it/tidy.rs",
