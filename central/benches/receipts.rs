@@ -14,10 +14,10 @@ use std::path::Path;
 use std::time::Duration;
 
 use base::{Amount, Incarnation, Name, NanoUsd, NodeId, RequestId, Role, Tokens, WallMs};
-use central::consensus::{Consensus, Options};
-use central::usage::{Kept, Usage};
-use central_core::{Command, Registration, Reply, State};
-use mesh::{Connection, Credentials, Endpoint, Identity, Purpose, pki};
+use central::consensus::{Consensus, ConsensusOptions};
+use central::usage::{UsageRetention, UsageService};
+use central_core::{Command, CommandReply, Registration, ReplicatedState};
+use mesh::{ConnectionPurpose, MeshConnection, MeshEndpoint, NodeCredentials, NodeIdentity, pki};
 use runtime::Host;
 use wire::control::{Hello, NodeAddr};
 use wire::ledger::{Charge, Outcome, Receipt, ReceiptBatch, ReceiptKind, Usage as Used};
@@ -57,7 +57,7 @@ async fn round(nodes: u64) -> f64 {
     }
     for (consensus, usage) in &group {
         consensus.read_index().await.unwrap();
-        usage.reach(None).await.unwrap();
+        usage.flush(None).await.unwrap();
     }
     let (took, sent) = (host.now().since(began).as_secs_f64(), EDGES * BATCHES * OF_ONE);
     for (consensus, _usage) in &group {
@@ -69,7 +69,7 @@ async fn round(nodes: u64) -> f64 {
     f64::from(u32::try_from(sent).unwrap()) / took
 }
 
-async fn group(host: &Host, dir: &Path, nodes: u64) -> Vec<(Consensus, Usage)> {
+async fn group(host: &Host, dir: &Path, nodes: u64) -> Vec<(Consensus, UsageService)> {
     let authority = pki::create_authority(host, &"bench".parse().unwrap(), DAY).unwrap();
     let (mut members, mut places) = (BTreeMap::new(), Vec::new());
     for n in 1..=nodes {
@@ -83,11 +83,12 @@ async fn group(host: &Host, dir: &Path, nodes: u64) -> Vec<(Consensus, Usage)> {
     }
     let mut group = Vec::new();
     for (id, dir, endpoint) in places {
-        let (usage, feed, writing) = Usage::start(host, &dir, Kept::default());
-        let (round_trip, patience) = (Duration::from_millis(100), Duration::from_secs(30));
-        let options = Options { id, dir, round_trip, first_members: members.clone(), patience, feed };
+        let (usage, feed, writing) = UsageService::start(host, &dir, UsageRetention::default());
+        let (round_trip, request_timeout) = (Duration::from_millis(100), Duration::from_secs(30));
+        let options =
+            ConsensusOptions { id, dir, round_trip, initial_members: members.clone(), request_timeout, feed };
         let (consensus, mut events) =
-            Consensus::start(host, options, &endpoint, State::default()).await.unwrap();
+            Consensus::start(host, options, &endpoint, ReplicatedState::default()).await.unwrap();
         drop(host.spawn("events", async move { while events.recv().await.is_some() {} }));
         group.push((consensus.clone(), usage));
         let spawner = host.clone();
@@ -102,20 +103,23 @@ async fn group(host: &Host, dir: &Path, nodes: u64) -> Vec<(Consensus, Usage)> {
     group
 }
 
-async fn serve(host: Host, consensus: Consensus, connection: Connection) {
-    if connection.purpose() == Purpose::Consensus {
+async fn serve(host: Host, consensus: Consensus, connection: MeshConnection) {
+    if connection.purpose() == ConnectionPurpose::Consensus {
         return consensus.serve(connection).await;
     }
     while let Ok((_rpc, sender, receiver)) = connection.accept_stream().await {
         let (consensus, connection) = (consensus.clone(), connection.clone());
         drop(
-            host.spawn("answer", async move { drop(consensus.answer(&connection, sender, receiver).await) }),
+            host.spawn(
+                "answer",
+                async move { drop(consensus.serve_rpc(&connection, sender, receiver).await) },
+            ),
         );
     }
 }
 
-async fn endpoint(host: &Host, dir: &Path, authority: &pki::Issued, name: &Name) -> Endpoint {
-    let who: Identity = format!("portolan://bench/central/eu/{name}").parse().unwrap();
+async fn endpoint(host: &Host, dir: &Path, authority: &pki::IssuedCertificate, name: &Name) -> MeshEndpoint {
+    let who: NodeIdentity = format!("portolan://bench/central/eu/{name}").parse().unwrap();
     let issued = pki::issue(host, authority, &who, DAY).unwrap();
     let files = [
         ("node.pem", issued.certificate),
@@ -125,7 +129,7 @@ async fn endpoint(host: &Host, dir: &Path, authority: &pki::Issued, name: &Name)
     for (file, text) in files {
         runtime::write_atomic(host.disk().as_ref(), &dir.join(file), text.into()).await.unwrap();
     }
-    Endpoint::bind(host, LOOPBACK, Credentials::load(host, dir).await.unwrap()).unwrap()
+    MeshEndpoint::bind(host, LOOPBACK, NodeCredentials::load(host, dir).await.unwrap()).unwrap()
 }
 
 /// An edge's session: one batch after the other.
@@ -150,7 +154,7 @@ async fn register(consensus: &Consensus, edge: &Name) -> Incarnation {
     };
     let who = Registration { edge: edge.clone(), region: "eu".parse().unwrap(), hello };
     match consensus.propose(Command::Register(who)).await.unwrap() {
-        Reply::Registered(incarnation) => incarnation,
+        CommandReply::Registered(incarnation) => incarnation,
         other => panic!("{other:?}"),
     }
 }

@@ -6,15 +6,15 @@ mod regions;
 mod usage;
 
 pub use credit::{
-    Action, BudgetAccount, BudgetHolder, Budgets, Correction, CrashRefund, CrashRow, Crashes, Decided,
-    DecidedRow, Decisions, Lost,
+    BudgetAccount, BudgetHolder, BudgetsResponse, CorrectionRequest, CrashRefundRequest, CrashRow,
+    CrashesResponse, DecisionAction, DecisionResponse, DecisionRow, DecisionsResponse, LostEdgeRequest,
 };
-pub use refusal::{Refusal, RefusalBudget, RefusalSaid};
+pub use refusal::{RefusalBudget, RefusalLastGrant, RefusalResponse};
 pub use regions::{
-    Auto, FlowRow, LatchRow, Placement, PoolRow, Proposal, Regions, SiteLatch, SiteOrder, SiteReturn,
-    SiteRow, SupplyRow, TrafficPlan,
+    AutoPlacementRequest, FlowRow, LatchRow, PlacementResponse, PoolRow, ProposalResponse, RegionsResponse,
+    SiteLatchRequest, SiteOrderRequest, SiteReturnRequest, SiteRow, SupplyRow, TrafficPlanResponse,
 };
-pub use usage::{ChargeRow, ReceiptRow, Receipts, UsageGroup, UsageReport, UsageRow};
+pub use usage::{ChargeRow, ReceiptRow, ReceiptsResponse, UsageGroup, UsageReport, UsageRow};
 
 use std::net::SocketAddr;
 
@@ -22,19 +22,19 @@ use base::{
     Amount, BudgetId, Epoch, Era, Incarnation, ModelName, Name, NodeId, RegionName, Tokens, Unit, WallMs,
     WindowId,
 };
-use central_core::KeyOf;
-use central_core::plan::Plan;
-use central_core::yaml::Source;
+use central_core::CredentialId;
+use central_core::plan::ChangePlan;
+use central_core::yaml::SourceFile;
 use serde::{Deserialize, Serialize};
-use settings::Fault;
+use settings::SettingError;
 use wire::catalog::Window;
 
 /// `POST /v1/plan` and `POST /v1/apply`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct Files {
+pub struct ApplyRequest {
     /// The files' texts.
-    pub files: Vec<Source>,
+    pub files: Vec<SourceFile>,
     /// Whether objects that no file mentions go.
     #[serde(default)]
     pub prune: bool,
@@ -48,18 +48,18 @@ pub struct Files {
 
 /// Answer to `POST /v1/plan`: what would change, and why it cannot be applied, when it cannot.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Planned {
+pub struct PlanResponse {
     /// What would change.
-    pub plan: Plan,
+    pub plan: ChangePlan,
     /// The same for people.
     pub text: String,
     /// Why it cannot be applied; empty when it can.
-    pub faults: Vec<Fault>,
+    pub faults: Vec<SettingError>,
 }
 
 /// Answer to whatever changed the configuration.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Changed {
+pub struct ChangeResponse {
     /// The epoch now in force.
     pub epoch: Epoch,
     /// Whether it is a new one.
@@ -71,32 +71,32 @@ pub struct Changed {
 /// `POST /v1/rollback`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct Rollback {
+pub struct RollbackRequest {
     /// The epoch whose content shall be in force again.
     pub to: Epoch,
 }
 
 /// Every answer that is not a success.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Problem {
+pub struct ErrorResponse {
     /// A stable word: `invalid`, `conflict`, `not_found`, `unavailable`, `bad_request`, `internal`.
     pub code: String,
     /// What happened and what to do.
     pub message: String,
     /// Faults of files.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub faults: Vec<Fault>,
+    pub faults: Vec<SettingError>,
 }
 
 /// Answer to `GET /v1/catalog`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Catalog {
+pub struct CatalogResponse {
     /// The epoch in force.
     pub epoch: Epoch,
     /// Every object in the form of the files, so that it can be applied again.
     pub catalog: serde_json::Value,
     /// Providers' keys that have a credential.
-    pub credentials: Vec<KeyOf>,
+    pub credentials: Vec<CredentialId>,
 }
 
 /// One of `GET /v1/epochs`, newest first.
@@ -116,7 +116,7 @@ pub struct EpochRow {
 
 /// Answer to `GET /v1/ledger`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Ledger {
+pub struct LedgerResponse {
     /// Whether every row balances.
     pub balanced: bool,
     /// One row per budget and window.
@@ -171,7 +171,7 @@ pub struct LedgerRow {
 
 /// Answer to `GET /v1/leases`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Leases {
+pub struct LeasesResponse {
     /// One row per budget, window and life of an edge.
     pub rows: Vec<LeaseRow>,
 }
@@ -218,7 +218,7 @@ pub struct LeaseRow {
 
 /// Answer to `GET /v1/status`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Status {
+pub struct StatusResponse {
     /// The mesh's name.
     pub mesh: Name,
     /// The node that answers.
@@ -395,7 +395,7 @@ pub struct BudgetRow {
 /// `POST /v1/members`: adds a node, first as a learner, then as a voter once it has caught up.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct AddMember {
+pub struct AddMemberRequest {
     /// A number that no member ever had.
     pub id: NodeId,
     /// The name in its certificate.
@@ -411,7 +411,7 @@ pub struct AddMember {
 
 /// Answer to `GET /v1/members` and to changes of them.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Members {
+pub struct MembersResponse {
     /// The leader, when there is one.
     pub leader: Option<NodeId>,
     /// Members, voters and learners.
@@ -421,7 +421,7 @@ pub struct Members {
 /// `POST /v1/members/transfer`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct Transfer {
+pub struct TransferRequest {
     /// The voter that shall lead.
     pub to: NodeId,
 }
@@ -429,7 +429,7 @@ pub struct Transfer {
 /// `POST /v1/level`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct Level {
+pub struct LevelRequest {
     /// The level that all nodes shall use.
     pub to: u16,
 }

@@ -11,32 +11,35 @@ use std::time::Duration;
 
 use base::{Name, NodeId, RegionName, Role};
 use egress::Origin;
-use settings::{Fault, Fields, Node, Value, address, collector, list_faults, path, text, whole, word};
+use settings::{
+    FieldReader, SettingError, SettingNode, SettingValue, address, collector, list_faults, path, text, whole,
+    word,
+};
 use wire::control::NodeAddr;
 
-use crate::consensus::timing::LONGEST_RTT_MS;
-use crate::usage::{ClickHouse, Kept};
+use crate::consensus::timing::MAX_RTT_MS;
+use crate::usage::{ClickHouseConfig, UsageRetention};
 
 /// Round trip that a node assumes which was told none and has measured none: that of neighbouring continents.
-const ASSUMED_RTT_MS: u32 = 100;
+const DEFAULT_RTT_MS: u32 = 100;
 
 /// Longest time that a stopping node may wait for calls in progress: an hour.
-const LONGEST_DRAIN_S: u32 = 3_600;
+const MAX_DRAIN_S: u32 = 3_600;
 
 const DAY_S: u64 = 24 * 3_600;
 
 /// Longest that usage can be kept: ten years.
-const LONGEST_KEPT_DAYS: u32 = 3_660;
+const MAX_RETENTION_DAYS: u32 = 3_660;
 
 /// Everything a central node is told by its operator.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Config {
+pub struct CentralConfig {
     /// Where the log and the snapshots are kept.
     pub data: PathBuf,
     /// This node's number in the group; given once, never reused.
     pub id: NodeId,
     /// This node's end of the mesh.
-    pub mesh: Mesh,
+    pub mesh: CentralMeshConfig,
     /// Where operators reach this node.
     pub admin: SocketAddr,
     /// Where scrapers reach `/metrics`, `/healthz` and `/readyz`, in cleartext; `None`: nowhere.
@@ -48,20 +51,20 @@ pub struct Config {
     /// Root of an OTLP/HTTP collector for the spans of relayed calls; `None`: not sent.
     pub traces: Option<String>,
     /// Members that form the group on its first start; empty on a node that is added later.
-    pub members: Vec<Member>,
+    pub members: Vec<InitialMember>,
     /// The longest round trip between two members until this node has measured it; the group's timing follows from it.
     pub round_trip: Duration,
     /// How long relayed calls may take to end once the node was asked to stop.
     pub drain: Duration,
     /// How long usage is kept.
-    pub keep: Kept,
+    pub retention: UsageRetention,
     /// Where receipts go besides; `None`: nowhere.
-    pub clickhouse: Option<ClickHouse>,
+    pub clickhouse: Option<ClickHouseConfig>,
 }
 
 /// This node's end of the mesh.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Mesh {
+pub struct CentralMeshConfig {
     /// Address to bind.
     pub listen: SocketAddr,
     /// Directory of `node.pem`, `node.key` and `ca.pem`.
@@ -70,7 +73,7 @@ pub struct Mesh {
 
 /// A member of the group that forms first.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Member {
+pub struct InitialMember {
     /// Its number.
     pub id: NodeId,
     /// Where it is.
@@ -80,27 +83,27 @@ pub struct Member {
 /// Every mistake of a configuration file.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("the configuration cannot be used:\n{}", list_faults(.0))]
-pub struct ConfigError(pub Vec<Fault>);
+pub struct ConfigError(pub Vec<SettingError>);
 
-impl Config {
+impl CentralConfig {
     /// Reads the text of a configuration file; `file` stands in front of its mistakes.
     ///
     /// # Errors
     /// [`ConfigError`] with every mistake.
     pub fn parse(file: &str, text: &str) -> Result<Self, ConfigError> {
         let value = settings::toml(text).map_err(|broken| {
-            let fault = |one: settings::Broken| Fault {
+            let fault = |one: settings::SyntaxError| SettingError {
                 file: file.to_owned(),
                 line: one.at.line,
                 column: one.at.column,
                 field: String::new(),
-                what: one.what,
+                what: one.message,
             };
             ConfigError(broken.into_iter().map(fault).collect())
         })?;
         let mut faults = Vec::new();
-        let root = Node { file, path: String::new(), value: &value };
-        let config = Fields::open(&root, &mut faults).and_then(|mut fields| {
+        let root = SettingNode { file, path: String::new(), value: &value };
+        let config = FieldReader::open(&root, &mut faults).and_then(|mut fields| {
             let config = config(&mut fields);
             fields.finish();
             config
@@ -112,13 +115,13 @@ impl Config {
     }
 }
 
-fn config(fields: &mut Fields<'_, '_>) -> Option<Config> {
+fn config(fields: &mut FieldReader<'_, '_>) -> Option<CentralConfig> {
     let data = fields.required("data", path);
     let id = fields.required("id", whole);
     let mesh = section(fields, "mesh", |mesh| {
         let listen = mesh.required("listen", address);
         let credentials = mesh.required("credentials", path);
-        Some(Mesh { listen: listen?, credentials: credentials? })
+        Some(CentralMeshConfig { listen: listen?, credentials: credentials? })
     });
     let admin = section(fields, "admin", |admin| admin.required("listen", address));
     let metrics = fields.mapping("metrics", |metrics| metrics.required("listen", address));
@@ -126,16 +129,16 @@ fn config(fields: &mut Fields<'_, '_>) -> Option<Config> {
     let upstream_authorities = fields.optional("upstream_authorities", path);
     let traces = fields.mapping("traces", |traces| traces.required("endpoint", collector));
     let members = fields.mappings("members", member);
-    let round_trip_ms = fields.or("round_trip_ms", whole::<u32>, ASSUMED_RTT_MS);
+    let round_trip_ms = fields.or("round_trip_ms", whole::<u32>, DEFAULT_RTT_MS);
     let drain_s = fields.or("drain_s", whole::<u32>, 30);
     let usage = fields.mapping("usage", usage);
     if let Some(members) = &members {
-        distinct(fields, members);
+        check_members(fields, members);
     }
-    between(fields, "round_trip_ms", round_trip_ms, 1, LONGEST_RTT_MS);
-    between(fields, "drain_s", drain_s, 0, LONGEST_DRAIN_S);
-    let (keep, clickhouse) = usage?.unwrap_or_default();
-    Some(Config {
+    check_range(fields, "round_trip_ms", round_trip_ms, 1, MAX_RTT_MS);
+    check_range(fields, "drain_s", drain_s, 0, MAX_DRAIN_S);
+    let (retention, clickhouse) = usage?.unwrap_or_default();
+    Some(CentralConfig {
         data: data?,
         id: NodeId(id?),
         mesh: mesh?,
@@ -147,34 +150,32 @@ fn config(fields: &mut Fields<'_, '_>) -> Option<Config> {
         members: members?,
         round_trip: Duration::from_millis(round_trip_ms?.into()),
         drain: Duration::from_secs(drain_s?.into()),
-        keep,
+        retention,
         clickhouse,
     })
 }
 
-fn usage(fields: &mut Fields<'_, '_>) -> Option<(Kept, Option<ClickHouse>)> {
+fn usage(fields: &mut FieldReader<'_, '_>) -> Option<(UsageRetention, Option<ClickHouseConfig>)> {
     let mut days = |name, default: Duration| {
         let default = u32::try_from(default.as_secs() / DAY_S).unwrap_or(u32::MAX);
         let days = fields.or(name, whole::<u32>, default);
-        between(fields, name, days, 1, LONGEST_KEPT_DAYS);
+        check_range(fields, name, days, 1, MAX_RETENTION_DAYS);
         Some(Duration::from_secs(u64::from(days?) * DAY_S))
     };
-    let kept = Kept::default();
-    let receipts = days("keep_receipts_days", kept.receipts);
-    let hours = days("keep_hours_days", kept.hours);
+    let defaults = UsageRetention::default();
+    let receipts = days("keep_receipts_days", defaults.receipts);
+    let hours = days("keep_hours_days", defaults.hours);
     let (receipts, hours) = (receipts?, hours?);
     if hours < receipts {
-        fields.at_fault(
-            "keep_hours_days",
-            "must be at least keep_receipts_days: totals outlive their receipts",
-        );
+        fields
+            .invalid("keep_hours_days", "must be at least keep_receipts_days: totals outlive their receipts");
     }
     let clickhouse = fields.mapping("clickhouse", clickhouse)?;
-    let untaken = clickhouse.as_ref().map(|sink| sink.keep_longer);
-    Some((Kept { receipts, hours, untaken }, clickhouse))
+    let unexported = clickhouse.as_ref().map(|sink| sink.keep_longer);
+    Some((UsageRetention { receipts, hours, unexported }, clickhouse))
 }
 
-fn clickhouse(fields: &mut Fields<'_, '_>) -> Option<ClickHouse> {
+fn clickhouse(fields: &mut FieldReader<'_, '_>) -> Option<ClickHouseConfig> {
     let url = fields.required("url", |value| {
         let given = text(value)?;
         given.parse::<Origin>().map_err(|error| format!("{given:?} {error}"))
@@ -185,18 +186,18 @@ fn clickhouse(fields: &mut Fields<'_, '_>) -> Option<ClickHouse> {
     let password_file = fields.optional("password_file", path);
     let authorities = fields.optional("authorities", path);
     let days = fields.or("keep_untaken_days", whole::<u32>, 7);
-    between(fields, "keep_untaken_days", days, 0, LONGEST_KEPT_DAYS);
+    check_range(fields, "keep_untaken_days", days, 0, MAX_RETENTION_DAYS);
     let (url, password_file, user) = (url?, password_file?, user?);
     if password_file.is_some() && user.is_none() {
-        fields.at_fault("password_file", "is the password of nobody; name the user, too");
+        fields.invalid("password_file", "is the password of nobody; name the user, too");
     }
     let keep_longer = Duration::from_secs(u64::from(days?) * DAY_S);
     let (database, table, authorities) = (database?, table?, authorities?);
-    Some(ClickHouse { url, database, table, user, password_file, authorities, keep_longer })
+    Some(ClickHouseConfig { url, database, table, user, password_file, authorities, keep_longer })
 }
 
 /// A database's or table's name.
-fn identifier(value: &Value) -> Result<String, String> {
+fn identifier(value: &SettingValue) -> Result<String, String> {
     let name = text(value)?;
     let plain = name.chars().all(|one| one.is_ascii_alphanumeric() || one == '_');
     if plain && (1..=63).contains(&name.len()) {
@@ -207,9 +208,9 @@ fn identifier(value: &Value) -> Result<String, String> {
 
 /// A section that must be there.
 fn section<T>(
-    fields: &mut Fields<'_, '_>,
+    fields: &mut FieldReader<'_, '_>,
     name: &'static str,
-    read: impl Fn(&mut Fields<'_, '_>) -> Option<T>,
+    read: impl Fn(&mut FieldReader<'_, '_>) -> Option<T>,
 ) -> Option<T> {
     let section = fields.mapping(name, read)?;
     if section.is_none() {
@@ -218,37 +219,37 @@ fn section<T>(
     section
 }
 
-fn member(fields: &mut Fields<'_, '_>) -> Option<Member> {
+fn member(fields: &mut FieldReader<'_, '_>) -> Option<InitialMember> {
     let id = fields.required("id", whole);
     let name: Option<Name> = fields.required("name", word);
     let region: Option<RegionName> = fields.required("region", word);
     let mesh = fields.required("mesh", address);
     let addr = NodeAddr { name: name?, role: Role::Central, region: region?, mesh: mesh? };
-    Some(Member { id: NodeId(id?), addr })
+    Some(InitialMember { id: NodeId(id?), addr })
 }
 
-fn distinct(fields: &mut Fields<'_, '_>, members: &[Member]) {
-    let (mut ids, mut names, mut places) = (BTreeSet::new(), BTreeSet::new(), BTreeSet::new());
+fn check_members(fields: &mut FieldReader<'_, '_>, members: &[InitialMember]) {
+    let (mut ids, mut names, mut addresses) = (BTreeSet::new(), BTreeSet::new(), BTreeSet::new());
     for (at, member) in members.iter().enumerate() {
         let fresh = [
             ("id", ids.insert(member.id)),
             ("name", names.insert(&member.addr.name)),
-            ("mesh", places.insert(member.addr.mesh)),
+            ("mesh", addresses.insert(member.addr.mesh)),
         ];
         for (field, _taken) in fresh.into_iter().filter(|(_field, fresh)| !fresh) {
-            fields.at_fault(&format!("members[{at}].{field}"), "another member has it already");
+            fields.invalid(&format!("members[{at}].{field}"), "another member has it already");
         }
     }
     if !members.is_empty() && members.len().is_multiple_of(2) {
         let what =
             format!("a group of {} bears no more failures than one fewer; use 1, 3 or 5", members.len());
-        fields.at_fault("members", what);
+        fields.invalid("members", what);
     }
 }
 
-fn between(fields: &mut Fields<'_, '_>, name: &str, value: Option<u32>, least: u32, most: u32) {
-    if value.is_some_and(|value| !(least..=most).contains(&value)) {
-        fields.at_fault(name, format!("must lie between {least} and {most}"));
+fn check_range(fields: &mut FieldReader<'_, '_>, name: &str, value: Option<u32>, min: u32, max: u32) {
+    if value.is_some_and(|value| !(min..=max).contains(&value)) {
+        fields.invalid(name, format!("must lie between {min} and {max}"));
     }
 }
 
@@ -275,26 +276,29 @@ mesh = "127.0.0.1:7001"
 
     #[test]
     fn a_whole_file_reads() {
-        let config = Config::parse("central.toml", GOOD).unwrap();
+        let config = CentralConfig::parse("central.toml", GOOD).unwrap();
         assert_eq!((config.id, config.members.len()), (NodeId(1), 1));
         assert_eq!(config.round_trip, Duration::from_millis(80));
         assert_eq!((config.metrics, config.traces), (None, None));
         let traced = format!("{GOOD}[traces]\nendpoint = \"http://127.0.0.1:4318\"\n");
-        let config = Config::parse("central.toml", &traced).unwrap();
+        let config = CentralConfig::parse("central.toml", &traced).unwrap();
         assert_eq!(config.traces.as_deref(), Some("http://127.0.0.1:4318"));
         let shorter = format!("{GOOD}[usage]\nkeep_receipts_days = 10\n");
-        let config = Config::parse("central.toml", &shorter).unwrap();
+        let config = CentralConfig::parse("central.toml", &shorter).unwrap();
         assert_eq!(config.clickhouse, None);
-        assert_eq!(config.keep, Kept { receipts: Duration::from_secs(10 * DAY_S), ..Kept::default() });
+        assert_eq!(
+            config.retention,
+            UsageRetention { receipts: Duration::from_secs(10 * DAY_S), ..UsageRetention::default() }
+        );
     }
 
     #[test]
     fn a_server_that_takes_receipts_is_told_with_few_words() {
-        let read = |lines: &str| Config::parse("f", &format!("{GOOD}[usage.clickhouse]\n{lines}\n"));
+        let read = |lines: &str| CentralConfig::parse("f", &format!("{GOOD}[usage.clickhouse]\n{lines}\n"));
         let config = read("url = \"https://rows.example:8443\"").unwrap();
         let sink = config.clickhouse.unwrap();
         assert_eq!((sink.database.as_str(), sink.table.as_str()), ("default", "portolan_receipts"));
-        assert_eq!(config.keep.untaken, Some(Duration::from_secs(7 * DAY_S)));
+        assert_eq!(config.retention.unexported, Some(Duration::from_secs(7 * DAY_S)));
         let wrong = "url = \"rows:8123\"\ntable = \"a`b\"\npassword_file = \"/p\"\nkeep_untaken_days = 9999";
         let ConfigError(faults) = read(wrong).unwrap_err();
         let told: Vec<_> = faults.iter().map(ToString::to_string).collect();
@@ -318,7 +322,7 @@ mesh = "127.0.0.1:7001"
             .replace("[admin]\nlisten = \"127.0.0.1:7101\"", "[admin]\nlisten = \"localhost\"")
             + "[[members]]\nid = 1\nname = \"c2\"\nregion = \"eu\"\nmesh = \"127.0.0.1:7001\"\n\
                [traces]\nendpoint = \"https://127.0.0.1:4318\"\n[usage]\nkeep_receipts_days = 500\n";
-        let ConfigError(faults) = Config::parse("central.toml", &text).unwrap_err();
+        let ConfigError(faults) = CentralConfig::parse("central.toml", &text).unwrap_err();
         let got: Vec<_> = faults.iter().map(ToString::to_string).collect();
         for expected in [
             "central.toml:3:6: id: must be a whole number",

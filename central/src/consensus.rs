@@ -34,10 +34,10 @@ mod watch;
 pub use leader::{MemberChange, MemberError, ReadError};
 pub use propose::ProposeError;
 pub use rtt::FILE as ROUND_TRIP_FILE;
-pub use state_machine::Event;
-pub use status::{Member, Standing};
-pub use store::{StorageState, StoreError};
-pub use timing::{Timing, Verdict};
+pub use state_machine::ApplyEvent;
+pub use status::{MemberStatus, RaftStatus};
+pub use store::{LogStoreError, StorageState};
+pub use timing::{RaftTiming, RttFit};
 
 use std::collections::BTreeMap;
 use std::io;
@@ -46,35 +46,35 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use base::{NodeId, Revision};
-use mesh::{Connection, Endpoint, Links, Purpose};
+use mesh::{ConnectionPurpose, MeshConnection, MeshEndpoint, PeerLinks};
 use openraft::Config;
 use runtime::{Host, Lock};
 use tokio::sync::{Notify, mpsc, watch as channel};
 use wire::control::NodeAddr;
 
-use central_core::State;
+use central_core::ReplicatedState;
 
-use crate::receipt_feed::Feed;
+use crate::receipt_feed::ReceiptFeed;
 
-use bootstrap::Part;
+use bootstrap::Participation;
 use candidacy::Candidacy;
-use contact::Contact;
-use leader::Leader;
-use network::Network;
-use propose::{Batcher, MAX_WAITING, Waiting};
-use state_machine::{Current, Machine, Outlets};
+use contact::QuorumContact;
+use leader::LeaderLocation;
+use network::MeshRaftNetwork;
+use propose::{MAX_QUEUED_PROPOSALS, PendingProposal, ProposalBatcher};
+use state_machine::{AppliedState, ApplyOutputs, CentralStateMachine};
 use store::LogStore;
 use types::Raft;
-use wall_clock::Walls;
+use wall_clock::ClusterClock;
 
 /// Between two looks for a leader.
-const PAUSE: Duration = Duration::from_millis(50);
+const LEADER_RETRY_DELAY: Duration = Duration::from_millis(50);
 /// Events that may wait for their reader; then applying waits too.
 const MAX_EVENTS: usize = 65_536;
 
 /// How a member starts.
 #[derive(Clone, Debug)]
-pub struct Options {
+pub struct ConsensusOptions {
     /// This member's number, given once and never reused.
     pub id: NodeId,
     /// Where its log and snapshot are.
@@ -83,19 +83,19 @@ pub struct Options {
     pub round_trip: Duration,
     /// The first members of a new group, the same at each of them; a member that has a log ignores them. A member that
     /// joins later has none: it waits to be added.
-    pub first_members: BTreeMap<NodeId, NodeAddr>,
+    pub initial_members: BTreeMap<NodeId, NodeAddr>,
     /// How long a proposal or read looks for a leader and waits for its answer.
-    pub patience: Duration,
+    pub request_timeout: Duration,
     /// Where receipts go that were applied.
-    pub feed: Feed,
+    pub feed: ReceiptFeed,
 }
 
 /// Why a member cannot start.
 #[derive(Debug, thiserror::Error)]
-pub enum StartError {
+pub enum ConsensusStartError {
     /// Its log.
     #[error(transparent)]
-    Log(#[from] StoreError),
+    Log(#[from] LogStoreError),
     /// Its snapshot.
     #[error("cannot read the snapshot of central's state in {}", dir.display())]
     Snapshot {
@@ -115,32 +115,32 @@ pub enum StartError {
 /// A running member. Cheap to clone.
 #[derive(Clone)]
 pub struct Consensus {
-    shared: Arc<Shared>,
+    shared: Arc<ConsensusInner>,
 }
 
-struct Shared {
+struct ConsensusInner {
     host: Host,
-    options: Options,
-    timing: Timing,
+    options: ConsensusOptions,
+    timing: RaftTiming,
     /// The longest round trip, as an earlier life of this member measured it.
     measured: Option<Duration>,
     raft: Raft,
     log: LogStore,
-    calls: Links,
-    consensus: Links,
-    current: Arc<Lock<Current>>,
+    calls: PeerLinks,
+    consensus: PeerLinks,
+    current: Arc<Lock<AppliedState>>,
     applied: channel::Receiver<Revision>,
     storage: channel::Receiver<StorageState>,
-    part: channel::Sender<Part>,
+    participation: channel::Sender<Participation>,
     /// Why this member stopped, once it did.
-    end: channel::Sender<Option<String>>,
+    stop_reason: channel::Sender<Option<String>>,
     candidacy: Lock<Candidacy>,
-    contact: Lock<Contact>,
+    contact: Lock<QuorumContact>,
     /// The candidacy is due earlier than it was.
-    hurry: Notify,
-    proposals: mpsc::Sender<Waiting>,
+    election_wakeup: Notify,
+    proposals: mpsc::Sender<PendingProposal>,
     /// What the members' wall clocks show together.
-    walls: Arc<Lock<Walls>>,
+    cluster_clock: Arc<Lock<ClusterClock>>,
 }
 
 impl std::fmt::Debug for Consensus {
@@ -154,25 +154,25 @@ impl Consensus {
     /// of the log and must be read without pause: applying waits for their reader, and a proposal waits for applying.
     ///
     /// # Errors
-    /// [`StartError`]; a damaged or foreign log or snapshot is never started from.
+    /// [`ConsensusStartError`]; a damaged or foreign log or snapshot is never started from.
     pub async fn start(
         host: &Host,
-        options: Options,
-        endpoint: &Endpoint,
-        state: State,
-    ) -> Result<(Self, mpsc::Receiver<Event>), StartError> {
+        options: ConsensusOptions,
+        endpoint: &MeshEndpoint,
+        state: ReplicatedState,
+    ) -> Result<(Self, mpsc::Receiver<ApplyEvent>), ConsensusStartError> {
         let starting = Self::start_on_host(host.clone(), options, endpoint.clone(), state);
         host.scope(starting).await
     }
 
     async fn start_on_host(
         host: Host,
-        options: Options,
-        endpoint: Endpoint,
-        state: State,
-    ) -> Result<(Self, mpsc::Receiver<Event>), StartError> {
+        options: ConsensusOptions,
+        endpoint: MeshEndpoint,
+        state: ReplicatedState,
+    ) -> Result<(Self, mpsc::Receiver<ApplyEvent>), ConsensusStartError> {
         let measured = rtt::read(&host, &options.dir).await;
-        let timing = Timing::for_round_trip(measured.unwrap_or(options.round_trip));
+        let timing = RaftTiming::for_round_trip(measured.unwrap_or(options.round_trip));
         tracing::info!(
             round_trip_ms = measured.unwrap_or(options.round_trip).as_millis(),
             is_measured = measured.is_some(),
@@ -180,38 +180,41 @@ impl Consensus {
             lease_ms = timing.lease().as_millis(),
             "the members' clockwork"
         );
-        let config = timing.config("central").map_err(|error| StartError::Timing(error.to_string()))?;
+        let config =
+            timing.config("central").map_err(|error| ConsensusStartError::Timing(error.to_string()))?;
         let store = LogStore::open(&host, &options.dir.join("log"), options.id).await?;
         let (pristine, storage) = (store.is_pristine(), store.watch());
         let (events, read_events) = mpsc::channel(MAX_EVENTS);
         let (applied, read_applied) = channel::channel(Revision(0));
-        let outlets = Outlets { events, applied, feed: options.feed.clone() };
-        let machine = Machine::open(host.clone(), &options.dir, state, outlets);
-        let machine =
-            machine.await.map_err(|source| StartError::Snapshot { dir: options.dir.clone(), source })?;
+        let outputs = ApplyOutputs { events, applied, feed: options.feed.clone() };
+        let machine = CentralStateMachine::open(host.clone(), &options.dir, state, outputs);
+        let machine = machine
+            .await
+            .map_err(|source| ConsensusStartError::Snapshot { dir: options.dir.clone(), source })?;
         let (current, clock) = (machine.current(), machine.clock());
-        let consensus = Links::for_purpose(endpoint.clone(), Purpose::Consensus);
+        let consensus = PeerLinks::for_purpose(endpoint.clone(), ConnectionPurpose::Consensus);
         let deadline = timing.append_deadline();
         let network =
-            Network::new(host.clone(), options.id, consensus.clone(), Arc::clone(&current), deadline);
+            MeshRaftNetwork::new(host.clone(), options.id, consensus.clone(), Arc::clone(&current), deadline);
         let log = store.clone();
         let raft = start_raft(options.id, config, network, store, machine).await?;
-        let undecided = pristine && options.first_members.contains_key(&options.id);
-        let part = channel::Sender::new(if undecided { Part::Asks } else { Part::Takes });
-        let (proposals, queue) = mpsc::channel(MAX_WAITING);
-        let walls = Arc::<Lock<Walls>>::default();
-        let batcher = Batcher {
+        let undecided = pristine && options.initial_members.contains_key(&options.id);
+        let participation =
+            channel::Sender::new(if undecided { Participation::Undecided } else { Participation::Active });
+        let (proposals, queue) = mpsc::channel(MAX_QUEUED_PROPOSALS);
+        let cluster_clock = Arc::<Lock<ClusterClock>>::default();
+        let batcher = ProposalBatcher {
             host: host.clone(),
             raft: raft.clone(),
             clock,
-            walls: Arc::clone(&walls),
+            cluster_clock: Arc::clone(&cluster_clock),
             storage: storage.clone(),
         };
         drop(host.spawn("raft-batch", batcher.run(queue)));
-        let calls = Links::new(endpoint);
+        let calls = PeerLinks::new(endpoint);
         let candidacy = Lock::new(Candidacy::new(timing, host.now()));
         let member = Self {
-            shared: Arc::new(Shared {
+            shared: Arc::new(ConsensusInner {
                 host,
                 options,
                 timing,
@@ -223,37 +226,37 @@ impl Consensus {
                 current,
                 applied: read_applied,
                 storage,
-                part,
-                end: channel::Sender::new(None),
+                participation,
+                stop_reason: channel::Sender::new(None),
                 candidacy,
                 contact: Lock::default(),
-                hurry: Notify::new(),
+                election_wakeup: Notify::new(),
                 proposals,
-                walls,
+                cluster_clock,
             }),
         };
         watch::start(&member);
         if undecided {
-            drop(member.host().spawn("raft-first", member.clone().decide_part()));
+            drop(member.host().spawn("raft-first", member.clone().decide_participation()));
         }
         Ok((member, read_events))
     }
 
     /// Answers the other members' questions of Raft on a connection for consensus, until it ends.
-    pub async fn serve(&self, connection: Connection) {
+    pub async fn serve(&self, connection: MeshConnection) {
         self.shared.host.scope(serve::raft(self.clone(), connection)).await;
     }
 
     /// Reads the state as this node has it; call [`Consensus::read_index`] first when it must miss nothing. `read` runs
     /// under the state's lock and must be short.
-    pub fn read<T>(&self, read: impl FnOnce(&State) -> T) -> T {
+    pub fn read<T>(&self, read: impl FnOnce(&ReplicatedState) -> T) -> T {
         read(&self.shared.current.lock().state)
     }
 
     /// The time that entries get: the middle of the members' wall clocks.
     #[must_use]
     pub fn wall(&self) -> base::WallMs {
-        self.shared.walls.lock().at(self.host().now(), self.host().wall())
+        self.shared.cluster_clock.lock().at(self.host().now(), self.host().wall())
     }
 
     /// How far this node's state is.
@@ -282,15 +285,15 @@ impl Consensus {
         &self.shared.raft
     }
 
-    fn calls(&self) -> &Links {
+    fn calls(&self) -> &PeerLinks {
         &self.shared.calls
     }
 
-    fn patience(&self) -> Duration {
-        self.shared.options.patience
+    fn request_timeout(&self) -> Duration {
+        self.shared.options.request_timeout
     }
 
-    fn proposals(&self) -> &mpsc::Sender<Waiting> {
+    fn proposals(&self) -> &mpsc::Sender<PendingProposal> {
         &self.shared.proposals
     }
 }
@@ -298,10 +301,10 @@ impl Consensus {
 async fn start_raft(
     id: NodeId,
     config: Config,
-    network: Network,
+    network: MeshRaftNetwork,
     store: LogStore,
-    machine: Machine,
-) -> Result<Raft, StartError> {
+    machine: CentralStateMachine,
+) -> Result<Raft, ConsensusStartError> {
     let raft = Raft::new(id.0, Arc::new(config), network, store, machine).await;
-    raft.map_err(|fatal| StartError::Raft(fatal.to_string()))
+    raft.map_err(|fatal| ConsensusStartError::Raft(fatal.to_string()))
 }

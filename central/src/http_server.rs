@@ -8,37 +8,37 @@ use axum::Router;
 use hyper::server::conn::http1;
 use hyper_util::rt::{TokioIo, TokioTimer};
 use hyper_util::service::TowerToHyperService;
-use runtime::{ByteStream, Host, Listener, Stop};
+use runtime::{ByteStream, Host, StopToken, StreamListener};
 
 /// How long a request's headers may take; also how long a connection may be silent between two requests.
-const HEADERS: Duration = Duration::from_secs(30);
+const HEADER_READ_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Connections served at once.
-const CONNECTIONS: usize = 256;
+const MAX_CONNECTIONS: usize = 256;
 
 /// How long to wait after accepting failed, as when no descriptor is free.
-const PAUSE: Duration = Duration::from_millis(100);
+const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(100);
 
 /// Gives each connection its own task until `stop`, then waits for them.
-pub(crate) async fn accept<F>(
+pub(crate) async fn accept_loop<F>(
     host: &Host,
-    listener: Box<dyn Listener>,
-    stop: Stop,
-    each: impl Fn(ByteStream, Stop) -> F,
+    listener: Box<dyn StreamListener>,
+    stop: StopToken,
+    handle_connection: impl Fn(ByteStream, StopToken) -> F,
 ) where
     F: Future<Output = ()> + Send + 'static,
 {
-    let slots = Arc::new(tokio::sync::Semaphore::new(CONNECTIONS));
+    let slots = Arc::new(tokio::sync::Semaphore::new(MAX_CONNECTIONS));
     loop {
         let accepted = tokio::select! {
             biased;
-            () = stop.wanted() => break,
+            () = stop.requested() => break,
             accepted = listener.accept() => accepted,
         };
         match accepted {
             Ok((stream, _peer)) => {
                 let Ok(slot) = Arc::clone(&slots).try_acquire_owned() else { continue };
-                let serving = each(stream, stop.clone());
+                let serving = handle_connection(stream, stop.clone());
                 drop(host.spawn("admin-connection", async move {
                     serving.await;
                     drop(slot);
@@ -46,28 +46,28 @@ pub(crate) async fn accept<F>(
             }
             Err(error) => {
                 tracing::warn!(%error, "a connection could not be accepted");
-                host.sleep(PAUSE).await;
+                host.sleep(ACCEPT_RETRY_DELAY).await;
             }
         }
     }
     drop(listener);
     // All slots are back when all connections have ended.
-    drop(slots.acquire_many(u32::try_from(CONNECTIONS).unwrap_or(u32::MAX)).await);
+    drop(slots.acquire_many(u32::try_from(MAX_CONNECTIONS).unwrap_or(u32::MAX)).await);
 }
 
 /// Serves HTTP/1.1 on one stream; on `stop`, ends after the request under way.
-pub(crate) async fn exchange<S>(router: Router, stream: S, stop: Stop)
+pub(crate) async fn serve_http1<S>(router: Router, stream: S, stop: StopToken)
 where
     S: tokio::io::AsyncRead + tokio::io::AsyncWrite + Send + Unpin + 'static,
 {
     let service = TowerToHyperService::new(router);
     let mut http = http1::Builder::new();
-    http.timer(TokioTimer::new()).header_read_timeout(HEADERS);
+    http.timer(TokioTimer::new()).header_read_timeout(HEADER_READ_TIMEOUT);
     let mut serving = std::pin::pin!(http.serve_connection(TokioIo::new(stream), service));
     let ended = tokio::select! {
         biased;
         ended = serving.as_mut() => ended,
-        () = stop.wanted() => {
+        () = stop.requested() => {
             serving.as_mut().graceful_shutdown();
             serving.await
         }
@@ -79,7 +79,7 @@ where
 
 #[cfg(test)]
 mod tests {
-    use runtime::Stopper;
+    use runtime::StopHandle;
     use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
     use super::*;
@@ -88,12 +88,12 @@ mod tests {
     async fn who_begins_a_request_and_never_ends_it_loses_its_place() {
         let host = Host::real();
         let (mut caller, served) = tokio::io::duplex(1_024);
-        let (_stopper, stop) = Stopper::new();
-        let serving = host.spawn("served", exchange(Router::new(), served, stop));
+        let (_stopper, stop) = StopHandle::new();
+        let serving = host.spawn("served", serve_http1(Router::new(), served, stop));
         caller.write_all(b"GET /healthz HTTP/1.1\r\nx: ").await.unwrap();
         let mut answer = Vec::new();
         let ended = caller.read_to_end(&mut answer);
-        host.timeout(HEADERS * 2, ended).await.expect("its connection is closed").unwrap();
+        host.timeout(HEADER_READ_TIMEOUT * 2, ended).await.expect("its connection is closed").unwrap();
         drop(serving);
     }
 }

@@ -12,31 +12,33 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use base::{NodeId, Role};
-use egress::{Egress, Tls};
-use mesh::{Credentials, CredentialsError, Endpoint, Identity, MeshError};
-use runtime::{Bound, Host, Listener, Stop, Stopper};
+use egress::{Egress, UpstreamTls};
+use mesh::{CredentialsError, MeshEndpoint, MeshError, NodeCredentials, NodeIdentity};
+use runtime::{AbortOnDrop, Host, StopHandle, StopToken, StreamListener};
 use telemetry::trace::{self, TraceError, Tracer};
 use tokio::sync::mpsc;
 use wal::WalError;
 use wire::control::NodeAddr;
 
-use crate::config::Config;
-use crate::consensus::{Consensus, Event, MemberChange, Options, StartError, StoreError};
-use crate::metrics::Metrics;
-use crate::relay::Relay;
+use crate::config::CentralConfig;
+use crate::consensus::{
+    ApplyEvent, Consensus, ConsensusOptions, ConsensusStartError, LogStoreError, MemberChange,
+};
+use crate::metrics::NodeMetrics;
+use crate::relay::ProviderRelay;
 use crate::seal::{SealError, SealKeys};
-use crate::usage::{ClickHouse, Usage};
-use tasks::Parts;
+use crate::usage::{ClickHouseConfig, UsageService};
+use tasks::NodeTasks;
 
 /// How long a proposal or a read looks for a leader: an election at the longest round trips, and some more.
-const PATIENCE: Duration = Duration::from_secs(10);
+const CONSENSUS_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// How long handing leadership over may take before the node stops anyway.
-const HAND_OVER: Duration = Duration::from_secs(2);
+const TRANSFER_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Why a node cannot start or had to stop.
 #[derive(Debug, thiserror::Error)]
-pub enum NodeError {
+pub enum CentralNodeError {
     /// Its credentials.
     #[error("cannot use the credentials")]
     Credentials(#[from] CredentialsError),
@@ -44,14 +46,14 @@ pub enum NodeError {
     #[error(
         "the certificate is of {0}, whose role is not central; issue one with `portolan pki issue --role central`"
     )]
-    Role(Identity),
+    Role(NodeIdentity),
     /// Its certificate does not fit the file.
     #[error("the certificate is of {found}, but member {id} of the configuration is {expected}")]
     Member {
         /// The node's number.
         id: NodeId,
         /// Whom the certificate names.
-        found: Box<Identity>,
+        found: Box<NodeIdentity>,
         /// Whom the configuration names.
         expected: String,
     },
@@ -86,7 +88,7 @@ pub enum NodeError {
     Mesh(#[from] MeshError),
     /// Its log.
     #[error("cannot start the replicated log")]
-    Log(#[from] StartError),
+    Log(#[from] ConsensusStartError),
     /// Traces cannot be sent.
     #[error("traces cannot be sent")]
     Traces(#[from] TraceError),
@@ -98,13 +100,14 @@ pub enum NodeError {
     Stopped(String),
 }
 
-impl NodeError {
+impl CentralNodeError {
     /// What to do about it, where that does not follow from its words.
     #[must_use]
-    pub const fn mend(&self) -> Option<&'static str> {
+    pub const fn hint(&self) -> Option<&'static str> {
         match self {
             Self::Log(
-                StartError::Log(StoreError::Wal(WalError::Corrupt { .. })) | StartError::Snapshot { .. },
+                ConsensusStartError::Log(LogStoreError::Wal(WalError::Corrupt { .. }))
+                | ConsensusStartError::Snapshot { .. },
             ) => Some(
                 "once the disk is good, replace this member with a new one: `portolan members add … --replaces ID`",
             ),
@@ -116,76 +119,76 @@ impl NodeError {
 /// Runs a node until `stop` or until it cannot go on.
 ///
 /// # Errors
-/// [`NodeError`].
-pub async fn run(host: Host, config: Config, stop: Stop) -> Result<(), NodeError> {
+/// [`CentralNodeError`].
+pub async fn run(host: Host, config: CentralConfig, stop: StopToken) -> Result<(), CentralNodeError> {
     let running = async {
-        let node = Node::start(&host, config).await?;
-        node.until(stop).await
+        let node = CentralNode::start(&host, config).await?;
+        node.run_until(stop).await
     };
     Box::pin(host.scope(running)).await
 }
 
 /// A node that listens.
 #[derive(Debug)]
-pub struct Node {
+pub struct CentralNode {
     host: Host,
-    config: Config,
-    endpoint: Endpoint,
-    credentials: Credentials,
+    config: CentralConfig,
+    endpoint: MeshEndpoint,
+    credentials: NodeCredentials,
     consensus: Consensus,
-    events: mpsc::Receiver<Event>,
-    relay: Relay,
+    events: mpsc::Receiver<ApplyEvent>,
+    relay: ProviderRelay,
     keys: Option<Arc<SealKeys>>,
-    admin: Box<dyn Listener>,
-    probes: Option<Box<dyn Listener>>,
-    metrics: Arc<Metrics>,
-    usage: Usage,
+    admin: Box<dyn StreamListener>,
+    probes: Option<Box<dyn StreamListener>>,
+    metrics: Arc<NodeMetrics>,
+    usage: UsageService,
     /// Who takes receipts besides.
-    sink: Option<(ClickHouse, Option<Tls>)>,
+    sink: Option<(ClickHouseConfig, Option<UpstreamTls>)>,
     /// Writes the usage store.
-    writing: Bound<()>,
+    usage_writer: AbortOnDrop<()>,
     /// Ends the sending of traces.
-    sending: Stopper,
+    trace_stopper: StopHandle,
 }
 
-impl Node {
+impl CentralNode {
     /// Binds every address, then starts the log.
     ///
     /// # Errors
-    /// [`NodeError`].
-    pub async fn start(host: &Host, config: Config) -> Result<Self, NodeError> {
-        let credentials = Credentials::load(host, &config.mesh.credentials).await?;
+    /// [`CentralNodeError`].
+    pub async fn start(host: &Host, config: CentralConfig) -> Result<Self, CentralNodeError> {
+        let credentials = NodeCredentials::load(host, &config.mesh.credentials).await?;
         check_identity(&credentials.identity(), &config)?;
         let keys = match &config.seal_keys {
             Some(path) => Some(Arc::new(SealKeys::load(host, path).await?)),
             None => None,
         };
         let made = host.disk().create_dir_all(&config.data).await;
-        made.map_err(|source| NodeError::Data { path: config.data.display().to_string(), source })?;
+        made.map_err(|source| CentralNodeError::Data { path: config.data.display().to_string(), source })?;
         host.disk().restrict(&config.data).await;
-        let endpoint = Endpoint::bind(host, config.mesh.listen, credentials.clone())?;
+        let endpoint = MeshEndpoint::bind(host, config.mesh.listen, credentials.clone())?;
         let admin = listen(host, config.admin, "operators").await?;
         let probes = match config.metrics {
             Some(at) => Some(listen(host, at, "metrics").await?),
             None => None,
         };
-        let (usage, feed, writing) = Usage::start(host, &config.data, config.keep);
-        let options = Options {
+        let (usage, feed, usage_writer) = UsageService::start(host, &config.data, config.retention);
+        let options = ConsensusOptions {
             id: config.id,
             dir: config.data.clone(),
             round_trip: config.round_trip,
-            first_members: first_members(&config),
-            patience: PATIENCE,
+            initial_members: initial_members(&config),
+            request_timeout: CONSENSUS_TIMEOUT,
             feed,
         };
         let (consensus, events) =
-            Consensus::start(host, options, &endpoint, central_core::State::default()).await?;
-        let metrics = Arc::<Metrics>::default();
-        let (sending, until) = Stopper::new();
+            Consensus::start(host, options, &endpoint, central_core::ReplicatedState::default()).await?;
+        let metrics = Arc::<NodeMetrics>::default();
+        let (trace_stopper, until) = StopHandle::new();
         let tracer = tracer(host, &config, &credentials.identity(), &metrics, until)?;
         let serving = egress_options(&credentials, &config, host).await?;
-        let egress = Egress::new(host, egress::Options { tracer, keys: metrics.keys(), ..serving });
-        let relay = Relay::new(&consensus, &egress, keys.clone());
+        let egress = Egress::new(host, egress::EgressOptions { tracer, keys: metrics.keys(), ..serving });
+        let relay = ProviderRelay::new(&consensus, &egress, keys.clone());
         let sink = sink(host, config.clickhouse.as_ref()).await?;
         let host = host.clone();
         Ok(Self {
@@ -202,8 +205,8 @@ impl Node {
             metrics,
             usage,
             sink,
-            writing,
-            sending,
+            usage_writer,
+            trace_stopper,
         })
     }
 
@@ -211,7 +214,7 @@ impl Node {
     ///
     /// # Errors
     /// When the socket is gone.
-    pub fn mesh_addr(&self) -> Result<SocketAddr, NodeError> {
+    pub fn mesh_addr(&self) -> Result<SocketAddr, CentralNodeError> {
         Ok(self.endpoint.local_addr()?)
     }
 
@@ -219,16 +222,16 @@ impl Node {
     ///
     /// # Errors
     /// When the socket is gone.
-    pub fn admin_addr(&self) -> Result<SocketAddr, NodeError> {
-        let gone = |source| NodeError::Listen { at: self.config.admin, what: "operators", source };
+    pub fn admin_addr(&self) -> Result<SocketAddr, CentralNodeError> {
+        let gone = |source| CentralNodeError::Listen { at: self.config.admin, what: "operators", source };
         self.admin.local_addr().map_err(gone)
     }
 
     /// Serves until `stop` or until the node cannot go on.
     ///
     /// # Errors
-    /// [`NodeError::Stopped`] with the reason, when it did not end by `stop`.
-    pub async fn until(self, stop: Stop) -> Result<(), NodeError> {
+    /// [`CentralNodeError::Stopped`] with the reason, when it did not end by `stop`.
+    pub async fn run_until(self, stop: StopToken) -> Result<(), CentralNodeError> {
         let (host, consensus, endpoint) = (self.host.clone(), self.consensus.clone(), self.endpoint.clone());
         let drain = self.config.drain;
         let admin = self.admin_addr()?;
@@ -236,64 +239,68 @@ impl Node {
             identity = %self.credentials.identity(), id = %self.config.id, %admin,
             "central node started"
         );
-        let (stopper, parts_stop) = Stopper::new();
-        let parts = Parts::start(self, &parts_stop);
+        let (stopper, tasks_stop) = StopHandle::new();
+        let tasks = NodeTasks::start(self, &tasks_stop);
         let ended = tokio::select! {
             biased;
-            () = stop.wanted() => Ok(()),
-            why = consensus.stopped() => Err(NodeError::Stopped(why)),
-            why = parts.outgrown(host.formats().supported()) => Err(NodeError::Stopped(why)),
+            () = stop.requested() => Ok(()),
+            why = consensus.stopped() => Err(CentralNodeError::Stopped(why)),
+            why = tasks.wait_for_unsupported_level(host.formats().supported()) => Err(CentralNodeError::Stopped(why)),
         };
         if let Err(error) = &ended {
             tracing::error!(%error, "the node stops");
         } else {
             tracing::info!("the node is stopping");
-            hand_over(&host, &consensus).await;
+            transfer_leadership(&host, &consensus).await;
         }
         stopper.stop();
-        parts.drain(&host, drain).await;
+        tasks.drain(&host, drain).await;
         consensus.shutdown().await;
         endpoint.close("the node stopped").await;
         ended
     }
 }
 
-async fn listen(host: &Host, at: SocketAddr, what: &'static str) -> Result<Box<dyn Listener>, NodeError> {
-    host.listen(at).await.map_err(|source| NodeError::Listen { at, what, source })
+async fn listen(
+    host: &Host,
+    at: SocketAddr,
+    what: &'static str,
+) -> Result<Box<dyn StreamListener>, CentralNodeError> {
+    host.listen(at).await.map_err(|source| CentralNodeError::Listen { at, what, source })
 }
 
-fn check_identity(identity: &Identity, config: &Config) -> Result<(), NodeError> {
+fn check_identity(identity: &NodeIdentity, config: &CentralConfig) -> Result<(), CentralNodeError> {
     if identity.role != Role::Central {
-        return Err(NodeError::Role(identity.clone()));
+        return Err(CentralNodeError::Role(identity.clone()));
     }
     if config.members.is_empty() {
         return Ok(());
     }
     let mine = config.members.iter().find(|member| member.id == config.id);
-    let NodeAddr { name, region, .. } = &mine.ok_or(NodeError::NotListed(config.id))?.addr;
+    let NodeAddr { name, region, .. } = &mine.ok_or(CentralNodeError::NotListed(config.id))?.addr;
     if *name == identity.node && *region == identity.region {
         return Ok(());
     }
-    Err(NodeError::Member {
+    Err(CentralNodeError::Member {
         id: config.id,
         found: Box::new(identity.clone()),
         expected: format!("{name} in region {region}"),
     })
 }
 
-fn first_members(config: &Config) -> BTreeMap<NodeId, NodeAddr> {
+fn initial_members(config: &CentralConfig) -> BTreeMap<NodeId, NodeAddr> {
     config.members.iter().map(|member| (member.id, member.addr.clone())).collect()
 }
 
 fn tracer(
     host: &Host,
-    config: &Config,
-    identity: &Identity,
-    metrics: &Metrics,
-    stop: Stop,
-) -> Result<Tracer, NodeError> {
+    config: &CentralConfig,
+    identity: &NodeIdentity,
+    metrics: &NodeMetrics,
+    stop: StopToken,
+) -> Result<Tracer, CentralNodeError> {
     let Some(endpoint) = &config.traces else { return Ok(Tracer::default()) };
-    let node = trace::Node {
+    let node = trace::TraceResource {
         service: "portolan-central",
         name: identity.node.to_string(),
         region: identity.region.to_string(),
@@ -303,56 +310,56 @@ fn tracer(
 }
 
 async fn egress_options(
-    credentials: &Credentials,
-    config: &Config,
+    credentials: &NodeCredentials,
+    config: &CentralConfig,
     host: &Host,
-) -> Result<egress::Options, NodeError> {
-    let tls = trusting(host, config.upstream_authorities.as_deref()).await?;
-    Ok(egress::Options { tls: Some(tls), ..egress::Options::new(credentials.identity().node) })
+) -> Result<egress::EgressOptions, CentralNodeError> {
+    let tls = tls_with_cas(host, config.upstream_authorities.as_deref()).await?;
+    Ok(egress::EgressOptions { tls: Some(tls), ..egress::EgressOptions::new(credentials.identity().node) })
 }
 
 /// Trusts the public authorities and those in a file.
-async fn trusting(host: &Host, authorities: Option<&Path>) -> Result<Tls, NodeError> {
+async fn tls_with_cas(host: &Host, authorities: Option<&Path>) -> Result<UpstreamTls, CentralNodeError> {
     let extra = match authorities {
         Some(path) => {
-            let failed = |error| NodeError::Tls(format!("{}: {error}", path.display()));
+            let failed = |error| CentralNodeError::Tls(format!("{}: {error}", path.display()));
             host.disk().read(path).await.map_err(failed)?
         }
         None => bytes::Bytes::new(),
     };
-    Tls::with_authorities(&extra).map_err(|error| NodeError::Tls(error.to_string()))
+    UpstreamTls::with_authorities(&extra).map_err(|error| CentralNodeError::Tls(error.to_string()))
 }
 
 /// Where receipts go, and whom to trust there.
 pub(crate) async fn sink(
     host: &Host,
-    clickhouse: Option<&ClickHouse>,
-) -> Result<Option<(ClickHouse, Option<Tls>)>, NodeError> {
+    clickhouse: Option<&ClickHouseConfig>,
+) -> Result<Option<(ClickHouseConfig, Option<UpstreamTls>)>, CentralNodeError> {
     let Some(sink) = clickhouse else { return Ok(None) };
     let tls = match sink.url.is_tls() {
-        true => Some(trusting(host, sink.authorities.as_deref()).await?),
+        true => Some(tls_with_cas(host, sink.authorities.as_deref()).await?),
         false => None,
     };
     Ok(Some((sink.clone(), tls)))
 }
 
 /// A leader that stops gives the others no reason to wait for an election.
-async fn hand_over(host: &Host, consensus: &Consensus) {
-    let standing = consensus.standing();
-    if standing.leader != Some(standing.id) {
+async fn transfer_leadership(host: &Host, consensus: &Consensus) {
+    let status = consensus.status();
+    if status.leader != Some(status.id) {
         return;
     }
-    let others = standing.members.iter().filter(|member| member.votes && member.id != standing.id);
+    let others = status.members.iter().filter(|member| member.is_voter && member.id != status.id);
     let Some(next) = others.max_by_key(|member| (member.matched, member.id)) else { return };
-    let handing = async {
+    let transfer = async {
         if let Err(error) = consensus.change_members(MemberChange::Transfer(next.id)).await {
             return tracing::debug!(%error, "leadership was not handed over");
         }
-        while consensus.leads() {
+        while consensus.is_leader() {
             host.sleep(Duration::from_millis(20)).await;
         }
     };
-    if host.timeout(HAND_OVER, handing).await.is_err() {
+    if host.timeout(TRANSFER_TIMEOUT, transfer).await.is_err() {
         tracing::debug!(to = %next.id, "leadership was not handed over in time");
     }
 }

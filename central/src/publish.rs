@@ -8,94 +8,94 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use base::{Mono, Stamp};
-use central_core::Effect;
-use runtime::{Host, Lock, Stop};
+use central_core::StateEffect;
+use runtime::{Host, Lock, StopToken};
 use tokio::sync::{mpsc, watch};
-use wire::catalog::{Change, Object, ObjectId};
+use wire::catalog::{CatalogObject, Change, ObjectId};
 use wire::control::ToEdge;
 
-use crate::consensus::{Consensus, Event};
-use crate::metrics::Metrics;
-use crate::relay::Relay;
-use crate::sessions::Sessions;
+use crate::consensus::{ApplyEvent, Consensus};
+use crate::metrics::NodeMetrics;
+use crate::relay::ProviderRelay;
+use crate::sessions::EdgeSessions;
 
 /// Between two proofs of life; an edge that misses three looks for another node, and shall have it within a second.
-const PULSE: Duration = Duration::from_millis(250);
+const HEARTBEAT_INTERVAL: Duration = Duration::from_millis(250);
 
 /// Between two questions whether this node is up to date.
-const CONFIRM: Duration = Duration::from_secs(1);
+const CONFIRM_INTERVAL: Duration = Duration::from_secs(1);
 
 /// How long a majority's word counts, from when it was asked for. Edges are bound to configuration for a minute or more.
-const TRUSTED: Duration = Duration::from_millis(2_500);
+const CONFIRMATION_TTL: Duration = Duration::from_millis(2_500);
 
 /// Carries effects.
 #[derive(Debug)]
-pub(crate) struct Publisher {
+pub(crate) struct EffectPublisher {
     /// The log's state.
     pub(crate) consensus: Consensus,
     /// The edges attached here.
-    pub(crate) sessions: Sessions,
+    pub(crate) sessions: EdgeSessions,
     /// What relays to providers.
-    pub(crate) relay: Relay,
+    pub(crate) relay: ProviderRelay,
     /// What is counted.
-    pub(crate) metrics: Arc<Metrics>,
+    pub(crate) metrics: Arc<NodeMetrics>,
     /// The level of messages and entries in force.
     pub(crate) level: watch::Sender<u16>,
 }
 
-impl Publisher {
+impl EffectPublisher {
     /// Carries effects until the log ends; `published` tells how far.
-    pub(crate) async fn run(self, mut events: mpsc::Receiver<Event>, published: watch::Sender<Stamp>) {
-        self.sessions.level_raised(self.consensus.read(central_core::State::level));
+    pub(crate) async fn run(self, mut events: mpsc::Receiver<ApplyEvent>, published: watch::Sender<Stamp>) {
+        self.sessions.level_raised(self.consensus.read(central_core::ReplicatedState::level));
         self.relay.refresh();
-        published.send_replace(self.consensus.read(central_core::State::newest_stamp));
+        published.send_replace(self.consensus.read(central_core::ReplicatedState::newest_stamp));
         while let Some(event) = events.recv().await {
             match event {
-                Event::Applied { revision: _, effects } => {
+                ApplyEvent::Applied { revision: _, effects } => {
                     for effect in effects {
-                        if let Some(stamp) = self.carry(effect) {
+                        if let Some(stamp) = self.deliver(effect) {
                             published.send_replace(stamp);
                         }
                     }
                 }
-                Event::Replaced { revision } => {
-                    let level = self.consensus.read(central_core::State::level);
+                ApplyEvent::Replaced { revision } => {
+                    let level = self.consensus.read(central_core::ReplicatedState::level);
                     self.level.send_replace(level);
                     self.sessions.level_raised(level);
                     tracing::info!(%revision, "this node's state was replaced by a snapshot");
                     self.sessions.resync();
                     self.relay.refresh();
-                    published.send_replace(self.consensus.read(central_core::State::newest_stamp));
+                    published.send_replace(self.consensus.read(central_core::ReplicatedState::newest_stamp));
                 }
             }
         }
     }
 
     /// Acts on one effect; gives back the stamp that is published by it.
-    fn carry(&self, effect: Effect) -> Option<Stamp> {
+    fn deliver(&self, effect: StateEffect) -> Option<Stamp> {
         match effect {
-            Effect::Welcome { edge, boot, welcome } => {
+            StateEffect::Welcome { edge, boot, welcome } => {
                 self.metrics.attached(&edge);
                 self.sessions.welcome(&edge, boot, welcome);
             }
-            Effect::Superseded { edge, boot } => self.sessions.supersede(&edge, boot),
-            Effect::Grants { edge, grants } => {
-                if self.sessions.is_here(&edge) {
+            StateEffect::Superseded { edge, boot } => self.sessions.supersede(&edge, boot),
+            StateEffect::Grants { edge, grants } => {
+                if self.sessions.is_attached(&edge) {
                     self.metrics.granted(&edge, &grants, &self.consensus);
                     self.sessions.send(&edge, &ToEdge::Grants(grants));
                 }
             }
-            Effect::ReceiptsApplied { edge, incarnation, next } => {
+            StateEffect::ReceiptsApplied { edge, incarnation, next } => {
                 self.sessions.send(&edge, &ToEdge::ReceiptsApplied { incarnation, next });
             }
-            Effect::Receipts(receipts) => self.metrics.receipts(receipts.len()),
-            Effect::Closed { edge, incarnation, crash } => {
+            StateEffect::Receipts(receipts) => self.metrics.receipts(receipts.len()),
+            StateEffect::Closed { edge, incarnation, crash } => {
                 if !crash.is_empty() {
                     tracing::warn!(%edge, %incarnation, charges = crash.len(), "a crashed edge is charged what it may have spent");
                 }
                 self.sessions.send(&edge, &ToEdge::Closed { incarnation });
             }
-            Effect::Published { stamp, from, epoch, changes } => {
+            StateEffect::Published { stamp, from, epoch, changes } => {
                 if changes.iter().any(affects_upstreams) {
                     self.relay.refresh();
                 }
@@ -103,13 +103,13 @@ impl Publisher {
                 self.metrics.epoch(epoch);
                 return Some(stamp);
             }
-            Effect::NodesChanged(stamp) => {
+            StateEffect::NodesChanged(stamp) => {
                 self.sessions.nodes_changed();
                 return Some(stamp);
             }
-            Effect::CredentialsChanged => self.relay.refresh(),
-            Effect::Lost { edge, boot } => self.sessions.unseat(&edge, boot),
-            Effect::LevelRaised(level) => {
+            StateEffect::CredentialsChanged => self.relay.refresh(),
+            StateEffect::Lost { edge, boot } => self.sessions.end_lost_session(&edge, boot),
+            StateEffect::LevelRaised(level) => {
                 tracing::info!(level, "the mesh uses a new level");
                 self.level.send_replace(level);
                 self.sessions.level_raised(level);
@@ -122,28 +122,28 @@ impl Publisher {
 const fn affects_upstreams(change: &Change) -> bool {
     matches!(
         change,
-        Change::Put(Object::Provider(_) | Object::Model(_))
+        Change::Put(CatalogObject::Provider(_) | CatalogObject::Model(_))
             | Change::Remove(ObjectId::Provider(_) | ObjectId::Model(_))
     )
 }
 
 /// When a majority last confirmed the state, and what was newest in it.
-type Confirmed = Arc<Lock<Option<(Mono, Stamp)>>>;
+type LastConfirmation = Arc<Lock<Option<(Mono, Stamp)>>>;
 
 /// Tells edges that they are up to date, while that is so.
-pub(crate) async fn pulse(
+pub(crate) async fn send_heartbeats(
     host: Host,
     consensus: Consensus,
-    sessions: Sessions,
+    sessions: EdgeSessions,
     published: watch::Receiver<Stamp>,
-    stop: Stop,
+    stop: StopToken,
 ) {
-    let confirmed = Confirmed::default();
-    let confirming = keep_confirming(host.clone(), consensus.clone(), published, Arc::clone(&confirmed));
-    let _confirming = host.spawn("confirm", confirming).bound();
+    let confirmed = LastConfirmation::default();
+    let confirming = confirm_loop(host.clone(), consensus.clone(), published, Arc::clone(&confirmed));
+    let _confirming = host.spawn("confirm", confirming).abort_on_drop();
     let mut serves = false;
-    while !stop.is_wanted() {
-        let trusted = |at| host.now().since(at) <= TRUSTED || base::mutant!(CutOffKeepsEdges);
+    while !stop.is_requested() {
+        let trusted = |at| host.now().since(at) <= CONFIRMATION_TTL || base::mutant!(CutOffKeepsEdges);
         let last = confirmed.lock().filter(|(at, _stamp)| trusted(*at));
         let why = match last {
             // What it heard last may be current still, but it can get no edge anything new.
@@ -151,7 +151,7 @@ pub(crate) async fn pulse(
             None => "this central node has no contact with a majority",
             Some((_at, stamp)) => {
                 serves = true;
-                sessions.pulse(stamp);
+                sessions.heartbeat(stamp);
                 wait(&host, &stop).await;
                 continue;
             }
@@ -159,32 +159,32 @@ pub(crate) async fn pulse(
         if std::mem::take(&mut serves) {
             tracing::warn!(why, "edges are sent to other central nodes");
         }
-        sessions.turn_away(why);
+        sessions.stop_serving(why);
         wait(&host, &stop).await;
     }
 }
 
-async fn wait(host: &Host, stop: &Stop) {
+async fn wait(host: &Host, stop: &StopToken) {
     tokio::select! {
         biased;
-        () = stop.wanted() => {}
-        () = host.sleep(PULSE) => {}
+        () = stop.requested() => {}
+        () = host.sleep(HEARTBEAT_INTERVAL) => {}
     }
 }
 
-async fn keep_confirming(
+async fn confirm_loop(
     host: Host,
     consensus: Consensus,
     mut published: watch::Receiver<Stamp>,
-    confirmed: Confirmed,
+    confirmed: LastConfirmation,
 ) {
     loop {
-        let asked = host.now();
-        if let Ok(Some(stamp)) = host.timeout(TRUSTED, confirm(&consensus, &mut published)).await {
-            *confirmed.lock() = Some((asked, stamp));
-            host.sleep_until(asked + CONFIRM).await;
+        let started = host.now();
+        if let Ok(Some(stamp)) = host.timeout(CONFIRMATION_TTL, confirm(&consensus, &mut published)).await {
+            *confirmed.lock() = Some((started, stamp));
+            host.sleep_until(started + CONFIRM_INTERVAL).await;
         } else {
-            host.sleep(PULSE).await;
+            host.sleep(HEARTBEAT_INTERVAL).await;
         }
     }
 }

@@ -6,23 +6,23 @@
 use std::sync::Arc;
 
 use base::{Name, Revision, WallMs};
-use central_core::Effect;
+use central_core::StateEffect;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot, watch};
-use usage_store::{Batch, Keep, Page, Progress, Span, StoreError};
+use usage_store::{BackfillCursor, BackfillPage, EntryReceipts, PrunePolicy, RevisionRange, UsageStoreError};
 use wire::ledger::Receipt;
 
 /// Receipts that may wait for the store: some 40 MB.
-pub(crate) const MAX_WAITING: usize = 65_536;
+pub(crate) const MAX_QUEUED_RECEIPTS: usize = 65_536;
 
-type Done<T> = oneshot::Sender<Result<T, FeedError>>;
+type ReplySender<T> = oneshot::Sender<Result<T, FeedError>>;
 
 /// How a store stands.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Standing {
+pub(crate) struct UsageStoreStatus {
     /// The last entry of the log it knows of.
     pub(crate) head: Revision,
     /// Entries up to there whose receipts it lacks.
-    pub(crate) missing: Vec<Span>,
+    pub(crate) missing: Vec<RevisionRange>,
     /// Why it cannot be written.
     pub(crate) failing: Option<String>,
     /// Receipts written since the start.
@@ -37,7 +37,7 @@ pub(crate) enum FeedError {
     Failing(String),
     /// The store failed on this request.
     #[error(transparent)]
-    Store(#[from] StoreError),
+    Store(#[from] UsageStoreError),
     /// The node is stopping.
     #[error("the node is stopping")]
     Stopping,
@@ -45,90 +45,92 @@ pub(crate) enum FeedError {
 
 /// What the store's writer is told, in the order of the log.
 #[derive(Debug)]
-pub(crate) enum Fed {
+pub(crate) enum WriterCommand {
     /// An entry made these receipts count. The room is free again once they are written.
-    Receipts { batch: Batch, room: OwnedSemaphorePermit },
+    Receipts { batch: EntryReceipts, capacity: OwnedSemaphorePermit },
     /// Receipts of entries up to here that were not told before never will be.
-    Jumped(Revision),
+    SkippedTo(Revision),
     /// Everything told before shall be written. With `upto`, nothing but that was applied up to there.
-    Reach { upto: Option<Revision>, done: Done<()> },
+    Flush { upto: Option<Revision>, done: ReplySender<()> },
     /// Another node's store gave this.
-    Page { page: Box<Page>, done: Done<Option<Progress>> },
+    Import { page: Box<BackfillPage>, done: ReplySender<Option<BackfillCursor>> },
     /// Old receipts and totals may go, one step of them.
-    Prune { keep: Keep, done: Done<bool> },
+    Prune { policy: PrunePolicy, done: ReplySender<bool> },
 }
 
 /// The queue's near end.
 #[derive(Debug)]
-pub(crate) struct Queue {
-    pub(crate) items: mpsc::UnboundedSender<Fed>,
-    pub(crate) room: Arc<Semaphore>,
-    pub(crate) standing: watch::Receiver<Standing>,
+pub(crate) struct FeedQueue {
+    pub(crate) items: mpsc::UnboundedSender<WriterCommand>,
+    pub(crate) capacity: Arc<Semaphore>,
+    pub(crate) status: watch::Receiver<UsageStoreStatus>,
 }
 
 /// Where applied receipts go; by default nowhere. Cheap to clone.
 #[derive(Clone, Debug, Default)]
-pub struct Feed(Option<Arc<Queue>>);
+pub struct ReceiptFeed(Option<Arc<FeedQueue>>);
 
-impl Feed {
-    pub(crate) const fn new(queue: Arc<Queue>) -> Self {
+impl ReceiptFeed {
+    pub(crate) const fn new(queue: Arc<FeedQueue>) -> Self {
         Self(Some(queue))
     }
 
     /// Takes the receipts among the effects of the entry `revision`, proposed at `taken`.
-    pub(crate) async fn effects(&self, revision: Revision, taken: WallMs, effects: &[Effect]) {
+    pub(crate) async fn effects(&self, revision: Revision, taken: WallMs, effects: &[StateEffect]) {
         let Some(queue) = &self.0 else { return };
         let Some(receipts) = receipts(effects) else { return };
-        let asked = u32::try_from(receipts.len().min(MAX_WAITING)).unwrap_or(u32::MAX);
-        let room = tokio::select! {
+        let permits = u32::try_from(receipts.len().min(MAX_QUEUED_RECEIPTS)).unwrap_or(u32::MAX);
+        let capacity = tokio::select! {
             biased;
-            room = Arc::clone(&queue.room).acquire_many_owned(asked) => room.ok(),
-            () = queue.fails() => None,
+            capacity = Arc::clone(&queue.capacity).acquire_many_owned(permits) => capacity.ok(),
+            () = queue.wait_for_failure() => None,
         };
-        let item = match room {
-            Some(room) => Fed::Receipts { batch: Batch { revision, taken, receipts }, room },
-            None => Fed::Jumped(revision),
+        let item = match capacity {
+            Some(capacity) => {
+                WriterCommand::Receipts { batch: EntryReceipts { revision, taken, receipts }, capacity }
+            }
+            None => WriterCommand::SkippedTo(revision),
         };
-        queue.tell(item);
+        queue.send(item);
     }
 
     /// The state was replaced by a snapshot of `revision`.
-    pub(crate) fn jumped(&self, revision: Revision) {
+    pub(crate) fn skip_to(&self, revision: Revision) {
         if let Some(queue) = &self.0 {
-            queue.tell(Fed::Jumped(revision));
+            queue.send(WriterCommand::SkippedTo(revision));
         }
     }
 
     /// Waits until the receipts of all entries up to `revision`, which were applied, are on the disk, or the store
     /// fails.
-    pub(crate) async fn settled(&self, revision: Revision) {
+    pub(crate) async fn flush(&self, revision: Revision) {
         let Some(queue) = &self.0 else { return };
         let (done, outcome) = oneshot::channel();
-        queue.tell(Fed::Reach { upto: Some(revision), done });
+        queue.send(WriterCommand::Flush { upto: Some(revision), done });
         if let Ok(Err(error)) = outcome.await {
             tracing::warn!(%error, "a snapshot is written whose receipts are not all in this node's usage store");
         }
     }
 }
 
-impl Queue {
+impl FeedQueue {
     /// The writer may be gone, in a node that stops.
-    fn tell(&self, item: Fed) {
+    fn send(&self, item: WriterCommand) {
         drop(self.items.send(item));
     }
 
-    async fn fails(&self) {
-        let mut standing = self.standing.clone();
-        if standing.wait_for(|standing| standing.failing.is_some()).await.is_err() {
+    async fn wait_for_failure(&self) {
+        let mut status = self.status.clone();
+        if status.wait_for(|status| status.failing.is_some()).await.is_err() {
             tracing::debug!("receipts are applied that no usage store takes: the node stops");
         }
     }
 }
 
 /// One list of all receipts among `effects`; `None` when there are none.
-fn receipts(effects: &[Effect]) -> Option<Arc<Vec<(Name, Receipt)>>> {
+fn receipts(effects: &[StateEffect]) -> Option<Arc<Vec<(Name, Receipt)>>> {
     let mut lists = effects.iter().filter_map(|effect| match effect {
-        Effect::Receipts(receipts) => Some(receipts),
+        StateEffect::Receipts(receipts) => Some(receipts),
         _other => None,
     });
     let mut all = Arc::clone(lists.next()?);

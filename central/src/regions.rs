@@ -4,113 +4,116 @@
 //! and verdicts here, what waits for a human in `latches`, where replicas run in `placer`. What operators are shown is `views`.
 
 mod latches;
+mod observations;
 mod placer;
 mod problem;
-mod survey;
 mod views;
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use central_core::regions::{Regions as Agreed, Steer};
-use central_core::{Command, Reply, State};
-use mesh::{Identity, MeshError, Receiver, Sender};
-use runtime::{Bound, Host, Lock};
-use scheduler::{Event, Forecast, Planner, Round};
+use central_core::regions::{RegionsState as Agreed, SteerCommand};
+use central_core::{Command, CommandReply, ReplicatedState};
+use mesh::{FrameReceiver, FrameSender, MeshError, NodeIdentity};
+use runtime::{AbortOnDrop, Host, Lock};
+use scheduler::{DemandForecast, Planner, PlannerEvent, PlanningRound};
 use telemetry::metrics::PlanMetrics;
 use tokio::sync::watch;
 use wire::codec;
-use wire::frame::Kind;
-use wire::regions::{Bulletin, Table, Update};
+use wire::frame::FrameKind;
+use wire::regions::{PlanUpdate, TableUpdate, TrafficTable};
 
 use crate::consensus::Consensus;
-use crate::sessions::Sessions;
-use survey::Survey;
+use crate::sessions::EdgeSessions;
+use observations::MeshObservations;
 
 const TICK: Duration = Duration::from_millis(250);
 /// Between two plans, and between two confirmations of one.
-const ROUND: Duration = Duration::from_secs(5);
+const PLAN_INTERVAL: Duration = Duration::from_secs(5);
 
 #[derive(Debug)]
-pub(crate) struct Regions {
+pub(crate) struct RegionScheduler {
     host: Host,
     consensus: Consensus,
-    sessions: Sessions,
+    sessions: EdgeSessions,
     metrics: PlanMetrics,
-    survey: Lock<Survey>,
+    observations: Lock<MeshObservations>,
     /// What edges are told.
     agreed: watch::Sender<Arc<Agreed>>,
 }
 
-impl Regions {
+impl RegionScheduler {
     pub(crate) fn new(
         host: &Host,
         consensus: &Consensus,
-        sessions: &Sessions,
+        sessions: &EdgeSessions,
         metrics: PlanMetrics,
     ) -> Arc<Self> {
-        let survey = Lock::new(Survey::new(host.now()));
+        let observations = Lock::new(MeshObservations::new(host.now()));
         Arc::new(Self {
             host: host.clone(),
             consensus: consensus.clone(),
             sessions: sessions.clone(),
             metrics,
-            survey,
+            observations,
             agreed: watch::Sender::default(),
         })
     }
 
-    pub(crate) fn tasks(self: &Arc<Self>, data: &Path) -> [Bound<()>; 4] {
+    pub(crate) fn tasks(self: &Arc<Self>, data: &Path) -> [AbortOnDrop<()>; 4] {
         [
-            self.host.spawn("regions", Arc::clone(self).follow()).bound(),
-            self.host.spawn("planner", Arc::clone(self).keep_planning()).bound(),
-            self.host.spawn("placer", Arc::clone(self).keep_placing()).bound(),
-            self.host.spawn("forecasts", Arc::clone(self).keep_forecasts(data.join("forecasts"))).bound(),
+            self.host.spawn("regions", Arc::clone(self).follow()).abort_on_drop(),
+            self.host.spawn("planner", Arc::clone(self).planning_loop()).abort_on_drop(),
+            self.host.spawn("placer", Arc::clone(self).placement_loop()).abort_on_drop(),
+            self.host
+                .spawn("forecasts", Arc::clone(self).forecast_loop(data.join("forecasts")))
+                .abort_on_drop(),
         ]
     }
 
     /// Hears an edge's digests and sends it the plan, until its stream ends.
     pub(crate) async fn serve(
         &self,
-        edge: &Identity,
-        sender: Sender,
-        mut receiver: Receiver,
+        edge: &NodeIdentity,
+        sender: FrameSender,
+        mut receiver: FrameReceiver,
     ) -> Result<(), MeshError> {
-        let hearing = async {
+        let receiving = async {
             loop {
-                let digest = receiver.expect(Kind::RPC_REQUEST).await?;
+                let digest = receiver.expect(FrameKind::RPC_REQUEST).await?;
                 let agreed = Arc::clone(&self.agreed.borrow());
-                self.survey.lock().hear(edge, digest, &agreed.legend, self.host.now());
+                self.observations.lock().record_digest(edge, digest, &agreed.ids, self.host.now());
             }
         };
         tokio::select! {
             biased;
-            ended = hearing => ended,
+            ended = receiving => ended,
             ended = self.push(edge, sender) => ended,
         }
     }
 
     /// Only a node in contact with a majority speaks, so whatever it says is also a confirmation.
-    async fn push(&self, edge: &Identity, mut sender: Sender) -> Result<(), MeshError> {
+    async fn push(&self, edge: &NodeIdentity, mut sender: FrameSender) -> Result<(), MeshError> {
         sender.set_priority(1);
-        let (mut news, mut last_table, mut last_notice) = (self.agreed.subscribe(), None::<Table>, None);
+        let (mut updates, mut last_table, mut last_notice) =
+            (self.agreed.subscribe(), None::<TrafficTable>, None);
         loop {
-            while !self.sessions.is_current() {
+            while !self.sessions.has_quorum() {
                 self.host.sleep(TICK).await;
             }
-            let agreed = Arc::clone(&news.borrow_and_update());
+            let agreed = Arc::clone(&updates.borrow_and_update());
             let (table, notice) = (agreed.table(&edge.region), Some(agreed.notice(&edge.node, &edge.region)));
             let update = match &last_table {
-                None => Update::Whole(table.clone()),
-                Some(last) if last.stamp == table.stamp => Update::Current,
-                Some(last) => Update::Delta(table.since(last)),
+                None => TableUpdate::Full(table.clone()),
+                Some(last) if last.stamp == table.stamp => TableUpdate::Current,
+                Some(last) => TableUpdate::Delta(table.delta_from(last)),
             };
             let age_ms = self.consensus.wall().as_millis().saturating_sub(table.at.as_millis());
             let changed = if notice == last_notice { None } else { notice.clone() };
-            sender.send(Kind::RPC_REPLY, &Bulletin { notice: changed, update, age_ms }).await?;
+            sender.send(FrameKind::RPC_REPLY, &PlanUpdate { metadata: changed, update, age_ms }).await?;
             (last_table, last_notice) = (Some(table), notice);
-            let _news_or_round = self.host.timeout(ROUND, news.changed()).await;
+            let _update_or_timeout = self.host.timeout(PLAN_INTERVAL, updates.changed()).await;
         }
     }
 
@@ -118,14 +121,14 @@ impl Regions {
     async fn follow(self: Arc<Self>) {
         loop {
             let (catalog, agreed) = self.consensus.read(|state| (state.shared_catalog(), state.regions()));
-            self.survey.lock().look(&catalog, &agreed, self.host.now(), self.consensus.wall());
+            self.observations.lock().tick(&catalog, &agreed, self.host.now(), self.consensus.wall());
             if agreed.stamp != self.agreed.borrow().stamp {
-                let Agreed { legend, plan, .. } = &*agreed;
-                let headroom = legend.pools().filter_map(|(model, pool)| {
+                let Agreed { ids, plan, .. } = &*agreed;
+                let headroom = ids.pools().filter_map(|(model, pool)| {
                     plan.headroom.get(&pool).map(|spare| (model.to_string(), [spare.now, spare.after_loss]))
                 });
-                self.metrics.planned(
-                    legend.sites().map(|(name, site)| (name.to_string(), plan.down.contains(site))),
+                self.metrics.set_plan(
+                    ids.sites().map(|(name, site)| (name.to_string(), plan.down.contains(site))),
                     headroom,
                 );
                 self.agreed.send_replace(agreed);
@@ -134,52 +137,56 @@ impl Regions {
         }
     }
 
-    async fn keep_planning(self: Arc<Self>) {
+    async fn planning_loop(self: Arc<Self>) {
         // A node that has just started has heard too little.
-        self.host.sleep(ROUND).await;
+        self.host.sleep(PLAN_INTERVAL).await;
         let mut due = self.host.now();
         loop {
-            let (agreed, now) = (self.consensus.read(State::regions), self.host.now());
-            let is_upset = self.survey.lock().judge(agreed.plan.down, now) != agreed.plan.down
+            let (agreed, now) = (self.consensus.read(ReplicatedState::regions), self.host.now());
+            let topology_changed = self.observations.lock().detect_down_sites(agreed.plan.down, now)
+                != agreed.plan.down
                 || agreed.orders.in_force(self.consensus.wall()) != agreed.plan.orders;
-            if (is_upset || now >= due) && self.consensus.leads() {
-                due = now + ROUND;
-                self.plan(agreed, is_upset).await;
+            if (topology_changed || now >= due) && self.consensus.is_leader() {
+                due = now + PLAN_INTERVAL;
+                self.plan(agreed, topology_changed).await;
             }
-            if self.consensus.leads() {
-                self.latch().await;
+            if self.consensus.is_leader() {
+                self.commit_latches().await;
             }
             self.host.sleep(TICK).await;
         }
     }
 
-    async fn plan(&self, agreed: Arc<Agreed>, is_upset: bool) {
-        let (conditions, at, last) =
-            (self.survey.lock().conditions(self.host.now()), self.consensus.wall(), Arc::clone(&agreed));
-        if conditions.pools.is_empty() && agreed.plan.headroom.is_empty() && !is_upset {
+    async fn plan(&self, agreed: Arc<Agreed>, topology_changed: bool) {
+        let (conditions, at, last) = (
+            self.observations.lock().conditions(self.host.now()),
+            self.consensus.wall(),
+            Arc::clone(&agreed),
+        );
+        if conditions.pools.is_empty() && agreed.plan.headroom.is_empty() && !topology_changed {
             return;
         }
         let solving =
             self.host.compute(move || Planner::default().plan(&last.plan, &conditions, &last.orders, at));
-        let Ok(Some(Round { plan, events })) = solving.await else { return };
+        let Ok(Some(PlanningRound { plan, events })) = solving.await else { return };
         let down = plan.down;
-        if !self.propose(Command::Steer(Steer::Plan(agreed.stamp, Arc::new(plan)))).await {
+        if !self.propose(Command::Steer(SteerCommand::Plan(agreed.stamp, Arc::new(plan)))).await {
             return;
         }
-        for (region, site) in agreed.legend.sites() {
+        for (region, site) in agreed.ids.sites() {
             match (agreed.plan.down.contains(site), down.contains(site)) {
                 (false, true) => tracing::warn!(%region, "a region is down"),
                 (true, false) => tracing::info!(%region, "a region is up again"),
                 (_, _) => {}
             }
         }
-        events.into_iter().for_each(|event| tell(event, &agreed));
+        events.into_iter().for_each(|event| log_event(event, &agreed));
     }
 
     /// Whether the log took what the leader concluded. What it did not is concluded again.
     async fn propose(&self, command: Command) -> bool {
         let why = match self.consensus.propose(command).await {
-            Ok(Reply::Refused(refusal)) => refusal.to_string(),
+            Ok(CommandReply::Refused(refusal)) => refusal.to_string(),
             Ok(_taken) => return true,
             Err(error) => error.to_string(),
         };
@@ -188,15 +195,18 @@ impl Regions {
     }
 
     /// Each node learns the pattern of demand for itself, and keeps it over restarts. A file that is lost is learned again.
-    async fn keep_forecasts(self: Arc<Self>, path: PathBuf) {
+    async fn forecast_loop(self: Arc<Self>, path: PathBuf) {
         if let Some(known) =
             self.host.disk().read(&path).await.ok().and_then(|bytes| codec::decode_state(&bytes).ok())
         {
-            self.survey.lock().forecasts = known;
+            self.observations.lock().forecasts = known;
         }
         loop {
-            self.host.sleep(Forecast::STEP).await;
-            let Some(known) = self.survey.lock().learn(self.consensus.wall()).cloned() else { continue };
+            self.host.sleep(DemandForecast::STEP).await;
+            let Some(known) = self.observations.lock().update_forecasts(self.consensus.wall()).cloned()
+            else {
+                continue;
+            };
             let Ok(Ok(bytes)) = self.host.compute(move || codec::encode_state(&known)).await else {
                 continue;
             };
@@ -207,24 +217,22 @@ impl Regions {
     }
 }
 
-fn tell(event: Event, agreed: &Agreed) {
+fn log_event(event: PlannerEvent, agreed: &Agreed) {
     let model = |pool| {
-        agreed
-            .legend
-            .pools()
-            .find(|(_, other)| *other == pool)
-            .map(|(model, _)| tracing::field::display(model))
+        agreed.ids.pools().find(|(_, other)| *other == pool).map(|(model, _)| tracing::field::display(model))
     };
     match event {
-        Event::Deficit(pool, spare) if spare.now < 0 => {
+        PlannerEvent::Deficit(pool, spare) if spare.now < 0 => {
             tracing::warn!(model = model(pool), tokens_per_s = -spare.now, "a model lacks capacity");
         }
-        Event::Deficit(pool, spare) => tracing::warn!(
+        PlannerEvent::Deficit(pool, spare) => tracing::warn!(
             model = model(pool),
             tokens_per_s = -spare.after_loss,
             "a model cannot spare a region"
         ),
-        Event::Covered(pool) => tracing::info!(model = model(pool), "a model has enough capacity again"),
-        Event::Greedy => tracing::warn!("the plan took too long, and part of it is greedy"),
+        PlannerEvent::Covered(pool) => {
+            tracing::info!(model = model(pool), "a model has enough capacity again")
+        }
+        PlannerEvent::Greedy => tracing::warn!("the plan took too long, and part of it is greedy"),
     }
 }

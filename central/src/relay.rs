@@ -4,7 +4,7 @@ mod delivery;
 
 use std::sync::Arc;
 
-use central_core::{KeyOf, Sealed};
+use central_core::{CredentialId, SealedSecret};
 use egress::Egress;
 use tokio::sync::watch;
 use wire::catalog::Provider;
@@ -15,12 +15,12 @@ use delivery::RegionCredentials;
 
 /// Serves calls at providers. Cheap to clone.
 #[derive(Clone, Debug)]
-pub(crate) struct Relay {
-    shared: Arc<Shared>,
+pub(crate) struct ProviderRelay {
+    shared: Arc<RelayInner>,
 }
 
 #[derive(Debug)]
-struct Shared {
+struct RelayInner {
     consensus: Consensus,
     egress: Egress,
     keys: Option<Arc<SealKeys>>,
@@ -28,13 +28,18 @@ struct Shared {
     issued: watch::Sender<RegionCredentials>,
 }
 
-impl Relay {
+impl ProviderRelay {
     /// Serves what the state has, with the credentials that `keys` open.
     #[must_use]
     pub(crate) fn new(consensus: &Consensus, egress: &Egress, keys: Option<Arc<SealKeys>>) -> Self {
         let issued = watch::Sender::default();
         Self {
-            shared: Arc::new(Shared { consensus: consensus.clone(), egress: egress.clone(), keys, issued }),
+            shared: Arc::new(RelayInner {
+                consensus: consensus.clone(),
+                egress: egress.clone(),
+                keys,
+                issued,
+            }),
         }
     }
 
@@ -42,10 +47,10 @@ impl Relay {
     pub(crate) fn refresh(&self) {
         let (stamp, (catalog, sealed)) =
             self.shared.consensus.read_stamped(|state| (state.shared_catalog(), state.credentials().clone()));
-        let open = |of: &KeyOf| self.open(of, sealed.get(of)?);
+        let open = |of: &CredentialId| self.decrypt(of, sealed.get(of)?);
         let upstreams = |provider: &Provider| {
             egress::provider_upstreams(&catalog, provider, |key| {
-                open(&KeyOf::of_provider(provider.name.clone(), key.clone()))
+                open(&CredentialId::of_provider(provider.name.clone(), key.clone()))
             })
         };
         self.shared.egress.install(catalog.providers.values().flat_map(upstreams).collect());
@@ -58,7 +63,7 @@ impl Relay {
         &self.shared.egress
     }
 
-    fn open(&self, of: &KeyOf, sealed: &Sealed) -> Option<String> {
+    fn decrypt(&self, of: &CredentialId, sealed: &SealedSecret) -> Option<String> {
         let Some(keys) = &self.shared.keys else {
             tracing::warn!(%of, "this node has no sealing keys; it calls the provider without this credential");
             return None;

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::path::Path;
 
-use central_core::{KeyOf, Sealed};
+use central_core::{CredentialId, SealedSecret};
 use ring::aead::{AES_256_GCM, Aad, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
 use runtime::Host;
 
@@ -41,16 +41,16 @@ pub enum SealError {
     #[error("the credential of {of} is sealed under sealing key {key}, which this node does not have")]
     UnknownKey {
         /// Whose credential.
-        of: KeyOf,
+        of: CredentialId,
         /// Which key.
         key: u32,
     },
     /// The seal is broken, or was made for another provider or key.
     #[error("the sealed credential of {0} does not open")]
-    Broken(KeyOf),
+    Broken(CredentialId),
     /// The cipher refused, which only a fault of ours causes.
     #[error("the credential of {0} cannot be sealed")]
-    Cipher(KeyOf),
+    Cipher(CredentialId),
 }
 
 impl SealKeys {
@@ -86,30 +86,30 @@ impl SealKeys {
     ///
     /// # Errors
     /// [`SealError::Cipher`], which only a fault of ours causes.
-    pub fn seal(&self, host: &Host, of: &KeyOf, secret: &str) -> Result<Sealed, SealError> {
+    pub fn seal(&self, host: &Host, of: &CredentialId, secret: &str) -> Result<SealedSecret, SealError> {
         let failed = || SealError::Cipher(of.clone());
         let key = self.keys.get(&self.first).ok_or_else(failed)?;
         let mut nonce = [0; NONCE_LEN];
         host.fill_random(&mut nonce);
         let mut sealed = secret.as_bytes().to_vec();
-        let bound = bound(of);
-        key.seal_in_place_append_tag(Nonce::assume_unique_for_key(nonce), bound, &mut sealed)
+        let aad = associated_data(of);
+        key.seal_in_place_append_tag(Nonce::assume_unique_for_key(nonce), aad, &mut sealed)
             .map_err(|_unspecified| failed())?;
-        Ok(Sealed { key: self.first, nonce, ciphertext: sealed })
+        Ok(SealedSecret { key: self.first, nonce, ciphertext: sealed })
     }
 
     /// Opens the credential of a provider's key.
     ///
     /// # Errors
     /// [`SealError::UnknownKey`] or [`SealError::Broken`].
-    pub fn open(&self, of: &KeyOf, sealed: &Sealed) -> Result<String, SealError> {
+    pub fn open(&self, of: &CredentialId, sealed: &SealedSecret) -> Result<String, SealError> {
         let broken = || SealError::Broken(of.clone());
         let unknown = || SealError::UnknownKey { of: of.clone(), key: sealed.key };
         let key = self.keys.get(&sealed.key).ok_or_else(unknown)?;
         let mut text = sealed.ciphertext.clone();
-        let bound = bound(of);
+        let aad = associated_data(of);
         let opened = key
-            .open_in_place(Nonce::assume_unique_for_key(sealed.nonce), bound, &mut text)
+            .open_in_place(Nonce::assume_unique_for_key(sealed.nonce), aad, &mut text)
             .map_err(|_unspecified| broken())?;
         std::str::from_utf8(opened).map(str::to_owned).map_err(|_not_text| broken())
     }
@@ -131,7 +131,7 @@ pub fn new_key_file(host: &Host, id: u32) -> String {
 }
 
 /// What a seal is bound to. No name holds the character between them.
-fn bound(of: &KeyOf) -> Aad<Vec<u8>> {
+fn associated_data(of: &CredentialId) -> Aad<Vec<u8>> {
     let replica = of.replica.0.as_ref().map(|at| format!("\0{}\0{}", at.model, at.origin));
     Aad::from(format!("{}\0{}{}", of.provider, of.key, replica.unwrap_or_default()).into_bytes())
 }
@@ -157,8 +157,9 @@ mod tests {
     #[tokio::test]
     async fn a_credential_opens_for_its_provider_and_key_alone_and_under_an_older_sealing_key() {
         let host = Host::real();
-        let of =
-            |provider: &str, key: &str| KeyOf::of_provider(provider.parse().unwrap(), key.parse().unwrap());
+        let of = |provider: &str, key: &str| {
+            CredentialId::of_provider(provider.parse().unwrap(), key.parse().unwrap())
+        };
         let one = of("one", "a");
         let old = new_key_file(&host, 1);
         let keys = SealKeys::parse(&old).unwrap();

@@ -16,54 +16,54 @@ use std::time::Duration;
 
 use base::level::FIRST_LEVEL;
 use base::{Epoch, Name, Only, Stamp};
-use central_core::State;
-use runtime::{Host, Lock, Stop};
+use central_core::ReplicatedState;
+use runtime::{Host, Lock, StopToken};
 use tokio::sync::watch;
 use wire::catalog::Change;
 use wire::control::{ToEdge, Welcome};
 
 use crate::consensus::Consensus;
-use reports::Reports;
-pub(crate) use table::Attached;
-use table::{Outgoing, Table};
-use update::{Delta, Update};
+use reports::ReportBatcher;
+pub(crate) use table::AttachedEdge;
+use table::{OutgoingItem, SessionTable};
+use update::{ConfigDelta, ConfigUpdate};
 
 /// How long an edge may take to say hello, and its registration to commit.
-const HELLO_WITHIN: Duration = Duration::from_secs(5);
+const HELLO_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Messages that may wait for an edge. One that reads slower than this is given up; it attaches anew and gets the whole.
-const QUEUE: usize = 1_024;
+const QUEUE_CAPACITY: usize = 1_024;
 
 /// The edges attached to this node. Cheap to clone.
 #[derive(Clone, Debug)]
-pub(crate) struct Sessions {
-    shared: Arc<Shared>,
+pub(crate) struct EdgeSessions {
+    shared: Arc<SessionsInner>,
 }
 
 #[derive(Debug)]
-struct Shared {
+struct SessionsInner {
     host: Host,
     consensus: Consensus,
-    table: Lock<Table>,
-    reports: Reports,
+    table: Lock<SessionTable>,
+    reports: ReportBatcher,
     /// Whether this node is in contact with a majority: only then may it serve sessions.
-    current: watch::Sender<bool>,
-    stop: Stop,
+    has_quorum: watch::Sender<bool>,
+    stop: StopToken,
 }
 
-impl Sessions {
+impl EdgeSessions {
     /// No sessions yet; `stop` ends all of them.
     #[must_use]
-    pub(crate) fn new(host: &Host, consensus: &Consensus, stop: Stop) -> Self {
-        let reports = Reports::start(host, consensus);
-        let (current, _seen) = watch::channel(false);
+    pub(crate) fn new(host: &Host, consensus: &Consensus, stop: StopToken) -> Self {
+        let reports = ReportBatcher::start(host, consensus);
+        let (has_quorum, _seen) = watch::channel(false);
         Self {
-            shared: Arc::new(Shared {
+            shared: Arc::new(SessionsInner {
                 host: host.clone(),
                 consensus: consensus.clone(),
                 table: Lock::default(),
                 reports,
-                current,
+                has_quorum,
                 stop,
             }),
         }
@@ -73,24 +73,24 @@ impl Sessions {
     /// configuration on, and must know by then where to send them.
     pub(crate) fn welcome(&self, edge: &Name, boot: u64, welcome: Welcome) {
         // The configuration below is read from the current state, whose level may be above the registration's.
-        let level = self.shared.consensus.read(State::level);
+        let level = self.shared.consensus.read(ReplicatedState::level);
         if self.shared.table.lock().supported(edge, boot).is_some_and(|supported| supported < level) {
             let last = encoded(&unavailable(&too_old(level))).unwrap_or_default();
             return self.shared.table.lock().end(edge, boot, last);
         }
-        let Some(have) = self.shared.table.lock().waiting(edge, boot) else { return };
-        let (update, given) = self.shared.consensus.read(|state| {
-            let given = table::Given {
+        let Some(have) = self.shared.table.lock().initial_version(edge, boot) else { return };
+        let (update, sent) = self.shared.consensus.read(|state| {
+            let sent = table::SentVersions {
                 catalog: state.catalog_stamp(),
                 epoch: state.epoch(),
                 nodes: state.nodes_stamp(),
             };
-            (first_update(state, have), given)
+            (first_update(state, have), sent)
         });
         let nodes = self.shared.consensus.read(nodes_message);
         let messages = [encoded(&ToEdge::Welcome(welcome)), encoded(&nodes)].into_iter().flatten();
-        let messages = messages.map(Outgoing::Message).chain(update.map(Outgoing::Update));
-        self.shared.table.lock().begin(edge, boot, given, messages);
+        let messages = messages.map(OutgoingItem::Message).chain(update.map(OutgoingItem::Update));
+        self.shared.table.lock().begin(edge, boot, sent, messages);
     }
 
     /// Announces the mesh's format level to the edges attached here, and ends the sessions of those that do not support it.
@@ -112,14 +112,14 @@ impl Sessions {
     }
 
     /// Ends the session of a process whose life is lost: it registers anew, and gets another.
-    pub(crate) fn unseat(&self, edge: &Name, boot: u64) {
+    pub(crate) fn end_lost_session(&self, edge: &Name, boot: u64) {
         if let Some(last) = encoded(&unavailable("an operator said that this edge is lost; attach again")) {
             self.shared.table.lock().end(edge, boot, last);
         }
     }
 
     /// Whether an edge is attached to this node.
-    pub(crate) fn is_here(&self, edge: &Name) -> bool {
+    pub(crate) fn is_attached(&self, edge: &Name) -> bool {
         self.shared.table.lock().is_live(edge)
     }
 
@@ -137,8 +137,8 @@ impl Sessions {
         let (catalog, whole_stamp) =
             self.shared.consensus.read(|state| (state.shared_catalog(), state.catalog_stamp()));
         let result = (whole_stamp == stamp).then(|| Arc::clone(&catalog));
-        let delta = Delta { stamp, from, epoch, steps: vec![Arc::new(changes)], result };
-        self.shared.table.lock().published(&delta, &Update::Whole(catalog, whole_stamp));
+        let delta = ConfigDelta { stamp, from, epoch, steps: vec![Arc::new(changes)], result };
+        self.shared.table.lock().published(&delta, &ConfigUpdate::Whole(catalog, whole_stamp));
     }
 
     /// Hands the list of nodes to every edge attached here.
@@ -161,21 +161,21 @@ impl Sessions {
         if let (Some(superseded), Some(unavailable)) = (superseded, unavailable) {
             self.shared.table.lock().end_outdated(&boots, &superseded, &unavailable);
         }
-        self.shared.table.lock().whole(&Update::Whole(catalog, stamp));
+        self.shared.table.lock().send_full_config(&ConfigUpdate::Whole(catalog, stamp));
         self.nodes_changed();
     }
 
     /// Tells every edge attached here that it is up to date, as far as it is.
-    pub(crate) fn pulse(&self, newest: Stamp) {
-        self.shared.current.send_replace(true);
+    pub(crate) fn heartbeat(&self, newest: Stamp) {
+        self.shared.has_quorum.send_replace(true);
         if let Some(payload) = encoded(&ToEdge::Current { stamp: newest }) {
-            self.shared.table.lock().pulse(newest, &payload);
+            self.shared.table.lock().heartbeat(newest, &payload);
         }
     }
 
     /// This node can serve edges no longer, and says `why`: its edges try another, and none may attach.
-    pub(crate) fn turn_away(&self, why: &str) {
-        if self.shared.current.send_replace(false)
+    pub(crate) fn stop_serving(&self, why: &str) {
+        if self.shared.has_quorum.send_replace(false)
             && let Some(last) = encoded(&unavailable(why))
         {
             self.shared.table.lock().end_all(&last);
@@ -184,13 +184,13 @@ impl Sessions {
 
     /// Whether this node is in contact with a majority.
     #[must_use]
-    pub(crate) fn is_current(&self) -> bool {
-        *self.shared.current.borrow()
+    pub(crate) fn has_quorum(&self) -> bool {
+        *self.shared.has_quorum.borrow()
     }
 
     /// The edges attached here and what they last told.
     #[must_use]
-    pub(crate) fn attached(&self) -> Vec<Attached> {
+    pub(crate) fn attached(&self) -> Vec<AttachedEdge> {
         self.shared.table.lock().attached()
     }
 
@@ -202,19 +202,19 @@ impl Sessions {
 }
 
 /// The update that brings an edge from the configuration it has to the one in force; `None` when it is up to date.
-fn first_update(state: &State, have: Option<(Stamp, Epoch)>) -> Option<Update> {
+fn first_update(state: &ReplicatedState, have: Option<(Stamp, Epoch)>) -> Option<ConfigUpdate> {
     let (stamp, epoch, catalog) = (state.catalog_stamp(), state.epoch(), state.shared_catalog());
     match have.and_then(|(stamp, epoch)| Some((epoch, state.delta(stamp, epoch)?))) {
         Some((have, _none)) if have == epoch => None,
         Some((from, steps)) => {
             let steps = if base::mutant!(RevocationLost) { Vec::new() } else { steps };
-            Some(Update::Delta(Delta { stamp, from, epoch, steps, result: Some(catalog) }))
+            Some(ConfigUpdate::Delta(ConfigDelta { stamp, from, epoch, steps, result: Some(catalog) }))
         }
-        None => Some(Update::Whole(catalog, stamp)),
+        None => Some(ConfigUpdate::Whole(catalog, stamp)),
     }
 }
 
-fn nodes_message(state: &State) -> ToEdge {
+fn nodes_message(state: &ReplicatedState) -> ToEdge {
     ToEdge::Nodes { stamp: state.nodes_stamp(), nodes: state.nodes() }
 }
 
@@ -239,7 +239,7 @@ fn too_old(level: u16) -> String {
 }
 
 fn unavailable(why: &str) -> ToEdge {
-    ToEdge::Unavailable { why: why.to_owned() }
+    ToEdge::Unavailable { reason: why.to_owned() }
 }
 
 /// A message as bytes. Failing is a fault of ours.

@@ -9,37 +9,37 @@ use std::time::Duration;
 use base::level::FIRST_LEVEL;
 use base::{Epoch, ModelName, Name, RegionName, Revision, Role};
 use central_core::ledger::LedgerRow;
-use central_core::{EdgeNode, State};
+use central_core::{EdgeNode, ReplicatedState};
 use futures_util::future::join_all;
-use mesh::{Connection, Links, MeshError, Sender};
+use mesh::{FrameSender, MeshConnection, MeshError, PeerLinks};
 use runtime::Host;
 use serde::{Deserialize, Serialize};
-use wire::catalog::{Budget, Catalog, Model, Scope};
-use wire::control::{Health, MissingTokenizer, NodeAddr, Opening};
-use wire::frame::Kind;
+use wire::catalog::{Budget, BudgetScope, Catalog, Model};
+use wire::control::{EdgeHealth, MissingTokenizer, NodeAddr, StreamPurpose};
+use wire::frame::FrameKind;
 
 use crate::api;
-use crate::consensus::{Consensus, Member, Standing};
+use crate::consensus::{Consensus, MemberStatus, RaftStatus};
 use crate::ledger_scan;
-use crate::relay::Relay;
-use crate::sessions::Sessions;
+use crate::relay::ProviderRelay;
+use crate::sessions::EdgeSessions;
 
 /// How long another central node may take to answer.
-const ANSWER_WITHIN: Duration = Duration::from_secs(1);
+const STATUS_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Gathers how the mesh is. Cheap to clone.
 #[derive(Clone, Debug)]
-pub(crate) struct Overview {
+pub(crate) struct StatusCollector {
     pub(crate) host: Host,
     pub(crate) consensus: Consensus,
-    pub(crate) sessions: Sessions,
-    pub(crate) links: Links,
-    pub(crate) relay: Relay,
+    pub(crate) sessions: EdgeSessions,
+    pub(crate) links: PeerLinks,
+    pub(crate) relay: ProviderRelay,
 }
 
 /// What one central node sees of itself and its edges.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-struct View {
+struct NodeView {
     /// The newest level that its build knows.
     level: u16,
     epoch: Epoch,
@@ -76,7 +76,7 @@ struct KeyModelView {
 struct EdgeView {
     edge: Name,
     epoch: Option<Epoch>,
-    health: Health,
+    health: EdgeHealth,
     /// Follows the view: builds that do not know it read no further.
     #[serde(skip)]
     missing: Vec<MissingTokenizer>,
@@ -86,80 +86,84 @@ struct EdgeView {
 }
 
 /// The tokenizers that edges lack, by edge.
-type Missing = BTreeMap<Name, Vec<MissingTokenizer>>;
+type MissingTokenizersByEdge = BTreeMap<Name, Vec<MissingTokenizer>>;
 
 /// Newest format level that each edge supports.
-type Supported = BTreeMap<Name, u16>;
+type SupportedLevels = BTreeMap<Name, u16>;
 
-impl Overview {
+impl StatusCollector {
     /// Answers another central node.
-    pub(crate) async fn answer(&self, connection: &Connection, mut sender: Sender) -> Result<(), MeshError> {
+    pub(crate) async fn serve(
+        &self,
+        connection: &MeshConnection,
+        mut sender: FrameSender,
+    ) -> Result<(), MeshError> {
         if connection.peer().role != Role::Central {
             tracing::warn!(peer = %connection.peer().node, "a node that is not central asked for the status");
             return Ok(());
         }
         let view = self.view();
-        sender.send(Kind::RPC_REPLY, &view).await?;
-        let supported: Supported =
+        sender.send(FrameKind::RPC_REPLY, &view).await?;
+        let supported: SupportedLevels =
             view.edges.iter().map(|edge| (edge.edge.clone(), edge.supported)).collect();
         let missing = view.edges.into_iter().filter(|edge| !edge.missing.is_empty());
-        let missing: Missing = missing.map(|edge| (edge.edge, edge.missing)).collect();
-        sender.send(Kind::RPC_REPLY, &missing).await?;
-        sender.send(Kind::RPC_REPLY, &supported).await?;
+        let missing: MissingTokenizersByEdge = missing.map(|edge| (edge.edge, edge.missing)).collect();
+        sender.send(FrameKind::RPC_REPLY, &missing).await?;
+        sender.send(FrameKind::RPC_REPLY, &supported).await?;
         sender.finish()?;
         sender.stopped().await;
         Ok(())
     }
 
-    fn view(&self) -> View {
-        let edge = |attached: crate::sessions::Attached| EdgeView {
+    fn view(&self) -> NodeView {
+        let edge = |attached: crate::sessions::AttachedEdge| EdgeView {
             edge: attached.edge,
             epoch: attached.applied.map(|(_stamp, epoch)| epoch),
             health: attached.health,
             missing: attached.missing,
             supported: attached.supported,
         };
-        View {
+        NodeView {
             level: self.host.formats().supported(),
-            epoch: self.consensus.read(State::epoch),
-            applied: self.consensus.standing().applied,
+            epoch: self.consensus.read(ReplicatedState::epoch),
+            applied: self.consensus.status().applied,
             edges: self.sessions.attached().into_iter().map(edge).collect(),
             links: self.links.rtts().into_iter().map(|(to, rtt)| (to, micros(rtt))).collect(),
             keys: self.relay.egress().keys().into_iter().map(|key| key_view(self.name(), key)).collect(),
         }
     }
 
-    async fn ask(&self, node: &NodeAddr) -> Option<View> {
+    async fn fetch_view(&self, node: &NodeAddr) -> Option<NodeView> {
         if *node.name.as_str() == *self.name().as_str() {
             return Some(self.view());
         }
-        let asking = async {
+        let exchange = async {
             let connection = self.links.connect(node).await?;
-            let (mut sender, mut receiver) = connection.open(Opening::Status).await?;
+            let (mut sender, mut receiver) = connection.open(StreamPurpose::Status).await?;
             sender.finish()?;
-            let mut view = receiver.expect::<View>(Kind::RPC_REPLY).await?;
+            let mut view = receiver.expect::<NodeView>(FrameKind::RPC_REPLY).await?;
             // Nothing more comes of a build that tells no missing tokenizers.
             if let Some(frame) = receiver.recv().await? {
-                let mut missing: Missing = frame.decode()?;
+                let mut missing: MissingTokenizersByEdge = frame.decode()?;
                 for edge in &mut view.edges {
                     edge.missing = missing.remove(&edge.edge).unwrap_or_default();
                 }
             }
             if let Some(frame) = receiver.recv().await? {
-                let supported: Supported = frame.decode()?;
+                let supported: SupportedLevels = frame.decode()?;
                 for edge in &mut view.edges {
                     edge.supported = supported.get(&edge.edge).copied().unwrap_or_default();
                 }
             }
             Ok::<_, MeshError>(view)
         };
-        match self.host.timeout(ANSWER_WITHIN, asking).await {
+        match self.host.timeout(STATUS_TIMEOUT, exchange).await {
             Ok(Ok(view)) => Some(view),
             Ok(Err(error)) => {
                 tracing::debug!(node = %node.name, %error, "a central node does not answer");
                 None
             }
-            Err(runtime::Late) => None,
+            Err(runtime::Elapsed) => None,
         }
     }
 
@@ -168,8 +172,8 @@ impl Overview {
     }
 
     /// Keeps a link to every other member, so that round trips are known before somebody asks.
-    pub(crate) async fn keep_links(&self) {
-        let members = self.consensus.standing().members;
+    pub(crate) async fn connect_members(&self) {
+        let members = self.consensus.status().members;
         let mine = self.name();
         let others = members.iter().filter(|member| member.node.name != mine);
         // One that cannot be reached shows as such.
@@ -177,17 +181,17 @@ impl Overview {
     }
 
     /// The members and how they answer.
-    pub(crate) async fn members(&self) -> api::Members {
-        let standing = self.consensus.standing();
-        let (members, _views) = self.gather(&standing).await;
-        api::Members { leader: standing.leader, members }
+    pub(crate) async fn members(&self) -> api::MembersResponse {
+        let raft_status = self.consensus.status();
+        let (members, _views) = self.gather(&raft_status).await;
+        api::MembersResponse { leader: raft_status.leader, members }
     }
 
     /// The whole picture.
-    pub(crate) async fn status(&self) -> api::Status {
-        let standing = self.consensus.standing();
-        let (members, views) = self.gather(&standing).await;
-        let leader = standing.members.iter().find(|member| Some(member.id) == standing.leader);
+    pub(crate) async fn status(&self) -> api::StatusResponse {
+        let raft_status = self.consensus.status();
+        let (members, views) = self.gather(&raft_status).await;
+        let leader = raft_status.members.iter().find(|member| Some(member.id) == raft_status.leader);
         let (mut attached, mut keys) = (BTreeMap::new(), Vec::new());
         for (central, view) in views {
             keys.extend(view.keys.into_iter().map(key_row));
@@ -197,14 +201,14 @@ impl Overview {
         let rows = ledger_scan::rows(&self.consensus).await;
         let (catalog, status) = self.consensus.read(|state| {
             let edges = state.registry().edges.iter();
-            let status = api::Status {
+            let status = api::StatusResponse {
                 mesh: identity.mesh,
                 node: identity.node,
                 era: state.era(),
                 level: state.level(),
                 epoch: state.epoch(),
                 leader: leader.map(|member| member.node.name.clone()),
-                term: standing.term,
+                term: raft_status.term,
                 members,
                 edges: edges.map(|(name, edge)| edge_row(name, edge, attached.remove(name))).collect(),
                 models: Vec::new(),
@@ -216,14 +220,15 @@ impl Overview {
         let models = catalog.models.values().map(model_row).collect();
         // The work is interrupted only when the process ends.
         let budgets = self.host.compute(move || budgets(&catalog, &rows)).await.unwrap_or_default();
-        api::Status { models, budgets, ..status }
+        api::StatusResponse { models, budgets, ..status }
     }
 
     /// The central node or attached edge that keeps the mesh from using `level`, and why.
-    pub(crate) async fn obstacle(&self, level: u16) -> Option<String> {
-        let members = self.consensus.standing().members;
-        let asked = members.iter().map(|member| async move { (member, self.ask(&member.node).await) });
-        let obstacle = |(member, view): (&Member, Option<View>)| match view {
+    pub(crate) async fn level_blocker(&self, level: u16) -> Option<String> {
+        let members = self.consensus.status().members;
+        let requests =
+            members.iter().map(|member| async move { (member, self.fetch_view(&member.node).await) });
+        let level_blocker = |(member, view): (&MemberStatus, Option<NodeView>)| match view {
             Some(view) if view.level >= level => {
                 let older = view.edges.iter().find(|edge| edge.supported.max(FIRST_LEVEL) < level)?;
                 Some(format!("{} knows only level {}; upgrade it first", older.edge, older.supported))
@@ -236,14 +241,16 @@ impl Overview {
                 member.node.name
             )),
         };
-        join_all(asked).await.into_iter().find_map(obstacle)
+        join_all(requests).await.into_iter().find_map(level_blocker)
     }
 
-    async fn gather(&self, standing: &Standing) -> (Vec<api::MemberRow>, Vec<(Name, View)>) {
-        let asked =
-            standing.members.iter().map(|member| async move { (member, self.ask(&member.node).await) });
+    async fn gather(&self, raft_status: &RaftStatus) -> (Vec<api::MemberRow>, Vec<(Name, NodeView)>) {
+        let requests = raft_status
+            .members
+            .iter()
+            .map(|member| async move { (member, self.fetch_view(&member.node).await) });
         let (mut rows, mut views) = (Vec::new(), Vec::new());
-        for (member, view) in join_all(asked).await {
+        for (member, view) in join_all(requests).await {
             rows.push(member_row(member, view.as_ref()));
             views.extend(view.map(|view| (member.node.name.clone(), view)));
         }
@@ -251,13 +258,13 @@ impl Overview {
     }
 }
 
-fn member_row(member: &Member, view: Option<&View>) -> api::MemberRow {
+fn member_row(member: &MemberStatus, view: Option<&NodeView>) -> api::MemberRow {
     api::MemberRow {
         id: member.id,
         name: member.node.name.clone(),
         region: member.node.region.clone(),
         mesh: member.node.mesh,
-        voter: member.votes,
+        voter: member.is_voter,
         reachable: view.is_some(),
         epoch: view.map(|view| view.epoch),
         applied: view.map(|view| view.applied.0),
@@ -270,17 +277,17 @@ fn ms(left: Duration) -> u64 {
     u64::try_from(left.as_millis()).unwrap_or(u64::MAX)
 }
 
-fn key_model_view(state: egress::KeyModelState) -> KeyModelView {
+fn key_model_view(state: egress::KeyModelSummary) -> KeyModelView {
     KeyModelView {
         model: state.model,
         suspended_ms: state.suspended.map(ms),
-        spent_ms: state.spent.map(ms),
+        spent_ms: state.exhausted.map(ms),
         requests_left: state.requests,
         tokens_left: state.tokens,
     }
 }
 
-fn key_view(node: Name, state: egress::KeyState) -> KeyView {
+fn key_view(node: Name, state: egress::KeySummary) -> KeyView {
     KeyView {
         node,
         provider: state.provider,
@@ -288,7 +295,7 @@ fn key_view(node: Name, state: egress::KeyState) -> KeyView {
         weight: state.weight,
         outstanding: state.outstanding,
         suspended_ms: state.suspended.map(ms),
-        paced_ms: state.paced.map(ms),
+        paced_ms: state.rate_limited.map(ms),
         models: state.models.into_iter().map(key_model_view).collect(),
     }
 }
@@ -324,8 +331,8 @@ fn edge_row(name: &Name, edge: &EdgeNode, attached: Option<(Name, EdgeView)>) ->
 }
 
 fn tokenizer_row(missing: MissingTokenizer) -> api::TokenizerRow {
-    let MissingTokenizer { name, why, mend } = missing;
-    api::TokenizerRow { name, why, mend }
+    let MissingTokenizer { name, error, hint } = missing;
+    api::TokenizerRow { name, why: error, mend: hint }
 }
 
 fn links(links: &[(Name, u32)]) -> Vec<api::LinkRow> {
@@ -366,18 +373,18 @@ fn budget_row(budget: &Budget, row: Option<&LedgerRow>) -> api::BudgetRow {
 }
 
 /// Whose calls a budget pays for, in words.
-pub(crate) fn scope(scope: &Scope) -> String {
+pub(crate) fn scope(scope: &BudgetScope) -> String {
     match scope {
-        Scope::Tenant(tenant) => format!("tenant {tenant}"),
-        Scope::App(tenant, app) => format!("app {tenant}/{app}"),
-        Scope::Key(key) => format!("key {key}"),
-        Scope::Scenario(tenant, scenario) => format!("scenario {tenant}/{scenario}"),
-        Scope::Model(Some(tenant), model) => format!("model {model} of tenant {tenant}"),
-        Scope::Model(None, model) => format!("model {model}"),
-        Scope::Provider(provider) => format!("provider {provider}"),
-        Scope::Overhead(provider) => format!("overhead at provider {provider}"),
-        Scope::EachUser(tenant, None) => format!("each user of {tenant}"),
-        Scope::EachUser(tenant, Some(app)) => format!("each user of {tenant}/{app}"),
+        BudgetScope::Tenant(tenant) => format!("tenant {tenant}"),
+        BudgetScope::App(tenant, app) => format!("app {tenant}/{app}"),
+        BudgetScope::Key(key) => format!("key {key}"),
+        BudgetScope::Scenario(tenant, scenario) => format!("scenario {tenant}/{scenario}"),
+        BudgetScope::Model(Some(tenant), model) => format!("model {model} of tenant {tenant}"),
+        BudgetScope::Model(None, model) => format!("model {model}"),
+        BudgetScope::Provider(provider) => format!("provider {provider}"),
+        BudgetScope::Overhead(provider) => format!("overhead at provider {provider}"),
+        BudgetScope::EachUser(tenant, None) => format!("each user of {tenant}"),
+        BudgetScope::EachUser(tenant, Some(app)) => format!("each user of {tenant}/{app}"),
     }
 }
 

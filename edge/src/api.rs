@@ -21,83 +21,90 @@ use http::Method;
 use http::header::{CONTENT_ENCODING, CONTENT_LENGTH, CONTENT_TYPE};
 use http::request::Parts;
 
-use crate::identity::{Caller, Unknown};
-use crate::ingress::{Asks, Entrance, NoCall, Upload, Via, headers};
+use crate::identity::{AuthError, Caller};
+use crate::ingress::{CallTarget, ConnectionInfo, Endpoint, PathError, RequestBody, headers};
 use crate::pipeline::arrival::{self, Arrival};
 use crate::pipeline::services::Edge;
-use crate::pipeline::{self, Handled, idempotency};
+use crate::pipeline::{self, HandlerResult, idempotency};
 use crate::rejection::Rejection;
-use stored::Kept;
+use stored::StoredObjects;
 
 /// The request by which a caller came.
 #[derive(Debug)]
-pub(crate) struct Door {
+pub(crate) struct EndpointRequest {
     pub(crate) edge: Arc<Edge>,
-    pub(crate) kept: Arc<Kept>,
+    pub(crate) kept: Arc<StoredObjects>,
     pub(crate) request: RequestId,
-    pub(crate) key: Result<KeyHash, Unknown>,
-    pub(crate) via: Arc<Via>,
+    pub(crate) key: Result<KeyHash, AuthError>,
+    pub(crate) connection: Arc<ConnectionInfo>,
     pub(crate) head: Parts,
 }
 
-impl Door {
-    pub(crate) async fn enter(self, entrance: Entrance, body: Upload) -> Handled {
-        match entrance {
-            Entrance::ChatSocket => chat_socket::enter(self.of_many()),
-            Entrance::Realtime => realtime::enter(self.of_many()).await,
-            Entrance::Kserve => Ok(kserve::enter(&self, body)
+impl EndpointRequest {
+    pub(crate) async fn handle(self, endpoint: Endpoint, body: RequestBody) -> HandlerResult {
+        match endpoint {
+            Endpoint::ChatSocket => chat_socket::handle(self.without_idempotency_key()),
+            Endpoint::Realtime => realtime::handle(self.without_idempotency_key()).await,
+            Endpoint::Kserve => Ok(kserve::handle(&self, body)
                 .await
-                .unwrap_or_else(|rejection| self.counted(rejection).kserve())),
-            Entrance::Grpc => grpc::enter(self, body).await,
-            Entrance::Files => files::files(&self, body).await,
-            Entrance::Batches => files::batches(&self, body).await,
-            Entrance::Resume => stored::resume(&self).await,
+                .unwrap_or_else(|rejection| self.count_rejection(rejection).into_kserve())),
+            Endpoint::Grpc => grpc::handle(self, body).await,
+            Endpoint::Files => files::files(&self, body).await,
+            Endpoint::Batches => files::batches(&self, body).await,
+            Endpoint::Resume => stored::resume(&self).await,
         }
     }
 
     /// Makes one call with the caller's key and headers.
-    pub(crate) fn call(&self, request: RequestId, asks: Asks, body: Bytes) -> BoxFuture<'static, Handled> {
+    pub(crate) fn call(
+        &self,
+        request: RequestId,
+        target: CallTarget,
+        body: Bytes,
+    ) -> BoxFuture<'static, HandlerResult> {
         let (edge, mut headers) = (Arc::clone(&self.edge), self.head.headers.clone());
-        for of_the_door in [CONTENT_TYPE, CONTENT_LENGTH, CONTENT_ENCODING] {
-            headers.remove(of_the_door);
+        for framing_header in [CONTENT_TYPE, CONTENT_LENGTH, CONTENT_ENCODING] {
+            headers.remove(framing_header);
         }
-        let debug = headers::asks_debug(&headers, &self.head.uri);
-        let arrival = arrival::arrive(&edge, request, self.key, asks, &self.via, headers);
-        async move { pipeline::call(&edge, Arrival { debug, ..arrival? }, Upload::Whole(Some(body))).await }
-            .boxed()
+        let debug = headers::requests_debug(&headers, &self.head.uri);
+        let arrival = arrival::arrive(&edge, request, self.key, target, &self.connection, headers);
+        async move {
+            pipeline::call(&edge, Arrival { debug, ..arrival? }, RequestBody::Buffered(Some(body))).await
+        }
+        .boxed()
     }
 
     /// The id of one more call.
-    pub(crate) fn next_request(&self) -> RequestId {
-        RequestId::new(self.edge.host.wall(), self.edge.dice.draw_wide())
+    pub(crate) fn next_request_id(&self) -> RequestId {
+        RequestId::new(self.edge.host.wall(), self.edge.rng.next_u128())
     }
 
     /// Who calls, by the configuration in force now.
     pub(crate) fn caller(&self) -> Result<Caller, Rejection> {
-        let caller = self.edge.caller(self.key, &self.via)?;
-        self.via.count_connection(&caller)?;
+        let caller = self.edge.authenticate(self.key, &self.connection)?;
+        self.connection.count_connection(&caller)?;
         Ok(caller)
     }
 
     /// The share of the caller's tenant in the room for bodies; the whole room while the caller is unknown.
-    fn bodies(&self) -> egress::Room {
-        let (bodies, caller) = (&self.edge.bodies, self.edge.caller(self.key, &self.via));
-        caller.map_or_else(|_unknown| bodies.clone(), |caller| bodies.share(&caller.principal().tenant))
+    fn body_memory(&self) -> egress::MemoryBudget {
+        let (bodies, caller) = (&self.edge.body_memory, self.edge.authenticate(self.key, &self.connection));
+        caller.map_or_else(|_unknown| bodies.clone(), |caller| bodies.for_tenant(&caller.principal().tenant))
     }
 
     /// One idempotency key cannot stand for many calls.
-    fn of_many(mut self) -> Self {
+    fn without_idempotency_key(mut self) -> Self {
         self.head.headers.remove(idempotency::HEADER);
         self
     }
 
     /// Of a rejection that the door tells in its own shape.
-    fn counted(&self, rejection: Rejection) -> Rejection {
+    fn count_rejection(&self, rejection: Rejection) -> Rejection {
         self.edge.metrics.rejected(rejection.code());
         rejection
     }
 
-    fn only(&self, method: &'static Method) -> Result<(), NoCall> {
-        if self.head.method == method { Ok(()) } else { Err(NoCall::Method(method.as_str())) }
+    fn require_method(&self, method: &'static Method) -> Result<(), PathError> {
+        if self.head.method == method { Ok(()) } else { Err(PathError::MethodNotAllowed(method.as_str())) }
     }
 }

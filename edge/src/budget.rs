@@ -19,35 +19,38 @@ use std::sync::{Arc, MutexGuard};
 use std::time::Duration;
 
 use base::{Amount, BudgetId, Mono, Name, RegionName, RequestId, TenantName, UserHash};
-use edge_core::wallet::{Decision, FastPath, Held, Partial, Refused, Room, Stands, Taken, Wallet, Why};
+use edge_core::wallet::{
+    BudgetCapacity, BudgetStatus, FastPath, FastPathResult, HoldDecision, HoldRejectReason, HoldRejection,
+    PartialHold, Wallet, WalletHold,
+};
 use runtime::{Host, Lock};
 use tokio::sync::{Notify, oneshot};
 use wal::WalError;
-use wire::catalog::{Budget, Feature};
+use wire::catalog::{Budget, CallFeature};
 use wire::codec::CodecError;
-use wire::refusal::{Said, Stood};
+use wire::refusal::{BudgetAtRefusal, LastGrantInfo};
 
-use crate::snapshot::budgets::Payer;
+use crate::snapshot::budgets::PayingBudget;
 pub use hold::Hold;
-use hold::Waiting;
+use hold::PendingHold;
 use journal::Journal;
-use spool::intents::Intents;
-use spool::{Spool, SpoolLog};
-use waiters::Waiters;
-pub use writer::Keeper;
+use spool::intents::IntentLog;
+use spool::{ReceiptSpool, SpoolLog};
+use waiters::HoldWaiters;
+pub use writer::BudgetWriter;
 
 /// The money of one edge. Cheap to clone.
 #[derive(Clone, Debug)]
-pub struct Purse {
-    shared: Arc<Shared>,
+pub struct Budgets {
+    shared: Arc<BudgetsInner>,
 }
 
 #[derive(Debug)]
-struct Shared {
+struct BudgetsInner {
     host: Host,
-    state: Lock<State>,
+    state: Lock<BudgetsState>,
     fast: Arc<FastPath>,
-    intents: Intents,
+    intents: IntentLog,
     /// Calls that wait, and holds not yet settled.
     open: AtomicU32,
     /// The spool keeps as many receipts as it may, as of the last change.
@@ -62,15 +65,15 @@ struct Shared {
 }
 
 #[derive(Debug)]
-struct State {
+struct BudgetsState {
     wallet: Wallet,
-    spool: Spool,
-    waiting: Waiters,
+    spool: ReceiptSpool,
+    waiting: HoldWaiters,
 }
 
 /// On whose bill a call is.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Billed {
+pub struct BillingIdentity {
     /// The tenant.
     pub tenant: TenantName,
     /// Its application.
@@ -87,7 +90,7 @@ pub struct Billed {
 
 /// Why a call may not spend.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Refusal {
+pub enum BudgetError {
     /// Not enough is left of a budget.
     Exceeded {
         /// Which.
@@ -100,7 +103,7 @@ pub enum Refusal {
         waited: bool,
     },
     /// So much is spent of a budget that it refuses calls.
-    Reached {
+    ThresholdReached {
         /// Which.
         budget: BudgetId,
         /// What may be spent in the window.
@@ -108,7 +111,7 @@ pub enum Refusal {
         /// What is known to be spent.
         spent: Amount,
         /// Only those that cannot do without this; `None`: all.
-        feature: Option<Feature>,
+        feature: Option<CallFeature>,
     },
     /// Central could not be asked about a budget.
     Unavailable {
@@ -126,7 +129,7 @@ pub enum Refusal {
         budget: BudgetId,
     },
     /// Credit of a budget is there, but the disk was too slow to note in time that it may be spent.
-    Slow {
+    DiskSlow {
         /// Which.
         budget: BudgetId,
     },
@@ -157,29 +160,29 @@ impl StorageError {
     /// Whether nothing was written for want of room, so that a later try may succeed.
     #[must_use]
     pub const fn is_full(&self) -> bool {
-        matches!(self, Self::Wal(WalError::Full | WalError::Behind))
+        matches!(self, Self::Wal(WalError::Full | WalError::Backlogged))
     }
 }
 
-impl Purse {
+impl Budgets {
     /// Opens the journal and the spool below `data`. The keeper must run for as long as the purse is used.
     ///
     /// # Errors
     /// [`StorageError`] when either cannot be opened, among other things because another process has them open.
-    pub async fn open(host: &Host, data: &Path) -> Result<(Self, Keeper), StorageError> {
+    pub async fn open(host: &Host, data: &Path) -> Result<(Self, BudgetWriter), StorageError> {
         let (journal, recovered) = Journal::open(host, &data.join("journal")).await?;
         let (log, mut spool) = SpoolLog::open(host, &data.join("spool")).await?;
         let wallet = Wallet::new(recovered);
         host.disk().restrict(data).await;
-        let intents = Intents::open(host, &data.join("intents"), &mut spool, wallet.last()).await;
-        let purse = Self {
-            shared: Arc::new(Shared {
+        let intents = IntentLog::open(host, &data.join("intents"), &mut spool, wallet.last()).await;
+        let budgets = Self {
+            shared: Arc::new(BudgetsInner {
                 host: host.clone(),
                 fast: wallet.fast_path(),
                 intents,
                 open: AtomicU32::new(0),
                 backlogged: AtomicBool::new(spool.is_full()),
-                state: Lock::new(State { wallet, spool, waiting: Waiters::default() }),
+                state: Lock::new(BudgetsState { wallet, spool, waiting: HoldWaiters::default() }),
                 journal: Notify::new(),
                 spool: Notify::new(),
                 link: Notify::new(),
@@ -187,13 +190,13 @@ impl Purse {
                 spool_full: AtomicBool::new(false),
             }),
         };
-        let keeper = Keeper::new(purse.clone(), journal, log);
-        Ok((purse, keeper))
+        let writer = BudgetWriter::new(budgets.clone(), journal, log);
+        Ok((budgets, writer))
     }
 
     /// Takes the budgets of a new configuration.
     pub fn install(&self, budgets: &BTreeMap<Name, Budget>) {
-        self.change(|state| state.wallet.install(budgets));
+        self.update(|state| state.wallet.install(budgets));
     }
 
     /// Removes the budgets of `removed`, then adds or replaces those of `changed`, at the cost of the change.
@@ -202,35 +205,35 @@ impl Purse {
         changed: impl IntoIterator<Item = &'a Budget>,
         removed: impl IntoIterator<Item = BudgetId>,
     ) {
-        self.change(|state| state.wallet.update_budgets(changed, removed));
+        self.update(|state| state.wallet.update_budgets(changed, removed));
     }
 
     /// Takes a hold under each budget, all or none. Waits for a grant, but not for other calls to end.
     ///
     /// # Errors
-    /// [`Refusal`] when a budget cannot pay.
+    /// [`BudgetError`] when a budget cannot pay.
     pub async fn hold(
         &self,
         request: RequestId,
-        payer: Billed,
-        asks: &[(BudgetId, Amount)],
-    ) -> Result<Hold, Refusal> {
-        self.hold_queued(request, payer, asks, Duration::ZERO).await
+        identity: BillingIdentity,
+        amounts: &[(BudgetId, Amount)],
+    ) -> Result<Hold, BudgetError> {
+        self.hold_queued(request, identity, amounts, Duration::ZERO).await
     }
 
-    /// As [`Purse::hold`], and waits up to `queue` for credit that other calls hold.
+    /// As [`Budgets::hold`], and waits up to `queue` for credit that other calls hold.
     pub(crate) async fn hold_queued(
         &self,
         request: RequestId,
-        payer: Billed,
-        asks: &[(BudgetId, Amount)],
+        identity: BillingIdentity,
+        amounts: &[(BudgetId, Amount)],
         queue: Duration,
-    ) -> Result<Hold, Refusal> {
-        let (held, waited) = match self.ask(&payer.tenant, asks)? {
-            Asked::Held(held) => (held, false),
-            Asked::Waiting { waiting, for_credit } => (waiting.answer(queue).await?, for_credit),
+    ) -> Result<Hold, BudgetError> {
+        let (held, waited) = match self.request_hold(&identity.tenant, amounts)? {
+            HoldAttempt::Held(held) => (held, false),
+            HoldAttempt::Waiting { waiting, for_credit } => (waiting.decision(queue).await?, for_credit),
         };
-        Ok(Hold::new(self.clone(), request, payer, held, waited))
+        Ok(Hold::new(self.clone(), request, identity, held, waited))
     }
 
     /// The share of a budget that is spent, in thousandths, its limit and what is spent, as far as central said.
@@ -239,23 +242,27 @@ impl Purse {
     }
 
     /// The capacity of an account, for a call whose hold did not fit.
-    pub(crate) fn room(&self, account: BudgetId, now: Mono) -> Room {
-        self.shared.state.lock().wallet.room(account, now)
+    pub(crate) fn capacity(&self, account: BudgetId, now: Mono) -> BudgetCapacity {
+        self.shared.state.lock().wallet.capacity(account, now)
     }
 
     /// How a call's budgets stand here. What is not configured any more is left out.
-    pub(crate) fn stands(&self, payers: &[Payer], asks: &[(BudgetId, Amount)]) -> Vec<Stood> {
+    pub(crate) fn statuses(
+        &self,
+        payers: &[PayingBudget],
+        amounts: &[(BudgetId, Amount)],
+    ) -> Vec<BudgetAtRefusal> {
         let now = self.shared.host.now();
         let state = self.shared.state.lock();
-        let stood = asks.iter().filter_map(|(account, needed)| {
+        let statuses = amounts.iter().filter_map(|(account, needed)| {
             let payer = payers.iter().find(|payer| payer.id() == *account)?;
-            Some(stood(payer, *needed, state.wallet.stands(*account)?, now))
+            Some(budget_status(payer, *needed, state.wallet.status(*account)?, now))
         });
-        stood.collect()
+        statuses.collect()
     }
 
     /// The log of requests in flight.
-    pub(crate) fn intents(&self) -> &Intents {
+    pub(crate) fn intents(&self) -> &IntentLog {
         &self.shared.intents
     }
 
@@ -270,49 +277,53 @@ impl Purse {
         self.shared.open.load(Ordering::Relaxed)
     }
 
-    fn ask(&self, tenant: &TenantName, asks: &[(BudgetId, Amount)]) -> Result<Asked, Refusal> {
-        let strict = asks.iter().any(|(_budget, amount)| *amount > Amount::ZERO);
-        let no_room = strict && self.shared.spool_full.load(Ordering::Relaxed);
-        if no_room || self.shared.backlogged.load(Ordering::Relaxed) {
-            return Err(Refusal::StorageFull);
+    fn request_hold(
+        &self,
+        tenant: &TenantName,
+        amounts: &[(BudgetId, Amount)],
+    ) -> Result<HoldAttempt, BudgetError> {
+        let strict = amounts.iter().any(|(_budget, amount)| *amount > Amount::ZERO);
+        let is_disk_full = strict && self.shared.spool_full.load(Ordering::Relaxed);
+        if is_disk_full || self.shared.backlogged.load(Ordering::Relaxed) {
+            return Err(BudgetError::StorageFull);
         }
         let now = self.shared.host.now();
-        let asked = match self.shared.fast.take(asks, now) {
-            Taken::All(held) => Asked::Held(held),
-            Taken::Low(held) => {
+        let attempt = match self.shared.fast.take(amounts, now) {
+            FastPathResult::All(held) => HoldAttempt::Held(held),
+            FastPathResult::Low(held) => {
                 // Not worth a wait: the next hold, settlement or tick under these budgets raises them as well.
                 if let Some(mut state) = self.shared.state.try_lock() {
                     state.wallet.raise_ceilings(&held);
                     self.unlock(state);
                 }
-                Asked::Held(held)
+                HoldAttempt::Held(held)
             }
-            Taken::Short(partial) => self.ask_wallet(tenant, partial, asks, now)?,
+            FastPathResult::Short(partial) => self.request_from_wallet(tenant, partial, amounts, now)?,
         };
         self.count_opened();
-        Ok(asked)
+        Ok(attempt)
     }
 
-    fn ask_wallet(
+    fn request_from_wallet(
         &self,
         tenant: &TenantName,
-        partial: Partial,
-        asks: &[(BudgetId, Amount)],
+        partial: PartialHold,
+        amounts: &[(BudgetId, Amount)],
         now: Mono,
-    ) -> Result<Asked, Refusal> {
-        self.change(|state| match state.wallet.ask_after(partial, asks, now) {
-            Decision::Held(held) => Ok(Asked::Held(held)),
-            Decision::Wait { id, .. } if !state.waiting.has_room(tenant) => {
-                let budget = state.wallet.give_up(id).map(|refused| refused.budget).unwrap_or_default();
-                Err(Refusal::QueueFull { budget })
+    ) -> Result<HoldAttempt, BudgetError> {
+        self.update(|state| match state.wallet.finish_request(partial, amounts, now) {
+            HoldDecision::Granted(held) => Ok(HoldAttempt::Held(held)),
+            HoldDecision::Wait { id, .. } if !state.waiting.has_capacity(tenant) => {
+                let budget = state.wallet.cancel_wait(id).map(|refused| refused.budget).unwrap_or_default();
+                Err(BudgetError::QueueFull { budget })
             }
-            Decision::Wait { id, until } => {
+            HoldDecision::Wait { id, until } => {
                 let (answer, receiver) = oneshot::channel();
                 state.waiting.insert(id, tenant, answer);
-                let waiting = Waiting::new(self.clone(), id, until, receiver);
-                Ok(Asked::Waiting { waiting, for_credit: state.wallet.lacks_credit(id) })
+                let waiting = PendingHold::new(self.clone(), id, until, receiver);
+                Ok(HoldAttempt::Waiting { waiting, for_credit: state.wallet.lacks_credit(id) })
             }
-            Decision::Refused(refused) => Err(self.refusal(refused)),
+            HoldDecision::Rejected(refused) => Err(self.refusal(refused)),
         })
     }
 
@@ -327,7 +338,7 @@ impl Purse {
     }
 
     /// Changes the state under its lock.
-    fn change<T>(&self, work: impl FnOnce(&mut State) -> T) -> T {
+    fn update<T>(&self, work: impl FnOnce(&mut BudgetsState) -> T) -> T {
         let mut state = self.shared.state.lock();
         let result = work(&mut state);
         self.unlock(state);
@@ -335,9 +346,9 @@ impl Purse {
     }
 
     /// Hands out what a change decided, and wakes who has work now.
-    fn unlock(&self, mut state: MutexGuard<'_, State>) {
+    fn unlock(&self, mut state: MutexGuard<'_, BudgetsState>) {
         self.shared.backlogged.store(state.spool.is_full(), Ordering::Relaxed);
-        state.answer_waiting();
+        state.notify_waiters();
         let (records, entries) = (state.wallet.has_records(), state.spool.has_pending());
         let urgent = state.wallet.is_urgent();
         drop(state);
@@ -350,54 +361,58 @@ impl Purse {
         }
     }
 
-    fn refusal(&self, refused: Refused) -> Refusal {
+    fn refusal(&self, refused: HoldRejection) -> BudgetError {
         let budget = refused.budget;
-        match refused.why {
-            Why::Exceeded { limit, spent, waited } => Refusal::Exceeded { budget, limit, spent, waited },
-            Why::Journal if self.shared.journal_full.load(Ordering::Relaxed) => Refusal::StorageFull,
-            Why::Journal => Refusal::Slow { budget },
-            Why::Busy => Refusal::Busy { budget },
-            Why::Unavailable => Refusal::Unavailable { budget },
+        match refused.reason {
+            HoldRejectReason::Exceeded { limit, spent, waited } => {
+                BudgetError::Exceeded { budget, limit, spent, waited }
+            }
+            HoldRejectReason::Journal if self.shared.journal_full.load(Ordering::Relaxed) => {
+                BudgetError::StorageFull
+            }
+            HoldRejectReason::Journal => BudgetError::DiskSlow { budget },
+            HoldRejectReason::Busy => BudgetError::Busy { budget },
+            HoldRejectReason::Unavailable => BudgetError::Unavailable { budget },
         }
     }
 }
 
-fn stood(payer: &Payer, needed: Amount, stands: Stands, now: Mono) -> Stood {
-    let said = stands.said.map(|facts| Said {
+fn budget_status(payer: &PayingBudget, needed: Amount, status: BudgetStatus, now: Mono) -> BudgetAtRefusal {
+    let last_grant = status.last_grant.map(|facts| LastGrantInfo {
         limit: facts.limit,
         spent: facts.spent,
-        left: facts.left,
+        remaining: facts.left,
         ms_before: u32::try_from(now.since(facts.at).as_millis()).unwrap_or(u32::MAX),
     });
-    let (free, held) = (stands.free, stands.held);
-    Stood { account: payer.id(), name: payer.budget.name.clone(), needed, free, held, said }
+    let (free, held) = (status.free, status.held);
+    BudgetAtRefusal { account: payer.id(), name: payer.budget.name.clone(), needed, free, held, last_grant }
 }
 
 /// A hold, or a place in the queue for one.
 #[derive(Debug)]
-enum Asked {
-    Held(Held),
+enum HoldAttempt {
+    Held(WalletHold),
     /// Unless it waits `for_credit`, it waits only for the journal.
     Waiting {
-        waiting: Waiting,
+        waiting: PendingHold,
         for_credit: bool,
     },
 }
 
-impl State {
+impl BudgetsState {
     /// Hands decided holds to the calls that wait for them; one whose call is gone is released.
-    fn answer_waiting(&mut self) {
+    fn notify_waiters(&mut self) {
         loop {
-            let decided = self.wallet.decided();
+            let decided = self.wallet.take_decided();
             if decided.is_empty() {
                 return;
             }
             for (id, answer) in decided {
-                let unheard = match self.waiting.remove(id) {
+                let undelivered = match self.waiting.remove(id) {
                     Some(caller) => caller.send(answer).err(),
                     None => Some(answer),
                 };
-                if let Some(Ok(held)) = unheard {
+                if let Some(Ok(held)) = undelivered {
                     drop(self.wallet.settle(held, &[]));
                 }
             }

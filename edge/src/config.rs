@@ -11,8 +11,8 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use settings::{Fault, HostPort};
-use telemetry::record::{Sampling, Sink};
+use settings::{HostPort, SettingError};
+use telemetry::record::{RecordSampling, RecordSink};
 use wire::catalog::Limits;
 
 /// Everything wrong with a configuration file.
@@ -20,7 +20,7 @@ use wire::catalog::Limits;
 #[error("{}", settings::list_faults(faults))]
 pub struct ConfigError {
     /// In order of their places; never empty.
-    pub faults: Vec<Fault>,
+    pub faults: Vec<SettingError>,
 }
 
 /// Everything an edge is told by its operator.
@@ -31,19 +31,19 @@ pub struct Config {
     /// Mesh endpoints of central nodes to find the others by; never empty.
     pub central: Vec<HostPort>,
     /// This node's end of the mesh.
-    pub mesh: Mesh,
+    pub mesh: MeshConfig,
     /// Where callers reach this node; never empty.
-    pub ingress: Vec<Ingress>,
+    pub ingress: Vec<IngressConfig>,
     /// What protects this node from its callers.
-    pub guard: Guard,
+    pub node_limits: NodeLimits,
     /// Uploads, stored files and batches.
-    pub files: Files,
+    pub files: FilesConfig,
     /// Call records.
-    pub record: Record,
+    pub record: RecordConfig,
     /// Traces; `None`: not sent.
-    pub traces: Option<Traces>,
+    pub traces: Option<TracesConfig>,
     /// PEM file of authorities to trust, besides the public ones, among model servers that speak TLS.
-    pub upstream_authorities: Option<PathBuf>,
+    pub upstream_ca_file: Option<PathBuf>,
     /// Directory of `tokenizer.json` files that models name, each `NAME.json`.
     pub tokenizers: PathBuf,
     /// How long calls in progress may take to end once the node was asked to stop.
@@ -55,14 +55,14 @@ pub struct Config {
     /// Databases of where addresses are; `None`: the node does not know.
     pub geo: Option<Vec<PathBuf>>,
     /// The zone that it is a name server of; only with `geo`.
-    pub dns: Option<zone::config::Config>,
+    pub dns: Option<zone::config::DnsConfig>,
     /// The region's GPUs and their driver; one edge of a region has them at most.
-    pub placement: Option<placement::Placement>,
+    pub placement: Option<placement::PlacementConfig>,
 }
 
 /// This node's end of the mesh.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Mesh {
+pub struct MeshConfig {
     /// Address to bind.
     pub listen: SocketAddr,
     /// Address that other nodes reach it at; `None`: the one bound.
@@ -73,11 +73,11 @@ pub struct Mesh {
 
 /// One address for callers.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Ingress {
+pub struct IngressConfig {
     /// Address to bind, for TCP and, with HTTP/3, for UDP.
     pub listen: SocketAddr,
     /// Certificate chain and key; `None`: cleartext.
-    pub tls: Option<Tls>,
+    pub tls: Option<TlsFiles>,
     /// Whether HTTP/3 is served too.
     pub http3: bool,
     /// The port that callers see, for `Alt-Svc`; `None`: the one bound.
@@ -88,7 +88,7 @@ pub struct Ingress {
 
 /// A listener's certificate.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Tls {
+pub struct TlsFiles {
     /// PEM file of the chain.
     pub certificate: PathBuf,
     /// PEM file of the private key.
@@ -97,7 +97,7 @@ pub struct Tls {
 
 /// What protects the node from its callers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Guard {
+pub struct NodeLimits {
     /// Rates, calls and streams in progress, of all callers together.
     pub limits: Limits,
     /// Connections at once, on all listeners together.
@@ -111,18 +111,18 @@ pub struct Guard {
     /// Bytes of all bodies held at once, peers' calls included; as many again of whole answers.
     pub held_bytes: usize,
     /// Until a connection's handshake is done, its first and each further request's headers are here.
-    pub header_time: Duration,
+    pub header_timeout: Duration,
     /// Until a request's body is here.
-    pub body_time: Duration,
+    pub body_timeout: Duration,
     /// A caller that reads nothing of its answer for so long is gone.
-    pub stall_time: Duration,
+    pub stall_timeout: Duration,
     /// Silence on an event stream after which a comment keeps it alive.
     pub keep_alive: Duration,
     /// How long a resumable stream is kept without a reader.
-    pub resume_time: Duration,
+    pub resume_timeout: Duration,
 }
 
-impl Default for Guard {
+impl Default for NodeLimits {
     fn default() -> Self {
         Self {
             limits: Limits { concurrency: Some(8_192), streams: Some(8_192), ..Limits::default() },
@@ -131,25 +131,25 @@ impl Default for Guard {
             header_bytes: 32 * 1024,
             body_bytes: 32 * 1024 * 1024,
             held_bytes: 1024 * 1024 * 1024,
-            header_time: Duration::from_secs(30),
-            body_time: Duration::from_secs(60),
-            stall_time: Duration::from_secs(60),
+            header_timeout: Duration::from_secs(30),
+            body_timeout: Duration::from_secs(60),
+            stall_timeout: Duration::from_secs(60),
             // Proxies and balancers commonly cut what is silent for 30 or 60 seconds.
             keep_alive: Duration::from_secs(10),
-            resume_time: Duration::from_secs(30),
+            resume_timeout: Duration::from_secs(30),
         }
     }
 }
 
 /// What callers may put on the node's disk.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Files {
+pub struct FilesConfig {
     /// Where; `None`: `files` in the data directory.
     pub directory: Option<PathBuf>,
     /// Bytes of one multipart body.
     pub upload_bytes: usize,
     /// Until such a body is here.
-    pub upload_time: Duration,
+    pub upload_timeout: Duration,
     /// Bytes of all those whose calls are in progress.
     pub uploading_bytes: usize,
     /// Bytes of all stored files, results of batches included.
@@ -160,12 +160,12 @@ pub struct Files {
     pub batch_hours: Option<Vec<u8>>,
 }
 
-impl Default for Files {
+impl Default for FilesConfig {
     fn default() -> Self {
         Self {
             directory: None,
             upload_bytes: 256 << 20,
-            upload_time: Duration::from_secs(600),
+            upload_timeout: Duration::from_secs(600),
             uploading_bytes: 4 << 30,
             stored_bytes: 8 << 30,
             tenant_bytes: 2 << 30,
@@ -176,16 +176,16 @@ impl Default for Files {
 
 /// Call records.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Record {
+pub struct RecordConfig {
     /// Where they go.
-    pub sink: Sink,
+    pub sink: RecordSink,
     /// Which are kept.
-    pub sampling: Sampling,
+    pub sampling: RecordSampling,
 }
 
 /// Traces.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Traces {
+pub struct TracesConfig {
     /// Root of an OTLP/HTTP collector.
     pub endpoint: String,
     /// Of a thousand calls that bring no trace of their own, how many are traced.

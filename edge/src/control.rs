@@ -3,7 +3,7 @@
 //! Decided here: which central node to attach to, when to leave it for another, and what an edge without central does
 //! (it serves on from its last snapshot and from what its journal proves). What is said in a session is
 //! [`session`]'s; how a snapshot is kept on disk is [`persist`]'s. A process whose identity was taken by a newer one ends
-//! with [`LinkError::Superseded`].
+//! with [`ControlError::Superseded`].
 
 mod assembly;
 mod level;
@@ -18,39 +18,39 @@ use std::time::Duration;
 use base::{Mono, Name, Role};
 use futures_util::StreamExt as _;
 use futures_util::stream::FuturesUnordered;
-use mesh::{Connection, Expect, Links, MeshError, Purpose};
-use runtime::{Host, Stop};
+use mesh::{ConnectionPurpose, ExpectedPeer, MeshConnection, MeshError, PeerLinks};
+use runtime::{Host, StopToken};
 use settings::HostPort;
 use wire::control::NodeAddr;
 
-use crate::budget::Purse;
-use crate::snapshot::Snapshots;
-use crate::tokenize::Counting;
-use session::Session;
+use crate::budget::Budgets;
+use crate::snapshot::SnapshotStore;
+use crate::tokenize::TokenCounter;
+use session::ControlSession;
 
 /// A central node that does not answer a dial within this time is tried again after others.
-const DIAL: Duration = Duration::from_millis(800);
+const DIAL_TIMEOUT: Duration = Duration::from_millis(800);
 /// After the first central node answered, others may still answer within this time and be nearer.
-const RACE: Duration = Duration::from_millis(30);
+const DIAL_GRACE: Duration = Duration::from_millis(30);
 /// Pause between rounds over all central nodes: the first, doubled with each round in vain up to the last.
-const PAUSE: (Duration, Duration) = (Duration::from_millis(100), Duration::from_millis(800));
+const RECONNECT_BACKOFF: (Duration, Duration) = (Duration::from_millis(100), Duration::from_millis(800));
 /// How often the distance to the attached central node is compared with the others'.
-const COMPARE: Duration = Duration::from_secs(10);
+const RTT_CHECK_INTERVAL: Duration = Duration::from_secs(10);
 /// A central node must be nearer by this much, and by half, to be worth a new session.
-const NEARER: Duration = Duration::from_millis(10);
+const MIN_RTT_GAIN: Duration = Duration::from_millis(10);
 /// Without central for this long after the start, the journal's newest incarnation is taken up again.
-const ALONE: Duration = Duration::from_secs(1);
+const JOURNAL_FALLBACK_DELAY: Duration = Duration::from_secs(1);
 /// No central node for this long is worth a warning: nodes that start together and elections take less.
-const ABSENT: Duration = Duration::from_secs(3);
+const UNAVAILABLE_WARNING_DELAY: Duration = Duration::from_secs(3);
 /// Leaving in good order takes at most this long.
-const LEAVE: Duration = Duration::from_secs(5);
+const LEAVE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Most addresses of one seed that are dialled.
-const ADDRESSES: usize = 8;
+const MAX_SEED_ADDRESSES: usize = 8;
 
 /// What a link is told.
 #[derive(Clone, Debug)]
-pub struct Options {
+pub struct ControlOptions {
     /// Mesh endpoints of central nodes to begin with. Names are looked up at each dial.
     pub seeds: Vec<HostPort>,
     /// Where other nodes reach this one's mesh endpoint.
@@ -58,12 +58,12 @@ pub struct Options {
     /// The directory that keeps the last snapshot.
     pub data: PathBuf,
     /// From here on the node takes no new calls; central hears of it.
-    pub draining: Stop,
+    pub draining: StopToken,
 }
 
 /// Why a link ended for ever.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum LinkError {
+pub enum ControlError {
     /// Another process registered with this node's identity; this one must stop admitting calls and exit.
     #[error(
         "another process registered with this node's certificate and took over; give every node a certificate of its own \
@@ -74,16 +74,16 @@ pub enum LinkError {
 
 /// The link to central.
 #[derive(Debug)]
-pub struct Link {
+pub struct ControlClient {
     host: Host,
-    links: Links,
-    options: Options,
-    session: Session,
+    links: PeerLinks,
+    options: ControlOptions,
+    session: ControlSession,
 }
 
 /// How one session ended.
 #[derive(Debug)]
-enum Ended {
+enum SessionEnd {
     /// Asked to stop, and left in good order or in time.
     Left,
     /// The identity was taken.
@@ -96,35 +96,35 @@ enum Ended {
 
 /// How one round over the central nodes ended.
 #[derive(Debug)]
-enum Round {
+enum AttachOutcome {
     /// The link ends.
-    End(Result<(), LinkError>),
+    End(Result<(), ControlError>),
     /// A session with this node stood for a while.
     Attached(Name),
     /// No central node took this edge.
-    InVain,
+    Unavailable,
 }
 
-impl Link {
+impl ControlClient {
     /// A link that has not yet begun. Reads the snapshot kept on disk and puts it in force.
     pub(crate) async fn open(
         host: &Host,
-        links: Links,
-        options: Options,
-        snapshots: &Snapshots,
-        purse: &Purse,
-        counting: &Counting,
+        links: PeerLinks,
+        options: ControlOptions,
+        snapshots: &SnapshotStore,
+        budgets: &Budgets,
+        token_counter: &TokenCounter,
     ) -> Self {
         let path = snapshot_path(&options.data);
         level::restore(host, &options.data).await;
-        persist::restore(host, &path, snapshots, purse).await;
-        let session = Session::new(
+        persist::restore(host, &path, snapshots, budgets).await;
+        let session = ControlSession::new(
             host,
             options.advertise,
             options.draining.clone(),
             snapshots.clone(),
-            purse.clone(),
-            counting.clone(),
+            budgets.clone(),
+            token_counter.clone(),
         );
         Self { host: host.clone(), links, options, session }
     }
@@ -133,25 +133,26 @@ impl Link {
     /// then.
     ///
     /// # Errors
-    /// [`LinkError::Superseded`]: the node must stop admitting calls and exit.
-    pub async fn run(self, stop: Stop) -> Result<(), LinkError> {
-        let saver = persist::keep(&self.host, &snapshot_path(&self.options.data), self.session.snapshots());
+    /// [`ControlError::Superseded`]: the node must stop admitting calls and exit.
+    pub async fn run(self, stop: StopToken) -> Result<(), ControlError> {
+        let saver =
+            persist::persist(&self.host, &snapshot_path(&self.options.data), self.session.snapshots());
         let attach = async {
-            let mut pause = PAUSE.0;
+            let mut backoff = RECONNECT_BACKOFF.0;
             let mut lost = None;
-            let mut absence = Absence::default();
+            let mut outage = OutageLogger::default();
             loop {
                 match self.attach(&stop, lost.take()).await {
-                    Round::End(result) => return result,
-                    Round::Attached(node) => {
-                        (pause, lost, absence) = (PAUSE.0, Some(node), Absence::default());
+                    AttachOutcome::End(result) => return result,
+                    AttachOutcome::Attached(node) => {
+                        (backoff, lost, outage) = (RECONNECT_BACKOFF.0, Some(node), OutageLogger::default());
                     }
-                    Round::InVain => {
-                        absence.lasts(self.host.now());
+                    AttachOutcome::Unavailable => {
+                        outage.observe(self.host.now());
                         tokio::select! {
                             biased;
-                            () = stop.wanted() => return Ok(()),
-                            () = self.host.sleep(pause) => pause = (pause * 2).min(PAUSE.1),
+                            () = stop.requested() => return Ok(()),
+                            () = self.host.sleep(backoff) => backoff = (backoff * 2).min(RECONNECT_BACKOFF.1),
                         }
                     }
                 }
@@ -162,17 +163,17 @@ impl Link {
             result = attach => result,
             never = saver => match never {},
             never = level::persist(&self.host, &self.options.data, self.session.level_raised()) => match never {},
-            never = self.watch_loneliness() => match never {},
-            never = self.keep_neighbours() => match never {},
+            never = self.fall_back_to_journal() => match never {},
+            never = self.maintain_connections() => match never {},
         }
     }
 
     /// One round: dials central nodes and attaches to the nearest that takes this edge, for as long as that lasts. The
     /// node whose session was `lost` is asked last: its connection may look alive long after it went silent.
-    async fn attach(&self, stop: &Stop, lost: Option<Name>) -> Round {
+    async fn attach(&self, stop: &StopToken, lost: Option<Name>) -> AttachOutcome {
         let mut found = tokio::select! {
             biased;
-            () = stop.wanted() => return Round::End(Ok(())),
+            () = stop.requested() => return AttachOutcome::End(Ok(())),
             found = self.nearest() => found,
         };
         found.sort_by_key(|connection| lost.as_ref() == Some(&connection.peer().node));
@@ -180,68 +181,70 @@ impl Link {
             let node = connection.peer().node.clone();
             let ended = self.serve(&connection, stop).await;
             let attached = self.session.is_welcomed();
-            self.session.ended();
+            self.session.reset();
             match ended {
-                Ended::Left => return Round::End(Ok(())),
-                Ended::Superseded => return Round::End(Err(LinkError::Superseded)),
-                Ended::Moved => tracing::info!(central = %node, "leaving for a nearer central node"),
-                Ended::Lost(why) if attached => {
+                SessionEnd::Left => return AttachOutcome::End(Ok(())),
+                SessionEnd::Superseded => return AttachOutcome::End(Err(ControlError::Superseded)),
+                SessionEnd::Moved => tracing::info!(central = %node, "leaving for a nearer central node"),
+                SessionEnd::Lost(why) if attached => {
                     tracing::warn!(central = %node, %why, "the session with central ended");
                 }
-                Ended::Lost(why) => tracing::debug!(central = %node, %why, "a central node takes no session"),
+                SessionEnd::Lost(why) => {
+                    tracing::debug!(central = %node, %why, "a central node takes no session")
+                }
             }
-            if stop.is_wanted() {
-                return Round::End(Ok(()));
+            if stop.is_requested() {
+                return AttachOutcome::End(Ok(()));
             }
             if attached {
-                return Round::Attached(node);
+                return AttachOutcome::Attached(node);
             }
         }
-        Round::InVain
+        AttachOutcome::Unavailable
     }
 
-    async fn serve(&self, connection: &Connection, stop: &Stop) -> Ended {
+    async fn serve(&self, connection: &MeshConnection, stop: &StopToken) -> SessionEnd {
         let session = pump::run(&self.host, &self.session, connection);
         tokio::pin!(session);
         tokio::select! {
             biased;
             ended = &mut session => return ended,
-            () = self.nearer_than(connection) => return Ended::Moved,
-            () = stop.wanted() => {}
+            () = self.nearer_than(connection) => return SessionEnd::Moved,
+            () = stop.requested() => {}
         }
         self.session.leave();
-        match self.host.timeout(LEAVE, session).await {
+        match self.host.timeout(LEAVE_TIMEOUT, session).await {
             Ok(ended) => ended,
-            Err(runtime::Late) => {
+            Err(runtime::Elapsed) => {
                 tracing::warn!("left central before everything was acknowledged; the next start reports it");
-                Ended::Left
+                SessionEnd::Left
             }
         }
     }
 
     /// Waits until another central node is much nearer.
-    async fn nearer_than(&self, attached: &Connection) {
+    async fn nearer_than(&self, attached: &MeshConnection) {
         loop {
-            self.host.sleep(COMPARE).await;
+            self.host.sleep(RTT_CHECK_INTERVAL).await;
             let far = attached.rtt();
             let nodes = self.session.snapshots().nodes();
             let centrals = nodes.iter().filter(|node| node.role == Role::Central);
             let mut others = centrals.filter_map(|node| self.links.live(&node.name));
-            if others.any(|other| other.rtt() + NEARER < far && other.rtt() * 2 < far) {
+            if others.any(|other| other.rtt() + MIN_RTT_GAIN < far && other.rtt() * 2 < far) {
                 return;
             }
         }
     }
 
     /// Connections to central nodes, the nearest first. Empty when none answered.
-    async fn nearest(&self) -> Vec<Connection> {
+    async fn nearest(&self) -> Vec<MeshConnection> {
         let mut dials: FuturesUnordered<_> = self.targets().into_iter().map(|to| self.dial(to)).collect();
-        let mut found: Vec<Connection> = Vec::new();
-        let mut until = self.host.now() + DIAL;
+        let mut found: Vec<MeshConnection> = Vec::new();
+        let mut until = self.host.now() + DIAL_TIMEOUT;
         while let Ok(Some(dialled)) = self.host.timeout(until.since(self.host.now()), dials.next()).await {
             match dialled {
                 Ok(connection) => {
-                    until = until.min(self.host.now() + RACE);
+                    until = until.min(self.host.now() + DIAL_GRACE);
                     found.push(connection);
                 }
                 Err(error) => tracing::debug!(%error, "a central node does not answer"),
@@ -252,25 +255,25 @@ impl Link {
         found
     }
 
-    async fn dial(&self, target: Target) -> Result<Connection, MeshError> {
+    async fn dial(&self, target: DialTarget) -> Result<MeshConnection, MeshError> {
         match target {
-            Target::Node(node) => self.links.connect(&node).await,
-            Target::Seed(at) => self.dial_seed(&at).await,
+            DialTarget::Node(node) => self.links.connect(&node).await,
+            DialTarget::Seed(at) => self.dial_seed(&at).await,
         }
     }
 
     /// All addresses of a seed at once; the first that answers wins.
-    async fn dial_seed(&self, seed: &HostPort) -> Result<Connection, MeshError> {
+    async fn dial_seed(&self, seed: &HostPort) -> Result<MeshConnection, MeshError> {
         let failed = |why: &dyn std::fmt::Display| MeshError::Closed(format!("{seed}: {why}"));
         let addresses = match seed.address() {
             Some(address) => vec![address],
             None => self.host.lookup(&seed.host, seed.port).await.map_err(|error| failed(&error))?,
         };
         let nodes = self.session.snapshots().nodes();
-        let unknown = addresses.into_iter().filter(|at| !is_known(&nodes, *at)).take(ADDRESSES);
-        let expect = Expect::role(Role::Central);
+        let unknown = addresses.into_iter().filter(|at| !is_known(&nodes, *at)).take(MAX_SEED_ADDRESSES);
+        let expect = ExpectedPeer::role(Role::Central);
         let mut dials: FuturesUnordered<_> =
-            unknown.map(|at| self.links.endpoint().connect(at, &expect, Purpose::Calls)).collect();
+            unknown.map(|at| self.links.endpoint().connect(at, &expect, ConnectionPurpose::Calls)).collect();
         let mut last = failed(&"no address that is not known already");
         while let Some(dialled) = dials.next().await {
             match dialled {
@@ -282,30 +285,30 @@ impl Link {
     }
 
     /// Central nodes by name where known, else the seeds.
-    fn targets(&self) -> Vec<Target> {
+    fn targets(&self) -> Vec<DialTarget> {
         let nodes = self.session.snapshots().nodes();
-        let known: Vec<Target> =
-            nodes.iter().filter(|node| node.role == Role::Central).cloned().map(Target::Node).collect();
+        let known: Vec<DialTarget> =
+            nodes.iter().filter(|node| node.role == Role::Central).cloned().map(DialTarget::Node).collect();
         let seeds = self
             .options
             .seeds
             .iter()
             .filter(|seed| !seed.address().is_some_and(|at| is_known(&nodes, at)))
             .cloned();
-        known.into_iter().chain(seeds.map(Target::Seed)).collect()
+        known.into_iter().chain(seeds.map(DialTarget::Seed)).collect()
     }
 
     /// After a start without central, spends what the journal proves.
-    async fn watch_loneliness(&self) -> std::convert::Infallible {
-        self.host.sleep(ALONE).await;
-        if self.session.take_up_journal() {
+    async fn fall_back_to_journal(&self) -> std::convert::Infallible {
+        self.host.sleep(JOURNAL_FALLBACK_DELAY).await;
+        if self.session.resume_journal() {
             tracing::warn!("central is away: spending what the journal proves to be left");
         }
         std::future::pending().await
     }
 
     /// Keeps a connection to every central node, so that its distance is known and changing over is quick.
-    async fn keep_neighbours(&self) -> std::convert::Infallible {
+    async fn maintain_connections(&self) -> std::convert::Infallible {
         let mut next: Mono = self.host.now();
         loop {
             next = next + Duration::from_secs(1);
@@ -315,7 +318,7 @@ impl Link {
                 let (links, node) = (self.links.clone(), node.clone());
                 drop(self.host.spawn("neighbour", async move { links.connect(&node).await.is_ok() }));
             }
-            self.session.heard(self.links.rtts());
+            self.session.set_rtts(self.links.rtts());
         }
     }
 }
@@ -327,19 +330,19 @@ fn is_known(nodes: &[NodeAddr], at: SocketAddr) -> bool {
 
 /// How long no central node has taken this edge; said in the log when it is more than a start or an election.
 #[derive(Debug, Default)]
-struct Absence {
+struct OutageLogger {
     since: Option<Mono>,
-    told: bool,
+    warned: bool,
 }
 
-impl Absence {
-    fn lasts(&mut self, now: Mono) {
-        let long = now.since(*self.since.get_or_insert(now)) >= ABSENT;
+impl OutageLogger {
+    fn observe(&mut self, now: Mono) {
+        let long = now.since(*self.since.get_or_insert(now)) >= UNAVAILABLE_WARNING_DELAY;
         if self.since == Some(now) {
             tracing::info!("no central node takes this edge yet; it goes on asking");
-        } else if long && !std::mem::replace(&mut self.told, true) {
+        } else if long && !std::mem::replace(&mut self.warned, true) {
             tracing::warn!(
-                seconds = ABSENT.as_secs(),
+                seconds = UNAVAILABLE_WARNING_DELAY.as_secs(),
                 "no central node has taken this edge for a while; it serves from what it has"
             );
         }
@@ -348,7 +351,7 @@ impl Absence {
 
 /// A central node to dial.
 #[derive(Clone, Debug)]
-enum Target {
+enum DialTarget {
     Node(NodeAddr),
     Seed(HostPort),
 }
@@ -358,7 +361,7 @@ fn snapshot_path(data: &Path) -> PathBuf {
 }
 
 /// Round trips to nodes.
-type Distances = Vec<(Name, Duration)>;
+type NodeRtts = Vec<(Name, Duration)>;
 
 #[cfg(test)]
 mod tests;

@@ -2,7 +2,7 @@
 //!
 //! Decided here, from what each API's clients send a key in and the configuration in force: whether the key is one, whether
 //! it was revoked, and whether the configuration is fresh enough for its tenant. Keys are looked up by their SHA-256, so
-//! that the time a look-up takes tells a guesser nothing about any key. The key itself goes no further than [`sent`].
+//! that the time a look-up takes tells a guesser nothing about any key. The key itself goes no further than [`extract_key`].
 
 use std::borrow::Cow;
 use std::sync::Arc;
@@ -14,23 +14,23 @@ use percent_encoding::percent_decode_str;
 use ring::digest;
 use wire::catalog::{Residency, UNKNOWN_COUNTRY};
 
-use crate::ingress::Whence;
-use crate::snapshot::{Principal, Snapshot, Snapshots};
+use crate::ingress::ClientLocation;
+use crate::snapshot::{ConfigSnapshot, Principal, SnapshotStore};
 
 const SCHEME: &str = "bearer ";
 
 /// Headers that hold nothing but a key, as clients of Anthropic's and of Gemini's API send them.
-const PLAIN: [&str; 2] = ["x-api-key", "x-goog-api-key"];
+const KEY_HEADERS: [&str; 2] = ["x-api-key", "x-goog-api-key"];
 
 /// Browsers cannot give a WebSocket headers; OpenAI has them offer the key as a subprotocol that begins so.
 pub(crate) const KEY_PROTOCOL: &str = "openai-insecure-api-key.";
 
 /// The longest text that can be a key; a longer one is not hashed.
-const LONGEST: usize = 512;
+const MAX_KEY_BYTES: usize = 512;
 
 /// Why nobody is known to call.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub(crate) enum Unknown {
+pub(crate) enum AuthError {
     /// There is no key.
     #[error("no key was sent")]
     Missing,
@@ -39,7 +39,7 @@ pub(crate) enum Unknown {
     Malformed,
     /// Several keys were sent, and they differ.
     #[error("several keys were sent")]
-    Several,
+    Conflicting,
     /// No key has this hash.
     #[error("the key is unknown")]
     NoSuchKey,
@@ -54,14 +54,14 @@ pub(crate) enum Unknown {
     Stale,
     /// The tenant's calls may not be in this region, or not those from the caller's country.
     #[error("the call may not be in this region")]
-    Abroad,
+    ResidencyDenied,
 }
 
 /// Who calls, and the configuration that says so; the whole call is judged by it.
 #[derive(Clone, Debug)]
 pub(crate) struct Caller {
     principal: Arc<Principal>,
-    snapshot: Arc<Snapshot>,
+    snapshot: Arc<ConfigSnapshot>,
     residency: Residency,
 }
 
@@ -72,22 +72,26 @@ impl Caller {
     }
 
     /// The same caller, bound by where it calls from (GEO-3).
-    pub(crate) fn calling_from(self, whence: Whence, home: &RegionName) -> Result<Self, Unknown> {
+    pub(crate) fn with_location(
+        self,
+        location: ClientLocation,
+        home: &RegionName,
+    ) -> Result<Self, AuthError> {
         let steering = &self.principal.steering;
-        let residency = match whence {
-            Whence::Country(country) => steering.of_country(country.as_str()),
-            Whence::Unknown => steering.of_country(UNKNOWN_COUNTRY),
-            Whence::Kept => steering.of_work_in(home),
+        let residency = match location {
+            ClientLocation::Country(country) => steering.of_country(country.as_str()),
+            ClientLocation::Unknown => steering.of_country(UNKNOWN_COUNTRY),
+            ClientLocation::Stored => steering.of_work_in(home),
         };
         let residency = if base::mutant!(ResidencyForgotten) { Residency::default() } else { residency };
-        if residency.allows(home) { Ok(Self { residency, ..self }) } else { Err(Unknown::Abroad) }
+        if residency.allows(home) { Ok(Self { residency, ..self }) } else { Err(AuthError::ResidencyDenied) }
     }
 
     pub(crate) const fn principal(&self) -> &Arc<Principal> {
         &self.principal
     }
 
-    pub(crate) const fn snapshot(&self) -> &Arc<Snapshot> {
+    pub(crate) const fn snapshot(&self) -> &Arc<ConfigSnapshot> {
         &self.snapshot
     }
 }
@@ -97,20 +101,22 @@ impl Caller {
 /// # Errors
 /// [`Unknown`] says why nobody is known.
 pub(crate) fn identify(
-    sent: Result<KeyHash, Unknown>,
-    snapshots: &Snapshots,
+    sent_key: Result<KeyHash, AuthError>,
+    snapshots: &SnapshotStore,
     now: Mono,
-) -> Result<Caller, Unknown> {
-    let key = sent?;
+) -> Result<Caller, AuthError> {
+    let key = sent_key?;
     let snapshot = snapshots.load();
     let principal = snapshot.principal(&key).cloned();
     let age = snapshots.age(now);
     match principal {
-        None if age == std::time::Duration::MAX => Err(Unknown::NoConfiguration),
-        None => Err(Unknown::NoSuchKey),
-        Some(principal) if principal.revoked => Err(Unknown::Revoked),
-        Some(principal) if age > principal.max_stale => Err(Unknown::Stale),
-        Some(principal) if !principal.steering.residency.allows(snapshots.home()) => Err(Unknown::Abroad),
+        None if age == std::time::Duration::MAX => Err(AuthError::NoConfiguration),
+        None => Err(AuthError::NoSuchKey),
+        Some(principal) if principal.revoked => Err(AuthError::Revoked),
+        Some(principal) if age > principal.max_stale => Err(AuthError::Stale),
+        Some(principal) if !principal.steering.residency.allows(snapshots.home()) => {
+            Err(AuthError::ResidencyDenied)
+        }
         Some(principal) => {
             Ok(Caller { residency: principal.steering.residency.clone(), principal, snapshot })
         }
@@ -121,11 +127,12 @@ pub(crate) fn identify(
 ///
 /// # Errors
 /// [`Unknown`] when there is none, or no one key.
-pub(crate) fn sent<'a>(
+pub(crate) fn extract_key<'a>(
     headers: &HeaderMap,
     query: impl Iterator<Item = &'a str>,
-) -> Result<KeyHash, Unknown> {
-    let plain = PLAIN.iter().flat_map(|name| headers.get_all(*name)).map(|value| Cow::from(value.as_bytes()));
+) -> Result<KeyHash, AuthError> {
+    let plain =
+        KEY_HEADERS.iter().flat_map(|name| headers.get_all(*name)).map(|value| Cow::from(value.as_bytes()));
     let in_query = query.filter_map(|pair| pair.strip_prefix("key="));
     let in_query = in_query.map(|key| Cow::from(percent_decode_str(key)));
     let mut known = bearer(headers)?.map(hash);
@@ -134,15 +141,15 @@ pub(crate) fn sent<'a>(
         .map(|key| Cow::from(key.as_bytes()));
     for key in plain.chain(in_query).chain(in_protocol) {
         let key = key.trim_ascii();
-        if key.len() > LONGEST {
-            return Err(Unknown::Malformed);
+        if key.len() > MAX_KEY_BYTES {
+            return Err(AuthError::Malformed);
         }
         // Clients that hold no key of this kind may send the header all the same.
         if !key.is_empty() && *known.get_or_insert_with(|| hash(key)) != hash(key) {
-            return Err(Unknown::Several);
+            return Err(AuthError::Conflicting);
         }
     }
-    known.ok_or(Unknown::Missing)
+    known.ok_or(AuthError::Missing)
 }
 
 /// The subprotocols that a WebSocket's handshake offers.
@@ -156,17 +163,17 @@ pub(crate) fn protocols(headers: &HeaderMap) -> impl Iterator<Item = &str> {
 }
 
 /// The key in the `Authorization` header.
-fn bearer(headers: &HeaderMap) -> Result<Option<&[u8]>, Unknown> {
+fn bearer(headers: &HeaderMap) -> Result<Option<&[u8]>, AuthError> {
     let mut values = headers.get_all(AUTHORIZATION).iter();
     let Some(value) = values.next() else { return Ok(None) };
     if values.next().is_some() {
-        return Err(Unknown::Malformed);
+        return Err(AuthError::Malformed);
     }
     let value = value.as_bytes();
-    let (scheme, key) = value.split_at_checked(SCHEME.len()).ok_or(Unknown::Malformed)?;
+    let (scheme, key) = value.split_at_checked(SCHEME.len()).ok_or(AuthError::Malformed)?;
     let key = key.trim_ascii();
-    if !scheme.eq_ignore_ascii_case(SCHEME.as_bytes()) || key.is_empty() || key.len() > LONGEST {
-        return Err(Unknown::Malformed);
+    if !scheme.eq_ignore_ascii_case(SCHEME.as_bytes()) || key.is_empty() || key.len() > MAX_KEY_BYTES {
+        return Err(AuthError::Malformed);
     }
     Ok(Some(key))
 }
@@ -198,15 +205,15 @@ mod tests {
         let snapshots = snapshots();
         let refused = |pairs: &[(&str, &str)]| identify(by(pairs, ""), &snapshots, at(1)).unwrap_err();
         let bearer = |value: &str| refused(&[("authorization", value)]);
-        assert_eq!(refused(&[]), Unknown::Missing);
-        assert_eq!(bearer("Basic c2st"), Unknown::Malformed);
-        assert_eq!(bearer("Bearer "), Unknown::Malformed);
-        assert_eq!(bearer("Bearer sk-wrong"), Unknown::NoSuchKey);
-        assert_eq!(bearer("Bearer sk-revoked"), Unknown::Revoked);
+        assert_eq!(refused(&[]), AuthError::Missing);
+        assert_eq!(bearer("Basic c2st"), AuthError::Malformed);
+        assert_eq!(bearer("Bearer "), AuthError::Malformed);
+        assert_eq!(bearer("Bearer sk-wrong"), AuthError::NoSuchKey);
+        assert_eq!(bearer("Bearer sk-revoked"), AuthError::Revoked);
         let twice = [("authorization", "Bearer sk-test"), ("authorization", "Bearer sk-other")];
-        assert_eq!(refused(&twice), Unknown::Malformed);
-        assert_eq!(refused(&[("x-api-key", &"k".repeat(LONGEST + 1))]), Unknown::Malformed);
-        assert_eq!(refused(&[("x-api-key", " ")]), Unknown::Missing);
+        assert_eq!(refused(&twice), AuthError::Malformed);
+        assert_eq!(refused(&[("x-api-key", &"k".repeat(MAX_KEY_BYTES + 1))]), AuthError::Malformed);
+        assert_eq!(refused(&[("x-api-key", " ")]), AuthError::Missing);
     }
 
     #[test]
@@ -221,19 +228,22 @@ mod tests {
         assert_eq!(of(&[], "alt=sse&key=sk%2Dtest"), known);
         let both = [("authorization", "Bearer sk-test"), ("x-api-key", "sk-test")];
         assert_eq!(of(&both, "key=sk-test"), known);
-        assert_eq!(of(&both, "key=sk-revoked"), Err(Unknown::Several));
+        assert_eq!(of(&both, "key=sk-revoked"), Err(AuthError::Conflicting));
         let differ = [("x-api-key", "sk-test"), ("x-goog-api-key", "sk-wrong")];
-        assert_eq!(of(&differ, ""), Err(Unknown::Several));
-        assert_eq!(of(&[("x-api-key", "sk-test"), ("x-api-key", "sk-x")], ""), Err(Unknown::Several));
+        assert_eq!(of(&differ, ""), Err(AuthError::Conflicting));
+        assert_eq!(of(&[("x-api-key", "sk-test"), ("x-api-key", "sk-x")], ""), Err(AuthError::Conflicting));
         assert_eq!(of(&[("authorization", "Bearer sk-test"), ("x-api-key", "")], ""), known);
     }
 
     #[test]
     fn configuration_that_is_absent_or_too_old_serves_nobody() {
-        let empty = Snapshots::new("here".parse().unwrap());
-        assert_eq!(identify(bearer("Bearer sk-test"), &empty, at(1)).unwrap_err(), Unknown::NoConfiguration);
+        let empty = SnapshotStore::new("here".parse().unwrap());
+        assert_eq!(
+            identify(bearer("Bearer sk-test"), &empty, at(1)).unwrap_err(),
+            AuthError::NoConfiguration
+        );
         let snapshots = snapshots();
-        assert_eq!(identify(bearer("Bearer sk-test"), &snapshots, at(3_700)).unwrap_err(), Unknown::Stale);
+        assert_eq!(identify(bearer("Bearer sk-test"), &snapshots, at(3_700)).unwrap_err(), AuthError::Stale);
     }
 
     /// REQ GEO-3
@@ -242,7 +252,7 @@ mod tests {
         let regions = |names: &str| names.split(' ').map(|name| name.parse().unwrap()).collect::<Residency>();
         let countries = [("CH", "here a c"), ("DE", "here b"), ("US", "a")]
             .map(|(country, names)| (country.to_owned(), regions(names)));
-        let steering = Arc::new(wire::catalog::Steering {
+        let steering = Arc::new(wire::catalog::TenantSteering {
             residency: regions("here a b"),
             countries: countries.into(),
             ..Default::default()
@@ -250,20 +260,25 @@ mod tests {
         let (snapshots, mut catalog) = (snapshots(), fixtures::catalog());
         catalog.tenants.values_mut().for_each(|tenant| tenant.steering = Arc::clone(&steering));
         snapshots.install(snapshots.load().stamp(), catalog, at(0));
-        let of = |whence| {
+        let of = |location| {
             identify(bearer("Bearer sk-test"), &snapshots, at(1))?
-                .calling_from(whence, snapshots.home())
+                .with_location(location, snapshots.home())
                 .map(|caller| caller.residency)
         };
-        let from = |code| of(Whence::Country(geo::Country::new(code).unwrap()));
+        let from = |code| of(ClientLocation::Country(geo::Country::new(code).unwrap()));
         assert_eq!(
-            [from("CH"), from("FR"), from("US"), of(Whence::Kept)],
-            [Ok(regions("here a")), Ok(regions("here a b")), Err(Unknown::Abroad), Ok(regions("here"))]
+            [from("CH"), from("FR"), from("US"), of(ClientLocation::Stored)],
+            [
+                Ok(regions("here a")),
+                Ok(regions("here a b")),
+                Err(AuthError::ResidencyDenied),
+                Ok(regions("here"))
+            ]
         );
     }
 
-    fn snapshots() -> Snapshots {
-        let snapshots = Snapshots::new("here".parse().unwrap());
+    fn snapshots() -> SnapshotStore {
+        let snapshots = SnapshotStore::new("here".parse().unwrap());
         let stamp = Stamp { era: Era(1), revision: Revision(1) };
         snapshots.install(stamp, fixtures::catalog(), at(0));
         snapshots
@@ -273,12 +288,12 @@ mod tests {
         Mono::ZERO + Duration::from_secs(seconds)
     }
 
-    fn bearer(authorization: &str) -> Result<KeyHash, Unknown> {
+    fn bearer(authorization: &str) -> Result<KeyHash, AuthError> {
         by(&[("authorization", authorization)], "")
     }
 
-    fn by(pairs: &[(&str, &str)], query: &'static str) -> Result<KeyHash, Unknown> {
-        sent(&headers(pairs), query.split('&'))
+    fn by(pairs: &[(&str, &str)], query: &'static str) -> Result<KeyHash, AuthError> {
+        extract_key(&headers(pairs), query.split('&'))
     }
 
     fn headers(pairs: &[(&str, &str)]) -> HeaderMap {

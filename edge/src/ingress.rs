@@ -2,7 +2,7 @@
 //!
 //! Decided here: what a request is (a call of which operation, or a page), what a node takes of slow, large and many
 //! callers, and how a request's body is read. Never here: who the caller is or what becomes of the call. Every request
-//! of every HTTP version goes through one [`Handler`].
+//! of every HTTP version goes through one [`RequestHandler`].
 
 mod body;
 mod certificate;
@@ -24,26 +24,28 @@ use std::sync::Arc;
 use ::http::{HeaderValue, Request, Response};
 use prometheus_client::metrics::gauge::Gauge;
 
-pub(crate) use body::{Allowed, BodyError, Upload};
+pub(crate) use body::{BodyError, BodyLimits, RequestBody};
 pub use certificate::TlsError;
 pub use listener::BindError;
 pub(crate) use listener::Listeners;
 pub(crate) use paths::{
-    Asks, Entrance, NoCall, Verb, Wanted, bounded, entrance, form, parameter, query, wanted,
+    CallKind, CallTarget, Endpoint, PathError, PathMatch, check_header_size, form, match_endpoint,
+    match_path, parameter, query,
 };
-pub(crate) use response::{Answer, Broken, End, Outlet};
-pub(crate) use stalls::Flows;
+pub(crate) use response::{BodyAbortedError, BodyEnd, BodySender, ResponseBody};
+pub(crate) use stalls::StallMonitor;
 
 /// What becomes of a request. One boxed future a request: its memory is given back when the head is there, not when
 /// the connection ends.
-pub(crate) type Handler = Arc<dyn Fn(Request<Upload>, &Arc<Via>) -> Handling + Send + Sync>;
+pub(crate) type RequestHandler =
+    Arc<dyn Fn(Request<RequestBody>, &Arc<ConnectionInfo>) -> ResponseFuture + Send + Sync>;
 
 /// A request being handled.
-pub(crate) type Handling = Pin<Box<dyn Future<Output = Response<Answer>> + Send>>;
+pub(crate) type ResponseFuture = Pin<Box<dyn Future<Output = Response<ResponseBody>> + Send>>;
 
 /// How a request came in.
 #[derive(Clone, Debug)]
-pub(crate) struct Via {
+pub(crate) struct ConnectionInfo {
     /// HTTP version, as records and metrics name it.
     pub(crate) http: &'static str,
     /// Where HTTP/3 is served, for callers that came by another version.
@@ -53,16 +55,16 @@ pub(crate) struct Via {
     /// Connections of this version.
     pub(crate) connections: Gauge,
     /// Where its caller is.
-    pub(crate) whence: Whence,
+    pub(crate) location: ClientLocation,
     /// The connection's place in a tenant's share; `None` where there is no connection.
     pub(crate) share: Option<Arc<shares::ConnectionShare>>,
 }
 
 /// Where a caller is, by the address of its connection.
 #[derive(Clone, Copy, Debug)]
-pub(crate) enum Whence {
+pub(crate) enum ClientLocation {
     Country(geo::Country),
     Unknown,
     /// It is gone, and left the work at this edge.
-    Kept,
+    Stored,
 }

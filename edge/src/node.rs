@@ -14,44 +14,44 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use base::Role;
-use edge_core::limits::Gate;
-use egress::{Egress, Options, Room};
-use mesh::{Credentials, CredentialsError, Endpoint, Identity, MeshError};
-use runtime::{Gone, Host, Lock, Stop, Stopper, Task};
+use edge_core::limits::Limiter;
+use egress::{Egress, EgressOptions, MemoryBudget};
+use mesh::{CredentialsError, MeshEndpoint, MeshError, NodeCredentials, NodeIdentity};
+use runtime::{Host, JoinError, Lock, StopHandle, StopToken, Task};
 use telemetry::metrics::EdgeMetrics;
-use telemetry::record::Recorder;
+use telemetry::record::CallRecorder;
 use telemetry::trace::{self, TraceError, Tracer};
 use wal::WalError;
 
 use crate::api::router;
-use crate::api::stored::{self, Kept};
-use crate::budget::{Purse, StorageError};
+use crate::api::stored::{self, StoredObjects};
+use crate::budget::{Budgets, StorageError};
 use crate::config::Config;
-use crate::control::{self, Link, LinkError};
+use crate::control::{self, ControlClient, ControlError};
 pub use crate::ingress::{BindError, TlsError};
-use crate::ingress::{Flows, Handler, Listeners};
-use crate::limits::queue::Hall;
-use crate::pipeline::cache::Answers;
+use crate::ingress::{Listeners, RequestHandler, StallMonitor};
+use crate::limits::queue::LimitQueue;
+use crate::pipeline::cache::ResponseCache;
 use crate::pipeline::dispatch::Dispatcher;
-use crate::pipeline::idempotency::{Idempotency, Remote};
-use crate::pipeline::observe::metrics::Counters;
-use crate::pipeline::observe::refusals::Refusals;
+use crate::pipeline::idempotency::{IdempotencyClient, IdempotencyStore};
+use crate::pipeline::observe::metrics::CallMetrics;
+use crate::pipeline::observe::refusals::RefusalLog;
 use crate::pipeline::routing::detours;
-use crate::pipeline::services::{Calls, Edge};
-use crate::pipeline::settle::scenarios::Scenarios;
+use crate::pipeline::services::{Edge, WaitGroup};
+use crate::pipeline::settle::scenarios::ScenarioLimiter;
 use crate::pipeline::upload::Uploads;
-use crate::regions::reachability::View;
+use crate::regions::reachability::LinkView;
 use crate::regions::{self, LocalEdge};
-use crate::rng::Dice;
-use crate::snapshot::Snapshots;
-use crate::tokenize::Counting;
-use peers::Serving;
+use crate::rng::Rng;
+use crate::snapshot::SnapshotStore;
+use crate::tokenize::TokenCounter;
+use peers::PeerServer;
 
 /// How long links and pools may take to stand before the node calls itself ready without them.
-const WARM: Duration = Duration::from_secs(2);
+const WARM_UP_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// How often a node that starts looks whether they stand.
-const LOOK: Duration = Duration::from_millis(20);
+const WARM_UP_POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// A node cannot start, or cannot go on.
 #[derive(Debug, thiserror::Error)]
@@ -78,10 +78,10 @@ pub enum NodeError {
     Storage(#[from] StorageError),
     /// Another process runs with its identity.
     #[error("the node's identity was taken")]
-    Link(#[from] LinkError),
+    Link(#[from] ControlError),
     /// Authorities for model servers cannot be used.
     #[error("the authorities for model servers cannot be used: {0}")]
-    Authorities(String),
+    UpstreamCa(String),
     /// A file that the driver of placement needs.
     #[error("replicas cannot be placed: {0}")]
     Placement(String),
@@ -90,13 +90,13 @@ pub enum NodeError {
     Traces(#[from] TraceError),
     /// Places cannot be read, or DNS cannot be served.
     #[error(transparent)]
-    Geo(#[from] geodns::StartError),
+    Geo(#[from] geodns::GeoStartError),
 }
 
 impl NodeError {
     /// What to do about it, where that does not follow from its words.
     #[must_use]
-    pub const fn mend(&self) -> Option<&'static str> {
+    pub const fn hint(&self) -> Option<&'static str> {
         match self {
             Self::Storage(StorageError::Wal(WalError::Corrupt { .. })) => Some(
                 "once the disk is good, move the data directory away and start with an empty one: central charges what this edge may have spent beyond its receipts",
@@ -110,38 +110,38 @@ impl NodeError {
 ///
 /// # Errors
 /// [`NodeError`] when it cannot start, or when another process took over its identity.
-pub async fn run(host: Host, config: Config, stop: Stop) -> Result<(), NodeError> {
-    Box::pin(Node::bind(host, config).await?.run(stop)).await
+pub async fn run(host: Host, config: Config, stop: StopToken) -> Result<(), NodeError> {
+    Box::pin(BoundEdge::bind(host, config).await?.run(stop)).await
 }
 
 /// An edge whose addresses are bound and not yet served.
 #[derive(Debug)]
-pub struct Node {
+pub struct BoundEdge {
     host: Host,
     config: Config,
-    credentials: Credentials,
-    identity: Identity,
+    credentials: NodeCredentials,
+    identity: NodeIdentity,
     listeners: Listeners,
-    endpoint: Endpoint,
-    geo: Option<geodns::Service>,
+    endpoint: MeshEndpoint,
+    geo: Option<geodns::GeoService>,
 }
 
-impl Node {
+impl BoundEdge {
     /// Reads the node's credentials and binds its addresses.
     ///
     /// # Errors
     /// [`NodeError`] names what is wrong.
     pub async fn bind(host: Host, config: Config) -> Result<Self, NodeError> {
-        let credentials = Credentials::load(&host, &config.mesh.credentials).await?;
+        let credentials = NodeCredentials::load(&host, &config.mesh.credentials).await?;
         let identity = credentials.identity();
         if identity.role != Role::Edge {
             let dir = config.mesh.credentials.clone();
             return Err(NodeError::Role { dir, role: identity.role });
         }
         let geo = dns::bind(&host, &config, &identity.region).await?;
-        let places = geo.as_ref().map(geodns::Service::places);
-        let listeners = Listeners::bind(&host, &config.ingress, config.guard, places).await?;
-        let endpoint = Endpoint::bind(&host, config.mesh.listen, credentials.clone())?;
+        let places = geo.as_ref().map(geodns::GeoService::locator);
+        let listeners = Listeners::bind(&host, &config.ingress, config.node_limits, places).await?;
+        let endpoint = MeshEndpoint::bind(&host, config.mesh.listen, credentials.clone())?;
         Ok(Self { host, config, credentials, identity, listeners, endpoint, geo })
     }
 
@@ -166,119 +166,124 @@ impl Node {
     ///
     /// # Errors
     /// [`NodeError`] when a part cannot start, or when another process took over the node's identity.
-    pub async fn run(self, stop: Stop) -> Result<(), NodeError> {
-        let (draining, drain) = Stopper::new();
+    pub async fn run(self, stop: StopToken) -> Result<(), NodeError> {
+        let (draining, drain) = StopHandle::new();
         // What outlives the last call ends when this goes.
-        let (rest, until_rest) = Stopper::new();
+        let (background, background_stop) = StopHandle::new();
         let (host, lame_duck) = (self.host.clone(), self.config.lame_duck);
-        let mut running = self.start(&drain, &until_rest).await?;
+        let mut running = self.start(&drain, &background_stop).await?;
         tracing::info!(node = %running.edge.node, region = %running.edge.region, "the edge serves");
-        let ended = running.until(&stop).await;
+        let ended = running.wait_for_stop(&stop).await;
         if ended.is_ok() && !lame_duck.is_zero() {
             tracing::info!(
                 for_ms = lame_duck.as_millis(),
                 "the edge leaves: it says so to who asks whether it is ready"
             );
-            running.edge.leaving.store(true, Ordering::Relaxed);
+            running.edge.lame_duck.store(true, Ordering::Relaxed);
             host.sleep(lame_duck).await;
         }
         tracing::info!("the edge drains: it takes nothing new and ends what is in progress");
         draining.stop();
         running.drain().await;
-        rest.stop();
-        running.rest().await;
+        background.stop();
+        running.shut_down().await;
         ended
     }
 
     /// Starts every part, in the order they need one another.
-    pub(crate) async fn start(self, drain: &Stop, rest: &Stop) -> Result<Running, NodeError> {
+    pub(crate) async fn start(
+        self,
+        drain: &StopToken,
+        background: &StopToken,
+    ) -> Result<RunningEdge, NodeError> {
         let advertise = self.mesh_address()?;
         let Self { host, config, credentials, identity, listeners, endpoint, geo } = self;
         let metrics = EdgeMetrics::new();
-        let tracer = tracer(&host, &config, &identity, &metrics, rest)?;
+        let tracer = tracer(&host, &config, &identity, &metrics, background)?;
         let sink = config.record.sink.clone();
-        let recorder = Recorder::start(&host, sink, metrics.records_dropped.clone(), rest.clone());
-        let snapshots = Snapshots::new(identity.region.clone());
-        let (purse, keeper) = Purse::open(&host, &config.data).await?;
-        let options = control::Options {
+        let recorder = CallRecorder::start(&host, sink, metrics.records_dropped.clone(), background.clone());
+        let snapshots = SnapshotStore::new(identity.region.clone());
+        let (budgets, writer) = Budgets::open(&host, &config.data).await?;
+        let options = control::ControlOptions {
             seeds: config.central.clone(),
             advertise,
             data: config.data.clone(),
             draining: drain.clone(),
         };
         let serving = egress_options(&host, &config, &identity, &metrics).await?;
-        let bodies = serving.bodies.clone();
-        let serving = Options { tracer: tracer.clone(), keys: metrics.keys.clone(), ..serving };
-        let (links, counting) = (mesh::Links::new(endpoint.clone()), Counting::new());
-        let link = Link::open(&host, links.clone(), options, &snapshots, &purse, &counting).await;
-        let (view, calls) = (View::default(), Calls::new());
-        let remote = Remote::new(&host, &links, &snapshots, &purse);
+        let body_memory = serving.bodies.clone();
+        let serving = EgressOptions { tracer: tracer.clone(), keys: metrics.keys.clone(), ..serving };
+        let (links, token_counter) = (mesh::PeerLinks::new(endpoint.clone()), TokenCounter::new());
+        let link =
+            ControlClient::open(&host, links.clone(), options, &snapshots, &budgets, &token_counter).await;
+        let (view, calls) = (LinkView::default(), WaitGroup::new());
+        let remote = IdempotencyClient::new(&host, &links, &snapshots, &budgets);
         let steering = metrics.steering.clone();
         let edge = Arc::new(Edge {
             host: host.clone(),
             node: identity.node.clone(),
             region: identity.region.clone(),
-            guard: config.guard,
+            node_limits: config.node_limits,
             debug: config.debug,
             snapshots,
-            gate: Arc::new(Lock::new(Gate::new(config.guard.limits))),
-            hall: Hall::new(&host, &metrics),
-            bodies,
-            counting,
-            purse,
+            limiter: Arc::new(Lock::new(Limiter::new(config.node_limits.limits))),
+            limit_queue: LimitQueue::new(&host, &metrics),
+            body_memory,
+            token_counter,
+            budgets,
             dispatcher: Dispatcher::new(&host, serving, links, view.clone(), steering),
-            metrics: Counters::new(metrics),
+            metrics: CallMetrics::new(metrics),
             recorder,
-            refusals: Refusals::default(),
-            idempotency: Idempotency::start(&host, remote, rest.clone()),
-            stale: Answers::default(),
+            refusals: RefusalLog::default(),
+            idempotency: IdempotencyStore::start(&host, remote, background.clone()),
+            stale_cache: ResponseCache::default(),
             uploads: Uploads::new(&host, &config),
-            scenarios: Scenarios::default(),
+            scenarios: ScenarioLimiter::default(),
             sampling: config.record.sampling,
             tracer,
             traced_per_mille: config.traces.as_ref().map_or(0, |traces| traces.sample_per_mille),
-            dice: Dice::new(&host),
-            flows: Flows::default(),
-            left: Calls::new(),
+            rng: Rng::new(&host),
+            stall_monitor: StallMonitor::default(),
+            pending_settlements: WaitGroup::new(),
             warm: AtomicBool::new(false),
-            leaving: AtomicBool::new(false),
+            lame_duck: AtomicBool::new(false),
             draining: drain.clone(),
         });
-        let kept = Arc::new(Kept::new(&edge, &config));
-        attend(&edge, &kept, &config, geo, &view, rest).await?;
-        follow(&edge, credentials, &config, view, rest).await;
+        let kept = Arc::new(StoredObjects::new(&edge, &config));
+        start_background_tasks(&edge, &kept, &config, geo, &view, background).await?;
+        start_watchers(&edge, credentials, &config, view, background).await;
         let egress = edge.dispatcher.egress().clone();
         let serving =
-            Serving { edge: Arc::clone(&edge), kept: Arc::clone(&kept), egress, calls: calls.clone() };
+            PeerServer { edge: Arc::clone(&edge), kept: Arc::clone(&kept), egress, calls: calls.clone() };
         drop(host.spawn("peers", peers::serve(host.clone(), endpoint.clone(), serving)));
-        let (leaving, leave) = Stopper::new();
-        let linking = host.spawn("link", link.run(leave));
-        let (closing, close) = Stopper::new();
-        let keeping = host.spawn("purse", keeper.run(close));
+        let (leaving, leave) = StopHandle::new();
+        let control = host.spawn("link", link.run(leave));
+        let (closing, close) = StopHandle::new();
+        let budget_writer = host.spawn("purse", writer.run(close));
         let listening = host.spawn("listeners", listen(listeners, Arc::clone(&edge), kept, drain.clone()));
-        Ok(Running {
+        Ok(RunningEdge {
             host,
             edge,
             endpoint,
             calls,
-            patience: config.drain,
+            drain_timeout: config.drain,
             listening: Some(listening),
-            linking: Some(linking),
+            control: Some(control),
             leaving,
-            keeping: Some(keeping),
+            budget_writer: Some(budget_writer),
             closing,
         })
     }
 }
 
 /// Starts what works beside calls.
-async fn attend(
+async fn start_background_tasks(
     edge: &Arc<Edge>,
-    kept: &Arc<Kept>,
+    kept: &Arc<StoredObjects>,
     config: &Config,
-    geo: Option<geodns::Service>,
-    view: &View,
-    rest: &Stop,
+    geo: Option<geodns::GeoService>,
+    view: &LinkView,
+    background: &StopToken,
 ) -> Result<(), NodeError> {
     let host = &edge.host;
     placement::start(edge, config).await.map_err(NodeError::Placement)?;
@@ -291,44 +296,58 @@ async fn attend(
         view: view.clone(),
         egress: edge.dispatcher.egress().clone(),
     };
-    regions::start(local, Arc::clone(edge.dispatcher.regions()), &config.data, rest.clone()).await;
-    drop(host.spawn("kept", stored::keep(Arc::clone(kept))));
-    dns::start(geo, edge, edge.dispatcher.mesh(), rest);
-    keep_tokenizers(edge, config.tokenizers.clone(), rest.clone());
-    drop(host.spawn("flows", edge.flows.clone().watch(host.clone(), config.guard.stall_time, rest.clone())));
+    regions::start(local, Arc::clone(edge.dispatcher.regions()), &config.data, background.clone()).await;
+    drop(host.spawn("kept", stored::maintain(Arc::clone(kept))));
+    dns::start(geo, edge, edge.dispatcher.mesh(), background);
+    watch_tokenizers(edge, config.tokenizers.clone(), background.clone());
+    drop(host.spawn(
+        "flows",
+        edge.stall_monitor.clone().watch(host.clone(), config.node_limits.stall_timeout, background.clone()),
+    ));
     Ok(())
 }
 
 /// Starts the tasks that keep certificates, credentials, links and upstreams up to date.
-async fn follow(edge: &Arc<Edge>, credentials: Credentials, config: &Config, view: View, rest: &Stop) {
+async fn start_watchers(
+    edge: &Arc<Edge>,
+    credentials: NodeCredentials,
+    config: &Config,
+    view: LinkView,
+    background: &StopToken,
+) {
     let (host, egress, links) = (&edge.host, edge.dispatcher.egress(), edge.dispatcher.mesh().clone());
-    let secrets = credentials::start(edge, credentials.clone(), &config.data, rest.clone()).await;
-    let until = rest.clone();
-    drop(host.spawn("credentials", async move { credentials.watch(until).await }));
-    drop(host.spawn("detours", detours::maintain(Arc::clone(edge), view.clone(), rest.clone())));
-    let following =
-        view.clone().follow(host.clone(), edge.node.clone(), edge.snapshots.clone(), links, rest.clone());
+    let secrets = credentials::start(edge, credentials.clone(), &config.data, background.clone()).await;
+    let stop = background.clone();
+    drop(host.spawn("credentials", async move { credentials.watch(stop).await }));
+    drop(host.spawn("detours", detours::maintain(Arc::clone(edge), view.clone(), background.clone())));
+    let following = view.clone().follow(
+        host.clone(),
+        edge.node.clone(),
+        edge.snapshots.clone(),
+        links,
+        background.clone(),
+    );
     drop(host.spawn("links", following));
-    drop(host.spawn("apply", apply(Arc::clone(edge), egress.clone(), secrets, rest.clone())));
-    drop(host.spawn("warm", warm(Arc::clone(edge), egress.clone(), view, rest.clone())));
+    drop(host.spawn("apply", apply_snapshots(Arc::clone(edge), egress.clone(), secrets, background.clone())));
+    drop(host.spawn("warm", warm_up(Arc::clone(edge), egress.clone(), view, background.clone())));
 }
 
 /// Reads the tokenizers that models name, from files in `dir`.
-fn keep_tokenizers(edge: &Edge, dir: PathBuf, stop: Stop) {
+fn watch_tokenizers(edge: &Edge, dir: PathBuf, stop: StopToken) {
     let (host, snapshots, metrics) = (edge.host.clone(), edge.snapshots.clone(), edge.metrics.edge().clone());
-    let following = edge.counting.clone().follow(host, dir, snapshots, metrics, stop);
+    let following = edge.token_counter.clone().watch_files(host, dir, snapshots, metrics, stop);
     drop(edge.host.spawn("tokenizers", following));
 }
 
 fn tracer(
     host: &Host,
     config: &Config,
-    identity: &Identity,
+    identity: &NodeIdentity,
     metrics: &EdgeMetrics,
-    stop: &Stop,
+    stop: &StopToken,
 ) -> Result<Tracer, NodeError> {
     let Some(traces) = &config.traces else { return Ok(Tracer::default()) };
-    let node = trace::Node {
+    let node = trace::TraceResource {
         service: "portolan-edge",
         name: identity.node.to_string(),
         region: identity.region.to_string(),
@@ -340,66 +359,71 @@ fn tracer(
 async fn egress_options(
     host: &Host,
     config: &Config,
-    identity: &Identity,
+    identity: &NodeIdentity,
     metrics: &EdgeMetrics,
-) -> Result<Options, NodeError> {
-    let refused = |error: &dyn std::fmt::Display| NodeError::Authorities(error.to_string());
-    let tls = match &config.upstream_authorities {
+) -> Result<EgressOptions, NodeError> {
+    let refused = |error: &dyn std::fmt::Display| NodeError::UpstreamCa(error.to_string());
+    let tls = match &config.upstream_ca_file {
         Some(file) => {
             let pem = host.disk().read(file).await.map_err(|error| refused(&error))?;
-            egress::Tls::with_authorities(&pem).map_err(|error| refused(&error))?
+            egress::UpstreamTls::with_authorities(&pem).map_err(|error| refused(&error))?
         }
-        None => egress::Tls::public().map_err(|error| refused(&error))?,
+        None => egress::UpstreamTls::public().map_err(|error| refused(&error))?,
     };
-    let room = || Room::new(config.guard.held_bytes);
+    let memory = || MemoryBudget::new(config.node_limits.held_bytes);
     let queue = metrics.queue("server");
-    let usual = Options::new(identity.node.clone());
-    Ok(Options { tls: Some(tls), bodies: room(), answers: room(), queue, ..usual })
+    let defaults = EgressOptions::new(identity.node.clone());
+    Ok(EgressOptions { tls: Some(tls), bodies: memory(), responses: memory(), queue, ..defaults })
 }
 
 /// Serves callers until `drain`.
-async fn listen(listeners: Listeners, edge: Arc<Edge>, kept: Arc<Kept>, drain: Stop) {
+async fn listen(listeners: Listeners, edge: Arc<Edge>, kept: Arc<StoredObjects>, drain: StopToken) {
     let metrics = edge.metrics.edge().clone();
-    let handler: Handler = Arc::new(move |request, via| {
+    let handler: RequestHandler = Arc::new(move |request, via| {
         Box::pin(router::handle(Arc::clone(&edge), Arc::clone(&kept), request, Arc::clone(via)))
     });
     listeners.run(&handler, &metrics, drain).await;
 }
 
 /// Puts each configuration in force in the parts that hold something of it.
-async fn apply(edge: Arc<Edge>, egress: Egress, mut secrets: credentials::Current, stop: Stop) {
+async fn apply_snapshots(
+    edge: Arc<Edge>,
+    egress: Egress,
+    mut secrets: credentials::CurrentCredentials,
+    stop: StopToken,
+) {
     let mut changes = edge.snapshots.watch();
-    let mut guidance = edge.dispatcher.regions().guidance.subscribe();
+    let mut plan = edge.dispatcher.regions().plan.subscribe();
     let mut last = None;
-    while !stop.is_wanted() {
+    while !stop.is_requested() {
         let snapshot = edge.snapshots.load();
         edge.metrics.configure(snapshot.catalog());
-        let now = (snapshot.serving_stamp(), guidance.borrow_and_update().notice.latches.clone());
+        let now = (snapshot.serving_stamp(), plan.borrow_and_update().notice.latches.clone());
         if last.as_ref() != Some(&now) {
             let (_, latches) = last.insert(now);
             let (catalog, credentials) = (snapshot.catalog(), Arc::clone(&secrets.borrow_and_update()));
-            egress.install(upstreams::of(catalog, &edge.region, latches, &credentials));
+            egress.install(upstreams::replicas(catalog, &edge.region, latches, &credentials));
             edge.dispatcher.install_providers(upstreams::providers(catalog, &edge.region, &credentials));
         }
-        edge.hall.serve();
+        edge.limit_queue.wake_waiters();
         tokio::select! {
             biased;
-            () = stop.wanted() => return,
+            () = stop.requested() => return,
             () = changes.next() => {}
-            Ok(()) = guidance.changed() => {}
+            Ok(()) = plan.changed() => {}
             Ok(()) = secrets.changed() => last = None,
         }
     }
 }
 
 /// Calls the node warm once it has a configuration and its links and pools stand, or had their time.
-async fn warm(edge: Arc<Edge>, egress: Egress, view: View, stop: Stop) {
+async fn warm_up(edge: Arc<Edge>, egress: Egress, view: LinkView, stop: StopToken) {
     let host = &edge.host;
-    while edge.snapshots.age(host.now()) == Duration::MAX && !stop.is_wanted() {
-        host.sleep(LOOK).await;
+    while edge.snapshots.age(host.now()) == Duration::MAX && !stop.is_requested() {
+        host.sleep(WARM_UP_POLL_INTERVAL).await;
     }
-    let until = host.now() + WARM;
-    let stands = || {
+    let deadline = host.now() + WARM_UP_TIMEOUT;
+    let is_connected = || {
         let links = view.load();
         let linked = links.edges().iter().chain(links.central()).all(|link| link.rtt.is_some());
         // Links that were never looked at would all stand.
@@ -407,51 +431,52 @@ async fn warm(edge: Arc<Edge>, egress: Egress, view: View, stop: Stop) {
             && !links.central().is_empty()
             && egress.instances().iter().all(|instance| instance.idle > 0 || !instance.serving)
     };
-    while !stands() && host.now() < until && !stop.is_wanted() {
-        host.sleep(LOOK).await;
+    while !is_connected() && host.now() < deadline && !stop.is_requested() {
+        host.sleep(WARM_UP_POLL_INTERVAL).await;
     }
     edge.warm.store(true, Ordering::Relaxed);
 }
 
 /// An edge that serves. Its parts end in the order in which they need one another.
 #[derive(Debug)]
-pub(crate) struct Running {
+pub(crate) struct RunningEdge {
     host: Host,
     pub(crate) edge: Arc<Edge>,
-    endpoint: Endpoint,
-    calls: Calls,
-    patience: Duration,
+    endpoint: MeshEndpoint,
+    calls: WaitGroup,
+    drain_timeout: Duration,
     listening: Option<Task<()>>,
-    linking: Option<Task<Result<(), LinkError>>>,
-    leaving: Stopper,
-    keeping: Option<Task<Result<(), StorageError>>>,
-    closing: Stopper,
+    control: Option<Task<Result<(), ControlError>>>,
+    leaving: StopHandle,
+    budget_writer: Option<Task<Result<(), StorageError>>>,
+    closing: StopHandle,
 }
 
-impl Running {
+impl RunningEdge {
     /// Waits until the node is told to stop or cannot go on.
-    async fn until(&mut self, stop: &Stop) -> Result<(), NodeError> {
+    async fn wait_for_stop(&mut self, stop: &StopToken) -> Result<(), NodeError> {
         tokio::select! {
             biased;
-            () = stop.wanted() => Ok(()),
-            ended = ended(&mut self.linking) => ended.map_err(NodeError::from),
-            ended = ended(&mut self.keeping) => ended.map_err(NodeError::from),
+            () = stop.requested() => Ok(()),
+            ended = ended(&mut self.control) => ended.map_err(NodeError::from),
+            ended = ended(&mut self.budget_writer) => ended.map_err(NodeError::from),
         }
     }
 
     /// Waits until every call in progress has ended, of callers and of other nodes, or the patience is over.
     pub(crate) async fn drain(&mut self) {
-        let (listening, calls, left) = (&mut self.listening, &self.calls, &self.edge.left);
+        let (listening, calls, remaining) =
+            (&mut self.listening, &self.calls, &self.edge.pending_settlements);
         let every_call = async {
             if let Some(listening) = listening.take() {
-                let _ended: Result<(), Gone> = listening.await;
+                let _ended: Result<(), JoinError> = listening.await;
             }
-            calls.ended().await;
-            left.ended().await;
+            calls.wait().await;
+            remaining.wait().await;
         };
-        if self.host.timeout(self.patience, every_call).await.is_err() {
-            let left = self.edge.gate.lock().in_progress().0;
-            tracing::warn!(calls = left, "calls are cut off: they took longer than a drain may");
+        if self.host.timeout(self.drain_timeout, every_call).await.is_err() {
+            let remaining = self.edge.limiter.lock().in_progress().0;
+            tracing::warn!(calls = remaining, "calls are cut off: they took longer than a drain may");
         }
         self.edge.idempotency.flush().await;
     }
@@ -463,13 +488,13 @@ impl Running {
     }
 
     /// Tells central what was spent and gives back the rest, then closes the books and the mesh.
-    async fn rest(mut self) {
+    async fn shut_down(mut self) {
         self.leaving.stop();
-        if let Err(error) = ended(&mut self.linking).await {
+        if let Err(error) = ended(&mut self.control).await {
             tracing::warn!(%error, "central was not told");
         }
         self.closing.stop();
-        if let Err(error) = ended(&mut self.keeping).await {
+        if let Err(error) = ended(&mut self.budget_writer).await {
             tracing::error!(error = &error as &dyn std::error::Error, "the books could not be closed");
         }
         self.endpoint.close("the node leaves").await;

@@ -42,65 +42,71 @@ use std::sync::Arc;
 use base::{Code, Mono};
 use futures_util::TryFutureExt as _;
 use http::Response;
-use runtime::Late;
+use runtime::Elapsed;
 use wire::catalog::Operation;
-use wire::idempotency::{Claim, Key};
+use wire::idempotency::{IdempotencyKey, KeyClaim};
 
 use crate::identity;
-use crate::ingress::{Answer, Upload, headers};
+use crate::ingress::{RequestBody, ResponseBody, headers};
 use crate::rejection::Rejection;
-use admission::{Permit, shares};
+use admission::{AdmissionPermit, shares};
 use arrival::Arrival;
-use cache::Replayed;
-use convert::Call;
-use dispatch::Begun;
-use fallback::Slot;
-use idempotency::Entry;
-use observe::{Known, refusals};
-use routing::{Route, RoutingContext};
+use cache::CachedResponse;
+use convert::ParsedCall;
+use dispatch::StartedResponse;
+use fallback::StaleCacheSlot;
+use idempotency::ClaimOutcome;
+use observe::{RequestDetails, refusals};
+use routing::{CallRoute, RoutingContext};
 use services::Edge;
-use settle::{Account, Times};
+use settle::{CallState, CallTimes};
 use upload::body;
 
 /// What a request came to.
-pub(crate) type Handled = Result<Response<Answer>, Rejection>;
+pub(crate) type HandlerResult = Result<Response<ResponseBody>, Rejection>;
 
 /// The stages of a call, in order.
 pub(crate) async fn call(
     edge: &Arc<Edge>,
     mut arrival: Arrival,
-    body: Upload,
-) -> Result<Response<Answer>, Rejection> {
+    body: RequestBody,
+) -> Result<Response<ResponseBody>, Rejection> {
     let host = &edge.host;
     // Who calls: before anything of the body is read, so that nobody unknown sends much.
-    let caller = match edge.caller(arrival.key, &arrival.via) {
+    let caller = match edge.authenticate(arrival.key, &arrival.connection) {
         Ok(caller) => caller,
         Err(unknown) => {
-            return Err(refusals::refused(edge, &arrival, None, &Known::default(), unknown.into()));
+            return Err(refusals::record_rejection(
+                edge,
+                &arrival,
+                None,
+                &RequestDetails::default(),
+                unknown.into(),
+            ));
         }
     };
     let identified = Some(host.now());
-    let known = Known { identified, ..Known::default() };
-    let mut entering = Entering { edge, arrival: &mut arrival, caller: &caller, known, decided: false };
-    let admitted = entering.admitted(body).await;
-    entering.decided = true;
-    let known = std::mem::take(&mut entering.known);
-    drop(entering);
-    let (claim, slot) = (arrival.claim.clone(), arrival.slot.clone());
+    let details = RequestDetails { identified, ..RequestDetails::default() };
+    let mut guard = AdmissionGuard { edge, arrival: &mut arrival, caller: &caller, details, decided: false };
+    let admitted = guard.admit(body).await;
+    guard.decided = true;
+    let details = std::mem::take(&mut guard.details);
+    drop(guard);
+    let (claim, slot) = (arrival.claim.clone(), arrival.stale_slot.clone());
     let mut result = match admitted {
-        Ok(Continue(admitted)) => make(edge, arrival, caller, identified, admitted).await,
+        Ok(Continue(admitted)) => execute(edge, arrival, caller, identified, admitted).await,
         Ok(Break(replayed)) => {
-            observe::replayed(edge, &arrival, &caller, &known, &replayed);
+            observe::replayed(edge, &arrival, &caller, &details, &replayed);
             edge.metrics.edge().idempotency("replayed");
-            Ok(replayed.response([idempotency::REPLAYED]))
+            Ok(replayed.into_response([idempotency::REPLAYED]))
         }
         Err(rejection) => {
             arrival.claim = None;
-            Err(refusals::refused(edge, &arrival, Some(&caller), &known, rejection))
+            Err(refusals::record_rejection(edge, &arrival, Some(&caller), &details, rejection))
         }
     };
     if let Some(slot) = slot {
-        result = result.map(|response| slot.copied(response));
+        result = result.map(|response| slot.tee(response));
     }
     match claim {
         Some(claim) => Box::pin(claim.finish(result)).await,
@@ -109,93 +115,104 @@ pub(crate) async fn call(
 }
 
 /// A call that may be made, where it may go, and what was taken for it.
-struct Admitted {
-    call: Call,
-    route: Route,
-    permit: Permit,
+struct AdmittedCall {
+    call: ParsedCall,
+    route: CallRoute,
+    permit: AdmissionPermit,
 }
 
 /// A known caller's call until it is admitted or refused. Dropped before that, its caller is gone: it is recorded too.
-struct Entering<'a> {
+struct AdmissionGuard<'a> {
     edge: &'a Arc<Edge>,
     arrival: &'a mut Arrival,
     caller: &'a identity::Caller,
-    known: Known,
+    details: RequestDetails,
     decided: bool,
 }
 
-impl Entering<'_> {
-    async fn admitted(&mut self, body: Upload) -> Result<ControlFlow<Replayed, Admitted>, Rejection> {
-        let Self { edge, arrival, caller, known, .. } = self;
+impl AdmissionGuard<'_> {
+    async fn admit(
+        &mut self,
+        body: RequestBody,
+    ) -> Result<ControlFlow<CachedResponse, AdmittedCall>, Rejection> {
+        let Self { edge, arrival, caller, details, .. } = self;
         let host = &edge.host;
-        arrival.share = arrival.via.count_call(caller)?;
+        arrival.share = arrival.connection.count_call(caller)?;
         let mut call = {
-            let reading = pin!(body::read(edge, arrival, caller, body, known));
-            shares::read_under_limits(edge, caller, arrival.asks.form.api, reading).await?
+            let reading = pin!(body::read_call(edge, arrival, caller, body, details));
+            shares::read_under_limits(edge, caller, arrival.target.form.api, reading).await?
         };
         // Whether it was made before: ahead of limits and budgets, which the first call may have used up.
-        if let Some((hash, fingerprint)) = arrival.idempotency_key.zip(known.fingerprint) {
+        if let Some((hash, fingerprint)) = arrival.idempotency_key.zip(details.fingerprint) {
             let principal = caller.principal();
-            let key = Key { hash, tenant: principal.tenant.clone() };
-            let claim = Claim { key, fingerprint, request: arrival.request };
+            let key = IdempotencyKey { hash, tenant: principal.tenant.clone() };
+            let claim = KeyClaim { key, fingerprint, request: arrival.request };
             let fallback = principal.idempotency_fallback;
-            match Box::pin(idempotency::enter(edge, claim, arrival.key?, fallback)).await? {
-                Entry::First(claim) => arrival.claim = Some(claim),
-                Entry::Repeat(replayed) => return Ok(Break(replayed)),
+            match Box::pin(idempotency::claim_key(edge, claim, arrival.key?, fallback)).await? {
+                ClaimOutcome::First(claim) => arrival.claim = Some(claim),
+                ClaimOutcome::Repeat(replayed) => return Ok(Break(replayed)),
             }
         }
         // How much it says: counted where a model's tokenizer is known, estimated elsewhere.
         if let Some(offer) = caller.snapshot().offer(call.model()).cloned() {
-            call.count(&edge.counting, host, &offer).await;
-            arrival.slot =
-                known.fingerprint.and_then(|fingerprint| Slot::of(edge, arrival, fingerprint, &offer));
+            call.count_tokens(&edge.token_counter, host, &offer).await;
+            arrival.stale_slot = details
+                .fingerprint
+                .and_then(|fingerprint| StaleCacheSlot::of(edge, arrival, fingerprint, &offer));
         }
         // Where it may go, and what it can cost there at most.
         let context = RoutingContext::new(edge, arrival.at);
-        let mut route = routing::route(caller, &call, &arrival.behalf, context)
-            .inspect_err(|no_route| known.budget = no_route.budget().cloned())?;
+        let mut route = routing::route(caller, &call, &arrival.attribution, context)
+            .inspect_err(|no_route| details.budget = no_route.budget().cloned())?;
         // Whether it may be made now: limits, then budgets.
         let admitted = admission::admit(edge, arrival, caller, &mut call, &mut route).await;
         edge.metrics.admitted(&admitted);
         let permit = admitted.map_err(|denied| {
-            (known.budget, known.limit) = (denied.budget(), denied.limit());
-            known.stood = edge.purse.stands(route.payers(), &route.asks());
-            denied.told(host.now(), host.wall(), arrival.asks.form.api)
+            (details.budget, details.limit) = (denied.budget(), denied.limit());
+            details.budget_statuses = edge.budgets.statuses(route.payers(), &route.hold_amounts());
+            denied.into_rejection(host.now(), host.wall(), arrival.target.form.api)
         })?;
-        if let Some(slot) = arrival.slot.as_ref().filter(|_| route.is_economized()) {
-            slot.degraded();
+        if let Some(slot) = arrival.stale_slot.as_ref().filter(|_| route.is_downgraded()) {
+            slot.mark_degraded();
         }
-        Ok(Continue(Admitted { call, route, permit }))
+        Ok(Continue(AdmittedCall { call, route, permit }))
     }
 }
 
-impl Drop for Entering<'_> {
+impl Drop for AdmissionGuard<'_> {
     fn drop(&mut self) {
         if !self.decided {
             let gone = Code::CallerGone;
-            refusals::ended(self.edge, self.arrival, Some(self.caller), &self.known, (gone, gone.status()));
+            refusals::observe_rejection(
+                self.edge,
+                self.arrival,
+                Some(self.caller),
+                &self.details,
+                (gone, gone.status()),
+            );
         }
     }
 }
 
 /// Makes a call that was admitted. From here on it owes a receipt, whatever becomes of it.
-fn make(
+fn execute(
     edge: &Arc<Edge>,
     arrival: Arrival,
     caller: identity::Caller,
     identified: Option<Mono>,
-    Admitted { call, route, permit }: Admitted,
-) -> impl Future<Output = Result<Response<Answer>, Rejection>> {
+    AdmittedCall { call, route, permit }: AdmittedCall,
+) -> impl Future<Output = Result<Response<ResponseBody>, Rejection>> {
     let host = &edge.host;
     if let Some(claim) = &arrival.claim {
-        claim.admitted();
+        claim.on_admitted();
     }
     let waited_for_credit = permit.waited();
-    let times = Times { identified, admitted: Some(host.now()), waited_for_credit, ..Times::default() };
+    let times =
+        CallTimes { identified, admitted: Some(host.now()), waited_for_credit, ..CallTimes::default() };
     let (notices, rates) =
-        (permit.notices.clone(), permit.allowance.headers(arrival.asks.form.api, host.wall()));
-    let account = Account::open(edge, arrival, caller, &call, permit, times);
-    answered(edge, call, route, account).map_ok(move |mut response| {
+        (permit.notices.clone(), permit.rate_limits.headers(arrival.target.form.api, host.wall()));
+    let state = CallState::new(edge, arrival, caller, &call, permit, times);
+    dispatch_and_respond(edge, call, route, state).map_ok(move |mut response| {
         response.headers_mut().extend(rates);
         // A last resort has told of its own budgets.
         if !response.headers().contains_key(headers::BUDGET) {
@@ -206,40 +223,45 @@ fn make(
 }
 
 /// The answer of a call that was admitted.
-async fn answered(
+async fn dispatch_and_respond(
     edge: &Arc<Edge>,
-    call: Call,
-    route: Route,
-    account: Account,
-) -> Result<Response<Answer>, Rejection> {
+    call: ParsedCall,
+    route: CallRoute,
+    state: CallState,
+) -> Result<Response<ResponseBody>, Rejection> {
     if call.operation() == Operation::Realtime {
-        return Box::pin(realtime::open(edge, call, route, account)).await;
+        return Box::pin(realtime::open(edge, call, route, state)).await;
     }
-    let (host, stream, form) = (&edge.host, call.stream() && call.operation().has_events(), call.form());
-    let mut dispatching: Dispatching = Box::pin(dispatch(Arc::clone(edge), call, route, account));
+    let (host, stream, form) = (&edge.host, call.stream() && call.operation().uses_sse(), call.form());
+    let mut dispatching: DispatchFuture = Box::pin(dispatch(Arc::clone(edge), call, route, state));
     if !stream {
-        let (dispatched, account) = dispatching.await;
-        return respond::respond(edge, dispatched, account);
+        let (dispatched, state) = dispatching.await;
+        return respond::respond(edge, dispatched, state);
     }
     // A stream's head waits for its first event, but not so long that something on the way gives up.
-    match host.timeout(edge.guard.keep_alive, &mut dispatching).await {
-        Ok((dispatched, account)) => respond::respond(edge, dispatched, account),
-        Err(Late) => Ok(respond::respond_ahead(edge, dispatching, form)),
+    match host.timeout(edge.node_limits.keep_alive, &mut dispatching).await {
+        Ok((dispatched, state)) => respond::respond(edge, dispatched, state),
+        Err(Elapsed) => Ok(respond::respond_with_keep_alives(edge, dispatching, form)),
     }
 }
 
 /// A call on its way to an answer, with its account.
-pub(crate) type Dispatching = Pin<Box<dyn Future<Output = Dispatched> + Send>>;
+pub(crate) type DispatchFuture = Pin<Box<dyn Future<Output = DispatchResult> + Send>>;
 
 /// What a call came to, and its account, still open.
-pub(crate) type Dispatched = (Result<Begun, Rejection>, Account);
+pub(crate) type DispatchResult = (Result<StartedResponse, Rejection>, CallState);
 
-async fn dispatch(edge: Arc<Edge>, mut call: Call, mut route: Route, mut account: Account) -> Dispatched {
-    let dispatched = match edge.dispatcher.dispatch(&call, &mut route, &mut account).await {
-        Ok(begun) => Ok(begun),
+async fn dispatch(
+    edge: Arc<Edge>,
+    mut call: ParsedCall,
+    mut route: CallRoute,
+    mut state: CallState,
+) -> DispatchResult {
+    let dispatched = match edge.dispatcher.dispatch(&call, &mut route, &mut state).await {
+        Ok(started) => Ok(started),
         Err(rejection) => {
-            Box::pin(fallback::descend(&edge, &mut call, &route, &mut account, rejection)).await
+            Box::pin(fallback::fall_back(&edge, &mut call, &route, &mut state, rejection)).await
         }
     };
-    (dispatched, account)
+    (dispatched, state)
 }

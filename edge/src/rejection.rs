@@ -11,12 +11,12 @@ use std::time::Duration;
 
 use base::Code;
 use bytes::Bytes;
-use dialect::{Api, Form};
+use dialect::{ClientApi, ClientFormat};
 use http::header::{ALLOW, CONTENT_TYPE, HeaderMap, HeaderValue, RETRY_AFTER, WWW_AUTHENTICATE};
 use http::{Response, StatusCode};
-use wire::call::Failure;
+use wire::call::CallFailure;
 
-use crate::ingress::{Answer, headers};
+use crate::ingress::{ResponseBody, headers};
 
 const JSON: HeaderValue = HeaderValue::from_static("application/json");
 
@@ -31,7 +31,7 @@ pub(crate) struct Rejection {
     upstream: Option<Box<(u16, Bytes)>>,
     allow: Option<&'static str>,
     /// What is told of rates.
-    rates: Option<Box<HeaderMap>>,
+    rate_limit_headers: Option<Box<HeaderMap>>,
     /// What a key that may debug is told beside it.
     debug: Option<Box<HeaderValue>>,
 }
@@ -45,17 +45,17 @@ impl Rejection {
             retry_after: None,
             upstream: None,
             allow: None,
-            rates: None,
+            rate_limit_headers: None,
             debug: None,
         }
     }
 
     /// Tells a key that may debug what became of its call.
-    pub(crate) fn debugged(self, told: Option<HeaderValue>) -> Self {
-        Self { debug: told.map(Box::new), ..self }
+    pub(crate) fn with_debug_header(self, value: Option<HeaderValue>) -> Self {
+        Self { debug: value.map(Box::new), ..self }
     }
 
-    pub(crate) fn about(self, param: impl Into<Cow<'static, str>>) -> Self {
+    pub(crate) fn with_param(self, param: impl Into<Cow<'static, str>>) -> Self {
         Self { param: Some(param.into()), ..self }
     }
 
@@ -64,8 +64,8 @@ impl Rejection {
         Self { allow: Some(methods), ..self }
     }
 
-    pub(crate) fn rates(self, told: HeaderMap) -> Self {
-        Self { rates: (!told.is_empty()).then(|| Box::new(told)), ..self }
+    pub(crate) fn rate_limit_headers(self, value: HeaderMap) -> Self {
+        Self { rate_limit_headers: (!value.is_empty()).then(|| Box::new(value)), ..self }
     }
 
     pub(crate) fn retry_after(self, wait: Duration) -> Self {
@@ -88,21 +88,21 @@ impl Rejection {
     }
 
     /// The error as the last event of a stream whose head was sent.
-    pub(crate) fn event(&self, form: Form) -> Bytes {
+    pub(crate) fn event(&self, form: ClientFormat) -> Bytes {
         form.error_event(self.code, &self.message)
     }
 
     /// The error as an HTTP answer in `api`.
-    pub(crate) fn response(self, api: Api) -> Response<Answer> {
+    pub(crate) fn response(self, api: ClientApi) -> Response<ResponseBody> {
         let status = StatusCode::from_u16(self.status()).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
         let body = match self.upstream {
             Some(upstream) => upstream.1,
             None => api.error_body(self.code, &self.message, self.param.as_deref(), self.retry_after),
         };
-        let mut response = Response::new(Answer::whole(body));
+        let mut response = Response::new(ResponseBody::buffered(body));
         *response.status_mut() = status;
         let headers = response.headers_mut();
-        headers.extend(self.rates.map(|rates| *rates).unwrap_or_default());
+        headers.extend(self.rate_limit_headers.map(|rates| *rates).unwrap_or_default());
         headers.insert(CONTENT_TYPE, JSON);
         if let Some(wait) = self.retry_after {
             headers.insert(RETRY_AFTER, HeaderValue::from(seconds(wait)));
@@ -114,8 +114,8 @@ impl Rejection {
         if let Some(methods) = self.allow {
             headers.insert(ALLOW, HeaderValue::from_static(methods));
         }
-        if let Some(told) = self.debug {
-            headers.insert(headers::DEBUG, *told);
+        if let Some(value) = self.debug {
+            headers.insert(headers::DEBUG, *value);
         }
         if status == StatusCode::UNAUTHORIZED {
             headers.insert(WWW_AUTHENTICATE, HeaderValue::from_static("Bearer"));
@@ -129,8 +129,8 @@ fn seconds(wait: Duration) -> u64 {
     wait.as_secs().saturating_add(u64::from(wait.subsec_nanos() > 0)).max(1)
 }
 
-impl From<Failure> for Rejection {
-    fn from(failure: Failure) -> Self {
+impl From<CallFailure> for Rejection {
+    fn from(failure: CallFailure) -> Self {
         let upstream = match (failure.upstream_status, failure.body) {
             (Some(status @ 400..=499), Some(body)) => Some(Box::new((status, Bytes::from(body)))),
             (Some(_) | None, Some(_) | None) => None,

@@ -16,29 +16,29 @@ use std::time::Duration;
 
 use arc_swap::ArcSwap;
 use base::{Epoch, KeyHash, ModelName, Mono, Name, RegionName, SharedMap, Stamp};
-use edge_core::plan::{Offer, Offers};
+use edge_core::plan::{ResolvedRoute, RouteTable};
 use runtime::Lock;
 use tokio::sync::watch;
-use wire::catalog::{Budget, Catalog, Scope};
+use wire::catalog::{Budget, BudgetScope, Catalog};
 use wire::control::NodeAddr;
 
 use budgets::ModelBudgets;
-use principals::{Callers, carry_over};
-pub use principals::{Principal, SharedGate};
+pub use principals::{Principal, SharedLimiter};
+use principals::{PrincipalIndex, carry_over};
 
 /// One configuration, compiled for one region.
 #[derive(Debug, Default)]
-pub struct Snapshot {
+pub struct ConfigSnapshot {
     stamp: Stamp,
     catalog: Catalog,
-    callers: Callers,
+    principals: PrincipalIndex,
     serving_stamp: Stamp,
-    offers: Arc<Offers>,
+    offers: Arc<RouteTable>,
     model_budgets: Arc<ModelBudgets>,
-    model_gates: Arc<BTreeMap<ModelName, SharedGate>>,
+    model_limiters: Arc<BTreeMap<ModelName, SharedLimiter>>,
 }
 
-impl Snapshot {
+impl ConfigSnapshot {
     /// When central made it; the default before the first.
     #[must_use]
     pub const fn stamp(&self) -> Stamp {
@@ -72,12 +72,12 @@ impl Snapshot {
     /// Who holds the key of this hash.
     #[must_use]
     pub fn principal(&self, hash: &KeyHash) -> Option<&Arc<Principal>> {
-        self.callers.find(hash)
+        self.principals.find(hash)
     }
 
     /// What a name that a caller asks for stands for.
     #[must_use]
-    pub fn offer(&self, name: &str) -> Option<&Arc<Offer>> {
+    pub fn offer(&self, name: &str) -> Option<&Arc<ResolvedRoute>> {
         self.offers.find(name)
     }
 
@@ -88,13 +88,13 @@ impl Snapshot {
 
     /// Limits of a model's calls.
     #[must_use]
-    pub fn model_gate(&self, model: &ModelName) -> Option<&SharedGate> {
-        self.model_gates.get(model)
+    pub fn model_limiter(&self, model: &ModelName) -> Option<&SharedLimiter> {
+        self.model_limiters.get(model)
     }
 
     /// Every name that callers may ask for.
     #[must_use]
-    pub fn offers(&self) -> &Offers {
+    pub fn offers(&self) -> &RouteTable {
         &self.offers
     }
 
@@ -102,22 +102,25 @@ impl Snapshot {
     fn successor(&self, stamp: Stamp, catalog: Catalog, home: &RegionName, now: Mono) -> Self {
         let mut next = Self {
             stamp,
-            callers: self.callers.successor(&self.catalog, &catalog, now),
+            principals: self.principals.successor(&self.catalog, &catalog, now),
             serving_stamp: self.serving_stamp,
             offers: Arc::clone(&self.offers),
             model_budgets: Arc::clone(&self.model_budgets),
-            model_gates: Arc::clone(&self.model_gates),
+            model_limiters: Arc::clone(&self.model_limiters),
             catalog,
         };
         let (old, new) = (&self.catalog, &next.catalog);
         if !old.has_same_serving(new) {
             let models = new.models.values().map(|model| (model.name.clone(), model.limits));
-            next.model_gates = Arc::new(carry_over(models, &self.model_gates, now));
-            next.offers = Arc::new(Offers::compile(new, home));
+            next.model_limiters = Arc::new(carry_over(models, &self.model_limiters, now));
+            next.offers = Arc::new(RouteTable::compile(new, home));
             next.serving_stamp = stamp;
         }
         let is_of_models = |budget: &Budget| {
-            matches!(budget.scope, Scope::Model(..) | Scope::Provider(_) | Scope::Overhead(_))
+            matches!(
+                budget.scope,
+                BudgetScope::Model(..) | BudgetScope::Provider(_) | BudgetScope::Overhead(_)
+            )
         };
         let changed =
             || old.budgets.diff(&new.budgets).flat_map(|budget| budget.old.into_iter().chain(budget.new));
@@ -130,28 +133,28 @@ impl Snapshot {
 
 /// The configuration in force. Cheap to clone; all clones are the same.
 #[derive(Clone, Debug)]
-pub struct Snapshots(Arc<Shared>);
+pub struct SnapshotStore(Arc<SnapshotStoreInner>);
 
 #[derive(Debug)]
-struct Shared {
+struct SnapshotStoreInner {
     home: RegionName,
-    current: ArcSwap<Snapshot>,
+    current: ArcSwap<ConfigSnapshot>,
     nodes: ArcSwap<Vec<NodeAddr>>,
     /// When central last proved it current, in nanoseconds of this host's clock; before its start when negative.
-    proved: AtomicI64,
+    confirmed_at: AtomicI64,
     changes: watch::Sender<u64>,
     installing: Lock<()>,
 }
 
-impl Snapshots {
+impl SnapshotStore {
     /// No configuration yet, for an edge of region `home`.
     #[must_use]
     pub fn new(home: RegionName) -> Self {
-        Self(Arc::new(Shared {
+        Self(Arc::new(SnapshotStoreInner {
             home,
             current: ArcSwap::default(),
             nodes: ArcSwap::default(),
-            proved: AtomicI64::new(i64::MIN),
+            confirmed_at: AtomicI64::new(i64::MIN),
             changes: watch::channel(0).0,
             installing: Lock::default(),
         }))
@@ -165,14 +168,16 @@ impl Snapshots {
 
     /// The configuration in force.
     #[must_use]
-    pub fn load(&self) -> Arc<Snapshot> {
+    pub fn load(&self) -> Arc<ConfigSnapshot> {
         self.0.current.load_full()
     }
 
     /// Whether what the holder of a key left at this edge may be sent to a region. From which country it came is not known.
     #[must_use]
     pub fn may_send(&self, key: &KeyHash, to: &RegionName) -> bool {
-        self.load().principal(key).is_some_and(|holder| holder.steering.of_work_in(self.home()).allows(to))
+        self.load()
+            .principal(key)
+            .is_some_and(|principal| principal.steering.of_work_in(self.home()).allows(to))
     }
 
     /// Where the nodes of the mesh are.
@@ -183,7 +188,7 @@ impl Snapshots {
 
     /// Whether a configuration of this stamp is at least as new as the one in force.
     pub(crate) fn accepts(&self, stamp: Stamp) -> bool {
-        self.0.proved.load(Ordering::Relaxed) == i64::MIN || stamp >= self.load().stamp
+        self.0.confirmed_at.load(Ordering::Relaxed) == i64::MIN || stamp >= self.load().stamp
     }
 
     /// Puts a configuration in force that central proved current at `now`; returns false, and changes nothing, when
@@ -192,23 +197,25 @@ impl Snapshots {
         self.replace(stamp, catalog, now, nanos(now))
     }
 
-    /// As [`Snapshots::install`], for one kept on disk that central proved current `age` ago.
+    /// As [`SnapshotStore::install`], for one kept on disk that central proved current `age` ago.
     pub fn restore(&self, stamp: Stamp, catalog: Catalog, now: Mono, age: Duration) -> bool {
         let age = i64::try_from(age.as_nanos()).unwrap_or(i64::MAX);
         self.replace(stamp, catalog, now, nanos(now).saturating_sub(age))
     }
 
     /// Central proved the configuration in force current at `now`.
-    pub fn refreshed(&self, now: Mono) {
-        self.0.proved.fetch_max(nanos(now), Ordering::Relaxed);
+    pub fn mark_current(&self, now: Mono) {
+        self.0.confirmed_at.fetch_max(nanos(now), Ordering::Relaxed);
     }
 
     /// How long ago central proved it current; [`Duration::MAX`] when there is none.
     #[must_use]
     pub fn age(&self, now: Mono) -> Duration {
-        match self.0.proved.load(Ordering::Relaxed) {
+        match self.0.confirmed_at.load(Ordering::Relaxed) {
             i64::MIN => Duration::MAX,
-            proved => Duration::from_nanos(nanos(now).saturating_sub(proved).max(0).unsigned_abs()),
+            confirmed_at => {
+                Duration::from_nanos(nanos(now).saturating_sub(confirmed_at).max(0).unsigned_abs())
+            }
         }
     }
 
@@ -220,11 +227,11 @@ impl Snapshots {
 
     /// Tells of changes of the configuration and of the nodes.
     #[must_use]
-    pub fn watch(&self) -> Changes {
-        Changes(self.0.changes.subscribe())
+    pub fn watch(&self) -> SnapshotWatcher {
+        SnapshotWatcher(self.0.changes.subscribe())
     }
 
-    fn replace(&self, stamp: Stamp, catalog: Catalog, now: Mono, proved: i64) -> bool {
+    fn replace(&self, stamp: Stamp, catalog: Catalog, now: Mono, confirmed_at: i64) -> bool {
         // One at a time: the next snapshot takes over the gates of the one it replaces.
         let _turn = self.0.installing.lock();
         if !self.accepts(stamp) {
@@ -232,18 +239,18 @@ impl Snapshots {
         }
         let next = self.load().successor(stamp, catalog, &self.0.home, now);
         self.0.current.store(Arc::new(next));
-        self.0.proved.fetch_max(proved, Ordering::Relaxed);
+        self.0.confirmed_at.fetch_max(confirmed_at, Ordering::Relaxed);
         self.0.changes.send_modify(|count| *count += 1);
         true
     }
 }
 
-/// Waits for changes; see [`Snapshots::watch`].
+/// Waits for changes; see [`SnapshotStore::watch`].
 #[derive(Debug)]
-pub struct Changes(watch::Receiver<u64>);
+pub struct SnapshotWatcher(watch::Receiver<u64>);
 
-impl Changes {
-    /// Waits until something changed since the last time. Cancel safe. Never ends once the [`Snapshots`] are gone.
+impl SnapshotWatcher {
+    /// Waits until something changed since the last time. Cancel safe. Never ends once the [`SnapshotStore`] are gone.
     pub async fn next(&mut self) {
         if self.0.changed().await.is_err() {
             std::future::pending::<()>().await;

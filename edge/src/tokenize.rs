@@ -15,76 +15,76 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use arc_swap::ArcSwap;
 use base::{ModelName, Tokens};
 use bytes::Bytes;
-use dialect::openai::{self, Counted, Texts};
+use dialect::openai::{self, CountedInput, InputTexts};
 use edge_core::estimate::Calibration;
-use edge_core::plan::Offer;
+use edge_core::plan::ResolvedRoute;
 use runtime::{Host, Lock};
-use tokens::{Counts, Digest, Estimate, Tokenizer};
+use tokens::{ContentDigest, TokenCountCache, TokenEstimator, Tokenizer};
 use wire::catalog::{Model, Operation};
 use wire::control::MissingTokenizer;
 
-use files::Files;
+use files::TokenizerFiles;
 
 /// Calls with longer bodies are counted away from the tasks: a tokenizer of this build reads 16 KiB in some 0.3 ms.
-const IN_PLACE: usize = 16 * 1024;
+const MAX_INLINE_BYTES: usize = 16 * 1024;
 /// The same for one of a file, which takes 0.2 to 1.3 us for a byte.
-const IN_PLACE_BY_FILE: usize = 1024;
+const MAX_INLINE_BYTES_FILE: usize = 1024;
 
 /// Most bytes of one call that a tokenizer of this build reads, some 20 ms of work; what is remembered is not read.
-const COUNTED: usize = 1024 * 1024;
+const MAX_COUNTED_BYTES: usize = 1024 * 1024;
 /// The same for one of a file: 60 ms of work on prose, 330 ms on the worst text that was found.
-const COUNTED_BY_FILE: usize = 256 * 1024;
+const MAX_COUNTED_BYTES_FILE: usize = 256 * 1024;
 
 /// Most bytes of one call that are estimated; what follows is taken to be alike.
-const ESTIMATED: usize = 256 * 1024;
+const MAX_ESTIMATED_BYTES: usize = 256 * 1024;
 
 /// Shorter texts are counted in less time than it takes to remember them.
-const REMEMBERED: usize = 1024;
+const MIN_CACHED_BYTES: usize = 1024;
 
 /// Counts that are remembered, some 80 bytes each.
-const COUNTS: usize = 16 * 1024;
+const MAX_CACHED_COUNTS: usize = 16 * 1024;
 
 /// Models whose calibration is retained; beyond that all start again.
-const CALIBRATED_MODELS: usize = 16 * 1024;
+const MAX_CALIBRATED_MODELS: usize = 16 * 1024;
 
 /// Counts calls. Cheap to clone; all clones remember the same.
 #[derive(Clone, Debug)]
-pub(crate) struct Counting(Arc<Shared>);
+pub(crate) struct TokenCounter(Arc<TokenCounterInner>);
 
 #[derive(Debug)]
-struct Shared {
-    counts: Lock<Counts>,
+struct TokenCounterInner {
+    counts: Lock<TokenCountCache>,
     calibrations: Lock<BTreeMap<ModelName, Calibration>>,
     /// Tokenizers whose vocabulary was built, in the order of [`Tokenizer::BUILT_IN`]: the first use takes long.
     built: [AtomicBool; Tokenizer::BUILT_IN.len()],
     /// Tokenizers of files that models name.
-    files: ArcSwap<Files>,
+    files: ArcSwap<TokenizerFiles>,
     /// What central is told of those that are not at hand.
     missing: ArcSwap<Vec<MissingTokenizer>>,
 }
 
 /// What a call says.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Said {
+pub(crate) struct InputTokens {
     /// Tokens of all of it, estimated.
     estimated: Tokens,
-    exact: Vec<Exact>,
+    exact: Vec<ExactCount>,
 }
 
 /// What a call says, as one tokenizer counts it.
 #[derive(Clone, Debug, PartialEq, Eq)]
-struct Exact {
+struct ExactCount {
     /// The tokenizer, as models name it.
-    named: String,
-    counted: Counted,
+    tokenizer_name: String,
+    counted: CountedInput,
     /// Tokens of what was not counted, estimated.
     rest: Tokens,
 }
 
-impl Counting {
+impl TokenCounter {
     pub(crate) fn new() -> Self {
-        Self(Arc::new(Shared {
-            counts: Lock::new(Counts::of(COUNTS)),
+        Self(Arc::new(TokenCounterInner {
+            counts: Lock::new(TokenCountCache::with_capacity(MAX_CACHED_COUNTS)),
             calibrations: Lock::default(),
             built: Default::default(),
             files: ArcSwap::default(),
@@ -95,7 +95,7 @@ impl Counting {
     /// The tokenizer of a model, if it is one that this build has, or of a file that was read.
     pub(crate) fn tokenizer(&self, model: &Model) -> Option<Tokenizer> {
         let name = model.tokenizer.as_deref()?;
-        Tokenizer::named(name).or_else(|| self.0.files.load().find(name))
+        Tokenizer::from_name(name).or_else(|| self.0.files.load().find(name))
     }
 
     /// How the model's recent reported usage compares with the estimates.
@@ -109,7 +109,7 @@ impl Counting {
         if let Some(calibration) = calibrations.get_mut(model) {
             return update(calibration);
         }
-        if calibrations.len() >= CALIBRATED_MODELS {
+        if calibrations.len() >= MAX_CALIBRATED_MODELS {
             calibrations.clear();
         }
         update(calibrations.entry(model.clone()).or_default());
@@ -126,47 +126,53 @@ impl Counting {
             return;
         }
         let (shared, of, tokenizer) = (Arc::clone(&self.0), host.clone(), tokenizer.clone());
-        let building = async move { of.compute(move || shared.read(&tokenizer, "", &mut 0)).await };
+        let building = async move { of.compute(move || shared.tokenize(&tokenizer, "", &mut 0)).await };
         drop(host.spawn("vocabulary", building));
     }
 
     /// Counts what `body` says to the models that `offer` may come to.
-    pub(crate) async fn said(&self, host: &Host, operation: Operation, body: &Bytes, offer: &Offer) -> Said {
+    pub(crate) async fn count_input(
+        &self,
+        host: &Host,
+        operation: Operation,
+        body: &Bytes,
+        offer: &ResolvedRoute,
+    ) -> InputTokens {
         let known = |model: &Model| Some((model.tokenizer.clone()?, self.tokenizer(model)?));
         let mut tokenizers: Vec<_> =
             offer.candidates().filter_map(|candidate| known(&candidate.model)).collect();
         tokenizers.sort_unstable();
         tokenizers.dedup();
         let is_quick = |(_name, tokenizer): &(String, Tokenizer)| {
-            body.len() <= bytes_in_place(tokenizer) && self.is_built(tokenizer)
+            body.len() <= max_inline_bytes(tokenizer) && self.is_built(tokenizer)
         };
-        if body.len() <= IN_PLACE && tokenizers.iter().all(is_quick) {
-            return self.0.said(operation, body, tokenizers);
+        if body.len() <= MAX_INLINE_BYTES && tokenizers.iter().all(is_quick) {
+            return self.0.count_input(operation, body, tokenizers);
         }
         let (shared, body) = (Arc::clone(&self.0), body.clone());
-        let counting = host.compute(move || shared.said(operation, &body, tokenizers));
+        let counting = host.compute(move || shared.count_input(operation, &body, tokenizers));
         // Uncounted, its bytes bound it.
         counting.await.unwrap_or_default()
     }
 }
 
-const fn bytes_in_place(tokenizer: &Tokenizer) -> usize {
+const fn max_inline_bytes(tokenizer: &Tokenizer) -> usize {
     match tokenizer {
-        Tokenizer::Cl100kBase | Tokenizer::O200kBase => IN_PLACE,
-        Tokenizer::File(_) => IN_PLACE_BY_FILE,
+        Tokenizer::Cl100kBase | Tokenizer::O200kBase => MAX_INLINE_BYTES,
+        Tokenizer::File(_) => MAX_INLINE_BYTES_FILE,
     }
 }
 
-const fn bytes_counted(tokenizer: &Tokenizer) -> usize {
+const fn max_counted_bytes(tokenizer: &Tokenizer) -> usize {
     match tokenizer {
-        Tokenizer::Cl100kBase | Tokenizer::O200kBase => COUNTED,
-        Tokenizer::File(_) => COUNTED_BY_FILE,
+        Tokenizer::Cl100kBase | Tokenizer::O200kBase => MAX_COUNTED_BYTES,
+        Tokenizer::File(_) => MAX_COUNTED_BYTES_FILE,
     }
 }
 
-impl Said {
+impl InputTokens {
     /// What was counted for a model; nothing where its tokenizer is not known.
-    pub(crate) fn counted(&self, model: &Model) -> Counted {
+    pub(crate) fn counted(&self, model: &Model) -> CountedInput {
         self.exact(model).map(|exact| exact.counted).unwrap_or_default()
     }
 
@@ -175,37 +181,42 @@ impl Said {
         self.exact(model).map_or(self.estimated, |exact| exact.counted.tokens.saturating_add(exact.rest))
     }
 
-    fn exact(&self, model: &Model) -> Option<&Exact> {
+    fn exact(&self, model: &Model) -> Option<&ExactCount> {
         let name = model.tokenizer.as_deref()?;
-        self.exact.iter().find(|exact| exact.named == name)
+        self.exact.iter().find(|exact| exact.tokenizer_name == name)
     }
 }
 
-impl Shared {
+impl TokenCounterInner {
     fn is_built(&self, tokenizer: &Tokenizer) -> bool {
-        match self.place(tokenizer) {
+        match self.built_flag(tokenizer) {
             Some(built) => built.load(Ordering::Relaxed),
             // What is read of a file is at hand.
             None => true,
         }
     }
 
-    fn place(&self, tokenizer: &Tokenizer) -> Option<&AtomicBool> {
-        let places = self.built.iter().zip(&Tokenizer::BUILT_IN);
-        places.into_iter().find_map(|(built, of)| (of == tokenizer).then_some(built))
+    fn built_flag(&self, tokenizer: &Tokenizer) -> Option<&AtomicBool> {
+        let flags = self.built.iter().zip(&Tokenizer::BUILT_IN);
+        flags.into_iter().find_map(|(built, of)| (of == tokenizer).then_some(built))
     }
 
-    fn said(&self, operation: Operation, body: &[u8], tokenizers: Vec<(String, Tokenizer)>) -> Said {
+    fn count_input(
+        &self,
+        operation: Operation,
+        body: &[u8],
+        tokenizers: Vec<(String, Tokenizer)>,
+    ) -> InputTokens {
         let texts = match operation {
             Operation::Chat => openai::chat_texts(body),
             _other => openai::input_texts(body),
         };
-        let estimates = Estimates::of(&texts);
-        let exact = tokenizers.into_iter().map(|(named, tokenizer)| {
+        let estimates = TextEstimates::of(&texts);
+        let exact = tokenizers.into_iter().map(|(tokenizer_name, tokenizer)| {
             let (counted, rest) = self.exact(&tokenizer, operation, body, &texts, &estimates);
-            Exact { named, counted, rest }
+            ExactCount { tokenizer_name, counted, rest }
         });
-        Said { exact: exact.collect(), estimated: estimates.all() }
+        InputTokens { exact: exact.collect(), estimated: estimates.total() }
     }
 
     /// What is counted, and an estimate of what is not.
@@ -214,20 +225,20 @@ impl Shared {
         tokenizer: &Tokenizer,
         operation: Operation,
         body: &[u8],
-        texts: &Texts<'_>,
-        estimates: &Estimates,
-    ) -> (Counted, Tokens) {
+        texts: &InputTexts<'_>,
+        estimates: &TextEstimates,
+    ) -> (CountedInput, Tokens) {
         // Texts of a chat become one; each that is embedded is wrapped.
         let around = match operation {
             Operation::Chat => Tokens(0),
-            _other => tokenizer.around(),
+            _other => tokenizer.special_tokens(),
         };
-        let growth = tokenizer.per_byte().saturating_sub(1);
-        let grown = |json: &[u8]| if growth == 0 { 0 } else { growth.saturating_mul(growing(json)) };
-        let (mut counted, mut rest) = (Counted::default(), estimates.beside);
-        let (mut beyond, mut room) = (grown(body), bytes_counted(tokenizer));
+        let growth = tokenizer.max_tokens_per_byte().saturating_sub(1);
+        let grown = |json: &[u8]| if growth == 0 { 0 } else { growth.saturating_mul(expandable_bytes(json)) };
+        let (mut counted, mut rest) = (CountedInput::default(), estimates.other);
+        let (mut beyond, mut remaining_bytes) = (grown(body), max_counted_bytes(tokenizer));
         for (content, estimate) in texts.contents.iter().zip(&estimates.contents) {
-            match self.count(tokenizer, &content.text, &mut room) {
+            match self.count(tokenizer, &content.text, &mut remaining_bytes) {
                 Some(count) => {
                     counted.bytes += content.raw.len();
                     counted.tokens = counted.tokens.saturating_add(count).saturating_add(around);
@@ -236,28 +247,28 @@ impl Shared {
                 None => rest = rest.saturating_add(*estimate),
             }
         }
-        counted.grown = Tokens(beyond);
+        counted.expansion = Tokens(beyond);
         (counted, rest)
     }
 
     /// The count of a text that is remembered, or of one that there is still room to read.
-    fn count(&self, tokenizer: &Tokenizer, text: &str, room: &mut usize) -> Option<Tokens> {
-        if text.len() < REMEMBERED {
-            return self.read(tokenizer, text, room);
+    fn count(&self, tokenizer: &Tokenizer, text: &str, remaining_bytes: &mut usize) -> Option<Tokens> {
+        if text.len() < MIN_CACHED_BYTES {
+            return self.tokenize(tokenizer, text, remaining_bytes);
         }
         let (id, digest) = (tokenizer.id(), digest(text));
-        let known = self.counts.lock().find(id, &digest);
+        let known = self.counts.lock().get(id, &digest);
         known.or_else(|| {
-            let count = self.read(tokenizer, text, room)?;
-            self.counts.lock().remember(id, digest, count);
+            let count = self.tokenize(tokenizer, text, remaining_bytes)?;
+            self.counts.lock().insert(id, digest, count);
             Some(count)
         })
     }
 
-    fn read(&self, tokenizer: &Tokenizer, text: &str, room: &mut usize) -> Option<Tokens> {
-        *room = room.checked_sub(text.len())?;
+    fn tokenize(&self, tokenizer: &Tokenizer, text: &str, remaining_bytes: &mut usize) -> Option<Tokens> {
+        *remaining_bytes = remaining_bytes.checked_sub(text.len())?;
         let count = tokenizer.count(text);
-        if let Some(built) = self.place(tokenizer) {
+        if let Some(built) = self.built_flag(tokenizer) {
             built.store(true, Ordering::Relaxed);
         }
         count
@@ -265,49 +276,51 @@ impl Shared {
 }
 
 /// Bytes of a JSON text that a tokenizer may make more of: ASCII stays as it is, unless it spells another character.
-fn growing(json: &[u8]) -> u64 {
+fn expandable_bytes(json: &[u8]) -> u64 {
     const ESCAPE: usize = r"\u0000".len();
     let wide = json.iter().filter(|byte| !byte.is_ascii()).count();
     let escapes = json.windows(2).filter(|pair| *pair == br"\u").count();
     u64::try_from(escapes.saturating_mul(ESCAPE).saturating_add(wide)).unwrap_or(u64::MAX)
 }
 
-fn digest(text: &str) -> Digest {
+fn digest(text: &str) -> ContentDigest {
     sha256(text.as_bytes())
 }
 
-fn sha256(bytes: &[u8]) -> Digest {
+fn sha256(bytes: &[u8]) -> ContentDigest {
     let digest = ring::digest::digest(&ring::digest::SHA256, bytes);
     digest.as_ref().try_into().unwrap_or_default()
 }
 
 /// Estimates of a call's texts, one by one.
-struct Estimates {
+struct TextEstimates {
     contents: Vec<Tokens>,
     /// Of what no tokenizer counts.
-    beside: Tokens,
+    other: Tokens,
 }
 
-impl Estimates {
-    fn of(texts: &Texts<'_>) -> Self {
-        let mut room = ESTIMATED;
-        let contents = texts.contents.iter().map(|content| estimate(&content.text, &mut room)).collect();
-        let beside = texts.beside.iter().map(|json| estimate(json, &mut room));
-        let numbers = Tokens(u64::try_from(texts.numbers).unwrap_or(u64::MAX));
-        Self { contents, beside: beside.fold(numbers, Tokens::saturating_add) }
+impl TextEstimates {
+    fn of(texts: &InputTexts<'_>) -> Self {
+        let mut remaining_bytes = MAX_ESTIMATED_BYTES;
+        let contents =
+            texts.contents.iter().map(|content| estimate(&content.text, &mut remaining_bytes)).collect();
+        let beside = texts.templated_json.iter().map(|json| estimate(json, &mut remaining_bytes));
+        let numbers = Tokens(u64::try_from(texts.token_ids).unwrap_or(u64::MAX));
+        Self { contents, other: beside.fold(numbers, Tokens::saturating_add) }
     }
 
     /// Of the whole call.
-    fn all(&self) -> Tokens {
-        self.contents.iter().copied().fold(self.beside, Tokens::saturating_add)
+    fn total(&self) -> Tokens {
+        self.contents.iter().copied().fold(self.other, Tokens::saturating_add)
     }
 }
 
 /// Estimates a text by as much of it as there is room to read.
-fn estimate(text: &str, room: &mut usize) -> Tokens {
-    let end = (0..=text.len().min(*room)).rev().find(|end| text.is_char_boundary(*end)).unwrap_or(0);
-    *room -= end;
-    let read = Estimate::of(text.get(..end).unwrap_or_default());
+fn estimate(text: &str, remaining_bytes: &mut usize) -> Tokens {
+    let end =
+        (0..=text.len().min(*remaining_bytes)).rev().find(|end| text.is_char_boundary(*end)).unwrap_or(0);
+    *remaining_bytes -= end;
+    let read = TokenEstimator::estimate_text(text.get(..end).unwrap_or_default());
     let unread = text.len() - end;
     if unread == 0 {
         return read;

@@ -13,13 +13,13 @@ use std::path::Path;
 use std::time::Duration;
 
 use base::Role;
-use mesh::{Credentials, Endpoint, Expect, MeshError, Purpose};
+use mesh::{ConnectionPurpose, ExpectedPeer, MeshEndpoint, MeshError, NodeCredentials};
 use runtime::Host;
-use simulations::authority::Authority;
-use simulations::engine::{Link, Machine, Options, World, run};
+use simulations::authority::SimCa;
+use simulations::engine::{EngineOptions, Link, Machine, World, run};
 use simulations::play::cpu_time;
-use wire::control::Opening;
-use wire::frame::Kind;
+use wire::control::StreamPurpose;
+use wire::frame::FrameKind;
 
 /// Central nodes, edges, and how long they talk.
 const SIZES: [(usize, usize, Duration); 4] = [
@@ -47,7 +47,7 @@ fn main() {
     );
     for (centrals, edges, span) in SIZES {
         for rate in RATES {
-            let load = Load { centrals, edges, span, rate };
+            let load = BenchLoad { centrals, edges, span, rate };
             let mut found: Vec<(f64, f64)> = (0..RUNS).map(|seed| measure(seed, load)).collect();
             found.sort_by(|one, other| one.0.total_cmp(&other.0));
             if let Some((speed, packets)) = found.get(found.len() / 2) {
@@ -62,7 +62,7 @@ fn main() {
 
 /// Who talks, for how long, and how often.
 #[derive(Clone, Copy, Debug)]
-struct Load {
+struct BenchLoad {
     centrals: usize,
     edges: usize,
     span: Duration,
@@ -70,8 +70,8 @@ struct Load {
 }
 
 /// How fast one run was, and how many packets each of its seconds had, those before and their handshakes included.
-fn measure(seed: u64, load: Load) -> (f64, f64) {
-    let report = run(&Options::seed(seed), move |world| talk(world, load)).unwrap();
+fn measure(seed: u64, load: BenchLoad) -> (f64, f64) {
+    let report = run(&EngineOptions::seed(seed), move |world| talk(world, load)).unwrap();
     let speed = load.span.as_secs_f64() / report.value.as_secs_f64();
     #[expect(clippy::cast_precision_loss, reason = "far below 2^52")]
     let packets = report.trace.packets().len() as f64 / (load.span + CONNECTED).as_secs_f64();
@@ -79,9 +79,9 @@ fn measure(seed: u64, load: Load) -> (f64, f64) {
 }
 
 /// Processor time that talking takes.
-async fn talk(world: World, load: Load) -> Duration {
+async fn talk(world: World, load: BenchLoad) -> Duration {
     world.default_link(Link { delay: Duration::from_millis(20), ..Link::default() });
-    let authority = Authority::new(&world).await.unwrap();
+    let authority = SimCa::new(&world).await.unwrap();
     let mut to = Vec::new();
     for n in 0..load.centrals {
         let machine = enrolled(&world, &authority, "central", n).await;
@@ -115,36 +115,38 @@ async fn talk(world: World, load: Load) -> Duration {
 }
 
 /// A node takes so many handshakes at once and no more.
-async fn connected(host: &Host, endpoint: &Endpoint, at: std::net::SocketAddr) -> mesh::Connection {
+async fn connected(host: &Host, endpoint: &MeshEndpoint, at: std::net::SocketAddr) -> mesh::MeshConnection {
     loop {
-        if let Ok(connection) = endpoint.connect(at, &Expect::role(Role::Central), Purpose::Calls).await {
+        if let Ok(connection) =
+            endpoint.connect(at, &ExpectedPeer::role(Role::Central), ConnectionPurpose::Calls).await
+        {
             return connection;
         }
         host.sleep(AGAIN).await;
     }
 }
 
-async fn enrolled(world: &World, authority: &Authority, role: &str, n: usize) -> Machine {
+async fn enrolled(world: &World, authority: &SimCa, role: &str, n: usize) -> Machine {
     let machine = world.machine(&format!("{role}-{n}"));
     authority.enrol(&machine, &format!("{role}/eu/{role}-{n}"), Path::new(DIR)).await.unwrap();
     machine
 }
 
-async fn bind(host: &Host) -> Endpoint {
-    let credentials = Credentials::load(host, Path::new(DIR)).await.unwrap();
-    Endpoint::bind(host, ([0, 0, 0, 0], PORT).into(), credentials).unwrap()
+async fn bind(host: &Host) -> MeshEndpoint {
+    let credentials = NodeCredentials::load(host, Path::new(DIR)).await.unwrap();
+    MeshEndpoint::bind(host, ([0, 0, 0, 0], PORT).into(), credentials).unwrap()
 }
 
-async fn ask_on(host: &Host, connection: &mesh::Connection, every: Duration) -> Result<(), MeshError> {
+async fn ask_on(host: &Host, connection: &mesh::MeshConnection, every: Duration) -> Result<(), MeshError> {
     // Not all at once.
     host.sleep(every.mul_f64(f64::from((host.random_u64() >> 48) as u16) / f64::from(u16::MAX))).await;
     let mut next = host.now();
     for n in 1_u32.. {
-        let (mut sender, mut receiver) = connection.open(Opening::Rpc).await?;
+        let (mut sender, mut receiver) = connection.open(StreamPurpose::Rpc).await?;
         let bytes: usize = if n % LONG_AFTER == 0 { LONG } else { 16 };
-        sender.send(Kind::RPC_REQUEST, &vec![0_u8; bytes]).await?;
+        sender.send(FrameKind::RPC_REQUEST, &vec![0_u8; bytes]).await?;
         sender.finish()?;
-        receiver.expect::<u64>(Kind::RPC_REPLY).await?;
+        receiver.expect::<u64>(FrameKind::RPC_REPLY).await?;
         next = next + every;
         host.sleep_until(next).await;
     }
@@ -158,8 +160,8 @@ async fn serve(host: Host) {
         drop(host.spawn("connection", async move {
             while let Ok((_opening, mut sender, mut receiver)) = connection.accept_stream().await {
                 drop(of.spawn("answer", async move {
-                    receiver.expect::<Vec<u8>>(Kind::RPC_REQUEST).await?;
-                    sender.send(Kind::RPC_REPLY, &0_u64).await?;
+                    receiver.expect::<Vec<u8>>(FrameKind::RPC_REQUEST).await?;
+                    sender.send(FrameKind::RPC_REPLY, &0_u64).await?;
                     sender.finish()
                 }));
             }

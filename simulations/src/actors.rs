@@ -2,19 +2,19 @@
 //! the mesh from outside only, and writes what it saw to the history.
 
 mod caller;
+mod concurrent_operators;
 mod dns;
+mod live_changes;
 mod members;
 mod model;
 mod observer;
 mod operator;
-mod rivals;
-mod steward;
 
-pub use caller::{Caller, CallerSetup};
-pub use dns::Dns;
-pub use members::Centrals;
+pub use caller::{CallerActor, CallerSetup};
+pub use concurrent_operators::ConcurrentOperators;
+pub use dns::EdgeResolver;
+pub use live_changes::{BOUND, LiveChangeOperator};
+pub use members::CentralMembers;
 pub use model::ModelServer;
-pub use observer::{Observer, observation};
-pub use operator::Operations;
-pub use rivals::Rivals;
-pub use steward::{BOUND, Steward};
+pub use observer::{MeshObserver, observation};
+pub use operator::ConfigOperator;

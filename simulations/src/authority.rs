@@ -4,9 +4,9 @@ use std::path::Path;
 use std::time::Duration;
 
 use bytes::Bytes;
-use mesh::pki::{self, Issued, PkiError};
-use mesh::{AUTHORITIES, CERTIFICATE, Identity, IdentityError, KEY};
-use runtime::{Gone, write_atomic};
+use mesh::pki::{self, IssuedCertificate, PkiError};
+use mesh::{CA_FILE, CERTIFICATE_FILE, IdentityError, KEY_FILE, NodeIdentity};
+use runtime::{JoinError, write_atomic};
 use thiserror::Error;
 
 use crate::engine::{Machine, World};
@@ -18,9 +18,9 @@ const VALIDITY: Duration = Duration::from_secs(365 * 24 * 3600);
 
 /// A mesh's authority.
 #[derive(Debug)]
-pub struct Authority {
+pub struct SimCa {
     machine: Machine,
-    issued: Issued,
+    issued: IssuedCertificate,
 }
 
 /// A node could not be enrolled.
@@ -40,7 +40,7 @@ pub enum EnrolError {
     Gone,
 }
 
-impl Authority {
+impl SimCa {
     /// Makes the authority of [`MESH`] on a machine called `authority`.
     ///
     /// # Errors
@@ -65,8 +65,8 @@ impl Authority {
     ///
     /// # Errors
     /// [`EnrolError`] says what could not be done.
-    pub async fn enrol(&self, machine: &Machine, who: &str, dir: &Path) -> Result<Identity, EnrolError> {
-        let identity: Identity = format!("portolan://{MESH}/{who}").parse()?;
+    pub async fn enrol(&self, machine: &Machine, who: &str, dir: &Path) -> Result<NodeIdentity, EnrolError> {
+        let identity: NodeIdentity = format!("portolan://{MESH}/{who}").parse()?;
         let (host, authority, named) =
             (self.machine.host().ok_or(EnrolError::Gone)?, self.issued.clone(), identity.clone());
         let issuing =
@@ -75,9 +75,9 @@ impl Authority {
         let disk = machine.disk();
         disk.create_dir_all(dir).await?;
         let files = [
-            (CERTIFICATE, issued.certificate),
-            (KEY, issued.key),
-            (AUTHORITIES, self.issued.certificate.clone()),
+            (CERTIFICATE_FILE, issued.certificate),
+            (KEY_FILE, issued.key),
+            (CA_FILE, self.issued.certificate.clone()),
         ];
         for (name, contents) in files {
             write_atomic(&*disk, &dir.join(name), Bytes::from(contents)).await?;
@@ -86,8 +86,8 @@ impl Authority {
     }
 }
 
-impl From<Gone> for EnrolError {
-    fn from(_: Gone) -> Self {
+impl From<JoinError> for EnrolError {
+    fn from(_: JoinError) -> Self {
         Self::Gone
     }
 }

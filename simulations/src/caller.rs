@@ -15,12 +15,12 @@ const PATIENCE: Duration = Duration::from_secs(60);
 
 /// A caller on a host of its own.
 #[derive(Clone, Debug)]
-pub struct Caller {
+pub struct SimClient {
     host: Host,
     key: String,
 }
 
-impl Caller {
+impl SimClient {
     /// A caller on `host` that shows `key`.
     #[must_use]
     pub fn new(host: Host, key: &str) -> Self {
@@ -37,13 +37,13 @@ impl Caller {
     ///
     /// # Errors
     /// [`ExchangeError`] when there is no whole answer.
-    pub async fn chat(&self, edge: &str, model: &str, stream: bool) -> Result<Answer, ExchangeError> {
+    pub async fn chat(&self, edge: &str, model: &str, stream: bool) -> Result<EdgeResponse, ExchangeError> {
         let body = format!(
             r#"{{"model":"{model}","stream":{stream},"messages":[{{"role":"user","content":"Where are you?"}}]}}"#
         );
         let answer = self.post(edge, CALLS, "/v1/chat/completions", body).await?;
         let text = String::from_utf8_lossy(answer.body()).into_owned();
-        Ok(Answer { status: answer.status().as_u16(), text })
+        Ok(EdgeResponse { status: answer.status().as_u16(), text })
     }
 
     /// Posts `body` to `path` of the edge called `edge`.
@@ -75,14 +75,14 @@ impl Caller {
 
 /// What an edge answered.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Answer {
+pub struct EdgeResponse {
     /// HTTP status.
     pub status: u16,
     /// The body.
     pub text: String,
 }
 
-impl Answer {
+impl EdgeResponse {
     /// The code of an error in OpenAI's shape; empty when there is none.
     #[must_use]
     pub fn code(&self) -> String {

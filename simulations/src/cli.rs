@@ -1,11 +1,11 @@
 //! The command line: plays scenarios, one seed or many, and says which seed broke what and how to play it again.
 
 mod mutants;
+mod output;
 mod real;
 mod run;
 mod shrink;
 mod sweep;
-mod words;
 
 use std::io::{self, Write as _};
 use std::path::{Path, PathBuf};
@@ -21,30 +21,30 @@ use crate::scenario::{RoundTrips, Scenario, ScenarioError};
 /// Plays scenarios of the mesh in a simulated world.
 #[derive(Debug, Parser)]
 #[command(name = "simulations", version)]
-pub struct Arguments {
+pub struct SimulatorCli {
     #[command(subcommand)]
-    command: Command,
+    command: SimulatorCommand,
 }
 
 #[derive(Debug, Subcommand)]
-enum Command {
+enum SimulatorCommand {
     /// Plays one scenario with many seeds.
-    Run(run::Run),
+    Run(run::RunArgs),
     /// Plays one seed, or one schedule, twice, and compares the histories.
-    Replay(run::Replay),
+    Replay(run::ReplayArgs),
     /// Plays one scenario with real processes in network namespaces; needs root.
-    Real(real::Real),
+    Real(real::RealArgs),
     /// Makes a schedule that violates something small.
-    Shrink(shrink::Shrink),
+    Shrink(shrink::ShrinkArgs),
     /// Plays all scenarios with fresh seeds for a time.
-    Sweep(sweep::Sweep),
+    Sweep(sweep::SweepArgs),
     /// Plants faults in the product and looks for the seeds that find them.
-    Mutants(mutants::Mutants),
+    Mutants(mutants::MutantsArgs),
 }
 
 /// Where reports go, and what they show.
 #[derive(Clone, Debug, clap::Args)]
-struct Out {
+struct ReportArgs {
     /// Directory for the report and for the schedules of runs that failed.
     #[arg(long, default_value = "target/simulations")]
     out: PathBuf,
@@ -94,7 +94,7 @@ pub enum CliError {
     Real(#[from] RealError),
     /// Standard output is gone.
     #[error("standard output")]
-    Out(#[from] io::Error),
+    Output(#[from] io::Error),
 }
 
 /// The scenario at `file`, with the round trips of a table where there is one.
@@ -112,14 +112,14 @@ fn scenario(file: &Path, rtt: Option<&Path>) -> Result<Scenario, CliError> {
 /// Does what was asked; the exit code is 1 when something was violated, 2 when it could not be done, 3 when a
 /// real run is void.
 #[must_use]
-pub fn main(arguments: Arguments) -> ExitCode {
+pub fn main(arguments: SimulatorCli) -> ExitCode {
     let done = match arguments.command {
-        Command::Real(real) => return end(real.run()),
-        Command::Run(run) => run.run(),
-        Command::Replay(replay) => replay.run(),
-        Command::Shrink(shrink) => shrink.run(),
-        Command::Sweep(sweep) => sweep.run(),
-        Command::Mutants(mutants) => mutants.run(),
+        SimulatorCommand::Real(real) => return end(real.run()),
+        SimulatorCommand::Run(run) => run.run(),
+        SimulatorCommand::Replay(replay) => replay.run(),
+        SimulatorCommand::Shrink(shrink) => shrink.run(),
+        SimulatorCommand::Sweep(sweep) => sweep.run(),
+        SimulatorCommand::Mutants(mutants) => mutants.run(),
     };
     end(done.map(|is_well| if is_well { ExitCode::SUCCESS } else { ExitCode::FAILURE }))
 }

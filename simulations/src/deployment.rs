@@ -11,14 +11,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use central::api::Changed;
-use runtime::{Host, Lock, Stop, Stopper, write_atomic};
+use central::api::ChangeResponse;
+use runtime::{Host, Lock, StopHandle, StopToken, write_atomic};
 use thiserror::Error;
 
-use crate::authority::{Authority, EnrolError};
+use crate::authority::{EnrolError, SimCa};
 use crate::engine::{Machine, World};
 use crate::http::ExchangeError;
-use crate::operator::Operator;
+use crate::operator::SimOperator;
 
 /// Where mesh endpoints listen.
 pub(crate) const MESH: u16 = 7000;
@@ -39,7 +39,7 @@ const SEAL_KEYS: &str = configs::SEAL_KEYS;
 
 /// What stands where.
 #[derive(Clone, Debug, Default)]
-pub struct Layout {
+pub struct MeshLayout {
     /// Regions with a central node, called `central-REGION`.
     pub centrals: Vec<&'static str>,
     /// Regions with an edge, called `edge-REGION`.
@@ -56,7 +56,7 @@ pub struct Layout {
 
 /// A node and where it stands.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Spot {
+pub struct NodeLocation {
     /// Its name, also its machine's.
     pub name: String,
     /// Its region.
@@ -65,13 +65,13 @@ pub struct Spot {
 
 /// What stands where, in any number; model servers are actors and no part of it.
 #[derive(Clone, Debug, Default)]
-pub struct Plan {
+pub struct DeploymentPlan {
     /// Central nodes, numbered from 1.
-    pub centrals: Vec<Spot>,
+    pub centrals: Vec<NodeLocation>,
     /// Central nodes that stand ready, numbered on; they are not started.
-    pub spares: Vec<Spot>,
+    pub spares: Vec<NodeLocation>,
     /// Edges.
-    pub edges: Vec<Spot>,
+    pub edges: Vec<NodeLocation>,
     /// The longest round trip between central nodes.
     pub round_trip: Duration,
     /// Where edges keep a record of every call; nowhere when absent.
@@ -100,24 +100,24 @@ pub enum DeployError {
 /// A mesh. Cheap to clone.
 #[derive(Clone, Debug)]
 pub struct Deployment {
-    nodes: Arc<BTreeMap<String, Node>>,
-    stoppers: Arc<Lock<BTreeMap<String, Stopper>>>,
+    nodes: Arc<BTreeMap<String, DeployedNode>>,
+    stoppers: Arc<Lock<BTreeMap<String, StopHandle>>>,
     ended: Arc<Lock<Vec<String>>>,
-    operator: Operator,
+    operator: SimOperator,
 }
 
 /// A node of the mesh and how it starts.
 #[derive(Debug)]
-struct Node {
+struct DeployedNode {
     machine: Machine,
-    kind: Kind,
+    kind: DeployedKind,
 }
 
 #[derive(Debug)]
-enum Kind {
+enum DeployedKind {
     Central(String),
     Edge(String),
-    Model(demo::Options),
+    Model(demo::DemoOptions),
 }
 
 impl Deployment {
@@ -125,8 +125,8 @@ impl Deployment {
     ///
     /// # Errors
     /// [`DeployError`] says what could not be set up.
-    pub async fn new(world: &World, layout: &Layout) -> Result<Self, DeployError> {
-        let authority = Authority::new(world).await?;
+    pub async fn new(world: &World, layout: &MeshLayout) -> Result<Self, DeployError> {
+        let authority = SimCa::new(world).await?;
         let mut nodes = BTreeMap::new();
         let centrals: Vec<(&str, Machine)> = layout
             .centrals
@@ -145,8 +145,8 @@ impl Deployment {
         }
         for region in &layout.models {
             let machine = world.machine(&format!("model-{region}"));
-            let kind = Kind::Model(model_options(region));
-            nodes.insert(machine.name().to_owned(), Node { machine, kind });
+            let kind = DeployedKind::Model(model_options(region));
+            nodes.insert(machine.name().to_owned(), DeployedNode { machine, kind });
         }
         let first: Vec<String> = nodes.keys().cloned().collect();
         for region in &layout.twins {
@@ -158,7 +158,7 @@ impl Deployment {
             let machine = world.machine(&format!("central-{region}"));
             let spare = (members.len() as u64 + 1, region, &machine);
             let staying = members.iter().take(members.len().saturating_sub(1)).copied();
-            let members: Vec<Member<'_>> = staying.chain([spare]).collect();
+            let members: Vec<CentralMachine<'_>> = staying.chain([spare]).collect();
             let node = central(&authority, &spare, &members, layout.round_trip).await?;
             nodes.insert(node.machine.name().to_owned(), node);
         }
@@ -175,8 +175,8 @@ impl Deployment {
     ///
     /// # Errors
     /// [`DeployError`] says what could not be set up.
-    pub async fn planned(world: &World, plan: &Plan) -> Result<Self, DeployError> {
-        let authority = Authority::new(world).await?;
+    pub async fn planned(world: &World, plan: &DeploymentPlan) -> Result<Self, DeployError> {
+        let authority = SimCa::new(world).await?;
         let mut nodes = BTreeMap::new();
         let centrals: Vec<(&str, Machine)> =
             plan.centrals.iter().map(|spot| (spot.region.as_str(), world.machine(&spot.name))).collect();
@@ -188,7 +188,7 @@ impl Deployment {
         for spot in &plan.edges {
             let machine = world.machine(&spot.name);
             let mut node = edge(&authority, machine, (&spot.region, &spot.name), &centrals).await?;
-            if let (Kind::Edge(text), Some(directory)) = (&mut node.kind, plan.records) {
+            if let (DeployedKind::Edge(text), Some(directory)) = (&mut node.kind, plan.records) {
                 *text += &configs::records(directory);
             }
             nodes.insert(spot.name.clone(), node);
@@ -220,7 +220,7 @@ impl Deployment {
 
     /// The operator.
     #[must_use]
-    pub const fn operator(&self) -> &Operator {
+    pub const fn operator(&self) -> &SimOperator {
         &self.operator
     }
 
@@ -228,7 +228,7 @@ impl Deployment {
     ///
     /// # Errors
     /// [`ExchangeError`]: the last refusal.
-    pub async fn apply(&self, node: &str, text: &str) -> Result<Changed, ExchangeError> {
+    pub async fn apply(&self, node: &str, text: &str) -> Result<ChangeResponse, ExchangeError> {
         self.operator.apply_when_led(node, text).await
     }
 
@@ -236,14 +236,14 @@ impl Deployment {
     pub fn start(&self, name: &str) {
         let Some(node) = self.nodes.get(name) else { return };
         let host = node.machine.start();
-        let (stopper, stop) = Stopper::new();
+        let (stopper, stop) = StopHandle::new();
         self.stoppers.lock().insert(name.to_owned(), stopper);
         let running = node.run(host.clone(), stop.clone());
         let (ended, name) = (Arc::clone(&self.ended), name.to_owned());
         drop(host.spawn("node", async move {
             let why = match running.await {
                 Err(why) => why,
-                Ok(()) if stop.is_wanted() => return,
+                Ok(()) if stop.is_requested() => return,
                 Ok(()) => "ended by itself".to_owned(),
             };
             tracing::error!(node = name, why, "a node ended");
@@ -265,24 +265,24 @@ impl Deployment {
     }
 }
 
-impl Node {
-    fn run(&self, host: Host, stop: Stop) -> impl Future<Output = Result<(), String>> + Send + use<> {
-        let work: runtime::Boxed<'static, Result<(), String>> = match &self.kind {
-            Kind::Central(text) => {
-                let config = central::config::Config::parse("central.toml", text);
+impl DeployedNode {
+    fn run(&self, host: Host, stop: StopToken) -> impl Future<Output = Result<(), String>> + Send + use<> {
+        let work: runtime::BoxFuture<'static, Result<(), String>> = match &self.kind {
+            DeployedKind::Central(text) => {
+                let config = central::config::CentralConfig::parse("central.toml", text);
                 Box::pin(async move {
                     let config = config.map_err(|error| chain(&error))?;
                     central::node::run(host, config, stop).await.map_err(|error| chain(&error))
                 })
             }
-            Kind::Edge(text) => {
+            DeployedKind::Edge(text) => {
                 let config = edge::config::Config::parse("edge.toml", text);
                 Box::pin(async move {
                     let config = config.map_err(|error| chain(&error))?;
                     edge::node::run(host, config, stop).await.map_err(|error| chain(&error))
                 })
             }
-            Kind::Model(options) => {
+            DeployedKind::Model(options) => {
                 let options = options.clone();
                 Box::pin(async move { demo::run(&host, options, stop).await.map_err(|error| chain(&error)) })
             }
@@ -304,60 +304,60 @@ pub(crate) fn chain(error: &dyn std::error::Error) -> String {
 }
 
 /// A central node's number, region and machine.
-type Member<'a> = (u64, &'a str, &'a Machine);
+type CentralMachine<'a> = (u64, &'a str, &'a Machine);
 
-fn members<'a>(centrals: &'a [(&'a str, Machine)]) -> Vec<Member<'a>> {
+fn members<'a>(centrals: &'a [(&'a str, Machine)]) -> Vec<CentralMachine<'a>> {
     (1..).zip(centrals).map(|(id, (region, machine))| (id, *region, machine)).collect()
 }
 
 async fn central(
-    authority: &Authority,
-    (id, region, machine): &Member<'_>,
-    members: &[Member<'_>],
+    authority: &SimCa,
+    (id, region, machine): &CentralMachine<'_>,
+    members: &[CentralMachine<'_>],
     round_trip: Duration,
-) -> Result<Node, DeployError> {
+) -> Result<DeployedNode, DeployError> {
     enrol(authority, machine, &format!("central/{region}/{}", machine.name())).await?;
     write_atomic(&*machine.disk(), Path::new(SEAL_KEYS), Bytes::from(configs::seal_keys())).await?;
-    let listed = members.iter().map(|(id, region, machine)| configs::Member {
+    let listed = members.iter().map(|(id, region, machine)| configs::MemberConfig {
         id: *id,
         name: machine.name().to_owned(),
         region: (*region).to_owned(),
         mesh: machine.at(MESH),
     });
     let listed: Vec<_> = listed.collect();
-    let kind = Kind::Central(configs::central("", Ipv4Addr::UNSPECIFIED, *id, round_trip, &listed));
-    Ok(Node { machine: Machine::clone(machine), kind })
+    let kind = DeployedKind::Central(configs::central("", Ipv4Addr::UNSPECIFIED, *id, round_trip, &listed));
+    Ok(DeployedNode { machine: Machine::clone(machine), kind })
 }
 
 async fn edge(
-    authority: &Authority,
+    authority: &SimCa,
     machine: Machine,
     (region, name): (&str, &str),
     centrals: &[(&str, Machine)],
-) -> Result<Node, DeployError> {
+) -> Result<DeployedNode, DeployError> {
     enrol(authority, &machine, &format!("edge/{region}/{name}")).await?;
     let seeds: Vec<_> = centrals.iter().map(|(_, machine)| format!("{}:{MESH}", machine.name())).collect();
-    let kind = Kind::Edge(configs::edge("", Ipv4Addr::UNSPECIFIED, machine.at(MESH), &seeds));
-    Ok(Node { machine, kind })
+    let kind = DeployedKind::Edge(configs::edge("", Ipv4Addr::UNSPECIFIED, machine.at(MESH), &seeds));
+    Ok(DeployedNode { machine, kind })
 }
 
-async fn enrol(authority: &Authority, machine: &Machine, who: &str) -> Result<(), DeployError> {
+async fn enrol(authority: &SimCa, machine: &Machine, who: &str) -> Result<(), DeployError> {
     authority.enrol(machine, who, Path::new(CREDENTIALS)).await?;
     machine.disk().create_dir_all(Path::new(DATA)).await?;
     Ok(())
 }
 
-async fn operator(world: &World, authority: &Authority) -> Result<Operator, DeployError> {
+async fn operator(world: &World, authority: &SimCa) -> Result<SimOperator, DeployError> {
     let machine = world.machine("operator");
     enrol(authority, &machine, "operator/eu/operator").await?;
     let host = machine.start();
-    let making = async move { Operator::new(host, Path::new(CREDENTIALS), ADMIN).await };
+    let making = async move { SimOperator::new(host, Path::new(CREDENTIALS), ADMIN).await };
     let made = machine.run("operator", making).await;
     Ok(made.map_err(|_gone| DeployError::Gone)??)
 }
 
-fn model_options(region: &str) -> demo::Options {
-    demo::Options {
+fn model_options(region: &str) -> demo::DemoOptions {
+    demo::DemoOptions {
         listen: ([0, 0, 0, 0], MODELS).into(),
         name: format!("model-{region}"),
         region: region.to_owned(),

@@ -1,4 +1,4 @@
-//! The engine: runs a scenario ([`run()`]) in a [`World`] of [`Machine`]s and hands over its [`Report`].
+//! The engine: runs a scenario ([`run()`]) in a [`World`] of [`Machine`]s and hands over its [`EngineReport`].
 //!
 //! What makes a run repeat: a fresh thread per scenario, entropy and clocks of the C library answered by
 //! `simulation_hooks`, a seeded scheduler, one heap of events ordered by time and sequence, and one entropy stream
@@ -8,23 +8,23 @@ mod capture;
 mod clock;
 mod disk;
 mod entropy;
-mod gate;
 mod leaks;
 mod log;
 mod machine;
 mod network;
+mod process_task;
 mod run;
 mod trace;
 mod world;
 
-pub use capture::Capture;
+pub use capture::PacketCapture;
 pub use disk::{DiskFaults, PowerLoss};
 pub use leaks::Leaks;
-pub use log::Line;
+pub use log::LogLine;
 pub use machine::Machine;
-pub use network::{Cut, Link, Reorder};
-pub(crate) use network::{Fate, Path};
-pub use run::{Captured, Failure, Options, Report, run, run_twice};
+pub use network::{CutMode, Link, Reorder};
+pub(crate) use network::{LinkDecision, LinkState};
+pub use run::{CaptureFile, EngineError, EngineOptions, EngineReport, run, run_twice};
 pub use simulation_hooks::Random;
-pub use trace::{Packet, Trace};
+pub use trace::{PacketTrace, TracedPacket};
 pub use world::World;

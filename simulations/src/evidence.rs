@@ -5,34 +5,34 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use base::Mono;
-use central::api::{Ledger, LedgerRow};
+use central::api::{LedgerResponse, LedgerRow};
 
-use crate::engine::Line;
-use crate::faults::Kind;
-use crate::history::{History, Struck};
-use crate::scenario::{Crowd, Expect, Level, Limits};
+use crate::engine::LogLine;
+use crate::faults::MachineKind;
+use crate::history::{History, InjectedFault};
+use crate::scenario::{BudgetSpec, Crowd, Expectations, LimitsSpec};
 
 /// All that is known of a run.
 #[derive(Clone, Debug, Default)]
 pub struct Evidence {
     /// What the scenario says.
-    pub facts: Facts,
+    pub facts: ScenarioFacts,
     /// What actors saw.
     pub history: History,
     /// The edges' call records.
-    pub records: Vec<Record>,
+    pub records: Vec<EdgeRecord>,
     /// The books at the end.
-    pub ledger: Option<Ledger>,
+    pub ledger: Option<LedgerResponse>,
     /// The books after the last call, before limits were lowered to recall standing credit.
-    pub idle: Option<Ledger>,
+    pub idle: Option<LedgerResponse>,
     /// Serials that a last read of the configuration showed; `None`: nobody answered it.
     pub serials: Option<BTreeSet<u64>>,
     /// Nodes that ended without being asked or killed, and why.
     pub ended: Vec<String>,
     /// What machines logged.
-    pub log: Vec<Line>,
+    pub log: Vec<LogLine>,
     /// Configurations that edges put in force.
-    pub epochs: Vec<InForce>,
+    pub epochs: Vec<AppliedConfig>,
     /// How long the healed mesh took to be whole again; `None`: it never was.
     pub converged: Option<Duration>,
     /// What was tried on the healed mesh: what, and what was wrong with it when something was.
@@ -45,11 +45,11 @@ pub struct Evidence {
 
 /// What the scenario says.
 #[derive(Clone, Debug, Default)]
-pub struct Facts {
+pub struct ScenarioFacts {
     /// The strict budget's limit, in nano-dollars.
     pub budget: u64,
     /// Budgets beside the strict tenant's own.
-    pub levels: Vec<Level>,
+    pub levels: Vec<BudgetSpec>,
     /// A call's price beside its tokens, in nano-dollars.
     pub call_price: u64,
     /// An input token's price, in nano-dollars.
@@ -63,13 +63,13 @@ pub struct Facts {
     /// Crowds by their tenants.
     pub crowds: BTreeMap<String, Crowd>,
     /// Limits of models at one edge.
-    pub limits: BTreeMap<String, Limits>,
+    pub limits: BTreeMap<String, LimitsSpec>,
     /// Calls that each edge of its region gives a model server at once, where that is limited.
     pub rooms: BTreeMap<String, u32>,
     /// How old the configuration may be that calls are served from; absent: longer than any run.
     pub max_stale: Option<Duration>,
     /// What each machine is.
-    pub machines: BTreeMap<String, Kind>,
+    pub machines: BTreeMap<String, MachineKind>,
     /// Machines that no heal reaches.
     pub broken: BTreeSet<String>,
     /// Within which the healed mesh must be whole.
@@ -83,12 +83,12 @@ pub struct Facts {
     /// The models that each model server serves.
     pub servers: BTreeMap<String, Vec<String>>,
     /// What the scenario expects beyond the invariants.
-    pub expect: Expect,
+    pub expect: Expectations,
 }
 
 /// An edge's record of one call.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Record {
+pub struct EdgeRecord {
     /// The edge.
     pub edge: String,
     /// Its name for the call.
@@ -100,12 +100,12 @@ pub struct Record {
     /// What it cost, in nano-dollars.
     pub cost: u64,
     /// What paid, and for what.
-    pub paid: Paid,
+    pub paid: RecordedCharge,
 }
 
 /// What an edge's record says of a call's budgets.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Paid {
+pub struct RecordedCharge {
     /// The model of the last attempt.
     pub model: Option<String>,
     /// The provider of the last attempt.
@@ -125,14 +125,14 @@ pub struct Paid {
     /// What its thresholds turned off.
     pub features_off: Vec<String>,
     /// Its failed attempts that providers' budgets paid for.
-    pub overhead: Vec<Overhead>,
+    pub overhead: Vec<OverheadCharge>,
     /// The hash of its idempotency key.
     pub idempotency_key: Option<String>,
 }
 
 /// What a failed attempt was charged to its provider's budgets.
 #[derive(Clone, Debug, PartialEq, Eq, serde::Deserialize)]
-pub struct Overhead {
+pub struct OverheadCharge {
     /// Whose budgets.
     pub provider: String,
     /// Input and output tokens.
@@ -146,7 +146,7 @@ pub struct Overhead {
 
 /// A configuration that an edge put in force.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct InForce {
+pub struct AppliedConfig {
     /// The edge.
     pub edge: String,
     /// When.
@@ -157,7 +157,11 @@ pub struct InForce {
 
 impl Evidence {
     /// Faults of some kinds that struck a machine.
-    pub fn struck<'a>(&'a self, machine: &'a str, kinds: &'a [&str]) -> impl Iterator<Item = &'a Struck> {
+    pub fn struck<'a>(
+        &'a self,
+        machine: &'a str,
+        kinds: &'a [&str],
+    ) -> impl Iterator<Item = &'a InjectedFault> {
         let struck = self.history.struck.iter();
         struck.filter(move |struck| {
             kinds.contains(&struck.what) && struck.machines.iter().any(|name| name == machine)
@@ -166,7 +170,7 @@ impl Evidence {
 
     /// The level that a row of the ledger is of; `None`: the strict tenant's own budget, or one that operators share.
     #[must_use]
-    pub fn level(&self, budget: &str) -> Option<&Level> {
+    pub fn level(&self, budget: &str) -> Option<&BudgetSpec> {
         self.facts.levels.iter().find(|level| level.name == budget)
     }
 
@@ -191,7 +195,7 @@ impl Evidence {
 
     /// Whether a fault struck a machine of a kind.
     #[must_use]
-    pub fn hits(&self, struck: &Struck, kind: Kind) -> bool {
+    pub fn hits(&self, struck: &InjectedFault, kind: MachineKind) -> bool {
         struck.machines.iter().any(|name| self.facts.machines.get(name) == Some(&kind))
     }
 
@@ -204,7 +208,7 @@ impl Evidence {
     }
 
     /// Machines of a kind that a heal reaches.
-    pub fn whole(&self, kind: Kind) -> impl Iterator<Item = &str> {
+    pub fn whole(&self, kind: MachineKind) -> impl Iterator<Item = &str> {
         let machines = self.facts.machines.iter();
         machines
             .filter(move |(name, what)| **what == kind && !self.facts.broken.contains(*name))

@@ -1,14 +1,14 @@
-//! The vocabulary of faults: each is data, struck and healed on a [`Field`].
+//! The vocabulary of faults: each is data, struck and healed on a [`FaultInjector`].
 
-mod field;
+mod injector;
 mod target;
 
 use serde::{Deserialize, Serialize};
 
-use crate::schedule::Until;
+use crate::schedule::FaultEnd;
 
-pub use field::{Field, Kind, Place};
-pub use target::Target;
+pub use injector::{FaultInjector, MachineInfo, MachineKind};
+pub use target::FaultTarget;
 
 /// What goes wrong.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -17,35 +17,35 @@ pub enum Fault {
     /// A process is killed; started again when the fault heals.
     Crash {
         /// Whose.
-        target: Target,
+        target: FaultTarget,
     },
     /// A machine loses its power; started again when the fault heals.
     PowerOff {
         /// Which.
-        target: Target,
+        target: FaultTarget,
         /// Whether a part of what was not synced survives.
         torn: bool,
     },
     /// A process stands still.
     Pause {
         /// Whose.
-        target: Target,
+        target: FaultTarget,
     },
     /// Links between two sides are cut.
     Partition {
         /// One side.
-        target: Target,
+        target: FaultTarget,
         /// The other.
-        other: Target,
+        other: FaultTarget,
         /// Which way, and what becomes of packets.
-        mode: Mode,
+        mode: PartitionMode,
     },
     /// Links between two sides get worse.
     Degrade {
         /// One side.
-        target: Target,
+        target: FaultTarget,
         /// The other.
-        other: Target,
+        other: FaultTarget,
         /// By how much.
         how: Degrade,
     },
@@ -54,7 +54,7 @@ pub enum Fault {
         /// Which.
         region: String,
         /// Which way, and what becomes of packets.
-        mode: Mode,
+        mode: PartitionMode,
     },
     /// All nodes and model servers of a region lose their power at once. Its callers stay.
     LoseRegion {
@@ -66,37 +66,37 @@ pub enum Fault {
     /// A wall clock jumps, and back when the fault heals.
     ClockStep {
         /// Whose.
-        target: Target,
+        target: FaultTarget,
         /// By how much, forwards or backwards.
         by_ms: i64,
     },
     /// A disk misbehaves.
     Disk {
         /// Whose.
-        target: Target,
+        target: FaultTarget,
         /// How.
         how: DiskFault,
     },
     /// Links between two sides are cut and mended in turn.
     Flap {
         /// One side.
-        target: Target,
+        target: FaultTarget,
         /// The other.
-        other: Target,
+        other: FaultTarget,
         /// How long each turn takes.
         period_ms: u64,
     },
     /// A process does its work as if its processor were so many times slower.
     Slow {
         /// Whose.
-        target: Target,
+        target: FaultTarget,
         /// How many times.
         times: u64,
     },
     /// Both clocks of a machine run at another speed, and its wall clock jumps; the jump goes when the fault heals.
     ClockSkew {
         /// Whose.
-        target: Target,
+        target: FaultTarget,
         /// By how much the wall clock jumps.
         by_ms: i64,
         /// By how much they are fast, in millionths.
@@ -105,37 +105,37 @@ pub enum Fault {
     /// An operator stops a node in good order, as SIGTERM does; started again when the fault heals.
     Drain {
         /// Which.
-        target: Target,
+        target: FaultTarget,
     },
     /// An operator stops a node in good order; when the fault heals it starts with a build that knows so many levels of
     /// messages more than this release.
     Upgrade {
         /// Which.
-        target: Target,
+        target: FaultTarget,
         /// 1: the next, 0: this one.
         ahead: u16,
     },
     /// An operator lets the mesh use the next level of messages, as soon as every central node knows it.
     RaiseLevel {
         /// Who is asked first.
-        target: Target,
+        target: FaultTarget,
     },
     /// An operator lets another central node lead.
     Transfer {
         /// Which.
-        target: Target,
+        target: FaultTarget,
     },
     /// A central node's machine and disk are lost for good, and an operator puts a new member in its place.
     Replace {
         /// Whose.
-        target: Target,
+        target: FaultTarget,
     },
 }
 
 /// How links are cut, seen from the first side.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Mode {
+pub enum PartitionMode {
     /// Packets are lost, both ways.
     #[default]
     Drop,
@@ -207,17 +207,17 @@ impl Fault {
     /// When it heals that strikes at `at` and is asked to last `until`: a transfer is over at once, a disk that was lost
     /// for good never comes back.
     #[must_use]
-    pub const fn lasts(&self, at: u64, until: Until) -> Until {
+    pub const fn lasts(&self, at: u64, until: FaultEnd) -> FaultEnd {
         match self {
-            Self::Transfer { .. } | Self::RaiseLevel { .. } => Until::At(at + 1),
-            Self::Replace { .. } => Until::Never,
+            Self::Transfer { .. } | Self::RaiseLevel { .. } => FaultEnd::At(at + 1),
+            Self::Replace { .. } => FaultEnd::Never,
             _ => until,
         }
     }
 
     /// Everybody it names.
     #[must_use]
-    pub fn targets(&self) -> Vec<Target> {
+    pub fn targets(&self) -> Vec<FaultTarget> {
         match self {
             Self::Crash { target }
             | Self::PowerOff { target, .. }
@@ -235,7 +235,7 @@ impl Fault {
             | Self::Degrade { target, other, .. }
             | Self::Flap { target, other, .. } => vec![target.clone(), other.clone()],
             Self::CutRegion { region, .. } | Self::LoseRegion { region, .. } => {
-                vec![Target::Region(region.clone())]
+                vec![FaultTarget::Region(region.clone())]
             }
         }
     }

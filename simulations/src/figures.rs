@@ -10,7 +10,7 @@ use base::Mono;
 use serde::{Deserialize, Serialize};
 
 use crate::evidence::Evidence;
-use crate::history::{Call, CallOutcome, Struck, WriteOutcome};
+use crate::history::{CallOutcome, InjectedFault, ObservedCall, WriteOutcome};
 
 /// Faults that take machines away from everybody.
 const LOSSES: [&str; 5] = ["crash", "power_off", "lose_region", "pause", "cut_region"];
@@ -21,7 +21,7 @@ const LEADS: &str = "this member leads";
 /// The figures of one run or of many.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub struct Figures {
+pub struct RunMetrics {
     /// Calls of sustained regions that ended well, and that did not, from the first fault on.
     pub sustained: (u64, u64),
     /// From asking to the first byte of such calls, in milliseconds.
@@ -60,11 +60,11 @@ pub struct Figures {
     pub faults: BTreeMap<String, (u64, u64)>,
 }
 
-impl Figures {
+impl RunMetrics {
     /// The figures that `evidence` holds.
     #[must_use]
     pub fn of(evidence: &Evidence) -> Self {
-        let sustained: Vec<&Call> = sustained_calls(evidence).collect();
+        let sustained: Vec<&ObservedCall> = sustained_calls(evidence).collect();
         let well = sustained.iter().filter(|call| is_served(call)).count() as u64;
         let mut figures = Self {
             sustained: (well, sustained.len() as u64 - well),
@@ -173,7 +173,7 @@ pub fn percentile(times: &[u64], of: u64) -> Option<u64> {
 
 /// Calls with keys in force that callers of sustained regions began after the first fault. Callers who hung up asked for
 /// it, and a spent budget is no failure.
-pub(crate) fn sustained_calls(evidence: &Evidence) -> impl Iterator<Item = &Call> {
+pub(crate) fn sustained_calls(evidence: &Evidence) -> impl Iterator<Item = &ObservedCall> {
     let first = first_fault(evidence);
     let (regions, models) = (&evidence.facts.expect.sustained, &evidence.facts.expect.models);
     evidence.history.ordinary_calls().filter(move |call| {
@@ -186,7 +186,7 @@ pub(crate) fn sustained_calls(evidence: &Evidence) -> impl Iterator<Item = &Call
 }
 
 /// Whether its caller was served.
-pub(crate) fn is_served(call: &Call) -> bool {
+pub(crate) fn is_served(call: &ObservedCall) -> bool {
     matches!(call.outcome, CallOutcome::Complete | CallOutcome::Replayed)
 }
 
@@ -208,7 +208,7 @@ pub(crate) fn recovered(evidence: &Evidence) -> BTreeMap<String, u64> {
 }
 
 /// Regions whose edges are all gone: by which fault, and until when.
-fn lost_regions(evidence: &Evidence) -> Vec<(&Struck, String, Mono)> {
+fn lost_regions(evidence: &Evidence) -> Vec<(&InjectedFault, String, Mono)> {
     let mut regions: BTreeMap<String, Vec<&str>> = BTreeMap::new();
     for (edge, region) in &evidence.facts.edges {
         regions.entry(region.clone()).or_default().push(edge);
@@ -228,7 +228,7 @@ fn lost_regions(evidence: &Evidence) -> Vec<(&Struck, String, Mono)> {
 /// First asked while the region was lost: how long until a first byte, over all repeats of the call.
 fn served_elsewhere(evidence: &Evidence) -> Vec<u64> {
     let calls = &evidence.history.calls;
-    let repeats: BTreeMap<u64, &Call> =
+    let repeats: BTreeMap<u64, &ObservedCall> =
         calls.iter().filter_map(|call| Some((call.retry_of?, call))).collect();
     let mut waited = Vec::new();
     for (struck, region, until) in
@@ -253,7 +253,7 @@ fn served_elsewhere(evidence: &Evidence) -> Vec<u64> {
 }
 
 /// Faults that took central's leader away, and which machine that was.
-fn lost_leaders(evidence: &Evidence) -> impl Iterator<Item = (&Struck, &str)> {
+fn lost_leaders(evidence: &Evidence) -> impl Iterator<Item = (&InjectedFault, &str)> {
     let history = &evidence.history;
     let losses = history.struck.iter().filter(|struck| LOSSES.contains(&struck.what));
     losses.filter_map(|struck| {
@@ -319,7 +319,7 @@ fn faults(evidence: &Evidence) -> BTreeMap<String, (u64, u64)> {
     faults
 }
 
-fn bites(evidence: &Evidence, struck: &Struck) -> bool {
+fn bites(evidence: &Evidence, struck: &InjectedFault) -> bool {
     /// Effects follow within this after the heal.
     const AFTER: Duration = Duration::from_secs(3);
     let history = &evidence.history;
@@ -356,11 +356,11 @@ fn first_fault(evidence: &Evidence) -> Option<Mono> {
 }
 
 /// Refused because nothing was left to spend, or nothing could be granted.
-fn is_out_of_budget(call: &Call) -> bool {
+fn is_out_of_budget(call: &ObservedCall) -> bool {
     call.code.as_deref().is_some_and(|code| code.starts_with("budget_"))
 }
 
-fn first_byte_ms(call: &Call) -> Option<u64> {
+fn first_byte_ms(call: &ObservedCall) -> Option<u64> {
     Some(millis(call.first_byte?.since(call.started)))
 }
 
@@ -371,8 +371,8 @@ fn millis(time: Duration) -> u64 {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::engine::Line;
-    use crate::history::Write;
+    use crate::engine::LogLine;
+    use crate::history::ConfigWrite;
     use crate::invariants::samples::{at, call, evidence, struck};
 
     fn lost() -> Evidence {
@@ -400,9 +400,9 @@ mod tests {
         ] {
             let started = at(began);
             let first_byte = Some(at(began + 300));
-            evidence.history.calls.push(Call { id, started, first_byte, outcome, ..call() });
+            evidence.history.calls.push(ObservedCall { id, started, first_byte, outcome, ..call() });
         }
-        let figures = Figures::of(&evidence);
+        let figures = RunMetrics::of(&evidence);
         assert_eq!(figures.recovered["eu"], [1_500]);
         assert_eq!(figures.served_elsewhere, [300]);
         assert_eq!(figures.faults["power_off"], (1, 0), "the calls ended before");
@@ -411,17 +411,22 @@ mod tests {
     #[test]
     fn a_repeat_counts_from_when_it_was_first_asked() {
         let mut evidence = lost();
-        let broken = Call { id: 1, started: at(2_000), outcome: CallOutcome::Broken, ..call() };
-        let again =
-            Call { id: 2, retry_of: Some(1), started: at(4_000), first_byte: Some(at(4_100)), ..call() };
+        let broken = ObservedCall { id: 1, started: at(2_000), outcome: CallOutcome::Broken, ..call() };
+        let again = ObservedCall {
+            id: 2,
+            retry_of: Some(1),
+            started: at(4_000),
+            first_byte: Some(at(4_100)),
+            ..call()
+        };
         evidence.history.calls.extend([broken, again]);
-        assert_eq!(Figures::of(&evidence).served_elsewhere, [2_100]);
+        assert_eq!(RunMetrics::of(&evidence).served_elsewhere, [2_100]);
     }
 
     #[test]
     fn the_next_write_is_one_that_was_asked_for_after_the_leader_was_lost() {
         let mut evidence = evidence();
-        let seen = crate::history::Observation {
+        let seen = crate::history::StatusObservation {
             at: at(50),
             answered: at(51),
             node: "central-eu".into(),
@@ -433,16 +438,16 @@ mod tests {
         evidence.history.observations.push(seen);
         evidence.history.struck.push(struck("crash", "central-eu", 60));
         let write = evidence.history.writes[0].clone();
-        evidence.history.writes.push(Write { started: at(55), ended: Some(at(65)), ..write.clone() });
-        evidence.history.writes.push(Write { started: at(70), ended: Some(at(960)), ..write });
-        let says = |ms, machine: &str| Line {
+        evidence.history.writes.push(ConfigWrite { started: at(55), ended: Some(at(65)), ..write.clone() });
+        evidence.history.writes.push(ConfigWrite { started: at(70), ended: Some(at(960)), ..write });
+        let says = |ms, machine: &str| LogLine {
             at: at(ms),
             machine: machine.to_owned(),
             level: tracing::Level::INFO,
             text: "this member leads term=2".to_owned(),
         };
         evidence.log.extend([says(55, "central-us"), says(61, "central-eu"), says(560, "central-us")]);
-        let figures = Figures::of(&evidence);
+        let figures = RunMetrics::of(&evidence);
         assert_eq!(figures.led_again, [500]);
         assert_eq!(figures.next_write, [900]);
         assert_eq!(figures.hung_write, [5]);

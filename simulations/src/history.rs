@@ -1,48 +1,48 @@
 //! What actors saw, in order, with times: the evidence that invariants judge. Nothing here comes from inside a node.
 
-mod adjusted;
-mod keyed;
-mod shared;
+mod adjustments;
+mod details;
+mod registers;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use base::Mono;
-use runtime::{Clock, Lock};
+use runtime::{HostClock, Lock};
 
-pub use adjusted::{Adjustment, Terms};
-pub use keyed::{Extra, Keyed, Pass};
-pub use shared::{FIRST, Look, Set, Shared};
+pub use adjustments::{Adjustment, ObjectSettings};
+pub use details::{CallDetails, KeyDecision, KeyedRequest};
+pub use registers::{FIRST, RegisterRead, RegisterWrite, SharedObject};
 
 /// What actors saw.
 #[derive(Clone, Debug, Default)]
 pub struct History {
     /// Every request that a caller sent.
-    pub calls: Vec<Call>,
+    pub calls: Vec<ObservedCall>,
     /// Every change of the configuration that an operator asked for.
-    pub writes: Vec<Write>,
+    pub writes: Vec<ConfigWrite>,
     /// Every read of it.
-    pub reads: Vec<Read>,
+    pub reads: Vec<ConfigRead>,
     /// Every change of an object that operators share.
-    pub sets: Vec<Set>,
+    pub sets: Vec<RegisterWrite>,
     /// Every look at those.
-    pub looks: Vec<Look>,
+    pub looks: Vec<RegisterRead>,
     /// Every change of objects that calls use.
     pub adjustments: Vec<Adjustment>,
     /// Faults that struck.
-    pub struck: Vec<Struck>,
+    pub struck: Vec<InjectedFault>,
     /// What came of what operators did to nodes.
-    pub operated: Vec<Operated>,
+    pub operated: Vec<NodeOperation>,
     /// What central nodes said of the mesh.
-    pub observations: Vec<Observation>,
+    pub observations: Vec<StatusObservation>,
     /// What central nodes said of the budgets.
-    pub ledgers: Vec<(Mono, central::api::Ledger)>,
+    pub ledgers: Vec<(Mono, central::api::LedgerResponse)>,
     /// What model servers were asked.
-    pub served: Vec<Served>,
+    pub served: Vec<ServedRequest>,
     /// What providers with several keys were asked.
-    pub keyed: Vec<Keyed>,
+    pub keyed: Vec<KeyedRequest>,
     /// What is known of calls beside, by their number.
-    pub extras: BTreeMap<u64, Extra>,
+    pub extras: BTreeMap<u64, CallDetails>,
     /// The tenant of each budget of the populations.
     pub tenant_budgets: BTreeMap<String, String>,
     /// When the revocation of the one key that is revoked was acknowledged.
@@ -54,14 +54,14 @@ pub struct History {
 /// A history that actors write to. Its time is the same for all: a host's clock counts from its own start.
 /// Cheap to clone; all clones are the same.
 #[derive(Clone, Debug)]
-pub struct Recorder {
-    clock: Arc<dyn Clock>,
+pub struct HistoryRecorder {
+    clock: Arc<dyn HostClock>,
     history: Arc<Lock<History>>,
 }
 
 /// One request of a caller.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Call {
+pub struct ObservedCall {
     /// Stands in the prompt; unique in a run.
     pub id: u64,
     /// The call that this one repeats.
@@ -137,9 +137,9 @@ pub enum CallOutcome {
     Replayed,
 }
 
-/// A change of the configuration: adds the tenant [`Write::tenant`].
+/// A change of the configuration: adds the tenant [`ConfigWrite::tenant`].
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Write {
+pub struct ConfigWrite {
     /// Unique in a run.
     pub serial: u64,
     /// The central node asked.
@@ -165,7 +165,7 @@ pub enum WriteOutcome {
 
 /// A read of the configuration.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Read {
+pub struct ConfigRead {
     /// The central node asked.
     pub node: String,
     /// When.
@@ -180,7 +180,7 @@ pub struct Read {
 
 /// A fault that struck.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Struck {
+pub struct InjectedFault {
     /// Its number in the schedule.
     pub id: usize,
     /// When.
@@ -195,7 +195,7 @@ pub struct Struck {
 
 /// What came of something that an operator did to a node.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Operated {
+pub struct NodeOperation {
     /// When it was over.
     pub at: Mono,
     /// What, as scenario files call it.
@@ -208,7 +208,7 @@ pub struct Operated {
 
 /// What one central node said of the mesh.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Observation {
+pub struct StatusObservation {
     /// When it was asked.
     pub at: Mono,
     /// When its answer was there.
@@ -227,7 +227,7 @@ pub struct Observation {
 
 /// A request that a model server was asked.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Served {
+pub struct ServedRequest {
     /// The server.
     pub server: String,
     /// The machine that asked; `None`: an unknown one.
@@ -271,7 +271,7 @@ pub enum ServedEnd {
     Left,
 }
 
-impl Call {
+impl ObservedCall {
     /// The `traceparent` header of the call numbered `id`. The trace id ties the edge's record to the call, also when the
     /// caller never sees a request id. It is the number plus 1, since 0 is no trace id.
     #[must_use]
@@ -286,7 +286,7 @@ impl Call {
     }
 }
 
-impl Write {
+impl ConfigWrite {
     /// The name of the tenant that shows the change.
     #[must_use]
     pub fn tenant(serial: u64) -> String {
@@ -294,10 +294,10 @@ impl Write {
     }
 }
 
-impl Recorder {
+impl HistoryRecorder {
     /// An empty history that `clock` times.
     #[must_use]
-    pub fn new(clock: Arc<dyn Clock>) -> Self {
+    pub fn new(clock: Arc<dyn HostClock>) -> Self {
         Self { clock, history: Arc::default() }
     }
 
@@ -327,19 +327,19 @@ impl Recorder {
 
 impl History {
     /// Calls with keys in force that nobody restricts, of no crowd: what becomes of them is what an ordinary caller gets.
-    pub fn ordinary_calls(&self) -> impl Iterator<Item = &Call> {
+    pub fn ordinary_calls(&self) -> impl Iterator<Item = &ObservedCall> {
         self.calls.iter().filter(|call| !call.revoked && !call.bound && call.crowd.is_none())
     }
 
     /// The call numbered `id`.
     #[must_use]
-    pub fn call(&self, id: u64) -> Option<&Call> {
+    pub fn call(&self, id: u64) -> Option<&ObservedCall> {
         self.calls.get(usize::try_from(id).ok()?)
     }
 
     /// The tenant of a population that made `call`.
     #[must_use]
-    pub fn tenant(&self, call: &Call) -> Option<&str> {
+    pub fn tenant(&self, call: &ObservedCall) -> Option<&str> {
         self.extras.get(&call.id)?.tenant.as_deref()
     }
 

@@ -8,7 +8,7 @@ use http::{Request, Response};
 use http_body_util::{BodyExt as _, Full};
 use hyper::client::conn::http1;
 use hyper_util::rt::TokioIo;
-use runtime::{Bound, Gone, Host, Late, Stream};
+use runtime::{AbortOnDrop, AsyncStream, Elapsed, Host, JoinError};
 use thiserror::Error;
 
 /// An exchange came to nothing.
@@ -37,32 +37,35 @@ impl ExchangeError {
     }
 }
 
-impl From<Gone> for ExchangeError {
-    fn from(_: Gone) -> Self {
+impl From<JoinError> for ExchangeError {
+    fn from(_: JoinError) -> Self {
         Self::Gone
     }
 }
 
-impl From<Late> for ExchangeError {
-    fn from(_: Late) -> Self {
+impl From<Elapsed> for ExchangeError {
+    fn from(_: Elapsed) -> Self {
         Self::Late
     }
 }
 
 /// A connection that takes one request after another. It ends when it is dropped.
 #[derive(Debug)]
-pub(crate) struct Connection {
+pub(crate) struct HttpConnection {
     sender: http1::SendRequest<Full<Bytes>>,
-    _serving: Bound<()>,
+    _serving: AbortOnDrop<()>,
 }
 
-impl Connection {
+impl HttpConnection {
     /// Opens one over `stream`.
-    pub(crate) async fn open<S: Stream + 'static>(host: &Host, stream: S) -> Result<Self, ExchangeError> {
+    pub(crate) async fn open<S: AsyncStream + 'static>(
+        host: &Host,
+        stream: S,
+    ) -> Result<Self, ExchangeError> {
         let (sender, connection) =
             http1::handshake(TokioIo::new(stream)).await.map_err(ExchangeError::broken("opening"))?;
         // How the connection ends shows in the exchange.
-        let serving = host.spawn("http client", async move { drop(connection.await) }).bound();
+        let serving = host.spawn("http client", async move { drop(connection.await) }).abort_on_drop();
         Ok(Self { sender, _serving: serving })
     }
 
@@ -85,12 +88,12 @@ impl Connection {
 }
 
 /// Sends one request and reads the whole answer, within `time`. The connection ends with it.
-pub(crate) async fn exchange<S: Stream + 'static>(
+pub(crate) async fn exchange<S: AsyncStream + 'static>(
     host: &Host,
     stream: S,
     request: Request<Full<Bytes>>,
     time: Duration,
 ) -> Result<Response<Bytes>, ExchangeError> {
-    let exchange = async { Connection::open(host, stream).await?.ask(request).await };
+    let exchange = async { HttpConnection::open(host, stream).await?.ask(request).await };
     host.timeout(time, exchange).await?
 }

@@ -65,7 +65,7 @@ pub struct Violation {
 }
 
 /// All invariants by name.
-pub const ALL: &[(&str, Judge)] = &[
+pub const ALL: &[(&str, InvariantCheck)] = &[
     ("budget", budget::judge),
     ("acknowledged", acknowledged::judge),
     ("adjusted", adjusted::judge),
@@ -111,7 +111,7 @@ pub const ALL: &[(&str, Judge)] = &[
 ];
 
 /// Says what it finds wrong.
-pub type Judge = fn(&Evidence) -> Vec<Violation>;
+pub type InvariantCheck = fn(&Evidence) -> Vec<Violation>;
 
 /// What all invariants find wrong.
 #[must_use]

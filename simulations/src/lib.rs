@@ -11,6 +11,7 @@ compile_error!(
 
 pub mod actors;
 pub mod authority;
+pub mod backend;
 pub mod caller;
 pub mod cli;
 pub mod deployment;
@@ -19,7 +20,6 @@ pub mod evidence;
 pub mod faults;
 pub mod figures;
 mod files;
-pub mod ground;
 pub mod history;
 pub mod http;
 pub mod invariants;

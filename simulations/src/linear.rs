@@ -14,18 +14,18 @@ pub const MOST_STATES: usize = 200_000;
 
 /// One operation on a register.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Operation {
+pub struct RegisterOperation {
     /// When its client began it.
     pub started: Mono,
     /// When its client knew what came of it; `None`: never.
     pub ended: Option<Mono>,
     /// What it did.
-    pub action: Action,
+    pub action: RegisterAction,
 }
 
 /// What an operation did.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Action {
+pub enum RegisterAction {
     /// Gave the register this value.
     Write(u64),
     /// Saw this value.
@@ -34,36 +34,39 @@ pub enum Action {
 
 /// What a history is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Verdict {
+pub enum Linearizability {
     /// Some order of its operations explains it.
     Linearizable,
     /// None does. The operation is the first to end of those that the longest order found could not take in.
-    Broken(Operation),
+    Broken(RegisterOperation),
     /// The search gave up.
     Undecided,
 }
 
 /// Judges the operations on a register that held `first`, in at most `most` states.
 #[must_use]
-pub fn check(first: u64, operations: &[Operation], most: usize) -> Verdict {
-    let mut operations: Vec<Operation> =
+pub fn check(first: u64, operations: &[RegisterOperation], most: usize) -> Linearizability {
+    let mut operations: Vec<RegisterOperation> =
         operations.iter().copied().filter(|one| matters(one, operations)).collect();
     operations.sort_by_key(|one| (one.started, one.ended.unwrap_or(Mono::FAR)));
-    Search { operations: &operations, seen: BTreeSet::new(), longest: (0, None) }.run(first, most)
+    LinearizationSearch { operations: &operations, seen: BTreeSet::new(), longest: (0, None) }
+        .run(first, most)
 }
 
 /// A write without an answer that nobody ever saw may as well never have taken effect; a read without one saw nothing.
-fn matters(one: &Operation, all: &[Operation]) -> bool {
+fn matters(one: &RegisterOperation, all: &[RegisterOperation]) -> bool {
     match (one.ended, one.action) {
         (Some(_), _) => true,
-        (None, Action::Write(value)) => all.iter().any(|other| other.action == Action::Read(value)),
-        (None, Action::Read(_)) => false,
+        (None, RegisterAction::Write(value)) => {
+            all.iter().any(|other| other.action == RegisterAction::Read(value))
+        }
+        (None, RegisterAction::Read(_)) => false,
     }
 }
 
 /// Which operations an order has taken in, and what the register holds after them.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-struct State {
+struct SearchState {
     /// All operations before this one are in.
     low: usize,
     /// Those that are in behind it.
@@ -71,47 +74,49 @@ struct State {
     value: u64,
 }
 
-struct Search<'a> {
+struct LinearizationSearch<'a> {
     /// By their starts.
-    operations: &'a [Operation],
-    seen: BTreeSet<State>,
+    operations: &'a [RegisterOperation],
+    seen: BTreeSet<SearchState>,
     /// Most operations taken in, and the next that had to be.
-    longest: (usize, Option<Operation>),
+    longest: (usize, Option<RegisterOperation>),
 }
 
-impl Search<'_> {
-    fn run(mut self, first: u64, most: usize) -> Verdict {
-        let mut open = vec![State { low: 0, beyond: BTreeSet::new(), value: first }];
+impl LinearizationSearch<'_> {
+    fn run(mut self, first: u64, most: usize) -> Linearizability {
+        let mut open = vec![SearchState { low: 0, beyond: BTreeSet::new(), value: first }];
         while let Some(state) = open.pop() {
             let state = self.with_reads(state);
-            let Some(next) = self.next_to_end(&state) else { return Verdict::Linearizable };
+            let Some(next) = self.next_to_end(&state) else { return Linearizability::Linearizable };
             let taken = state.low + state.beyond.len();
             if taken >= self.longest.0 {
                 self.longest = (taken, Some(next));
             }
             if self.seen.len() >= most {
-                return Verdict::Undecided;
+                return Linearizability::Undecided;
             }
             if !self.seen.insert(state.clone()) {
                 continue;
             }
             // The last to be pushed is tried first: the one that began first.
             for at in self.may_be_next(&state).into_iter().rev() {
-                if let Some(Operation { action: Action::Write(value), .. }) = self.operations.get(at) {
-                    let mut after = State { value: *value, ..state.clone() };
+                if let Some(RegisterOperation { action: RegisterAction::Write(value), .. }) =
+                    self.operations.get(at)
+                {
+                    let mut after = SearchState { value: *value, ..state.clone() };
                     self.take(&mut after, at);
                     open.push(after);
                 }
             }
         }
-        self.longest.1.map_or(Verdict::Linearizable, Verdict::Broken)
+        self.longest.1.map_or(Linearizability::Linearizable, Linearizability::Broken)
     }
 
     /// Takes in every read that may be next and saw what the register holds: to wait with one never helps.
-    fn with_reads(&self, mut state: State) -> State {
+    fn with_reads(&self, mut state: SearchState) -> SearchState {
         loop {
             let fits = |at: &usize| {
-                self.operations.get(*at).is_some_and(|one| one.action == Action::Read(state.value))
+                self.operations.get(*at).is_some_and(|one| one.action == RegisterAction::Read(state.value))
             };
             match self.may_be_next(&state).into_iter().find(fits) {
                 Some(at) => self.take(&mut state, at),
@@ -120,26 +125,26 @@ impl Search<'_> {
         }
     }
 
-    fn take(&self, state: &mut State, at: usize) {
+    fn take(&self, state: &mut SearchState, at: usize) {
         state.beyond.insert(at);
         while state.beyond.remove(&state.low) {
             state.low += 1;
         }
     }
 
-    fn open<'s>(&'s self, state: &'s State) -> impl Iterator<Item = (usize, &'s Operation)> {
+    fn open<'s>(&'s self, state: &'s SearchState) -> impl Iterator<Item = (usize, &'s RegisterOperation)> {
         let rest = self.operations.iter().enumerate().skip(state.low);
         rest.filter(|(at, _)| !state.beyond.contains(at))
     }
 
     /// Of those not taken in, the one whose client heard first what came of it.
-    fn next_to_end(&self, state: &State) -> Option<Operation> {
+    fn next_to_end(&self, state: &SearchState) -> Option<RegisterOperation> {
         let ended = self.open(state).filter_map(|(_, one)| Some((one.ended?, *one)));
         ended.min_by_key(|(ended, _)| *ended).map(|(_, one)| one)
     }
 
     /// Those that began before the first of the others ended. One that began in the same instant may be next, too.
-    fn may_be_next(&self, state: &State) -> Vec<usize> {
+    fn may_be_next(&self, state: &SearchState) -> Vec<usize> {
         let until = self.next_to_end(state).and_then(|one| one.ended).unwrap_or(Mono::FAR);
         self.open(state).take_while(|(_, one)| one.started <= until).map(|(at, _)| at).collect()
     }

@@ -6,8 +6,8 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use crate::evidence::Evidence;
-use crate::faults::Kind;
-use crate::history::{Call, CallOutcome, Pass, ServedEnd, WriteOutcome};
+use crate::faults::MachineKind;
+use crate::history::{CallOutcome, KeyDecision, ObservedCall, ServedEnd, WriteOutcome};
 use crate::waits::waits;
 
 macro_rules! marks {
@@ -109,7 +109,7 @@ pub fn hit(evidence: &Evidence) -> BTreeSet<Mark> {
 
 fn is_hit(mark: Mark, evidence: &Evidence) -> bool {
     let history = &evidence.history;
-    let any_call = |test: fn(&Call) -> bool| history.calls.iter().any(test);
+    let any_call = |test: fn(&ObservedCall) -> bool| history.calls.iter().any(test);
     let changes = || {
         let leaders = history.observations.iter().filter_map(|seen| Some((seen.at, seen.leader.as_ref()?)));
         let leaders: Vec<_> = leaders.collect();
@@ -173,8 +173,8 @@ fn is_hit(mark: Mark, evidence: &Evidence) -> bool {
         Mark::FeatureOff => evidence.records.iter().any(|record| !record.paid.features_off.is_empty()),
         Mark::OverheadPaid => evidence.records.iter().any(|record| !record.paid.overhead.is_empty()),
         Mark::AnsweredEmpty => history.served.iter().any(|served| served.end == ServedEnd::Empty),
-        Mark::KeyRevoked => history.keyed.iter().any(|keyed| keyed.pass == Pass::Revoked),
-        Mark::KeyPaced => history.keyed.iter().any(|keyed| matches!(keyed.pass, Pass::Wait(_))),
+        Mark::KeyRevoked => history.keyed.iter().any(|keyed| keyed.pass == KeyDecision::Revoked),
+        Mark::KeyPaced => history.keyed.iter().any(|keyed| matches!(keyed.pass, KeyDecision::Wait(_))),
         Mark::Waited => waited(evidence, Duration::from_secs(1), |_call| true),
         Mark::BatchAged => waited(evidence, Duration::from_secs(10), |call| call.batch),
         Mark::WaitedInVain => any_call(waited_in_vain),
@@ -197,14 +197,14 @@ fn refused_by(evidence: &Evidence, test: fn(&str) -> bool) -> bool {
 }
 
 /// Whether a call of a crowd that passes `test` was asked of a server after so long, and answered.
-fn waited(evidence: &Evidence, long: Duration, test: fn(&Call) -> bool) -> bool {
+fn waited(evidence: &Evidence, long: Duration, test: fn(&ObservedCall) -> bool) -> bool {
     waits(evidence).iter().any(|wait| {
         let is_late = wait.asked().is_some_and(|asked| asked.since(wait.sent) > long);
         is_late && wait.call.crowd.is_some() && wait.call.outcome == CallOutcome::Complete && test(wait.call)
     })
 }
 
-fn waited_in_vain(call: &Call) -> bool {
+fn waited_in_vain(call: &ObservedCall) -> bool {
     let is_late = call.head > Some(call.started + Duration::from_secs(20));
     let code = call.code.as_deref();
     is_late && call.crowd.is_some() && matches!(code, Some("concurrency_limited" | "model_overloaded"))
@@ -219,8 +219,9 @@ fn left_while_waiting(evidence: &Evidence) -> bool {
 
 fn replayed_elsewhere(evidence: &Evidence) -> bool {
     let history = &evidence.history;
-    let first =
-        |call: &Call| history.calls.get(usize::try_from(history.extras.get(&call.id)?.answer_of?).ok()?);
+    let first = |call: &ObservedCall| {
+        history.calls.get(usize::try_from(history.extras.get(&call.id)?.answer_of?).ok()?)
+    };
     let mut replays = history.calls.iter().filter(|call| call.outcome == CallOutcome::Replayed);
     replays.any(|call| first(call).is_some_and(|first| first.edge != call.edge))
 }
@@ -238,8 +239,12 @@ fn edge_moved(evidence: &Evidence) -> bool {
 }
 
 fn served_without_central(evidence: &Evidence) -> bool {
-    let centrals =
-        evidence.facts.machines.iter().filter(|(_, kind)| **kind == Kind::Central).map(|(name, _)| name);
+    let centrals = evidence
+        .facts
+        .machines
+        .iter()
+        .filter(|(_, kind)| **kind == MachineKind::Central)
+        .map(|(name, _)| name);
     let centrals: Vec<_> = centrals.collect();
     evidence.history.calls.iter().filter(|call| call.outcome == CallOutcome::Complete).any(|call| {
         let down = |name: &str| {

@@ -3,7 +3,7 @@
 //!
 //! A mutant counts as caught only where the product as it ships does nothing wrong with the same seed.
 
-mod twins;
+mod duplicate_identity;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -12,7 +12,7 @@ use base::mutant::Mutant;
 use runtime::Lock;
 
 use crate::invariants::Violation;
-use crate::play::{How, play};
+use crate::play::{PlayOptions, play};
 use crate::scenario::Scenario;
 use crate::schedule::Schedule;
 
@@ -64,18 +64,18 @@ pub const fn scenarios(mutant: Mutant) -> &'static [&'static str] {
 
 /// How the search for a mutant ended.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Hunted {
+pub struct MutantResult {
     /// Which.
     pub mutant: Mutant,
     /// Runs played with it.
     pub runs: u64,
     /// Who found it; `None`: it survived.
-    pub caught: Option<Caught>,
+    pub caught: Option<MutantDetection>,
 }
 
 /// The run that found a mutant.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Caught {
+pub struct MutantDetection {
     /// Its scenario.
     pub scenario: String,
     /// Its seed.
@@ -86,12 +86,12 @@ pub struct Caught {
 
 /// Scenarios by name, and what the product as it ships came to with the seeds played so far.
 #[derive(Debug)]
-pub struct Hunter {
+pub struct MutantSearch {
     scenarios: BTreeMap<String, Arc<Scenario>>,
     clean: Lock<BTreeMap<(String, u64), Vec<Violation>>>,
 }
 
-impl Hunter {
+impl MutantSearch {
     /// Hunts in these scenarios.
     #[must_use]
     pub fn new(scenarios: BTreeMap<String, Arc<Scenario>>) -> Self {
@@ -99,7 +99,7 @@ impl Hunter {
     }
 
     /// Searches for a mutant with seeds below `seeds`.
-    pub fn hunt(&self, mutant: Mutant, seeds: u64) -> Hunted {
+    pub fn hunt(&self, mutant: Mutant, seeds: u64) -> MutantResult {
         let mut runs = 0;
         for seed in 0..seeds {
             for name in scenarios(mutant) {
@@ -108,12 +108,12 @@ impl Hunter {
                 if let Some(violation) = found
                     && self.is_clean(name, seed)
                 {
-                    let caught = Caught { scenario: (*name).to_owned(), seed, violation };
-                    return Hunted { mutant, runs, caught: Some(caught) };
+                    let caught = MutantDetection { scenario: (*name).to_owned(), seed, violation };
+                    return MutantResult { mutant, runs, caught: Some(caught) };
                 }
             }
         }
-        Hunted { mutant, runs, caught: None }
+        MutantResult { mutant, runs, caught: None }
     }
 
     /// Whether the product as it ships does nothing wrong with a seed.
@@ -140,14 +140,14 @@ impl Hunter {
 
     fn play(&self, name: &str, seed: u64, mutant: Option<Mutant>) -> Vec<Violation> {
         if name == TWINS {
-            return twins::play(seed, mutant);
+            return duplicate_identity::play(seed, mutant);
         }
         let Some(scenario) = self.scenarios.get(name) else {
             let what = format!("there is no scenario called {name}");
             return vec![Violation { invariant: "setup", at_ms: None, what }];
         };
         let schedule = Arc::new(Schedule::draw(scenario, seed));
-        play(scenario, &schedule, &How { mutant, ..How::default() }).violations
+        play(scenario, &schedule, &PlayOptions { mutant, ..PlayOptions::default() }).violations
     }
 }
 

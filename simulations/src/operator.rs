@@ -8,19 +8,20 @@ use std::time::Duration;
 use base::{NodeId, Role};
 use bytes::Bytes;
 use central::api::{
-    AddMember, Catalog, Changed, EpochRow, Files, Ledger, Level, Members, Status, Transfer, UsageReport,
+    AddMemberRequest, ApplyRequest, CatalogResponse, ChangeResponse, EpochRow, LedgerResponse, LevelRequest,
+    MembersResponse, StatusResponse, TransferRequest, UsageReport,
 };
-use central_core::yaml::Source;
+use central_core::yaml::SourceFile;
 use http::{Method, Request, Response};
 use http_body_util::Full;
-use mesh::{Credentials, Expect, tls};
+use mesh::{ExpectedPeer, NodeCredentials, tls};
 use runtime::{Host, Lock};
 use rustls::pki_types::ServerName;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tokio_rustls::TlsConnector;
 
-use crate::http::{Connection, ExchangeError};
+use crate::http::{ExchangeError, HttpConnection};
 
 /// A commit through an election takes seconds.
 const PATIENCE: Duration = Duration::from_secs(15);
@@ -30,29 +31,29 @@ const AGAIN: Duration = Duration::from_millis(100);
 
 /// An operator on a host of their own.
 #[derive(Clone)]
-pub struct Operator {
+pub struct SimOperator {
     host: Host,
     tls: TlsConnector,
     port: u16,
     /// Connections by node that wait for the next read.
-    idle: Arc<Lock<BTreeMap<String, Connection>>>,
+    idle: Arc<Lock<BTreeMap<String, HttpConnection>>>,
 }
 
-impl std::fmt::Debug for Operator {
+impl std::fmt::Debug for SimOperator {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("Operator").field("host", &self.host).finish_non_exhaustive()
     }
 }
 
-impl Operator {
+impl SimOperator {
     /// An operator on `host` with the credentials in `dir`, who finds admin APIs at `port`.
     ///
     /// # Errors
     /// [`ExchangeError`] when the credentials cannot be used.
     pub async fn new(host: Host, dir: &Path, port: u16) -> Result<Self, ExchangeError> {
         let credentials =
-            Credentials::load(&host, dir).await.map_err(ExchangeError::broken("loading credentials"))?;
-        let tls = tls::client_config(&credentials, &Expect::role(Role::Central), &[b"http/1.1"])
+            NodeCredentials::load(&host, dir).await.map_err(ExchangeError::broken("loading credentials"))?;
+        let tls = tls::client_config(&credentials, &ExpectedPeer::role(Role::Central), &[b"http/1.1"])
             .map_err(ExchangeError::broken("setting TLS up"))?;
         Ok(Self { host, tls: TlsConnector::from(Arc::new(tls)), port, idle: Arc::default() })
     }
@@ -67,25 +68,29 @@ impl Operator {
     ///
     /// # Errors
     /// [`ExchangeError`]; the source says what the node answered.
-    pub async fn apply(&self, node: &str, text: &str) -> Result<Changed, ExchangeError> {
-        let source = Source { name: "scenario.yaml".to_owned(), text: text.to_owned() };
-        let files = Files { files: vec![source], prune: false, note: String::new(), base: None };
+    pub async fn apply(&self, node: &str, text: &str) -> Result<ChangeResponse, ExchangeError> {
+        let source = SourceFile { name: "scenario.yaml".to_owned(), text: text.to_owned() };
+        let files = ApplyRequest { files: vec![source], prune: false, note: String::new(), base: None };
         self.apply_files(node, &files).await
     }
 
     /// Applies files, with a note and for an epoch if wanted.
     ///
     /// # Errors
-    /// As [`Operator::apply`].
-    pub async fn apply_files(&self, node: &str, files: &Files) -> Result<Changed, ExchangeError> {
+    /// As [`SimOperator::apply`].
+    pub async fn apply_files(
+        &self,
+        node: &str,
+        files: &ApplyRequest,
+    ) -> Result<ChangeResponse, ExchangeError> {
         self.ask(node, Method::POST, "/v1/apply", files).await
     }
 
-    /// As [`Operator::apply`], again as long as there is no leader, for fifteen seconds.
+    /// As [`SimOperator::apply`], again as long as there is no leader, for fifteen seconds.
     ///
     /// # Errors
     /// [`ExchangeError`]: the last refusal.
-    pub async fn apply_when_led(&self, node: &str, text: &str) -> Result<Changed, ExchangeError> {
+    pub async fn apply_when_led(&self, node: &str, text: &str) -> Result<ChangeResponse, ExchangeError> {
         let began = self.host.now();
         loop {
             match self.apply(node, text).await {
@@ -100,23 +105,23 @@ impl Operator {
     /// What the node called `node` sees of the mesh.
     ///
     /// # Errors
-    /// As [`Operator::apply`].
-    pub async fn status(&self, node: &str) -> Result<Status, ExchangeError> {
+    /// As [`SimOperator::apply`].
+    pub async fn status(&self, node: &str) -> Result<StatusResponse, ExchangeError> {
         self.ask(node, Method::GET, "/v1/status", &()).await
     }
 
     /// The books of all budgets.
     ///
     /// # Errors
-    /// As [`Operator::apply`].
-    pub async fn ledger(&self, node: &str) -> Result<Ledger, ExchangeError> {
+    /// As [`SimOperator::apply`].
+    pub async fn ledger(&self, node: &str) -> Result<LedgerResponse, ExchangeError> {
         self.ask(node, Method::GET, "/v1/ledger", &()).await
     }
 
     /// What tenants used, as the usage store of the node called `node` has it, complete or not.
     ///
     /// # Errors
-    /// As [`Operator::apply`].
+    /// As [`SimOperator::apply`].
     pub async fn usage(&self, node: &str) -> Result<UsageReport, ExchangeError> {
         self.ask(node, Method::GET, "/v1/usage?by=tenant&partial=true", &()).await
     }
@@ -124,15 +129,15 @@ impl Operator {
     /// The configuration in force, as the node called `node` reads it.
     ///
     /// # Errors
-    /// As [`Operator::apply`].
-    pub async fn catalog(&self, node: &str) -> Result<Catalog, ExchangeError> {
+    /// As [`SimOperator::apply`].
+    pub async fn catalog(&self, node: &str) -> Result<CatalogResponse, ExchangeError> {
         self.ask(node, Method::GET, "/v1/catalog", &()).await
     }
 
     /// The last epochs, the newest first.
     ///
     /// # Errors
-    /// As [`Operator::apply`].
+    /// As [`SimOperator::apply`].
     pub async fn epochs(&self, node: &str) -> Result<Vec<EpochRow>, ExchangeError> {
         self.ask(node, Method::GET, "/v1/epochs", &()).await
     }
@@ -140,25 +145,29 @@ impl Operator {
     /// Replaces a member of central by another.
     ///
     /// # Errors
-    /// As [`Operator::apply`].
-    pub async fn replace(&self, node: &str, new: &AddMember) -> Result<Members, ExchangeError> {
+    /// As [`SimOperator::apply`].
+    pub async fn replace(
+        &self,
+        node: &str,
+        new: &AddMemberRequest,
+    ) -> Result<MembersResponse, ExchangeError> {
         self.ask(node, Method::POST, "/v1/members", new).await
     }
 
     /// Hands leadership to the member numbered `to`.
     ///
     /// # Errors
-    /// As [`Operator::apply`].
-    pub async fn transfer(&self, node: &str, to: NodeId) -> Result<Members, ExchangeError> {
-        self.ask(node, Method::POST, "/v1/members/transfer", &Transfer { to }).await
+    /// As [`SimOperator::apply`].
+    pub async fn transfer(&self, node: &str, to: NodeId) -> Result<MembersResponse, ExchangeError> {
+        self.ask(node, Method::POST, "/v1/members/transfer", &TransferRequest { to }).await
     }
 
     /// Lets the mesh use messages of another level.
     ///
     /// # Errors
-    /// As [`Operator::apply`].
-    pub async fn raise_level(&self, node: &str, to: u16) -> Result<Changed, ExchangeError> {
-        self.ask(node, Method::POST, "/v1/level", &Level { to }).await
+    /// As [`SimOperator::apply`].
+    pub async fn raise_level(&self, node: &str, to: u16) -> Result<ChangeResponse, ExchangeError> {
+        self.ask(node, Method::POST, "/v1/level", &LevelRequest { to }).await
     }
 
     async fn ask<T: DeserializeOwned>(
@@ -220,12 +229,12 @@ impl Operator {
         Ok(answer)
     }
 
-    async fn connect(&self, node: &str) -> Result<Connection, ExchangeError> {
+    async fn connect(&self, node: &str) -> Result<HttpConnection, ExchangeError> {
         let stream = self.host.connect(node, self.port).await;
         let stream = stream.map_err(ExchangeError::broken("connecting to the node"))?;
         let name =
             ServerName::try_from(tls::SERVER_NAME).map_err(ExchangeError::broken("naming the node"))?;
         let stream = self.tls.connect(name, stream).await.map_err(ExchangeError::broken("the handshake"))?;
-        Connection::open(&self.host, stream).await
+        HttpConnection::open(&self.host, stream).await
     }
 }

@@ -10,25 +10,25 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use base::mutant::Mutant;
-use runtime::{Stop, Stopper};
+use runtime::{StopHandle, StopToken};
 use thiserror::Error;
 
-use crate::actors::{BOUND, Caller, CallerSetup, Observer};
+use crate::actors::{BOUND, CallerActor, CallerSetup, MeshObserver};
 use crate::deployment::DeployError;
-use crate::engine::{Captured, Failure, Options, World, run, run_twice};
+use crate::engine::{CaptureFile, EngineError, EngineOptions, World, run, run_twice};
 use crate::evidence::Evidence;
-use crate::faults::Kind;
-use crate::history::Recorder;
+use crate::faults::MachineKind;
+use crate::history::HistoryRecorder;
 use crate::http::ExchangeError;
 use crate::invariants::{Violation, judge};
 use crate::marks::{self, Mark};
 use crate::scenario::Scenario;
 use crate::schedule::{CallerPlan, Schedule};
-pub(crate) use setup::{Stage, actors, plan};
+pub(crate) use setup::{RunEnvironment, actors, plan};
 
 /// What came of a run.
 #[derive(Debug)]
-pub struct Outcome {
+pub struct RunOutcome {
     /// Its schedule.
     pub schedule: Arc<Schedule>,
     /// What must not be; empty when all is well.
@@ -46,14 +46,14 @@ pub struct Outcome {
     /// Whether it was played twice, and was the same.
     pub twice: bool,
     /// Its packets, where they were to be kept.
-    pub captured: Option<Captured>,
+    pub captured: Option<CaptureFile>,
     /// All that is known of it.
     pub evidence: Evidence,
 }
 
 /// How to run a schedule.
 #[derive(Clone, Debug, Default)]
-pub struct How {
+pub struct PlayOptions {
     /// Which log lines to print, as `RUST_LOG` has it.
     pub log: Option<String>,
     /// Whether to run it twice and compare the two histories.
@@ -80,10 +80,10 @@ pub enum PlayError {
 
 /// Plays `schedule` in a world of its own and judges it. What keeps the run from counting is a violation too.
 #[must_use]
-pub fn play(scenario: &Arc<Scenario>, schedule: &Arc<Schedule>, how: &How) -> Outcome {
+pub fn play(scenario: &Arc<Scenario>, schedule: &Arc<Schedule>, how: &PlayOptions) -> RunOutcome {
     let scenario = &Arc::new(schedule.fit(scenario));
-    let usual = Options::seed(schedule.seed);
-    let options = Options {
+    let usual = EngineOptions::seed(schedule.seed);
+    let options = EngineOptions {
         log: how.log.clone(),
         capture: how.capture,
         limit: usual.limit + Duration::from_millis(schedule.settle + schedule.chaos),
@@ -106,7 +106,7 @@ pub fn play(scenario: &Arc<Scenario>, schedule: &Arc<Schedule>, how: &How) -> Ou
     };
     let running = || if how.twice { run_twice(&options, act) } else { run(&options, act) };
     let played = std::panic::catch_unwind(std::panic::AssertUnwindSafe(running));
-    let mut outcome = Outcome {
+    let mut outcome = RunOutcome {
         schedule: Arc::clone(schedule),
         violations: Vec::new(),
         marks: std::collections::BTreeSet::new(),
@@ -150,12 +150,12 @@ fn wrong(invariant: &'static str, what: String) -> Violation {
     Violation { invariant, at_ms: None, what }
 }
 
-const fn engine_name(failure: &Failure) -> &'static str {
+const fn engine_name(failure: &EngineError) -> &'static str {
     match failure {
-        Failure::Diverged { .. } => "repeats",
-        Failure::Leaked { .. } => "leaks",
-        Failure::Late { .. } => "late",
-        Failure::Thread(_) | Failure::Runtime(_) => "engine",
+        EngineError::Diverged { .. } => "repeats",
+        EngineError::Leaked { .. } => "leaks",
+        EngineError::Late { .. } => "late",
+        EngineError::Thread(_) | EngineError::Runtime(_) => "engine",
     }
 }
 
@@ -167,17 +167,17 @@ pub fn cpu_time() -> Duration {
 }
 
 async fn act(world: &World, scenario: &Scenario, schedule: &Schedule) -> Result<Evidence, PlayError> {
-    let recorder = Recorder::new(world.clock());
-    let stage = Stage::simulated(world, scenario, schedule, &recorder).await?;
+    let recorder = HistoryRecorder::new(world.clock());
+    let stage = RunEnvironment::simulated(world, scenario, schedule, &recorder).await?;
     Ok(stage.perform(scenario, schedule).await)
 }
 
-impl Stage {
+impl RunEnvironment {
     /// Lets the mesh settle, strikes, heals, waits until it is whole, serves on, and gathers the evidence.
     pub(crate) async fn perform(&self, scenario: &Scenario, schedule: &Schedule) -> Evidence {
         let (ground, recorder) = (self.field.ground(), &self.recorder);
         let before = self.counts();
-        let (stopper, stop) = Stopper::new();
+        let (stopper, stop) = StopHandle::new();
         let callers = start_actors(self, scenario, schedule, recorder, &stop);
         begin(recorder, "settle");
         ground.sleep(Duration::from_millis(schedule.settle)).await;
@@ -198,21 +198,21 @@ impl Stage {
     }
 }
 
-fn begin(recorder: &Recorder, phase: &'static str) {
+fn begin(recorder: &HistoryRecorder, phase: &'static str) {
     let now = recorder.now();
     recorder.write(|history| history.phases.push((now, phase)));
 }
 
 fn start_actors(
-    stage: &Stage,
+    stage: &RunEnvironment,
     scenario: &Scenario,
     schedule: &Schedule,
-    recorder: &Recorder,
-    stop: &Stop,
+    recorder: &HistoryRecorder,
+    stop: &StopToken,
 ) -> Vec<runtime::Task<()>> {
     let ground = stage.field.ground();
     let operations = stage.operations.clone();
-    let observer = Observer {
+    let observer = MeshObserver {
         operator: operations.operator.clone(),
         field: stage.field.clone(),
         recorder: recorder.clone(),
@@ -242,13 +242,13 @@ fn start_actors(
         let random = ground.random(&plan.name);
         let crowd = plan.crowd.as_deref().and_then(|tenant| scenario.crowd(tenant));
         let setup = crowd.map_or_else(|| setup.clone(), |crowd| setup.of(crowd));
-        Some(Caller::new(host, plan.clone(), setup, random).start(stop.clone()))
+        Some(CallerActor::new(host, plan.clone(), setup, random).start(stop.clone()))
     };
     let tenants = stage.start_tenants(scenario, &setup, stop);
     schedule.callers.iter().filter_map(start).chain(bound).chain(tenants).collect()
 }
 
-impl Stage {
+impl RunEnvironment {
     fn callers(&self, scenario: &Scenario) -> CallerSetup {
         let asked = &scenario.load.models;
         let models = if asked.is_empty() { scenario.topology.models() } else { asked.clone() };
@@ -266,13 +266,13 @@ impl Stage {
     }
 
     /// Starts a caller in each region whose key is restricted at times.
-    fn start_bound(&self, setup: &CallerSetup, stop: &Stop) -> Vec<runtime::Task<()>> {
+    fn start_bound(&self, setup: &CallerSetup, stop: &StopToken) -> Vec<runtime::Task<()>> {
         let start = |(region, host): (&String, &runtime::Host)| {
             let name = format!("bound-{region}");
             let random = self.field.ground().random(&name);
             let plan = CallerPlan { name, region: region.clone(), strict: false, at_once: 0, crowd: None };
             let setup = CallerSetup { keys: [BOUND; 2], bound: true, ..setup.clone() };
-            Caller::new(host.clone(), plan, setup, random).start(stop.clone())
+            CallerActor::new(host.clone(), plan, setup, random).start(stop.clone())
         };
         self.hosts.iter().map(start).collect()
     }
@@ -281,7 +281,7 @@ impl Stage {
     fn counts(&self) -> (std::collections::BTreeMap<String, usize>, usize) {
         let nodes = self.field.places().iter();
         let nodes = nodes.filter(|(name, place)| {
-            matches!(place.kind, Kind::Central | Kind::Edge) && !self.field.is_absent(name)
+            matches!(place.kind, MachineKind::Central | MachineKind::Edge) && !self.field.is_absent(name)
         });
         let tasks = nodes.map(|(name, _)| (name.clone(), self.field.ground().tasks(name))).collect();
         (tasks, self.field.ground().streams())

@@ -2,8 +2,8 @@
 //! are namespaces, the release binary and a link emulator. What cannot be done here is left out and told.
 
 mod actor;
+mod backend;
 mod clocks;
-mod ground;
 mod links;
 mod log;
 mod machines;
@@ -15,31 +15,31 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use base::Mono;
-use netem::Lateness;
+use netem::EmulatorStats;
 use runtime::Host;
 use simulation_chaos::ChaosError;
 use thiserror::Error;
 use tokio::signal::unix::{SignalKind, signal};
 
 use crate::authority::EnrolError;
+use crate::backend::Backend as _;
 use crate::deployment::ADMIN;
 use crate::evidence::Evidence;
 use crate::faults::{DiskFault, Fault};
 use crate::files;
-use crate::ground::Ground as _;
-use crate::history::Recorder;
+use crate::history::HistoryRecorder;
 use crate::http::ExchangeError;
 use crate::invariants::{Violation, judge};
 use crate::marks::{self, Mark};
-use crate::operator::Operator;
-use crate::play::{PlayError, Stage, actors, plan};
+use crate::operator::SimOperator;
+use crate::play::{PlayError, RunEnvironment, actors, plan};
 use crate::scenario::Scenario;
 use crate::schedule::Schedule;
 
-use self::ground::{Builds, Real};
-pub use machines::Ground;
-use machines::{Machines, PREFIX};
-use nodes::Provisions;
+use self::backend::{NodeBinaries, RealBackend};
+pub use machines::NetworkMode;
+use machines::{PREFIX, RealMachines};
+use nodes::NodeProvisioner;
 
 /// A disk that can be full.
 const SMALL_MIB: u64 = 48;
@@ -48,7 +48,7 @@ const REST: Duration = Duration::from_secs(180);
 
 /// What to run, and where to leave logs.
 #[derive(Clone, Debug)]
-pub struct How {
+pub struct RealOptions {
     /// The product's binary.
     pub portolan: PathBuf,
     /// Its binary of the next level of messages, for upgrades.
@@ -56,12 +56,12 @@ pub struct How {
     /// Logs are left in its directory `real`.
     pub out: PathBuf,
     /// What machines are made of.
-    pub ground: Ground,
+    pub ground: NetworkMode,
 }
 
 /// What came of a run.
 #[derive(Debug)]
-pub struct Outcome {
+pub struct RealOutcome {
     /// Its seed.
     pub seed: u64,
     /// What must not be; empty when all is well.
@@ -71,7 +71,7 @@ pub struct Outcome {
     /// How long it took.
     pub took: Duration,
     /// How late packets were.
-    pub lateness: Lateness,
+    pub lateness: EmulatorStats,
     /// What of the schedule was not done, and why.
     pub skipped: Vec<String>,
     /// Where nodes' logs are.
@@ -133,13 +133,13 @@ pub enum RealError {
 /// What machines can be made of here: namespaces when this process may have mounts of its own, which it then has, so that
 /// runs leave nothing behind; else the loopback device. Called once, before there is a second thread.
 #[must_use]
-pub fn prepare() -> Ground {
+pub fn prepare() -> NetworkMode {
     match simulation_chaos::isolate() {
         Ok(()) => {
             simulation_chaos::forget_dead(PREFIX);
-            Ground::Namespaces
+            NetworkMode::Namespaces
         }
-        Err(_without_rights) => Ground::Loopback,
+        Err(_without_rights) => NetworkMode::Loopback,
     }
 }
 
@@ -148,17 +148,17 @@ pub fn prepare() -> Ground {
 /// # Errors
 /// [`RealError`] says why it could not be played; what was started is gone.
 #[expect(clippy::disallowed_methods, reason = "a real run is not simulated")]
-pub fn play(scenario: &Scenario, schedule: &Schedule, how: &How) -> Result<Outcome, RealError> {
+pub fn play(scenario: &Scenario, schedule: &Schedule, how: &RealOptions) -> Result<RealOutcome, RealError> {
     let found = |path: &PathBuf, missing: fn(String) -> RealError| {
         std::fs::canonicalize(path).map_err(|_none| missing(path.display().to_string()))
     };
     let portolan = found(&how.portolan, RealError::NoBinary)?;
     let next = how.next.as_ref().map(|path| found(path, RealError::NoNext)).transpose()?;
-    let builds = Builds { portolan, next };
+    let builds = NodeBinaries { portolan, next };
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     let runtime = runtime.map_err(RealError::Runtime)?;
     let clocks = clocks::library();
-    let can = Can { ground: how.ground, upgrade: how.next.is_some(), step_clocks: clocks.is_some() };
+    let can = Capabilities { ground: how.ground, upgrade: how.next.is_some(), step_clocks: clocks.is_some() };
     let (schedule, skipped) = possible(schedule, &can);
     let logs = how.out.join("real").join(format!("{}-{}", schedule.scenario, schedule.seed));
     let file = |path: &Path| {
@@ -167,15 +167,16 @@ pub fn play(scenario: &Scenario, schedule: &Schedule, how: &How) -> Result<Outco
     };
     files::make_empty(&logs).map_err(file(&logs))?;
     let logs = std::fs::canonicalize(&logs).map_err(file(&logs))?;
-    let scratch = Scratch(how.out.join(format!("real-{}", std::process::id())));
+    let scratch = ScratchDir(how.out.join(format!("real-{}", std::process::id())));
     files::make_empty(&scratch.0).map_err(file(&scratch.0))?;
     let root = std::fs::canonicalize(&scratch.0).map_err(file(&scratch.0))?;
     let (evidence, lateness, took) = runtime.block_on(async {
         let host = Host::real();
-        let run = Run { host: &host, ground: how.ground, scenario, schedule: &schedule, logs: &logs, clocks };
+        let run =
+            RealRun { host: &host, ground: how.ground, scenario, schedule: &schedule, logs: &logs, clocks };
         run.run(&root, builds).await
     })?;
-    Ok(Outcome {
+    Ok(RealOutcome {
         seed: schedule.seed,
         violations: judge(&evidence),
         marks: marks::hit(&evidence),
@@ -188,18 +189,18 @@ pub fn play(scenario: &Scenario, schedule: &Schedule, how: &How) -> Result<Outco
 }
 
 /// What can be done to nodes here.
-struct Can {
-    ground: Ground,
+struct Capabilities {
+    ground: NetworkMode,
     upgrade: bool,
     step_clocks: bool,
 }
 
 /// A schedule without the faults that cannot be struck here, and which those are.
-fn possible(schedule: &Schedule, can: &Can) -> (Schedule, Vec<String>) {
+fn possible(schedule: &Schedule, can: &Capabilities) -> (Schedule, Vec<String>) {
     let mut possible = schedule.clone();
     let mut skipped =
         vec!["counts of nodes' tasks: no one outside can tell (open files are compared instead)".to_owned()];
-    if can.ground == Ground::Loopback {
+    if can.ground == NetworkMode::Loopback {
         skipped.push(
             "not root: machines are addresses of the loopback device; what links lose of streams comes later, and calls \
              from edges to model servers meet no link"
@@ -219,7 +220,7 @@ fn possible(schedule: &Schedule, can: &Can) -> (Schedule, Vec<String>) {
                 "there is one binary; --next names the build to upgrade to"
             }
             Fault::Slow { .. } => "all real nodes share the machine's processors",
-            Fault::Disk { how: DiskFault::Full, .. } if can.ground == Ground::Loopback => {
+            Fault::Disk { how: DiskFault::Full, .. } if can.ground == NetworkMode::Loopback => {
                 "a disk that can be full needs root"
             }
             Fault::PowerOff { .. } | Fault::LoseRegion { .. } => {
@@ -249,9 +250,9 @@ fn possible(schedule: &Schedule, can: &Can) -> (Schedule, Vec<String>) {
     (possible, skipped)
 }
 
-struct Run<'a> {
+struct RealRun<'a> {
     host: &'a Host,
-    ground: Ground,
+    ground: NetworkMode,
     scenario: &'a Scenario,
     schedule: &'a Schedule,
     logs: &'a Path,
@@ -259,8 +260,12 @@ struct Run<'a> {
     clocks: Option<PathBuf>,
 }
 
-impl Run<'_> {
-    async fn run(&self, root: &Path, builds: Builds) -> Result<(Evidence, Lateness, Duration), RealError> {
+impl RealRun<'_> {
+    async fn run(
+        &self,
+        root: &Path,
+        builds: NodeBinaries,
+    ) -> Result<(Evidence, EmulatorStats, Duration), RealError> {
         let mut ended = signal(SignalKind::terminate()).map_err(RealError::Runtime)?;
         let mut interrupted = signal(SignalKind::interrupt()).map_err(RealError::Runtime)?;
         let topology = &self.scenario.topology;
@@ -270,14 +275,14 @@ impl Run<'_> {
         let spares = plan.spares.iter().map(|spot| spot.name.clone());
         let names =
             first.iter().cloned().chain(spares).chain(actors(topology)).chain(["operator".to_owned()]);
-        let (machines, directory) = Machines::make(self.ground, names)?;
+        let (machines, directory) = RealMachines::make(self.ground, names)?;
         let seated = |(place, name): (usize, &String)| Some((name.clone(), machines.seat(place)?));
         let seats: BTreeMap<_, _> = directory.keys().enumerate().filter_map(seated).collect();
         let directory = Arc::new(directory);
-        let provisions = Provisions::new(self.host, root, self.logs)?;
+        let provisions = NodeProvisioner::new(self.host, root, self.logs)?;
         let nodes = provisions.nodes(&plan);
-        let real = Real::new((self.schedule.seed, builds), self.host, &directory, machines, nodes)?;
-        let guard = Guard(Arc::new(real));
+        let real = RealBackend::new((self.schedule.seed, builds), self.host, &directory, machines, nodes)?;
+        let guard = BackendGuard(Arc::new(real));
         let is_full = |fault: &Fault| matches!(fault, Fault::Disk { how: DiskFault::Full, .. });
         if self.schedule.faults.iter().any(|dated| is_full(&dated.fault)) {
             guard.0.small_disks(SMALL_MIB)?;
@@ -291,7 +296,7 @@ impl Run<'_> {
         for name in &first {
             guard.0.start(name);
         }
-        let ground: Arc<dyn crate::ground::Ground> = Arc::<Real>::clone(&guard.0);
+        let ground: Arc<dyn crate::backend::Backend> = Arc::<RealBackend>::clone(&guard.0);
         let phases = self.schedule.settle + self.schedule.chaos + self.schedule.serve;
         let most = Duration::from_millis(phases) + self.scenario.expect.converge_within.most + REST;
         let evidence = tokio::select! {
@@ -313,13 +318,13 @@ impl Run<'_> {
 
     async fn act(
         &self,
-        ground: &Arc<dyn crate::ground::Ground>,
+        ground: &Arc<dyn crate::backend::Backend>,
         credentials: &Path,
     ) -> Result<Evidence, RealError> {
-        let recorder = Recorder::new(Arc::clone(&self.host.parts().clock));
+        let recorder = HistoryRecorder::new(Arc::clone(&self.host.parts().clock));
         let host = ground.boot("operator").ok_or(ExchangeError::Gone)?;
-        let operator = Operator::new(host, credentials, ADMIN).await?;
-        let set = Stage::set(ground, &operator, self.scenario, self.schedule, &recorder).await;
+        let operator = SimOperator::new(host, credentials, ADMIN).await?;
+        let set = RunEnvironment::set(ground, &operator, self.scenario, self.schedule, &recorder).await;
         let logs = self.logs.display().to_string();
         let stage = set.map_err(|source| RealError::Play { logs, source })?;
         Ok(stage.perform(self.scenario, self.schedule).await)
@@ -327,9 +332,9 @@ impl Run<'_> {
 }
 
 /// Ends what runs on a ground, whatever happens.
-struct Guard(Arc<Real>);
+struct BackendGuard(Arc<RealBackend>);
 
-impl Drop for Guard {
+impl Drop for BackendGuard {
     fn drop(&mut self) {
         // Nobody asks how late packets of a run were that came to nothing.
         drop(self.0.end());
@@ -337,9 +342,9 @@ impl Drop for Guard {
 }
 
 /// A directory that goes with the run.
-struct Scratch(PathBuf);
+struct ScratchDir(PathBuf);
 
-impl Drop for Scratch {
+impl Drop for ScratchDir {
     fn drop(&mut self) {
         // What is left over costs room only.
         drop(files::remove(&self.0));
@@ -361,7 +366,7 @@ mod tests {
         let scenario = Scenario::parse("x.toml", text).unwrap();
         let schedule = Schedule::draw(&scenario, 1);
         let of = |all| {
-            let can = Can { ground: Ground::Namespaces, upgrade: all, step_clocks: all };
+            let can = Capabilities { ground: NetworkMode::Namespaces, upgrade: all, step_clocks: all };
             let (possible, skipped) = possible(&schedule, &can);
             (possible.faults.iter().map(|dated| dated.at).collect::<Vec<_>>(), skipped)
         };

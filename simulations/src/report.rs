@@ -11,11 +11,11 @@ use std::path::Path;
 
 use serde::{Deserialize, Serialize};
 
-use crate::figures::{Figures, percentile};
+use crate::figures::{RunMetrics, percentile};
 use crate::files;
 use crate::history::CallOutcome;
 use crate::marks::Mark;
-pub use run::{Links, Processes, Run};
+pub use run::{LinkStats, RealRunDetails, ReportedRun};
 pub use timeline::Timeline;
 
 /// Failed runs that a report keeps of one scenario.
@@ -27,7 +27,7 @@ const TELLING: usize = 100;
 /// What came of many runs.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
-pub struct Report {
+pub struct SweepReport {
     /// The commit that ran, where git tells.
     pub commit: String,
     /// The machine's load averages when the report was made.
@@ -35,13 +35,13 @@ pub struct Report {
     /// The command that made it.
     pub command: String,
     /// Scenarios by name.
-    pub scenarios: BTreeMap<String, Scenario>,
+    pub scenarios: BTreeMap<String, ScenarioReport>,
 }
 
 /// What came of the runs of one scenario.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
-pub struct Scenario {
+pub struct ScenarioReport {
     /// What it shows.
     pub about: String,
     /// Runs.
@@ -61,7 +61,7 @@ pub struct Scenario {
     /// Calls by how they ended, and with which code.
     pub calls: BTreeMap<String, u64>,
     /// Its figures.
-    pub figures: Figures,
+    pub figures: RunMetrics,
     /// In how many runs each mark was hit.
     pub marks: BTreeMap<Mark, u64>,
     /// The run that is drawn.
@@ -71,17 +71,17 @@ pub struct Scenario {
     /// Milliseconds within which half, and 99 in a hundred, of the changes after a loss of the leader are expected.
     pub written_within: Option<(u64, u64)>,
     /// What only runs with real processes have.
-    pub real: Option<Processes>,
+    pub real: Option<RealRunDetails>,
 }
 
-impl Scenario {
+impl ScenarioReport {
     /// Simulated seconds per second of a processor.
     #[must_use]
     pub fn speed(&self) -> f64 {
         ratio(self.simulated_ms, self.cpu_ms)
     }
 
-    fn add_processes(&mut self, run: &Run<'_>) {
+    fn add_processes(&mut self, run: &ReportedRun<'_>) {
         if let Some(more) = &run.real {
             self.real.get_or_insert_default().add(more);
         }
@@ -119,9 +119,9 @@ impl Scenario {
     }
 }
 
-impl Report {
+impl SweepReport {
     /// Counts a run; draws it when `named` is its seed, or when nothing worse was drawn yet.
-    pub fn count(&mut self, scenario: &crate::scenario::Scenario, run: &Run<'_>, named: Option<u64>) {
+    pub fn count(&mut self, scenario: &crate::scenario::Scenario, run: &ReportedRun<'_>, named: Option<u64>) {
         let seed = run.seed;
         let sum = self.of(scenario);
         sum.seeds = if sum.runs == 0 { (seed, seed) } else { (sum.seeds.0.min(seed), sum.seeds.1.max(seed)) };
@@ -141,7 +141,7 @@ impl Report {
             let how = call.code.as_ref().map_or_else(|| how.to_owned(), |code| format!("{how} {code}"));
             *sum.calls.entry(how).or_default() += 1;
         }
-        sum.figures.add(&Figures::of(run.evidence));
+        sum.figures.add(&RunMetrics::of(run.evidence));
         for mark in run.marks {
             *sum.marks.entry(*mark).or_default() += 1;
         }
@@ -155,18 +155,18 @@ impl Report {
     }
 
     /// Notes a run that says nothing.
-    pub fn leave_out(&mut self, scenario: &crate::scenario::Scenario, run: &Run<'_>) {
+    pub fn leave_out(&mut self, scenario: &crate::scenario::Scenario, run: &ReportedRun<'_>) {
         self.of(scenario).add_processes(run);
     }
 
-    fn of(&mut self, scenario: &crate::scenario::Scenario) -> &mut Scenario {
+    fn of(&mut self, scenario: &crate::scenario::Scenario) -> &mut ScenarioReport {
         let millis = crate::schedule::millis;
         let expect = &scenario.expect;
-        self.scenarios.entry(scenario.name.clone()).or_insert_with(|| Scenario {
+        self.scenarios.entry(scenario.name.clone()).or_insert_with(|| ScenarioReport {
             about: scenario.about.clone(),
             expect: (expect.success.0, expect.first_byte_within.map(|time| millis(time.most))),
             written_within: expect.written_within.map(|time| (millis(time.least), millis(time.most))),
-            ..Scenario::default()
+            ..ScenarioReport::default()
         })
     }
 
@@ -237,7 +237,8 @@ mod tests {
 
     #[test]
     fn a_few_slow_losses_of_a_leader_are_no_share() {
-        let mut scenario = Scenario { written_within: Some((1_300, 2_500)), ..Scenario::default() };
+        let mut scenario =
+            ScenarioReport { written_within: Some((1_300, 2_500)), ..ScenarioReport::default() };
         scenario.figures.next_write = vec![1_400; TELLING - 1];
         assert!(scenario.short_of().is_empty());
         scenario.figures.next_write.push(1_400);

@@ -4,13 +4,13 @@
 //! (see [`crate::schedule`]). Unknown fields are refused, with the place in the file.
 
 mod crowd;
+mod expectations;
 mod fault;
 mod levels;
 mod load;
 mod population;
 mod range;
 mod rtt;
-mod steered;
 mod topology;
 
 use std::collections::BTreeMap;
@@ -21,16 +21,16 @@ use serde::Deserialize;
 use thiserror::Error;
 use toml::Spanned;
 
-pub use crowd::{Crowd, Limits};
-pub use fault::{Class, FaultSpec, Swarm};
+pub use crowd::{Crowd, LimitsSpec};
+pub use expectations::{ExpectedLogLine, ExpectedShare};
+pub use fault::{FaultClass, FaultSpec, Swarm};
 pub(crate) use levels::dollars;
-pub use levels::{AccountKey, Level, Of, SCENARIO, Step, Unit};
-pub use load::{HangUps, Load};
-pub use population::{Population, Tenant};
-pub use range::{Chance, Counts, Times};
+pub use levels::{AccountKey, BudgetOwner, BudgetSpec, BudgetUnit, SCENARIO, ThresholdSpec};
+pub use load::{DisconnectRates, LoadSpec};
+pub use population::{Population, PopulationTenant};
+pub use range::{CountRange, DurationRange, Probability};
 pub use rtt::RoundTrips;
-pub use steered::{Logged, Share};
-pub use topology::{Behaviour, BudgetWindow, LinkSpec, ModelSpec, ServerSpec, Topology};
+pub use topology::{BudgetWindow, LinkSpec, ModelSpec, ServerBehaviour, ServerSpec, Topology};
 
 /// One scenario.
 #[derive(Clone, Debug, Deserialize)]
@@ -55,7 +55,7 @@ pub struct Scenario {
     pub links: BTreeMap<String, LinkSpec>,
     /// What callers and operators do.
     #[serde(default)]
-    pub load: Load,
+    pub load: LoadSpec,
     /// Tenants that wait for one another, with callers of their own.
     #[serde(default)]
     pub crowd: Vec<Crowd>,
@@ -72,7 +72,7 @@ pub struct Scenario {
     pub phases: Phases,
     /// What must hold beyond the invariants.
     #[serde(default)]
-    pub expect: Expect,
+    pub expect: Expectations,
 }
 
 /// How long the parts of a run take.
@@ -80,19 +80,19 @@ pub struct Scenario {
 #[serde(deny_unknown_fields, default)]
 pub struct Phases {
     /// From the first answer at every edge until time counts for faults.
-    pub settle: Times,
+    pub settle: DurationRange,
     /// In which faults strike.
-    pub chaos: Times,
+    pub chaos: DurationRange,
     /// In which the healed mesh serves on before it is judged.
-    pub serve: Times,
+    pub serve: DurationRange,
 }
 
 impl Default for Phases {
     fn default() -> Self {
         Self {
-            settle: Times::ms(2_000, 3_000),
-            chaos: Times::ms(15_000, 15_000),
-            serve: Times::ms(3_000, 3_000),
+            settle: DurationRange::ms(2_000, 3_000),
+            chaos: DurationRange::ms(15_000, 15_000),
+            serve: DurationRange::ms(3_000, 3_000),
         }
     }
 }
@@ -100,38 +100,38 @@ impl Default for Phases {
 /// What must hold beyond the invariants.
 #[derive(Clone, Debug, Deserialize)]
 #[serde(deny_unknown_fields, default)]
-pub struct Expect {
-    /// Regions whose callers must notice nothing: of their calls [`Expect::success`] end well.
+pub struct Expectations {
+    /// Regions whose callers must notice nothing: of their calls [`Expectations::success`] end well.
     pub sustained: Vec<String>,
     /// Of their calls only those for these models count; absent: all.
     pub models: Vec<String>,
     /// The share of their calls that must end well.
-    pub success: Chance,
+    pub success: Probability,
     /// Of their calls 99 in a hundred have a first byte within this, over all runs.
-    pub first_byte_within: Option<Times>,
+    pub first_byte_within: Option<DurationRange>,
     /// Callers of other regions are served again this long after the first fault.
-    pub recover_within: Option<Times>,
+    pub recover_within: Option<DurationRange>,
     /// After a loss of central's leader half of the next changes are acknowledged within the least of this, and 99 in a
     /// hundred within the most, over all runs.
-    pub written_within: Option<Times>,
+    pub written_within: Option<DurationRange>,
     /// The healed mesh is whole again within this.
-    pub converge_within: Times,
+    pub converge_within: DurationRange,
     /// Every call of a sustained region gets the first byte of an answer within this.
-    pub answered_within: Option<Times>,
+    pub answered_within: Option<DurationRange>,
     /// Codes that some call must be refused with.
     pub refused: Vec<String>,
     /// What nodes must say, or must not.
-    pub logged: Vec<Logged>,
+    pub logged: Vec<ExpectedLogLine>,
     /// Where calls must go.
-    pub share: Vec<Share>,
+    pub share: Vec<ExpectedShare>,
 }
 
-impl Default for Expect {
+impl Default for Expectations {
     fn default() -> Self {
         Self {
             sustained: Vec::new(),
             models: Vec::new(),
-            success: Chance(999_900),
+            success: Probability(999_900),
             first_byte_within: None,
             recover_within: None,
             written_within: None,
@@ -139,7 +139,7 @@ impl Default for Expect {
             refused: Vec::new(),
             logged: Vec::new(),
             share: Vec::new(),
-            converge_within: Times::exactly(Duration::from_secs(20)),
+            converge_within: DurationRange::exactly(Duration::from_secs(20)),
         }
     }
 }

@@ -8,12 +8,12 @@ use serde::{Deserialize, Serialize};
 use simulation_hooks::Random;
 
 use crate::faults::Fault;
-use crate::scenario::{LinkSpec, Scenario, Times};
+use crate::scenario::{DurationRange, LinkSpec, Scenario};
 
 /// One way inside a region, where the file says nothing.
 const INSIDE: Duration = Duration::from_millis(1);
 /// One way between regions, where the file says nothing.
-const BETWEEN: Times = Times::ms(15, 35);
+const BETWEEN: DurationRange = DurationRange::ms(15, 35);
 
 /// What a seed drew.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -24,7 +24,7 @@ pub struct Schedule {
     /// Decides what the network, the machines and the actors draw.
     pub seed: u64,
     /// Links between regions, and inside each.
-    pub links: Vec<Wire>,
+    pub links: Vec<ScheduledLink>,
     /// The longest round trip between central nodes, which their elections follow from, in milliseconds.
     pub round_trip: u64,
     /// How long a sync of a node's disk takes at least and at most, in microseconds.
@@ -38,7 +38,7 @@ pub struct Schedule {
     /// The callers.
     pub callers: Vec<CallerPlan>,
     /// The faults, by time.
-    pub faults: Vec<Dated>,
+    pub faults: Vec<ScheduledFault>,
     /// Machines that a smaller run may leave out.
     #[serde(default)]
     pub optional: Vec<String>,
@@ -56,7 +56,7 @@ pub fn successor(name: &str) -> String {
 /// A link between two regions, in each direction, or inside one.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct Wire {
+pub struct ScheduledLink {
     /// One region.
     pub one: String,
     /// The other.
@@ -89,13 +89,13 @@ pub struct CallerPlan {
 
 /// A fault and when it strikes.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Dated {
+pub struct ScheduledFault {
     /// Its number.
     pub id: usize,
     /// When it strikes, in milliseconds since the chaos phase began.
     pub at: u64,
     /// When it heals.
-    pub until: Until,
+    pub until: FaultEnd,
     /// Chooses among the machines that its target may mean.
     pub pick: u64,
     /// What it is.
@@ -106,7 +106,7 @@ pub struct Dated {
 /// When a fault heals.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Until {
+pub enum FaultEnd {
     /// So many milliseconds after the chaos phase began.
     At(u64),
     /// When the chaos phase ends.
@@ -183,20 +183,20 @@ fn optional(scenario: &Scenario) -> Vec<String> {
     edges.chain(servers.map(|server| server.name.clone())).collect()
 }
 
-fn links(scenario: &Scenario, random: &mut Random) -> Vec<Wire> {
+fn links(scenario: &Scenario, random: &mut Random) -> Vec<ScheduledLink> {
     let regions = scenario.regions();
-    let usual = |delay| LinkSpec { delay, jitter_ms: 1, loss: crate::scenario::Chance(0) };
+    let usual = |delay| LinkSpec { delay, jitter_ms: 1, loss: crate::scenario::Probability(0) };
     let mut links = Vec::new();
     for (at, one) in regions.iter().enumerate() {
         for other in regions.iter().skip(at) {
             let spec = if one == other {
-                scenario.links.get("inside").copied().unwrap_or_else(|| usual(Times::exactly(INSIDE)))
+                scenario.links.get("inside").copied().unwrap_or_else(|| usual(DurationRange::exactly(INSIDE)))
             } else {
                 let named = [format!("{one}-{other}"), format!("{other}-{one}"), "between".to_owned()];
                 let named = named.iter().find_map(|name| scenario.links.get(name));
                 named.copied().unwrap_or_else(|| usual(BETWEEN))
             };
-            links.push(Wire {
+            links.push(ScheduledLink {
                 one: one.clone(),
                 other: other.clone(),
                 delay_us: micros(spec.delay.draw(random)),
@@ -209,7 +209,7 @@ fn links(scenario: &Scenario, random: &mut Random) -> Vec<Wire> {
 }
 
 /// The longest round trip between regions with central nodes.
-fn measured(scenario: &Scenario, links: &[Wire]) -> u64 {
+fn measured(scenario: &Scenario, links: &[ScheduledLink]) -> u64 {
     let central = |region: &String| scenario.topology.central.contains(region);
     let between = links.iter().filter(|wire| central(&wire.one) && central(&wire.other));
     between.map(|wire| (2 * wire.delay_us).div_ceil(1_000) + 2 * wire.jitter_ms).max().unwrap_or(1).max(1)

@@ -4,9 +4,9 @@
 use std::sync::Arc;
 
 use crate::invariants::Violation;
-use crate::play::{How, Outcome, play};
+use crate::play::{PlayOptions, RunOutcome, play};
 use crate::scenario::Scenario;
-use crate::schedule::{Schedule, Until};
+use crate::schedule::{FaultEnd, Schedule};
 
 /// Times below this are not shortened further, in milliseconds.
 const SHORT: u64 = 200;
@@ -16,7 +16,7 @@ pub(crate) const CAPTURED: usize = 64 << 20;
 
 /// A schedule that was made small.
 #[derive(Debug)]
-pub struct Shrunk {
+pub struct ShrunkSchedule {
     /// The schedule.
     pub schedule: Schedule,
     /// How many runs it took.
@@ -24,8 +24,8 @@ pub struct Shrunk {
 }
 
 /// Makes `schedule` small while `violates` says that it still violates, in at most `most` runs.
-pub fn shrink(schedule: &Schedule, most: usize, violates: impl FnMut(&Schedule) -> bool) -> Shrunk {
-    let mut search = Search { best: schedule.clone(), left: most, violates };
+pub fn shrink(schedule: &Schedule, most: usize, violates: impl FnMut(&Schedule) -> bool) -> ShrunkSchedule {
+    let mut search = ShrinkSearch { best: schedule.clone(), left: most, violates };
     loop {
         let before = search.best.clone();
         search.drop_some(|schedule| &mut schedule.faults);
@@ -33,7 +33,7 @@ pub fn shrink(schedule: &Schedule, most: usize, violates: impl FnMut(&Schedule) 
         search.leave_out();
         search.shorten();
         if search.best == before || search.left == 0 {
-            return Shrunk { schedule: search.best, runs: most - search.left };
+            return ShrunkSchedule { schedule: search.best, runs: most - search.left };
         }
     }
 }
@@ -45,23 +45,24 @@ pub fn shrink_by_playing(
     schedule: &Schedule,
     invariant: &str,
     most: usize,
-) -> (Shrunk, Outcome) {
-    let plays = |schedule: &Schedule, how: &How| play(scenario, &Arc::new(schedule.clone()), how);
+) -> (ShrunkSchedule, RunOutcome) {
+    let plays = |schedule: &Schedule, how: &PlayOptions| play(scenario, &Arc::new(schedule.clone()), how);
     let is_it = |found: &Violation| found.invariant == invariant;
-    let shrunk =
-        shrink(schedule, most, |candidate| plays(candidate, &How::default()).violations.iter().any(is_it));
-    let how = How { capture: Some(CAPTURED), ..How::default() };
+    let shrunk = shrink(schedule, most, |candidate| {
+        plays(candidate, &PlayOptions::default()).violations.iter().any(is_it)
+    });
+    let how = PlayOptions { capture: Some(CAPTURED), ..PlayOptions::default() };
     let outcome = plays(&shrunk.schedule, &how);
     (shrunk, outcome)
 }
 
-struct Search<F> {
+struct ShrinkSearch<F> {
     best: Schedule,
     left: usize,
     violates: F,
 }
 
-impl<F: FnMut(&Schedule) -> bool> Search<F> {
+impl<F: FnMut(&Schedule) -> bool> ShrinkSearch<F> {
     /// Takes `candidate` when it still violates.
     fn try_it(&mut self, candidate: Schedule) -> bool {
         if self.left == 0 || candidate == self.best {
@@ -107,13 +108,13 @@ impl<F: FnMut(&Schedule) -> bool> Search<F> {
     fn shorten(&mut self) {
         for at in 0..self.best.faults.len() {
             while let Some(fault) = self.best.faults.get(at)
-                && let Until::At(until) = fault.until
+                && let FaultEnd::At(until) = fault.until
                 && until.saturating_sub(fault.at) > SHORT
             {
                 let half = fault.at + (until - fault.at) / 2;
                 let mut candidate = self.best.clone();
                 if let Some(fault) = candidate.faults.get_mut(at) {
-                    fault.until = Until::At(half);
+                    fault.until = FaultEnd::At(half);
                 }
                 if !self.try_it(candidate) {
                     break;
@@ -165,7 +166,7 @@ mod tests {
         // By hand: a crash of two seconds or more and a caller in eu.
         let violates = |schedule: &Schedule| {
             let crash = schedule.faults.iter().any(|dated| {
-                let long = matches!(dated.until, Until::At(until) if until - dated.at >= 2_000);
+                let long = matches!(dated.until, FaultEnd::At(until) if until - dated.at >= 2_000);
                 long && matches!(dated.fault, Fault::Crash { .. })
             });
             crash && schedule.callers.iter().any(|caller| caller.region == "eu")
@@ -174,7 +175,7 @@ mod tests {
         let small = &shrunk.schedule;
         assert!(violates(small));
         assert_eq!((small.faults.len(), small.callers.len()), (1, 1));
-        assert_eq!(small.faults[0].until, Until::At(4_000), "halved once");
+        assert_eq!(small.faults[0].until, FaultEnd::At(4_000), "halved once");
         assert!(small.optional.is_empty(), "{small:?}");
         assert!(small.chaos <= SHORT && shrunk.runs < 100, "{shrunk:?}");
     }

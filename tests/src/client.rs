@@ -17,7 +17,7 @@ use tokio_rustls::TlsConnector;
 
 /// A caller that trusts one authority.
 #[derive(Clone, Debug)]
-pub struct Client {
+pub struct TestClient {
     tls: Arc<rustls::ClientConfig>,
     /// What the server's certificate must tell, where that is not the host of its URL.
     server: Option<ServerName<'static>>,
@@ -25,7 +25,7 @@ pub struct Client {
 
 /// An answer, read whole.
 #[derive(Clone, Debug)]
-pub struct Answer {
+pub struct TestResponse {
     /// HTTP status.
     pub status: StatusCode,
     /// Headers.
@@ -34,7 +34,7 @@ pub struct Answer {
     pub body: Bytes,
 }
 
-impl Answer {
+impl TestResponse {
     /// The body as JSON.
     #[must_use]
     pub fn json(&self) -> serde_json::Value {
@@ -49,7 +49,7 @@ impl Answer {
     }
 }
 
-impl Client {
+impl TestClient {
     /// A caller that trusts the authority in a PEM file and offers `alpn` (`h2`, `http/1.1`).
     #[must_use]
     pub fn trusting(ca: &Path, alpn: &[&str]) -> Self {
@@ -71,7 +71,11 @@ impl Client {
     ///
     /// # Errors
     /// What the connection said.
-    pub async fn open(&self, url: &str, request: Request<Full<Bytes>>) -> Result<Response<Incoming>, Failed> {
+    pub async fn open(
+        &self,
+        url: &str,
+        request: Request<Full<Bytes>>,
+    ) -> Result<Response<Incoming>, ClientError> {
         let (host, port) = url.rsplit_once("//").unwrap().1.trim_end_matches('/').rsplit_once(':').unwrap();
         let stream = TcpStream::connect((host, port.parse::<u16>().unwrap())).await?;
         if url.starts_with("http://") {
@@ -88,9 +92,13 @@ impl Client {
     ///
     /// # Errors
     /// What the connection said.
-    pub async fn ask(&self, url: &str, request: Request<Full<Bytes>>) -> Result<Answer, Failed> {
+    pub async fn ask(&self, url: &str, request: Request<Full<Bytes>>) -> Result<TestResponse, ClientError> {
         let (head, body) = self.open(url, request).await?.into_parts();
-        Ok(Answer { status: head.status, headers: head.headers, body: body.collect().await?.to_bytes() })
+        Ok(TestResponse {
+            status: head.status,
+            headers: head.headers,
+            body: body.collect().await?.to_bytes(),
+        })
     }
 
     /// Posts JSON with a bearer key.
@@ -103,13 +111,13 @@ impl Client {
         path: &str,
         key: &str,
         body: impl Into<Bytes>,
-    ) -> Result<Answer, Failed> {
+    ) -> Result<TestResponse, ClientError> {
         self.ask(url, post(path, key, body)).await
     }
 }
 
 /// A call that got no whole answer.
-pub type Failed = Box<dyn std::error::Error + Send + Sync>;
+pub type ClientError = Box<dyn std::error::Error + Send + Sync>;
 
 /// A POST of JSON with a bearer key; an empty key sends none.
 #[must_use]
@@ -149,7 +157,7 @@ async fn send<S>(
     io: TokioIo<S>,
     is_h2: bool,
     mut request: Request<Full<Bytes>>,
-) -> Result<Response<Incoming>, Failed>
+) -> Result<Response<Incoming>, ClientError>
 where
     S: tokio::io::AsyncRead + tokio::io::AsyncWrite + Send + Unpin + 'static,
 {

@@ -6,13 +6,13 @@ use crate::mesh::Mesh;
 
 /// A tenant with one application and one key, and what it may use.
 #[derive(Debug)]
-pub struct Story {
+pub struct TenantConfig {
     name: String,
     yaml: String,
 }
 
-impl Story {
-    /// A story's tenant `name`, with the key [`Story::key`].
+impl TenantConfig {
+    /// A story's tenant `name`, with the key [`TenantConfig::key`].
     #[must_use]
     pub fn new(name: &str) -> Self {
         let mut story = Self { name: name.to_owned(), yaml: String::new() };

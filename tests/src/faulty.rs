@@ -1,7 +1,7 @@
 //! An upstream that misbehaves on demand, for end-to-end tests.
 //!
 //! A call picks its fault by the model it asks for (`fault/half-json`); any other model meets the fault that the
-//! server is set to, [`Fault::None`] at first, unless the key that it is made with has one of its own. It counts calls, calls of
+//! server is set to, [`UpstreamFault::None`] at first, unless the key that it is made with has one of its own. It counts calls, calls of
 //! each key, and calls that were left by the gateway.
 
 use std::collections::BTreeMap;
@@ -18,7 +18,7 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
 use tokio::task::{AbortHandle, JoinSet};
 
-use crate::http1::{self, Body, Framing};
+use crate::http1::{self, BodyFraming, BodyReader};
 
 const WHOLE: &str = r#"{"id":"chatcmpl-faulty","object":"chat.completion","created":1700000000,"model":"faulty","choices":[{"index":0,"message":{"role":"assistant","content":"all is well","refusal":null},"logprobs":null,"finish_reason":"stop"}],"usage":{"prompt_tokens":8,"completion_tokens":3,"total_tokens":11}}"#;
 const EMPTY: &str = r#"{"id":"chatcmpl-faulty","object":"chat.completion","created":1700000000,"model":"faulty","choices":[{"index":0,"message":{"role":"assistant","content":"","refusal":null},"logprobs":null,"finish_reason":"stop"}],"usage":{"prompt_tokens":8,"completion_tokens":0,"total_tokens":8}}"#;
@@ -34,7 +34,7 @@ const WORDS: [&str; 3] = ["all", " is", " well"];
 
 /// What is wrong with an answer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Fault {
+pub enum UpstreamFault {
     /// Nothing: a whole reply or a whole stream.
     None,
     /// 500 with an error body.
@@ -69,26 +69,26 @@ pub enum Fault {
     Held,
 }
 
-const NAMES: [(&str, Fault); 16] = [
-    ("none", Fault::None),
-    ("500", Fault::Status500),
-    ("401", Fault::Status401),
-    ("429", Fault::Status429),
-    ("429-retry-after", Fault::RetryAfter),
-    ("error-in-200", Fault::ErrorIn200),
-    ("html", Fault::Html),
-    ("half-json", Fault::HalfJson),
-    ("endless-headers", Fault::EndlessHeaders),
-    ("drop", Fault::Drop),
-    ("drop-at-once", Fault::DropAtOnce),
-    ("silent", Fault::Silent),
-    ("silent-body", Fault::SilentBody),
-    ("empty", Fault::Empty),
-    ("slow-drip", Fault::SlowDrip),
-    ("held", Fault::Held),
+const NAMES: [(&str, UpstreamFault); 16] = [
+    ("none", UpstreamFault::None),
+    ("500", UpstreamFault::Status500),
+    ("401", UpstreamFault::Status401),
+    ("429", UpstreamFault::Status429),
+    ("429-retry-after", UpstreamFault::RetryAfter),
+    ("error-in-200", UpstreamFault::ErrorIn200),
+    ("html", UpstreamFault::Html),
+    ("half-json", UpstreamFault::HalfJson),
+    ("endless-headers", UpstreamFault::EndlessHeaders),
+    ("drop", UpstreamFault::Drop),
+    ("drop-at-once", UpstreamFault::DropAtOnce),
+    ("silent", UpstreamFault::Silent),
+    ("silent-body", UpstreamFault::SilentBody),
+    ("empty", UpstreamFault::Empty),
+    ("slow-drip", UpstreamFault::SlowDrip),
+    ("held", UpstreamFault::Held),
 ];
 
-impl Fault {
+impl UpstreamFault {
     /// Every fault.
     pub fn all() -> impl Iterator<Item = Self> {
         NAMES.iter().map(|(_, fault)| *fault)
@@ -109,17 +109,17 @@ impl Fault {
 
 /// A running faulty upstream. Dropping it closes its port and its connections.
 #[derive(Debug)]
-pub struct Faulty {
+pub struct FaultyUpstream {
     addr: SocketAddr,
-    state: Arc<State>,
+    state: Arc<FaultyState>,
     server: AbortHandle,
 }
 
 #[derive(Debug)]
-struct State {
-    fault: Lock<Fault>,
+struct FaultyState {
+    fault: Lock<UpstreamFault>,
     /// Faults of keys.
-    of_keys: Lock<BTreeMap<String, Fault>>,
+    of_keys: Lock<BTreeMap<String, UpstreamFault>>,
     /// Calls received with each key.
     by_key: Lock<BTreeMap<String, u64>>,
     /// What was asked, in order.
@@ -129,13 +129,13 @@ struct State {
     released: watch::Sender<bool>,
 }
 
-impl Faulty {
+impl FaultyUpstream {
     /// Starts one on a free loopback port.
     pub async fn start() -> Self {
         let listener = TcpListener::bind(("127.0.0.1", 0)).await.unwrap();
         let addr = listener.local_addr().unwrap();
-        let state = Arc::new(State {
-            fault: Lock::new(Fault::None),
+        let state = Arc::new(FaultyState {
+            fault: Lock::new(UpstreamFault::None),
             of_keys: Lock::default(),
             by_key: Lock::default(),
             asked: Lock::default(),
@@ -154,12 +154,12 @@ impl Faulty {
     }
 
     /// The fault of calls that do not pick one.
-    pub fn set(&self, fault: Fault) {
+    pub fn set(&self, fault: UpstreamFault) {
         *self.state.fault.lock() = fault;
     }
 
     /// The fault of calls with a key, whatever they ask for.
-    pub fn set_for(&self, key: &str, fault: Fault) {
+    pub fn set_for(&self, key: &str, fault: UpstreamFault) {
         self.state.of_keys.lock().insert(key.to_owned(), fault);
     }
 
@@ -199,13 +199,13 @@ impl Faulty {
     }
 }
 
-impl Drop for Faulty {
+impl Drop for FaultyUpstream {
     fn drop(&mut self) {
         self.server.abort();
     }
 }
 
-async fn accept(listener: TcpListener, state: Arc<State>) {
+async fn accept(listener: TcpListener, state: Arc<FaultyState>) {
     let mut connections = JoinSet::new();
     loop {
         let (stream, _) = listener.accept().await.unwrap();
@@ -217,12 +217,12 @@ async fn accept(listener: TcpListener, state: Arc<State>) {
     }
 }
 
-async fn serve(mut stream: TcpStream, state: &State) -> io::Result<()> {
+async fn serve(mut stream: TcpStream, state: &FaultyState) -> io::Result<()> {
     let mut buffer = BytesMut::new();
     while let Some(head) = http1::read_head(&mut stream, &mut buffer).await? {
         let mut text = BytesMut::new();
-        if head.framing != Framing::UntilClose {
-            let mut body = Body::new(head.framing);
+        if head.framing != BodyFraming::UntilClose {
+            let mut body = BodyReader::new(head.framing);
             while body.read(&mut stream, &mut buffer, &mut text).await? {}
         }
         if head.line.starts_with("GET ") {
@@ -238,7 +238,7 @@ async fn serve(mut stream: TcpStream, state: &State) -> io::Result<()> {
         let bearer = head.bearer.unwrap_or_default();
         let of_key = state.of_keys.lock().get(&bearer).copied();
         *state.by_key.lock().entry(bearer).or_default() += 1;
-        let fault = of_key.or_else(|| Fault::of_model(model)).unwrap_or_else(|| *state.fault.lock());
+        let fault = of_key.or_else(|| UpstreamFault::of_model(model)).unwrap_or_else(|| *state.fault.lock());
         let keep = answer(&mut stream, state, fault, request["stream"] == true).await;
         if !matches!(keep, Ok(true)) {
             let by_us = matches!(keep, Ok(false));
@@ -250,41 +250,48 @@ async fn serve(mut stream: TcpStream, state: &State) -> io::Result<()> {
 }
 
 /// Whether the connection stays; an error when the gateway closed it.
-async fn answer(stream: &mut TcpStream, state: &State, fault: Fault, streamed: bool) -> io::Result<bool> {
+async fn answer(
+    stream: &mut TcpStream,
+    state: &FaultyState,
+    fault: UpstreamFault,
+    streamed: bool,
+) -> io::Result<bool> {
     let json = "application/json";
     let whole = match fault {
-        Fault::Status500 => framed("500 Internal Server Error", "", json, ERROR),
-        Fault::Status401 => framed("401 Unauthorized", "", json, REVOKED),
-        Fault::Status429 => framed("429 Too Many Requests", "", json, LIMITED),
-        Fault::RetryAfter => framed("429 Too Many Requests", "retry-after: 7\r\n", json, LIMITED),
-        Fault::Html => framed("200 OK", "", "text/html", HTML),
-        Fault::EndlessHeaders => return endless_headers(stream).await,
-        Fault::Silent => return wait_for_close(stream).await,
-        Fault::DropAtOnce => return Ok(false),
-        Fault::None | Fault::Held if streamed => {
+        UpstreamFault::Status500 => framed("500 Internal Server Error", "", json, ERROR),
+        UpstreamFault::Status401 => framed("401 Unauthorized", "", json, REVOKED),
+        UpstreamFault::Status429 => framed("429 Too Many Requests", "", json, LIMITED),
+        UpstreamFault::RetryAfter => framed("429 Too Many Requests", "retry-after: 7\r\n", json, LIMITED),
+        UpstreamFault::Html => framed("200 OK", "", "text/html", HTML),
+        UpstreamFault::EndlessHeaders => return endless_headers(stream).await,
+        UpstreamFault::Silent => return wait_for_close(stream).await,
+        UpstreamFault::DropAtOnce => return Ok(false),
+        UpstreamFault::None | UpstreamFault::Held if streamed => {
             events(&[&opening(), &words(0), &words(1), &words(2), &closing(), "[DONE]"])
         }
-        Fault::ErrorIn200 if streamed => events(&[ERROR]),
-        Fault::HalfJson if streamed => events(&[&opening(), &words(0)[..60], "[DONE]"]),
-        Fault::Empty if streamed => events(&[&opening(), &closing(), "[DONE]"]),
-        Fault::Drop if streamed => cut(events(&[&opening(), &words(0), &words(1)]), 5),
-        Fault::SilentBody if streamed => cut(events(&[]), 5),
-        Fault::SlowDrip if streamed => events(&[&opening(), &words(0), &closing(), "[DONE]"]),
-        Fault::None | Fault::SlowDrip | Fault::Held => framed("200 OK", "", json, WHOLE),
-        Fault::ErrorIn200 => framed("200 OK", "", json, ERROR),
-        Fault::HalfJson => framed("200 OK", "", json, &WHOLE[..WHOLE.len() / 2]),
-        Fault::Empty => framed("200 OK", "", json, EMPTY),
-        Fault::Drop => cut(framed("200 OK", "", json, WHOLE), 100),
-        Fault::SilentBody => cut(framed("200 OK", "", json, WHOLE), WHOLE.len()),
+        UpstreamFault::ErrorIn200 if streamed => events(&[ERROR]),
+        UpstreamFault::HalfJson if streamed => events(&[&opening(), &words(0)[..60], "[DONE]"]),
+        UpstreamFault::Empty if streamed => events(&[&opening(), &closing(), "[DONE]"]),
+        UpstreamFault::Drop if streamed => cut(events(&[&opening(), &words(0), &words(1)]), 5),
+        UpstreamFault::SilentBody if streamed => cut(events(&[]), 5),
+        UpstreamFault::SlowDrip if streamed => events(&[&opening(), &words(0), &closing(), "[DONE]"]),
+        UpstreamFault::None | UpstreamFault::SlowDrip | UpstreamFault::Held => {
+            framed("200 OK", "", json, WHOLE)
+        }
+        UpstreamFault::ErrorIn200 => framed("200 OK", "", json, ERROR),
+        UpstreamFault::HalfJson => framed("200 OK", "", json, &WHOLE[..WHOLE.len() / 2]),
+        UpstreamFault::Empty => framed("200 OK", "", json, EMPTY),
+        UpstreamFault::Drop => cut(framed("200 OK", "", json, WHOLE), 100),
+        UpstreamFault::SilentBody => cut(framed("200 OK", "", json, WHOLE), WHOLE.len()),
     };
     match fault {
-        Fault::SlowDrip => drip(stream, &whole).await?,
-        Fault::Held if streamed => hold(stream, &whole, &state.released).await?,
+        UpstreamFault::SlowDrip => drip(stream, &whole).await?,
+        UpstreamFault::Held if streamed => hold(stream, &whole, &state.released).await?,
         _ => stream.write_all(&whole).await?,
     }
     match fault {
-        Fault::SilentBody => wait_for_close(stream).await,
-        Fault::Drop => Ok(false),
+        UpstreamFault::SilentBody => wait_for_close(stream).await,
+        UpstreamFault::Drop => Ok(false),
         _ => Ok(true),
     }
 }
@@ -366,15 +373,15 @@ async fn wait_for_close(stream: &mut TcpStream) -> io::Result<bool> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::client::{Client, post};
+    use crate::client::{TestClient, post};
 
     async fn ask(
-        faulty: &Faulty,
-        fault: Fault,
+        faulty: &FaultyUpstream,
+        fault: UpstreamFault,
         streamed: bool,
-    ) -> Result<(u16, String), crate::client::Failed> {
+    ) -> Result<(u16, String), crate::client::ClientError> {
         let ca = tempfile::NamedTempFile::new()?;
-        let client = Client::trusting(ca.path(), &[]);
+        let client = TestClient::trusting(ca.path(), &[]);
         let body = serde_json::json!({"model": fault.model(), "stream": streamed, "messages": []});
         let answer = client.ask(&faulty.url(), post("/v1/chat/completions", "", body.to_string())).await?;
         Ok((answer.status.as_u16(), String::from_utf8(answer.body.to_vec())?))
@@ -382,14 +389,14 @@ mod tests {
 
     #[tokio::test]
     async fn each_fault_shows_as_it_says() {
-        let faulty = Faulty::start().await;
-        assert!(ask(&faulty, Fault::None, false).await.unwrap().1.contains("all is well"));
-        let stream = ask(&faulty, Fault::None, true).await.unwrap().1;
+        let faulty = FaultyUpstream::start().await;
+        assert!(ask(&faulty, UpstreamFault::None, false).await.unwrap().1.contains("all is well"));
+        let stream = ask(&faulty, UpstreamFault::None, true).await.unwrap().1;
         assert_eq!(stream.matches("data: ").count(), 6);
-        assert_eq!(ask(&faulty, Fault::RetryAfter, true).await.unwrap().0, 429);
-        let half = ask(&faulty, Fault::HalfJson, false).await.unwrap().1;
+        assert_eq!(ask(&faulty, UpstreamFault::RetryAfter, true).await.unwrap().0, 429);
+        let half = ask(&faulty, UpstreamFault::HalfJson, false).await.unwrap().1;
         assert!(serde_json::from_str::<serde_json::Value>(&half).is_err());
-        for fault in [Fault::Drop, Fault::DropAtOnce, Fault::EndlessHeaders] {
+        for fault in [UpstreamFault::Drop, UpstreamFault::DropAtOnce, UpstreamFault::EndlessHeaders] {
             for streamed in [false, true] {
                 assert!(ask(&faulty, fault, streamed).await.is_err(), "{fault:?}");
             }
@@ -399,8 +406,8 @@ mod tests {
 
     #[tokio::test]
     async fn a_call_that_was_left_is_counted() {
-        let faulty = Faulty::start().await;
-        faulty.set(Fault::Silent);
+        let faulty = FaultyUpstream::start().await;
+        faulty.set(UpstreamFault::Silent);
         let mut stream = TcpStream::connect(faulty.addr).await.unwrap();
         stream.write_all(b"POST / HTTP/1.1\r\ncontent-length: 2\r\n\r\n{}").await.unwrap();
         while faulty.calls() == 0 {

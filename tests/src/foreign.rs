@@ -14,19 +14,19 @@ use tokio::io::AsyncWriteExt as _;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::task::{AbortHandle, JoinSet};
 
-use crate::http1::{self, Body, Framing};
+use crate::http1::{self, BodyFraming, BodyReader};
 
 /// A running server. Dropping it closes its port and its connections.
 #[derive(Debug)]
-pub struct Foreign {
+pub struct DialectServer {
     addr: SocketAddr,
-    asked: Arc<Lock<Vec<Asked>>>,
+    asked: Arc<Lock<Vec<DialectRequest>>>,
     server: AbortHandle,
 }
 
 /// A call as it came.
 #[derive(Clone, Debug)]
-pub struct Asked {
+pub struct DialectRequest {
     /// Its path.
     pub path: String,
     /// The credential in the API's own header.
@@ -35,12 +35,12 @@ pub struct Asked {
     pub body: Value,
 }
 
-impl Foreign {
+impl DialectServer {
     /// Starts one on a free loopback port.
     pub async fn start() -> Self {
         let listener = TcpListener::bind(("127.0.0.1", 0)).await.unwrap();
         let addr = listener.local_addr().unwrap();
-        let asked: Arc<Lock<Vec<Asked>>> = Arc::default();
+        let asked: Arc<Lock<Vec<DialectRequest>>> = Arc::default();
         let server = tokio::spawn(accept(listener, Arc::clone(&asked))).abort_handle();
         Self { addr, asked, server }
     }
@@ -53,18 +53,18 @@ impl Foreign {
 
     /// The last call.
     #[must_use]
-    pub fn asked(&self) -> Asked {
+    pub fn asked(&self) -> DialectRequest {
         self.asked.lock().last().cloned().unwrap()
     }
 }
 
-impl Drop for Foreign {
+impl Drop for DialectServer {
     fn drop(&mut self) {
         self.server.abort();
     }
 }
 
-async fn accept(listener: TcpListener, asked: Arc<Lock<Vec<Asked>>>) {
+async fn accept(listener: TcpListener, asked: Arc<Lock<Vec<DialectRequest>>>) {
     let mut connections = JoinSet::new();
     loop {
         let (stream, _) = listener.accept().await.unwrap();
@@ -76,18 +76,18 @@ async fn accept(listener: TcpListener, asked: Arc<Lock<Vec<Asked>>>) {
     }
 }
 
-async fn serve(mut stream: TcpStream, asked: &Lock<Vec<Asked>>) -> io::Result<()> {
+async fn serve(mut stream: TcpStream, asked: &Lock<Vec<DialectRequest>>) -> io::Result<()> {
     let mut buffer = BytesMut::new();
     while let Some(head) = http1::read_head(&mut stream, &mut buffer).await? {
         let mut text = BytesMut::new();
-        if head.framing != Framing::UntilClose {
-            let mut body = Body::new(head.framing);
+        if head.framing != BodyFraming::UntilClose {
+            let mut body = BodyReader::new(head.framing);
             while body.read(&mut stream, &mut buffer, &mut text).await? {}
         }
         let path = head.line.split(' ').nth(1).unwrap_or_default().to_owned();
         let body: Value = serde_json::from_slice(&text).unwrap_or_default();
         let answer = if path == "/v1/messages" { claude(&body) } else { gemini(&path, &body) };
-        asked.lock().push(Asked { path, key: head.key, body });
+        asked.lock().push(DialectRequest { path, key: head.key, body });
         stream.write_all(&answer).await?;
     }
     Ok(())

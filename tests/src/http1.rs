@@ -12,7 +12,7 @@ const MAX_HEAD: usize = 64 * 1024;
 
 /// How a body's end is told.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Framing {
+pub enum BodyFraming {
     /// After so many bytes.
     Length(usize),
     /// By chunks.
@@ -23,11 +23,11 @@ pub enum Framing {
 
 /// What the first lines of a message say.
 #[derive(Clone, Debug)]
-pub struct Head {
+pub struct MessageHead {
     /// The request line or status line.
     pub line: String,
     /// How the body ends; a request without a length has none.
-    pub framing: Framing,
+    pub framing: BodyFraming,
     /// Whether the connection closes after this message.
     pub close: bool,
     /// The credential of `Authorization: Bearer`.
@@ -36,7 +36,7 @@ pub struct Head {
     pub key: Option<String>,
 }
 
-impl Head {
+impl MessageHead {
     /// The status of a reply.
     #[must_use]
     pub fn status(&self) -> u16 {
@@ -51,7 +51,7 @@ impl Head {
 pub async fn read_head(
     stream: &mut (impl AsyncRead + Unpin),
     buffer: &mut BytesMut,
-) -> io::Result<Option<Head>> {
+) -> io::Result<Option<MessageHead>> {
     loop {
         if let Some(end) = memmem::find(buffer, b"\r\n\r\n") {
             let head = parse(&buffer[..end + 2])?;
@@ -67,19 +67,20 @@ pub async fn read_head(
     }
 }
 
-fn parse(head: &[u8]) -> io::Result<Head> {
+fn parse(head: &[u8]) -> io::Result<MessageHead> {
     let text =
         std::str::from_utf8(head).map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error))?;
     let mut lines = text.split("\r\n");
     let line = lines.next().unwrap_or_default().to_owned();
-    let mut found = Head { line, framing: Framing::UntilClose, close: false, bearer: None, key: None };
+    let mut found =
+        MessageHead { line, framing: BodyFraming::UntilClose, close: false, bearer: None, key: None };
     for (name, value) in lines.filter_map(|line| line.split_once(':')) {
         let value = value.trim();
         if name.eq_ignore_ascii_case("content-length") {
             let length = value.parse().map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error))?;
-            found.framing = Framing::Length(length);
+            found.framing = BodyFraming::Length(length);
         } else if name.eq_ignore_ascii_case("transfer-encoding") && value.eq_ignore_ascii_case("chunked") {
-            found.framing = Framing::Chunked;
+            found.framing = BodyFraming::Chunked;
         } else if name.eq_ignore_ascii_case("connection") {
             found.close = value.eq_ignore_ascii_case("close");
         } else if name.eq_ignore_ascii_case("authorization") {
@@ -93,21 +94,21 @@ fn parse(head: &[u8]) -> io::Result<Head> {
 
 /// A body being read.
 #[derive(Debug)]
-pub struct Body {
-    framing: Framing,
+pub struct BodyReader {
+    framing: BodyFraming,
     /// Bytes left of the body, or of the chunk.
     left: usize,
     ended: bool,
 }
 
-impl Body {
+impl BodyReader {
     /// The body that follows a head.
     #[must_use]
-    pub const fn new(framing: Framing) -> Self {
+    pub const fn new(framing: BodyFraming) -> Self {
         let left = match framing {
-            Framing::Length(length) => length,
-            Framing::Chunked => 0,
-            Framing::UntilClose => usize::MAX,
+            BodyFraming::Length(length) => length,
+            BodyFraming::Chunked => 0,
+            BodyFraming::UntilClose => usize::MAX,
         };
         Self { framing, left, ended: false }
     }
@@ -130,7 +131,7 @@ impl Body {
                 return Ok(false);
             }
             if stream.read_buf(buffer).await? == 0 {
-                if self.framing != Framing::UntilClose {
+                if self.framing != BodyFraming::UntilClose {
                     return Err(io::ErrorKind::UnexpectedEof.into());
                 }
                 self.ended = true;
@@ -147,12 +148,12 @@ impl Body {
             buffer.advance(some);
             self.left -= some;
             let goes_on = match self.framing {
-                Framing::Length(_) => {
+                BodyFraming::Length(_) => {
                     self.ended = self.left == 0;
                     false
                 }
-                Framing::Chunked => self.left == 0 && self.next_chunk(buffer)?,
-                Framing::UntilClose => false,
+                BodyFraming::Chunked => self.left == 0 && self.next_chunk(buffer)?,
+                BodyFraming::UntilClose => false,
             };
             if !goes_on {
                 break;
@@ -186,7 +187,7 @@ impl Body {
 mod tests {
     use super::*;
 
-    async fn read_all(wire: &[u8], step: usize) -> io::Result<(Head, Vec<u8>)> {
+    async fn read_all(wire: &[u8], step: usize) -> io::Result<(MessageHead, Vec<u8>)> {
         let (mut near, far) = tokio::io::duplex(step);
         let wire = wire.to_vec();
         let writer = tokio::spawn(async move {
@@ -195,7 +196,7 @@ mod tests {
         });
         let (mut buffer, mut out) = (BytesMut::new(), BytesMut::new());
         let head = read_head(&mut near, &mut buffer).await?.unwrap();
-        let mut body = Body::new(head.framing);
+        let mut body = BodyReader::new(head.framing);
         while body.read(&mut near, &mut buffer, &mut out).await? {}
         writer.await.unwrap().unwrap();
         Ok((head, out.to_vec()))

@@ -16,39 +16,39 @@ use std::process::ExitCode;
 
 use clap::{Parser, Subcommand};
 
-use crate::client::Failed;
+use crate::client::ClientError;
 
 /// Loads a gateway on this machine and measures it.
 #[derive(Debug, Parser)]
 #[command(name = "load")]
-struct Cli {
+struct LoadCli {
     #[command(subcommand)]
-    command: Command,
+    command: LoadCommand,
 }
 
 #[derive(Debug, Subcommand)]
-enum Command {
+enum LoadCommand {
     /// A cheap OpenAI upstream with fixed replies.
-    Mock(mock::Options),
+    Mock(mock::MockOptions),
     /// Many short calls: calls per second, latency, CPU per call.
-    Calls(calls::Options),
+    Calls(calls::CallsOptions),
     /// Many parallel streams: CPU per chunk, memory per stream, delay of chunks.
-    Streams(streams::Options),
+    Streams(streams::StreamsOptions),
     /// A steady load of calls and streams that tells each failure, for tests that kill nodes.
-    Steady(steady::Options),
+    Steady(steady::SteadyOptions),
 }
 
 /// The whole program.
 #[must_use]
 pub fn main() -> ExitCode {
-    let cli = Cli::parse();
+    let cli = LoadCli::parse();
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
-    let outcome: Result<(), Failed> = runtime.block_on(async {
+    let outcome: Result<(), ClientError> = runtime.block_on(async {
         match cli.command {
-            Command::Mock(options) => mock::run(options).await,
-            Command::Calls(options) => calls::run(&options).await,
-            Command::Streams(options) => streams::run(options).await,
-            Command::Steady(options) => steady::run(options).await,
+            LoadCommand::Mock(options) => mock::run(options).await,
+            LoadCommand::Calls(options) => calls::run(&options).await,
+            LoadCommand::Streams(options) => streams::run(options).await,
+            LoadCommand::Steady(options) => steady::run(options).await,
         }
     });
     match outcome {

@@ -11,7 +11,7 @@ use std::process::{Child, Command, Output, Stdio};
 use serde::Deserialize;
 use tempfile::TempDir;
 
-use crate::client::{Client, get};
+use crate::client::{TestClient, get};
 pub use archive::unpacked;
 use supervision::MeshPermit;
 
@@ -26,13 +26,13 @@ pub struct Mesh {
     dir: TempDir,
     binary: PathBuf,
     /// What `up` wrote about the mesh.
-    pub facts: Facts,
+    pub facts: MeshInfo,
     _permit: MeshPermit,
 }
 
 /// The contents of `mesh.json`.
 #[derive(Clone, Debug, Deserialize)]
-pub struct Facts {
+pub struct MeshInfo {
     /// The authority of the listeners' certificates, a PEM file.
     pub ca: PathBuf,
     /// The demo tenant's API key.
@@ -42,14 +42,14 @@ pub struct Facts {
     /// The admin API of each central node.
     pub admin: Vec<String>,
     /// Every node.
-    pub nodes: Vec<Node>,
+    pub nodes: Vec<NodeInfo>,
     /// The demo model servers.
-    pub demo: Vec<Demo>,
+    pub demo: Vec<DemoServerInfo>,
 }
 
 /// One node's process.
 #[derive(Clone, Debug, Deserialize)]
-pub struct Node {
+pub struct NodeInfo {
     /// Its name.
     pub name: String,
     /// `edge` or `central`.
@@ -70,7 +70,7 @@ pub struct Node {
 
 /// One demo model server's process.
 #[derive(Clone, Debug, Deserialize)]
-pub struct Demo {
+pub struct DemoServerInfo {
     /// Its name.
     pub name: String,
     /// Its region, or `provider`.
@@ -118,7 +118,7 @@ impl Mesh {
 
     /// The edge of a region.
     #[must_use]
-    pub fn edge(&self, region: &str) -> &Node {
+    pub fn edge(&self, region: &str) -> &NodeInfo {
         self.facts.nodes.iter().find(|node| node.role == "edge" && node.region == region).unwrap()
     }
 
@@ -136,8 +136,8 @@ impl Mesh {
 
     /// A caller that offers HTTP/2 and HTTP/1.1.
     #[must_use]
-    pub fn client(&self) -> Client {
-        Client::trusting(&self.facts.ca, &["h2", "http/1.1"])
+    pub fn client(&self) -> TestClient {
+        TestClient::trusting(&self.facts.ca, &["h2", "http/1.1"])
     }
 
     /// The metrics of each central node, as an operator reads them.
@@ -145,7 +145,7 @@ impl Mesh {
         let nodes = self.facts.nodes.iter().filter(|node| node.role == "central");
         let mut pages = Vec::new();
         for (node, admin) in nodes.zip(&self.facts.admin) {
-            let client = Client::operator(&self.facts.operator, &node.name);
+            let client = TestClient::operator(&self.facts.operator, &node.name);
             let answer = client.ask(&format!("https://{admin}"), get("/metrics", "")).await.unwrap();
             assert_eq!(answer.status, 200, "{answer:?}");
             pages.push(String::from_utf8(answer.body.to_vec()).unwrap());
@@ -245,7 +245,7 @@ impl Mesh {
 
     /// Starts a second process of an edge, with the same certificate and a data directory of its own, at `127.0.0.2`.
     #[must_use]
-    pub fn twin(&self, name: &str) -> Twin {
+    pub fn twin(&self, name: &str) -> DuplicateEdge {
         let node = self.node(name);
         let data = self.dir().join(format!("{name}-twin"));
         let config = String::from_utf8(read(&node.config)).unwrap();
@@ -268,12 +268,12 @@ impl Mesh {
             .spawn()
             .unwrap();
         let plain = node.plain.clone().unwrap().replace("127.0.0.1", "127.0.0.2");
-        Twin { process, plain }
+        DuplicateEdge { process, plain }
     }
 
     /// A node by its name.
     #[must_use]
-    pub fn node(&self, name: &str) -> &Node {
+    pub fn node(&self, name: &str) -> &NodeInfo {
         self.facts.nodes.iter().find(|node| node.name == name).unwrap()
     }
 }
@@ -306,13 +306,13 @@ impl Drop for Mesh {
 
 /// A second process of an edge. Dropping it kills it.
 #[derive(Debug)]
-pub struct Twin {
+pub struct DuplicateEdge {
     process: Child,
     /// Where callers reach it without TLS.
     pub plain: String,
 }
 
-impl Drop for Twin {
+impl Drop for DuplicateEdge {
     fn drop(&mut self) {
         // It may be gone already.
         drop(self.process.kill());

@@ -9,7 +9,7 @@ use tokio::io::AsyncWriteExt as _;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinSet;
 
-use crate::http1::{self, Body};
+use crate::http1::{self, BodyReader};
 
 const TOKEN: &str = "issued-token";
 
@@ -29,7 +29,7 @@ pub async fn start(tasks: &mut JoinSet<()>) -> String {
 async fn serve(mut stream: TcpStream) -> io::Result<()> {
     let mut buffer = BytesMut::new();
     while let Some(head) = http1::read_head(&mut stream, &mut buffer).await? {
-        let (mut body, mut text) = (Body::new(head.framing), BytesMut::new());
+        let (mut body, mut text) = (BodyReader::new(head.framing), BytesMut::new());
         while body.read(&mut stream, &mut buffer, &mut text).await? {}
         let (status, body) = match (head.line.split(' ').nth(1), head.bearer.as_deref()) {
             (Some("/oauth/token"), _) => (200, json!({"access_token": TOKEN}).to_string()),

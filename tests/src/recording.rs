@@ -16,23 +16,23 @@ use tokio::net::TcpListener;
 use tokio::task::JoinSet;
 
 /// A request as it came.
-pub type Asked = (HeaderMap, Bytes);
+pub type RecordedRequest = (HeaderMap, Bytes);
 
 /// The server. Dropping it ends it.
 #[derive(Debug)]
-pub struct Recording {
+pub struct RecordingServer {
     /// Where it listens.
     pub url: String,
-    asked: Arc<Lock<Vec<Asked>>>,
+    asked: Arc<Lock<Vec<RecordedRequest>>>,
     _serving: JoinSet<()>,
 }
 
-impl Recording {
+impl RecordingServer {
     /// Starts a server whose every answer is `body` of `content_type`.
     pub async fn start(content_type: &'static str, body: &'static str) -> Self {
         let listener = TcpListener::bind(SocketAddr::from(([127, 0, 0, 1], 0))).await.unwrap();
         let url = format!("http://{}", listener.local_addr().unwrap());
-        let asked = Arc::<Lock<Vec<Asked>>>::default();
+        let asked = Arc::<Lock<Vec<RecordedRequest>>>::default();
         let remembered = Arc::clone(&asked);
         let mut serving = JoinSet::new();
         serving.spawn(async move {
@@ -50,13 +50,13 @@ impl Recording {
 
     /// What it was asked, in order.
     #[must_use]
-    pub fn asked(&self) -> Vec<Asked> {
+    pub fn asked(&self) -> Vec<RecordedRequest> {
         self.asked.lock().clone()
     }
 }
 
 async fn remember(
-    asked: Arc<Lock<Vec<Asked>>>,
+    asked: Arc<Lock<Vec<RecordedRequest>>>,
     request: Request<Incoming>,
     content_type: &'static str,
     body: &'static str,

@@ -6,11 +6,11 @@ use std::hint::black_box;
 
 use base::{Amount, BudgetId, Era, Incarnation, Name, Unit, WallMs, WindowId};
 use central_core::LogMs;
-use central_core::ledger::{Ledger, Registered};
+use central_core::ledger::{Ledger, RegisterOutcome};
 use criterion::{BatchSize, Criterion, Throughput, criterion_group, criterion_main};
-use wire::calendar::Zone;
-use wire::catalog::{Budget, Mode, Scope, Window};
-use wire::ledger::{Report, UsageRow};
+use wire::calendar::BudgetTimeZone;
+use wire::catalog::{Budget, BudgetMode, BudgetScope, Window};
+use wire::ledger::{CreditReport, CreditReportRow};
 
 const EDGES: u64 = 20;
 const BUDGETS: u128 = 50;
@@ -21,12 +21,12 @@ fn ledger() -> (Ledger, Vec<(Name, Incarnation)>) {
         ledger.set_budget(&Budget {
             id: BudgetId(id),
             name: format!("budget-{id}").parse().unwrap(),
-            scope: Scope::Key("key".parse().unwrap()),
+            scope: BudgetScope::Key("key".parse().unwrap()),
             unit: Unit::NanoUsd,
             window: Window::Total,
-            zone: Zone::default(),
+            zone: BudgetTimeZone::default(),
             limit: Amount(1 << 60),
-            mode: Mode::Strict,
+            mode: BudgetMode::Strict,
             thresholds: Vec::new(),
             horizon_ms: 60_000,
             credit: base::Since::default(),
@@ -35,7 +35,7 @@ fn ledger() -> (Ledger, Vec<(Name, Incarnation)>) {
     let mut edges = Vec::new();
     for n in 0..EDGES {
         let edge: Name = format!("edge-{n}").parse().unwrap();
-        if let Registered::Welcome { incarnation, .. } = ledger.register(&edge, n, None, None) {
+        if let RegisterOutcome::Welcome { incarnation, .. } = ledger.register(&edge, n, None, None) {
             edges.push((edge, incarnation));
         }
     }
@@ -43,18 +43,19 @@ fn ledger() -> (Ledger, Vec<(Name, Incarnation)>) {
 }
 
 /// What every edge says in one round.
-fn round(n: u64, edges: &[(Name, Incarnation)]) -> Vec<(Name, Report)> {
-    let row = |id| UsageRow {
+fn round(n: u64, edges: &[(Name, Incarnation)]) -> Vec<(Name, CreditReport)> {
+    let row = |id| CreditReportRow {
         budget: BudgetId(id),
         window: WindowId(0),
         spent: Amount(n * 1_000),
         returned: Amount::ZERO,
-        want: Amount(1_000_000),
-        waiting: Amount::ZERO,
-        number: n,
-        forgotten: false,
+        demand: Amount(1_000_000),
+        shortfall: Amount::ZERO,
+        sequence: n,
+        evicted: false,
     };
-    let report = |incarnation| Report { era: Era(0), incarnation, rows: (1..=BUDGETS).map(row).collect() };
+    let report =
+        |incarnation| CreditReport { era: Era(0), incarnation, rows: (1..=BUDGETS).map(row).collect() };
     edges.iter().map(|(edge, incarnation)| (edge.clone(), report(*incarnation))).collect()
 }
 

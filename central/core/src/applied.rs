@@ -7,46 +7,46 @@ use base::{Epoch, Incarnation, Name, Stamp};
 use serde::{Deserialize, Serialize};
 use wire::catalog::Change;
 use wire::control::Welcome;
-use wire::idempotency::Verdict;
-use wire::ledger::{Charge, Grants, Receipt};
+use wire::idempotency::ClaimResponse;
+use wire::ledger::{Charge, CreditGrants, Receipt};
 
-use crate::ledger::{Decided, Undecided};
+use crate::ledger::{DecisionError, DecisionRecord};
 
 /// The outcome of one entry.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Applied {
+pub struct ApplyOutcome {
     /// For the proposer.
-    pub reply: Reply,
+    pub reply: CommandReply,
     /// For every central node, in order.
-    pub effects: Vec<Effect>,
+    pub effects: Vec<StateEffect>,
 }
 
 /// The answer to one command.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Reply {
+pub enum CommandReply {
     /// Done; nothing to tell.
     Done,
     /// One answer per command of a batch, in order.
     Batch(Vec<Self>),
     /// A newer process speaks for this edge already.
     Superseded,
-    /// The edge is registered; its session hears more by [`Effect::Welcome`].
+    /// The edge is registered; its session hears more by [`StateEffect::Welcome`].
     Registered(Incarnation),
     /// The configuration now in force.
     Changed(Epoch),
     /// The change asked for nothing new; the epoch stays.
     Unchanged(Epoch),
     /// Nothing was changed.
-    Refused(Refusal),
+    Refused(CommandRejection),
     /// An operator's decision, made now or before.
-    Decided(Decided),
+    Decided(DecisionRecord),
     /// What became of claims to idempotency keys.
-    Claims(Verdict),
+    Claims(ClaimResponse),
 }
 
 /// Why a command changed nothing.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
-pub enum Refusal {
+pub enum CommandRejection {
     /// Another change came first.
     #[error("made for epoch {base}, but the configuration is at epoch {now}: plan again")]
     Conflict {
@@ -78,13 +78,13 @@ pub enum Refusal {
     },
     /// A batch may not hold a batch.
     #[error("a batch may not hold a batch")]
-    Nested,
+    NestedBatch,
     /// A decision about credit fits nothing.
     #[error(transparent)]
-    Undecided(Undecided),
+    InvalidDecision(DecisionError),
     /// Another leader went on with receipts for a store outside.
     #[error("receipts behind place {after} are not next: those up to {now} were taken or are on their way")]
-    Shipped {
+    ShipmentConflict {
         /// Behind which place they were to be sent.
         after: u64,
         /// How far they were taken or are on their way.
@@ -92,12 +92,12 @@ pub enum Refusal {
     },
     /// An order or a placement does not fit what is.
     #[error("{0}")]
-    Unsteered(String),
+    InvalidSteering(String),
 }
 
 /// What nodes must do because of an entry.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Effect {
+pub enum StateEffect {
     /// The session of this process may begin.
     Welcome {
         /// Which edge.
@@ -119,7 +119,7 @@ pub enum Effect {
         /// Which edge.
         edge: Name,
         /// The credit.
-        grants: Grants,
+        grants: CreditGrants,
     },
     /// An edge's spool may forget receipts.
     ReceiptsApplied {

@@ -10,65 +10,67 @@ use std::time::Duration;
 
 use base::{Name, RequestId, TenantName};
 use serde::{Deserialize, Serialize};
-use wire::idempotency::{Ask, Claim, Conclusion, Holder, KEY_LIFETIME, Key, Verdict};
+use wire::idempotency::{
+    ClaimConclusion, ClaimHolder, ClaimRequest, ClaimResponse, IdempotencyKey, KEY_LIFETIME, KeyClaim,
+};
 use wire::ledger::Outcome;
 
 use crate::LogMs;
 
 /// Keys of one tenant.
-const TENANT_KEYS: usize = 100_000;
+const MAX_TENANT_KEYS: usize = 100_000;
 /// Keys of all tenants. Each takes some 120 bytes of every snapshot.
-const ALL_KEYS: usize = 250_000;
+const MAX_TOTAL_KEYS: usize = 250_000;
 /// Releases remembered. Forgetting one early is safe: at worst a late claim takes a key that nobody uses.
-const RELEASES: usize = 65_536;
+const MAX_RELEASES: usize = 65_536;
 /// How long a release is remembered: far longer than a claim can be on its way.
 const RELEASE_LIFETIME: Duration = Duration::from_secs(600);
 /// A call of which nothing was heard for so long is reported as lost, no longer as in progress.
-const OVERDUE: Duration = Duration::from_secs(3_600);
+const LOST_AFTER: Duration = Duration::from_secs(3_600);
 /// Expired keys, and releases, removed in one step.
-const SWEEP: usize = 256;
+const SWEEP_BATCH: usize = 256;
 
 /// The keys that are taken: at most `TENANT` of one tenant, and `ALL` together.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Claims<const TENANT: usize = TENANT_KEYS, const ALL: usize = ALL_KEYS> {
+pub(crate) struct ClaimTable<const TENANT: usize = MAX_TENANT_KEYS, const ALL: usize = MAX_TOTAL_KEYS> {
     /// As of the last ask; never goes back.
     clock: LogMs,
-    taken: BTreeMap<Key, Taken>,
-    taken_by_age: BTreeSet<(LogMs, Key)>,
+    taken: BTreeMap<IdempotencyKey, ClaimEntry>,
+    taken_by_age: BTreeSet<(LogMs, IdempotencyKey)>,
     per_tenant: BTreeMap<TenantName, usize>,
     released: BTreeSet<RequestId>,
     released_by_age: VecDeque<(LogMs, RequestId)>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-struct Taken {
-    holder: Holder,
+struct ClaimEntry {
+    holder: ClaimHolder,
     since: LogMs,
     /// The process that was registered for the holder's edge.
     boot: Option<u64>,
 }
 
-impl<const TENANT: usize, const ALL: usize> Claims<TENANT, ALL> {
+impl<const TENANT: usize, const ALL: usize> ClaimTable<TENANT, ALL> {
     /// Answers what `edge` asks. `boot` gives the process that is registered for an edge now.
     pub(crate) fn apply(
         &mut self,
         now: LogMs,
         edge: &Name,
-        ask: &Ask,
+        request: &ClaimRequest,
         boot: impl Fn(&Name) -> Option<u64>,
-    ) -> Verdict {
+    ) -> ClaimResponse {
         self.clock = self.clock.max(now);
         self.sweep(self.clock);
-        match ask {
-            Ask::Claim(claim) => self.claim(edge, claim, &boot),
-            Ask::Conclude(conclusions) => {
+        match request {
+            ClaimRequest::Claim(claim) => self.claim(edge, claim, &boot),
+            ClaimRequest::Conclude(conclusions) => {
                 for (claim, conclusion) in conclusions {
                     match conclusion {
-                        Conclusion::Release => self.release(claim),
-                        Conclusion::Keep(outcome) => self.keep(edge, claim, *outcome, &boot),
+                        ClaimConclusion::Release => self.release(claim),
+                        ClaimConclusion::Keep(outcome) => self.record_outcome(edge, claim, *outcome, &boot),
                     }
                 }
-                Verdict::Concluded
+                ClaimResponse::Concluded
             }
         }
     }
@@ -76,12 +78,12 @@ impl<const TENANT: usize, const ALL: usize> Claims<TENANT, ALL> {
     /// Removes some of what has expired by `now`, the oldest first.
     pub(crate) fn sweep(&mut self, now: LogMs) {
         let expired = self.taken_by_age.iter().take_while(|(since, _)| age(*since, now) >= KEY_LIFETIME);
-        let expired: Vec<Key> = expired.take(SWEEP).map(|(_, key)| key.clone()).collect();
+        let expired: Vec<IdempotencyKey> = expired.take(SWEEP_BATCH).map(|(_, key)| key.clone()).collect();
         for key in &expired {
             self.remove(key);
         }
         let old = self.released_by_age.iter().take_while(|(since, _)| age(*since, now) >= RELEASE_LIFETIME);
-        self.forget_releases(old.take(SWEEP).count());
+        self.evict_releases(old.take(SWEEP_BATCH).count());
     }
 
     /// The log's clock, as of the last ask.
@@ -89,59 +91,70 @@ impl<const TENANT: usize, const ALL: usize> Claims<TENANT, ALL> {
         self.clock
     }
 
-    fn claim(&mut self, edge: &Name, claim: &Claim, boot: &impl Fn(&Name) -> Option<u64>) -> Verdict {
+    fn claim(
+        &mut self,
+        edge: &Name,
+        claim: &KeyClaim,
+        boot: &impl Fn(&Name) -> Option<u64>,
+    ) -> ClaimResponse {
         if self.released.contains(&claim.request) {
-            return Verdict::Concluded;
+            return ClaimResponse::Concluded;
         }
         if self.taken.get(&claim.key).is_some_and(|taken| age(taken.since, self.clock) >= KEY_LIFETIME) {
             self.remove(&claim.key);
         }
         match self.taken.get(&claim.key) {
             None => self.insert(edge, claim, boot(edge)),
-            Some(taken) if taken.holder.request == claim.request => Verdict::Granted,
+            Some(taken) if taken.holder.request == claim.request => ClaimResponse::Granted,
             Some(taken) => {
                 let is_lost =
-                    boot(&taken.holder.edge) != taken.boot || age(taken.since, self.clock) >= OVERDUE;
+                    boot(&taken.holder.edge) != taken.boot || age(taken.since, self.clock) >= LOST_AFTER;
                 let outcome = taken.holder.outcome.or_else(|| is_lost.then_some(Outcome::Lost));
-                Verdict::Taken(Holder { outcome, ..taken.holder.clone() })
+                ClaimResponse::Taken(ClaimHolder { outcome, ..taken.holder.clone() })
             }
         }
     }
 
-    fn keep(&mut self, edge: &Name, claim: &Claim, outcome: Outcome, boot: &impl Fn(&Name) -> Option<u64>) {
-        if self.claim(edge, claim, boot) == Verdict::Granted
+    fn record_outcome(
+        &mut self,
+        edge: &Name,
+        claim: &KeyClaim,
+        outcome: Outcome,
+        boot: &impl Fn(&Name) -> Option<u64>,
+    ) {
+        if self.claim(edge, claim, boot) == ClaimResponse::Granted
             && let Some(taken) = self.taken.get_mut(&claim.key)
         {
             taken.holder.outcome = Some(outcome);
         }
     }
 
-    fn release(&mut self, claim: &Claim) {
+    fn release(&mut self, claim: &KeyClaim) {
         if self.taken.get(&claim.key).is_some_and(|taken| taken.holder.request == claim.request) {
             self.remove(&claim.key);
         }
         if self.released.insert(claim.request) {
             self.released_by_age.push_back((self.clock, claim.request));
-            self.forget_releases(self.released_by_age.len().saturating_sub(RELEASES));
+            self.evict_releases(self.released_by_age.len().saturating_sub(MAX_RELEASES));
         }
     }
 
-    fn insert(&mut self, edge: &Name, claim: &Claim, boot: Option<u64>) -> Verdict {
-        let Claim { key, fingerprint, request } = claim.clone();
+    fn insert(&mut self, edge: &Name, claim: &KeyClaim, boot: Option<u64>) -> ClaimResponse {
+        let KeyClaim { key, fingerprint, request } = claim.clone();
         let of_tenant = self.per_tenant.get(&key.tenant).copied().unwrap_or(0);
         // The last fifth is kept for tenants with few keys, so that large ones cannot lock them out.
-        let room = if of_tenant < TENANT / 100 { ALL } else { ALL - ALL / 5 };
-        if of_tenant >= TENANT || self.taken.len() >= room {
-            return Verdict::Full;
+        let capacity = if of_tenant < TENANT / 100 { ALL } else { ALL - ALL / 5 };
+        if of_tenant >= TENANT || self.taken.len() >= capacity {
+            return ClaimResponse::Full;
         }
-        let holder = Holder { request, fingerprint, edge: edge.clone(), outcome: None };
+        let holder = ClaimHolder { request, fingerprint, edge: edge.clone(), outcome: None };
         self.per_tenant.insert(key.tenant.clone(), of_tenant + 1);
         self.taken_by_age.insert((self.clock, key.clone()));
-        self.taken.insert(key, Taken { holder, since: self.clock, boot });
-        Verdict::Granted
+        self.taken.insert(key, ClaimEntry { holder, since: self.clock, boot });
+        ClaimResponse::Granted
     }
 
-    fn remove(&mut self, key: &Key) {
+    fn remove(&mut self, key: &IdempotencyKey) {
         let Some(taken) = self.taken.remove(key) else { return };
         self.taken_by_age.remove(&(taken.since, key.clone()));
         if let Some((tenant, count @ 2..)) = self.per_tenant.remove_entry(&key.tenant) {
@@ -149,7 +162,7 @@ impl<const TENANT: usize, const ALL: usize> Claims<TENANT, ALL> {
         }
     }
 
-    fn forget_releases(&mut self, oldest: usize) {
+    fn evict_releases(&mut self, oldest: usize) {
         for (_since, request) in std::iter::from_fn(|| self.released_by_age.pop_front()).take(oldest) {
             self.released.remove(&request);
         }

@@ -8,16 +8,16 @@ use base::{Epoch, ModelName, Name, NodeId, Only, RegionName, WallMs};
 use serde::{Deserialize, Serialize};
 use wire::catalog::{Change, DEFAULT_KEY, Replica};
 use wire::control::{Hello, NodeAddr};
-use wire::idempotency::Ask;
-use wire::ledger::{FinalReport, ReceiptBatch, Report};
+use wire::idempotency::ClaimRequest;
+use wire::ledger::{CreditReport, FinalReport, ReceiptBatch};
 
 use crate::Shipment;
 use crate::ledger::Decision;
-use crate::regions::Steer;
+use crate::regions::SteerCommand;
 
 /// A command as the log holds it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Entry {
+pub struct CommandEntry {
     /// The middle of the members' wall clocks, as the proposer knows it. It chooses budget windows and dates epochs; no
     /// safety rests on it.
     pub at: WallMs,
@@ -40,7 +40,7 @@ pub enum Command {
     /// An edge opens a session.
     Register(Registration),
     /// Edges' counters of budgets.
-    Reports(Vec<(Name, Report)>),
+    Reports(Vec<(Name, CreditReport)>),
     /// Receipts from an edge's spool.
     Receipts {
         /// Whose spool.
@@ -49,14 +49,14 @@ pub enum Command {
         batch: ReceiptBatch,
     },
     /// An incarnation's last word.
-    Final {
+    FinalReport {
         /// Whose.
         edge: Name,
         /// Its counters.
         report: FinalReport,
     },
     /// An edge left in good order.
-    Bye {
+    Leave {
         /// Which edge.
         edge: Name,
         /// The process that left; a newer one stays.
@@ -91,18 +91,18 @@ pub enum Command {
         /// Which edge.
         edge: Name,
         /// What it asks.
-        ask: Ask,
+        request: ClaimRequest,
     },
     /// The leader or an operator steers calls or replicas.
-    Steer(Steer),
+    Steer(SteerCommand),
     /// These are the placed replicas of a region that are ready, each with its model.
-    Placed(RegionName, Vec<(ModelName, Replica)>),
+    SetPlacedReplicas(RegionName, Vec<(ModelName, Replica)>),
     /// One entry of a change of configuration that spans several.
     Staged(Only<2, StagedChange>),
 }
 
 /// More changes than this in one entry are applied away from the tasks.
-const FEW_CHANGES: usize = 256;
+const MAX_INLINE_CHANGES: usize = 256;
 
 impl Command {
     /// Whether applying the command may take more than a few milliseconds.
@@ -112,7 +112,7 @@ impl Command {
             return commands.iter().any(Self::is_slow);
         }
         matches!(self, Self::Rollback { .. } | Self::Staged(Only(StagedChange::Commit { .. })))
-            || matches!(self, Self::ChangeCatalog(change) if change.changes.len() > FEW_CHANGES)
+            || matches!(self, Self::ChangeCatalog(change) if change.changes.len() > MAX_INLINE_CHANGES)
     }
 }
 
@@ -160,7 +160,7 @@ pub struct CatalogChange {
     /// What to put and remove. A budget's number is given when the change is applied.
     pub changes: Vec<Change>,
     /// Credentials of providers' keys, sealed.
-    pub credentials: Vec<(KeyOf, Sealed)>,
+    pub credentials: Vec<(CredentialId, SealedSecret)>,
     /// Who asked, as the certificate names them.
     pub by: String,
     /// Why, in the operator's words.
@@ -169,7 +169,7 @@ pub struct CatalogChange {
 
 /// Names a sealed credential: of a provider's key, or of a replica.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub struct KeyOf {
+pub struct CredentialId {
     /// The provider; the reserved name of the mesh for a replica.
     pub provider: Name,
     /// The key, or the replica; [`wire::catalog::DEFAULT_KEY`] where the provider has one without a name.
@@ -179,7 +179,7 @@ pub struct KeyOf {
     pub replica: base::Since<2, Option<crate::ReplicaOrigin>>,
 }
 
-impl fmt::Display for KeyOf {
+impl fmt::Display for CredentialId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { provider, key, replica } = self;
         if let Some(at) = &**replica {
@@ -194,7 +194,7 @@ impl fmt::Display for KeyOf {
 
 /// A secret that only nodes with the sealing key can open. The state never sees the secret itself.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Sealed {
+pub struct SealedSecret {
     /// Which sealing key.
     pub key: u32,
     /// The cipher's nonce.
@@ -203,7 +203,7 @@ pub struct Sealed {
     pub ciphertext: Vec<u8>,
 }
 
-impl fmt::Debug for Sealed {
+impl fmt::Debug for SealedSecret {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "Sealed(key {}, {} bytes)", self.key, self.ciphertext.len())
     }

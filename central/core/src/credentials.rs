@@ -7,8 +7,8 @@ use base::{ModelName, Name, Since};
 use serde::{Deserialize, Serialize};
 use wire::catalog::{Catalog, Model, ObjectId, Replica};
 
-use crate::KeyOf;
-use crate::catalog::Problem;
+use crate::CredentialId;
+use crate::catalog::CatalogProblem;
 use crate::plan::credentials::origin;
 
 /// The model and origin that a replica's credential was given for.
@@ -20,7 +20,7 @@ pub struct ReplicaOrigin {
     pub origin: String,
 }
 
-impl KeyOf {
+impl CredentialId {
     /// Names a key of a provider.
     #[must_use]
     pub const fn of_provider(provider: Name, key: Name) -> Self {
@@ -51,17 +51,17 @@ impl KeyOf {
 }
 
 /// Replicas of `model` that need a credential and, according to `sealed`, have none for their origin.
-pub(crate) fn unsealed_replicas(
+pub(crate) fn replicas_without_credential(
     model: &Model,
-    sealed: impl Fn(&KeyOf) -> bool,
-) -> impl Iterator<Item = Problem> {
-    let lacking = model.replicas.iter().enumerate().filter(move |(_, replica)| {
-        *replica.authenticated && !sealed(&KeyOf::of_replica(&model.name, replica))
+    sealed: impl Fn(&CredentialId) -> bool,
+) -> impl Iterator<Item = CatalogProblem> {
+    let missing = model.replicas.iter().enumerate().filter(move |(_, replica)| {
+        *replica.authenticated && !sealed(&CredentialId::of_replica(&model.name, replica))
     });
-    lacking.map(|(at, replica)| Problem {
+    missing.map(|(at, replica)| CatalogProblem {
         object: ObjectId::Model(model.name.clone()),
         field: format!("replicas[{at}].credential"),
-        what: format!(
+        message: format!(
             "replica {} has no credential for this URL's scheme, host and port; give it one, or `authenticated: false`",
             replica.name
         ),

@@ -6,15 +6,15 @@ use std::sync::Arc;
 
 use base::{Epoch, Stamp, WallMs};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
-use wire::catalog::{Catalog, Change, Object, Provider};
+use wire::catalog::{Catalog, CatalogObject, Change, Provider};
 
-use crate::KeyOf;
+use crate::CredentialId;
 
 /// Epochs kept for rollback. A step holds only what it changed, so that this many are small.
-pub const KEPT_EPOCHS: usize = 64;
+pub const MAX_RETAINED_EPOCHS: usize = 64;
 
 /// Most memory that the epochs kept may take from level 2 on, in bytes. The newest epoch is kept whatever its size.
-const KEPT_BYTES: usize = 256 * 1024 * 1024;
+const MAX_RETAINED_BYTES: usize = 256 * 1024 * 1024;
 
 /// Memory of one change apart from its strings and lists, in bytes. A constant, so that all builds keep the same epochs.
 const CHANGE_BYTES: usize = 384;
@@ -40,47 +40,47 @@ pub struct EpochRecord {
 
 /// The epochs kept, oldest first, without gaps.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct History {
-    records: VecDeque<Kept>,
+pub struct EpochHistory {
+    records: VecDeque<RetainedEpoch>,
 }
 
 /// A record with figures derived from it. Only the record is stored.
 #[derive(Clone, Debug, PartialEq, Eq)]
-struct Kept {
+struct RetainedEpoch {
     record: Arc<EpochRecord>,
     bytes: usize,
     /// The earlier forms of the providers that the epoch changed or removed.
     providers: Arc<[Provider]>,
 }
 
-impl From<EpochRecord> for Kept {
+impl From<EpochRecord> for RetainedEpoch {
     fn from(record: EpochRecord) -> Self {
         let changes = record.forward.len().saturating_add(record.back.len());
         let bytes = wire::codec::decoded_size(&record).saturating_add(changes.saturating_mul(CHANGE_BYTES));
         let providers = record.back.iter().filter_map(|change| match change {
-            Change::Put(Object::Provider(provider)) => Some(provider.clone()),
+            Change::Put(CatalogObject::Provider(provider)) => Some(provider.clone()),
             Change::Put(_) | Change::Remove(_) => None,
         });
         Self { providers: providers.collect(), bytes, record: Arc::new(record) }
     }
 }
 
-impl Serialize for Kept {
+impl Serialize for RetainedEpoch {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         self.record.serialize(serializer)
     }
 }
 
-impl<'de> Deserialize<'de> for Kept {
+impl<'de> Deserialize<'de> for RetainedEpoch {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         EpochRecord::deserialize(deserializer).map(Self::from)
     }
 }
 
-impl History {
+impl EpochHistory {
     /// The epochs kept, oldest first.
     pub fn records(&self) -> impl DoubleEndedIterator<Item = &EpochRecord> {
-        self.records.iter().map(|kept| &*kept.record)
+        self.records.iter().map(|retained| &*retained.record)
     }
 
     /// The changes from epoch `have` to the newest, epoch by epoch; `None` when `have` is too old (or not ours).
@@ -122,30 +122,29 @@ impl History {
 
     /// The newest earlier form of a provider that had this key.
     #[must_use]
-    pub fn provider_with(&self, of: &KeyOf) -> Option<&Provider> {
-        let mut forms = self.records.iter().rev().flat_map(|kept| kept.providers.iter());
-        forms.find(|provider| provider.name == of.provider && provider.has_key(&of.key))
+    pub fn provider_with(&self, of: &CredentialId) -> Option<&Provider> {
+        let mut versions = self.records.iter().rev().flat_map(|retained| retained.providers.iter());
+        versions.find(|provider| provider.name == of.provider && provider.has_key(&of.key))
     }
 
     /// Whether an earlier form of a model had a replica with this credential.
-    pub(crate) fn has_replica_with(&self, of: &KeyOf) -> bool {
-        let uses =
-            |change: &Change| matches!(change, Change::Put(Object::Model(model)) if of.is_used_by(model));
-        of.replica.is_some() && self.records.iter().any(|kept| kept.record.back.iter().any(uses))
+    pub(crate) fn has_replica_with(&self, of: &CredentialId) -> bool {
+        let uses = |change: &Change| matches!(change, Change::Put(CatalogObject::Model(model)) if of.is_used_by(model));
+        of.replica.is_some() && self.records.iter().any(|retained| retained.record.back.iter().any(uses))
     }
 
     pub(crate) fn push(&mut self, record: EpochRecord) {
         self.records.push_back(record.into());
-        while self.records.len() > KEPT_EPOCHS {
+        while self.records.len() > MAX_RETAINED_EPOCHS {
             self.records.pop_front();
         }
     }
 
-    /// Drops the oldest epochs until the rest fit [`KEPT_BYTES`].
+    /// Drops the oldest epochs until the rest fit [`MAX_RETAINED_BYTES`].
     pub(crate) fn trim_to_size(&mut self) {
-        let mut bytes = self.records.iter().fold(0_usize, |sum, kept| sum.saturating_add(kept.bytes));
-        while bytes > KEPT_BYTES && self.records.len() > 1 {
-            bytes = bytes.saturating_sub(self.records.pop_front().map_or(0, |kept| kept.bytes));
+        let mut bytes = self.records.iter().fold(0_usize, |sum, retained| sum.saturating_add(retained.bytes));
+        while bytes > MAX_RETAINED_BYTES && self.records.len() > 1 {
+            bytes = bytes.saturating_sub(self.records.pop_front().map_or(0, |retained| retained.bytes));
         }
     }
 }
@@ -156,7 +155,7 @@ mod tests {
 
     #[test]
     fn large_epochs_are_dropped_oldest_first_and_the_newest_stays() {
-        let mut history = History::default();
+        let mut history = EpochHistory::default();
         let mut push = |epoch, bytes| {
             history.push(EpochRecord {
                 epoch: Epoch(epoch),
@@ -171,9 +170,9 @@ mod tests {
             history.trim_to_size();
             history.records().map(|record| record.epoch.0).collect::<Vec<_>>()
         };
-        assert_eq!(push(1, KEPT_BYTES / 2), [1]);
-        assert_eq!(push(2, KEPT_BYTES / 2), [1, 2]);
+        assert_eq!(push(1, MAX_RETAINED_BYTES / 2), [1]);
+        assert_eq!(push(2, MAX_RETAINED_BYTES / 2), [1, 2]);
         assert_eq!(push(3, 1), [2, 3]);
-        assert_eq!(push(4, KEPT_BYTES * 2), [4]);
+        assert_eq!(push(4, MAX_RETAINED_BYTES * 2), [4]);
     }
 }

@@ -20,7 +20,7 @@ mod decisions;
 mod edges;
 mod leases;
 mod report;
-mod roll;
+mod rolling;
 mod rows;
 mod share;
 
@@ -28,24 +28,24 @@ use std::collections::{BTreeMap, VecDeque};
 
 use base::{BudgetId, Era, Incarnation, Name, SharedMap, WallMs, WindowId};
 use serde::{Deserialize, Serialize};
-use wire::catalog::{Budget, Scope};
+use wire::catalog::{Budget, BudgetScope};
 use wire::ledger::{Charge, FinalReport, Receipt, ReceiptBatch};
 
 use crate::LogMs;
-use account::{Account, Holding};
-pub use crashes::{Crash, EdgeLife};
-pub use decisions::{Decided, DecidedRow, Decision, Undecided, Verdict};
-use edges::Edge;
-pub use leases::{LeaseRow, Listing};
-pub use rows::{Check, LedgerRow};
+use account::{HolderId, LedgerAccount};
+pub use crashes::{CrashRecord, IncarnationId};
+pub use decisions::{Decision, DecisionEntry, DecisionError, DecisionKind, DecisionRecord};
+use edges::EdgeIncarnations;
+pub use leases::{LeaseRow, LeaseScan};
+pub use rows::{BalanceScan, LedgerRow};
 
 /// How long a window that ended still takes settlements into account before what is unsettled counts as spent.
 const SEAL_AFTER_MS: u64 = 24 * 3_600_000;
 /// Sealed windows kept for [`Ledger::check`], per budget.
-const SEALED_KEPT: usize = 8;
-const SWEEP_EACH_MS: u64 = 3_600_000;
+const MAX_SEALED_WINDOWS: usize = 8;
+const SWEEP_INTERVAL_MS: u64 = 3_600_000;
 /// Accounts of a budget that each end user has one of. Who comes beyond that gets no credit.
-const USERS: usize = 1_000_000;
+const MAX_USER_ACCOUNTS: usize = 1_000_000;
 
 /// Every budget's accounts and every edge's incarnations.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -56,30 +56,30 @@ pub struct Ledger {
     /// The log's clock; never goes back.
     clock: LogMs,
     /// Hours since 1970 at the last sweep of old windows.
-    swept: u64,
-    books: SharedMap<BudgetId, Book>,
-    edges: BTreeMap<Name, Edge>,
+    swept_hour: u64,
+    books: SharedMap<BudgetId, BudgetAccounts>,
+    edges: BTreeMap<Name, EdgeIncarnations>,
     /// What operators decided, the latest last.
-    decided: VecDeque<Decided>,
+    decisions: VecDeque<DecisionRecord>,
     /// Crashes that were charged, the latest last.
-    crashes: base::Since<2, VecDeque<Crash>>,
+    crashes: base::Since<2, VecDeque<CrashRecord>>,
 }
 
 /// One budget.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-struct Book {
+struct BudgetAccounts {
     budget: Budget,
     /// Removed from the configuration: grants nothing, settles what it granted, and keeps what was spent.
     removed: bool,
-    accounts: BTreeMap<Slot, Account>,
+    accounts: BTreeMap<AccountSlot, LedgerAccount>,
 }
 
 /// Which account of a budget: an end user's by its hash, or with 0 the only one; and its window.
-type Slot = (u64, WindowId);
+type AccountSlot = (u64, WindowId);
 
 /// The answer to a registration.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Registered {
+pub enum RegisterOutcome {
     /// The process may spend under this incarnation.
     Welcome {
         /// Under which.
@@ -93,18 +93,18 @@ pub enum Registered {
 
 /// What became of a batch of receipts.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Taken<'a> {
+pub struct AppliedReceipts<'a> {
     /// Position of the next receipt expected of that incarnation.
     pub next: u64,
     /// Receipts applied by this batch, never applied before.
-    pub fresh: &'a [Receipt],
+    pub new_receipts: &'a [Receipt],
     /// Set when the batch completed an incarnation that had given its last word.
-    pub closed: Option<Closed>,
+    pub closed: Option<ClosedIncarnation>,
 }
 
 /// An incarnation that ended for ever.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Closed {
+pub struct ClosedIncarnation {
     /// Which.
     pub incarnation: Incarnation,
     /// What it may have spent beyond its receipts; charged. Empty when the message is repeated.
@@ -120,7 +120,7 @@ impl Ledger {
         } else {
             self.books.insert(
                 budget.id,
-                Book { budget: budget.clone(), removed: false, accounts: BTreeMap::new() },
+                BudgetAccounts { budget: budget.clone(), removed: false, accounts: BTreeMap::new() },
             );
         }
     }
@@ -140,35 +140,35 @@ impl Ledger {
         boot: u64,
         resume: Option<Incarnation>,
         last: Option<Incarnation>,
-    ) -> Registered {
+    ) -> RegisterOutcome {
         self.edges.entry(edge.clone()).or_default().register(boot, resume, last)
     }
 
     /// Applies the receipts of a batch that are new. A batch behind a gap changes nothing.
-    pub fn receipts<'a>(&mut self, edge: &Name, batch: &'a ReceiptBatch) -> Taken<'a> {
+    pub fn receipts<'a>(&mut self, edge: &Name, batch: &'a ReceiptBatch) -> AppliedReceipts<'a> {
         let Some(of) = self.edges.get_mut(edge) else {
-            return Taken { next: 0, fresh: &[], closed: None };
+            return AppliedReceipts { next: 0, new_receipts: &[], closed: None };
         };
         let (next, known) = of.advance(batch.incarnation, batch.first, batch.receipts.len());
-        let fresh = batch.receipts.get(known..).unwrap_or(&[]);
-        for charge in fresh.iter().flat_map(|receipt| &receipt.charges) {
+        let new_receipts = batch.receipts.get(known..).unwrap_or(&[]);
+        for charge in new_receipts.iter().flat_map(|receipt| &receipt.charges) {
             self.charge(edge, batch.incarnation, charge);
         }
-        Taken { next, fresh, closed: self.finish(edge, batch.incarnation) }
+        AppliedReceipts { next, new_receipts, closed: self.close_if_complete(edge, batch.incarnation) }
     }
 
     /// An incarnation's last word. It is closed once all its receipts are applied; closing again is harmless.
-    pub fn close(&mut self, edge: &Name, report: &FinalReport) -> Option<Closed> {
+    pub fn close(&mut self, edge: &Name, report: &FinalReport) -> Option<ClosedIncarnation> {
         let of = self.edges.get_mut(edge)?;
         if of.is_closed(report.incarnation) {
-            return Some(Closed { incarnation: report.incarnation, crash: Vec::new() });
+            return Some(ClosedIncarnation { incarnation: report.incarnation, crash: Vec::new() });
         }
-        of.last_word(report);
-        self.finish(edge, report.incarnation)
+        of.set_final_report(report);
+        self.close_if_complete(edge, report.incarnation)
     }
 
     /// Whose calls an account's budget pays for, or did before it was removed.
-    pub(crate) fn scope(&self, account: BudgetId) -> Option<&Scope> {
+    pub(crate) fn scope(&self, account: BudgetId) -> Option<&BudgetScope> {
         self.books.get(&account.budget()).map(|book| &book.budget.scope)
     }
 
@@ -188,9 +188,9 @@ impl Ledger {
         let now = self.now;
         let window = match charge.window {
             WindowId::OPEN => {
-                let Some(book) = self.book_of(charge.budget) else { return };
+                let Some(book) = self.accounts_of(charge.budget) else { return };
                 let open = book.budget.window_at(now);
-                if !book.has_room((charge.budget.user(), open)) {
+                if !book.has_capacity((charge.budget.user(), open)) {
                     return;
                 }
                 book.accounts.entry((charge.budget.user(), open)).or_default();
@@ -199,41 +199,41 @@ impl Ledger {
             told => told,
         };
         if let Some(account) = self.account(charge.budget, window) {
-            account.charge(&Holding::new(edge, incarnation), charge.amount, charge.overrun);
+            account.charge(&HolderId::new(edge, incarnation), charge.amount, charge.overrun);
         }
-        if let Some(book) = self.book_of(charge.budget) {
-            book.forget_settled(now, (charge.budget.user(), window));
+        if let Some(book) = self.accounts_of(charge.budget) {
+            book.evict_if_settled(now, (charge.budget.user(), window));
         }
     }
 
     /// The book of an account, when the budget is of that kind.
-    fn book_of(&mut self, account: BudgetId) -> Option<&mut Book> {
-        let each = account.user() != 0;
-        self.books.get_mut(&account.budget()).filter(|book| book.budget.is_each_users() == each)
+    fn accounts_of(&mut self, account: BudgetId) -> Option<&mut BudgetAccounts> {
+        let is_per_user = account.user() != 0;
+        self.books.get_mut(&account.budget()).filter(|book| book.budget.is_per_user() == is_per_user)
     }
 
-    fn account(&mut self, budget: BudgetId, window: WindowId) -> Option<&mut Account> {
-        self.book_of(budget)?.accounts.get_mut(&(budget.user(), window))
+    fn account(&mut self, budget: BudgetId, window: WindowId) -> Option<&mut LedgerAccount> {
+        self.accounts_of(budget)?.accounts.get_mut(&(budget.user(), window))
     }
 
     /// Closes an incarnation whose last word is here and whose receipts are all applied.
-    fn finish(&mut self, edge: &Name, incarnation: Incarnation) -> Option<Closed> {
+    fn close_if_complete(&mut self, edge: &Name, incarnation: Incarnation) -> Option<ClosedIncarnation> {
         let report = self.edges.get_mut(edge)?.take_finished(incarnation)?;
         let spent: BTreeMap<_, _> =
             report.rows.iter().map(|(budget, window, spent)| ((*budget, *window), *spent)).collect();
-        let holding = Holding::new(edge, incarnation);
+        let holder_id = HolderId::new(edge, incarnation);
         let mut crash = Vec::new();
         for (id, book) in self.books.iter_mut() {
             for ((user, window), account) in &mut book.accounts {
                 let id = id.of_user(*user);
-                let said = spent.get(&(id, *window)).copied().unwrap_or_default();
-                let (amount, overrun) = account.close(&holding, said);
+                let reported = spent.get(&(id, *window)).copied().unwrap_or_default();
+                let (amount, overrun) = account.close(&holder_id, reported);
                 if amount > base::Amount::ZERO || overrun > base::Amount::ZERO {
                     crash.push(Charge { budget: id, window: *window, amount, overrun });
                 }
             }
         }
-        Some(Closed { incarnation, crash })
+        Some(ClosedIncarnation { incarnation, crash })
     }
 
     /// Moves the ledger's time on, never back, and once an hour seals and forgets old windows.
@@ -243,9 +243,9 @@ impl Ledger {
         if base::mutant!(WindowReopened) {
             self.now = at;
         }
-        let hour = self.now.as_millis() / SWEEP_EACH_MS;
-        if hour != self.swept {
-            self.swept = hour;
+        let hour = self.now.as_millis() / SWEEP_INTERVAL_MS;
+        if hour != self.swept_hour {
+            self.swept_hour = hour;
             for book in self.books.values_mut() {
                 book.sweep(self.now);
             }
@@ -253,21 +253,21 @@ impl Ledger {
     }
 }
 
-impl Book {
+impl BudgetAccounts {
     /// The window that may be granted from; `None` once the budget is removed.
-    fn open(&self, now: WallMs) -> Option<WindowId> {
+    fn open_window(&self, now: WallMs) -> Option<WindowId> {
         (!self.removed).then(|| self.budget.window_at(now))
     }
 
     /// Whether another account may be kept.
-    fn has_room(&self, slot: Slot) -> bool {
-        slot.0 == 0 || self.accounts.len() < USERS || self.accounts.contains_key(&slot)
+    fn has_capacity(&self, slot: AccountSlot) -> bool {
+        slot.0 == 0 || self.accounts.len() < MAX_USER_ACCOUNTS || self.accounts.contains_key(&slot)
     }
 
     /// A user's account of a window that ended is forgotten once all of it is settled.
-    fn forget_settled(&mut self, now: WallMs, (user, window): Slot) {
-        let over = user != 0 && self.open(now) != Some(window);
-        if over && self.accounts.get(&(user, window)).is_some_and(Account::is_settled) {
+    fn evict_if_settled(&mut self, now: WallMs, (user, window): AccountSlot) {
+        let over = user != 0 && self.open_window(now) != Some(window);
+        if over && self.accounts.get(&(user, window)).is_some_and(LedgerAccount::is_settled) {
             self.accounts.remove(&(user, window));
         }
     }
@@ -284,14 +284,14 @@ impl Book {
                 account.seal();
             }
         }
-        if self.budget.is_each_users() {
-            let open = self.open(now);
+        if self.budget.is_per_user() {
+            let open = self.open_window(now);
             return self.accounts.retain(|(user, window), account| {
                 let over = *user != 0 && open != Some(*window);
                 !(account.is_sealed() || (over && account.is_settled()))
             });
         }
-        while self.accounts.values().filter(|account| account.is_sealed()).count() > SEALED_KEPT {
+        while self.accounts.values().filter(|account| account.is_sealed()).count() > MAX_SEALED_WINDOWS {
             self.accounts.pop_first();
         }
     }

@@ -2,7 +2,7 @@
 //!
 //! Decided here, from log entries alone: whether a change of configuration stands, which epoch it makes, which
 //! incarnation an edge spends under, and what each connected node must be told. State changes through one door,
-//! [`State::apply`], which reads no clock, draws nothing and does no I/O: whoever proposes an entry puts times into it.
+//! [`ReplicatedState::apply`], which reads no clock, draws nothing and does no I/O: whoever proposes an entry puts times into it.
 
 mod applied;
 pub mod catalog;
@@ -19,11 +19,13 @@ mod state;
 mod usage;
 pub mod yaml;
 
-pub use applied::{Applied, Effect, Refusal, Reply};
-pub use command::{CatalogChange, Command, Entry, KeyOf, LogMs, Registration, Sealed, StagedChange};
+pub use applied::{ApplyOutcome, CommandRejection, CommandReply, StateEffect};
+pub use command::{
+    CatalogChange, Command, CommandEntry, CredentialId, LogMs, Registration, SealedSecret, StagedChange,
+};
 pub use credentials::ReplicaOrigin;
-pub use history::{EpochRecord, History, KEPT_EPOCHS};
-pub use registry::{EdgeNode, Registry};
+pub use history::{EpochHistory, EpochRecord, MAX_RETAINED_EPOCHS};
+pub use registry::{EdgeNode, NodeRegistry};
 pub use shipping::Shipment;
-pub use state::{Revoked, State};
-pub use usage::{Usage, UsageKey, UsageTotal};
+pub use state::{ReplicatedState, RevocationList};
+pub use usage::{UsageKey, UsageTotal, UsageTotals};

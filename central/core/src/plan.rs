@@ -2,7 +2,7 @@
 
 pub mod credentials;
 mod holds;
-mod remarks;
+mod warnings;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -10,32 +10,32 @@ use std::fmt;
 use base::{Epoch, RegionName};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
-use settings::Fault;
-use wire::catalog::{Catalog, Change, Object, ObjectId};
+use settings::SettingError;
+use wire::catalog::{Catalog, CatalogObject, Change, ObjectId};
 
-use crate::KeyOf;
-use crate::catalog::{IndexedCatalog, Problem, references, unsealed};
-use crate::yaml::{Credential, Parsed, accounts, export_object};
+use crate::CredentialId;
+use crate::catalog::{CatalogProblem, IndexedCatalog, missing_credentials, references};
+use crate::yaml::{ParsedConfig, PlainCredential, accounts, export_object};
 
 /// New objects whose fields a plan lists. Further new objects appear by name, since the files show their fields.
-const ADDED_IN_FULL: usize = 10_000;
+const MAX_DETAILED_STEPS: usize = 10_000;
 
 /// What files would change.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Plan {
+pub struct ChangePlan {
     /// The epoch it was made for.
     pub base: Epoch,
     /// Changes, removals first.
-    pub steps: Vec<Step>,
+    pub steps: Vec<PlanStep>,
     /// Providers' keys whose credential would be given or replaced.
-    pub credentials: Vec<KeyOf>,
+    pub credentials: Vec<CredentialId>,
 }
 
 /// One object's change.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Step {
+pub struct PlanStep {
     /// What happens to it.
-    pub action: Action,
+    pub action: PlanAction,
     /// The object, such as `model gpt-4o`.
     pub object: String,
     /// Fields that differ; of a new object all, or none after the first 10,000 steps.
@@ -47,7 +47,7 @@ pub struct Step {
 /// What happens to an object.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Action {
+pub enum PlanAction {
     /// It is new.
     Add,
     /// It differs.
@@ -69,63 +69,68 @@ pub struct FieldChange {
 
 /// Files resolved against the configuration in force.
 #[derive(Debug)]
-pub struct Resolved {
+pub struct ResolvedChange {
     /// What would change, for people.
-    pub plan: Plan,
+    pub plan: ChangePlan,
     /// What would change, for the state.
     pub changes: Vec<Change>,
     /// Secrets to seal.
-    pub credentials: Vec<Credential>,
+    pub credentials: Vec<PlainCredential>,
     /// Why it cannot be applied; empty when it can.
-    pub faults: Vec<Fault>,
+    pub faults: Vec<SettingError>,
     /// The configuration that would result.
     pub next: IndexedCatalog,
 }
 
 /// What is known beside the configuration in force.
 #[derive(Clone, Debug, Default)]
-pub struct Known {
+pub struct PlanContext {
     /// Regions that have an edge.
     pub regions: BTreeSet<RegionName>,
     /// Providers' keys whose credential is sealed in the state.
-    pub sealed: BTreeSet<KeyOf>,
+    pub sealed: BTreeSet<CredentialId>,
     /// The providers that the sealed credentials were given for, including providers that were removed since.
-    pub bindings: credentials::Bindings,
+    pub bindings: credentials::CredentialBindings,
     /// A recent configuration. Only what differs from it is checked.
     pub indexed: IndexedCatalog,
 }
 
 /// What applying `parsed` to `current` would do. With `prune`, objects that no file mentions go.
 #[must_use]
-pub fn resolve(current: &Catalog, mut parsed: Parsed, prune: bool, known: &Known) -> Resolved {
-    let next = known.indexed.successor(merged(current, std::mem::take(&mut parsed.objects), prune));
+pub fn resolve(
+    current: &Catalog,
+    mut parsed: ParsedConfig,
+    prune: bool,
+    context: &PlanContext,
+) -> ResolvedChange {
+    let next = context.indexed.successor(merged(current, std::mem::take(&mut parsed.objects), prune));
     let credentials = std::mem::take(&mut parsed.credentials);
     let problems =
-        next.problems().iter().cloned().chain(without_credential(current, &next, &credentials, known));
-    let faults: Vec<Fault> = problems.map(|problem| parsed.place(&problem)).collect();
+        next.problems().iter().cloned().chain(unusable_credentials(current, &next, &credentials, context));
+    let faults: Vec<SettingError> = problems.map(|problem| parsed.locate(&problem)).collect();
     drop(parsed);
     let changes = current.changes_to(&next);
-    let plan = Plan {
+    let plan = ChangePlan {
         base: current.epoch,
-        steps: steps(&changes, current, &next, &known.regions, faults.is_empty()),
+        steps: steps(&changes, current, &next, &context.regions, faults.is_empty()),
         credentials: credentials.iter().map(|credential| credential.of.clone()).collect(),
     };
-    Resolved { plan, changes, credentials, faults, next }
+    ResolvedChange { plan, changes, credentials, faults, next }
 }
 
 /// The configuration after `objects` are put into `current`.
-fn merged(current: &Catalog, objects: Vec<Object>, prune: bool) -> Catalog {
+fn merged(current: &Catalog, objects: Vec<CatalogObject>, prune: bool) -> Catalog {
     let mut next =
         if prune { Catalog { epoch: current.epoch, ..Catalog::default() } } else { current.clone() };
     // A provider's limits are as its file says: one that it leaves out goes.
     for object in &objects {
-        if let Object::Provider(provider) = object {
+        if let CatalogObject::Provider(provider) = object {
             accounts::budgets_of(&provider.name).for_each(|id| next.apply(Change::Remove(id)));
         }
     }
     for mut object in objects {
         // Files do not know budgets' numbers; without this, every budget would seem changed.
-        if let Object::Budget(budget) = &mut object
+        if let CatalogObject::Budget(budget) = &mut object
             && let Some(known) = current.budgets.get(&budget.name)
         {
             budget.id = known.id;
@@ -137,21 +142,21 @@ fn merged(current: &Catalog, objects: Vec<Object>, prune: bool) -> Catalog {
 }
 
 /// The providers' keys of `next` that need a credential and have none that they may use.
-fn without_credential(
+fn unusable_credentials(
     current: &Catalog,
     next: &Catalog,
-    given: &[Credential],
-    known: &Known,
-) -> Vec<Problem> {
-    let sealed = |of: &KeyOf| known.sealed.contains(of);
-    let usable = |of: &KeyOf| {
-        let before = known.bindings.get(of).or_else(|| current.providers.get(&of.provider));
-        let forms = before.zip(next.providers.get(&of.provider));
-        let stays = sealed(of) && forms.is_none_or(|(before, now)| credentials::carries_over(before, now));
+    given: &[PlainCredential],
+    context: &PlanContext,
+) -> Vec<CatalogProblem> {
+    let sealed = |of: &CredentialId| context.sealed.contains(of);
+    let usable = |of: &CredentialId| {
+        let before = context.bindings.get(of).or_else(|| current.providers.get(&of.provider));
+        let versions = before.zip(next.providers.get(&of.provider));
+        let stays = sealed(of) && versions.is_none_or(|(before, now)| credentials::is_reusable(before, now));
         stays || given.iter().any(|credential| credential.of == *of)
     };
-    let mut problems = unsealed(next, usable);
-    problems.extend(credentials::lacking(current, next, sealed, usable));
+    let mut problems = missing_credentials(next, usable);
+    problems.extend(credentials::missing_default_keys(current, next, sealed, usable));
     problems
 }
 
@@ -161,17 +166,17 @@ fn steps(
     next: &Catalog,
     regions: &BTreeSet<RegionName>,
     consistent: bool,
-) -> Vec<Step> {
+) -> Vec<PlanStep> {
     let removed = changes.iter().filter_map(|change| match change {
         Change::Remove(id) if !consistent => Some(references::target(id)),
         Change::Remove(_) | Change::Put(_) => None,
     });
     let referrers = references::referrers(next, removed);
-    let mut cache = remarks::Cache::default();
+    let mut cache = warnings::WarningCache::default();
     let step = |(at, change): (usize, &Change)| match change {
         Change::Put(object) => {
-            let mut step = put(current.object(&object.id()).as_ref(), object, at < ADDED_IN_FULL);
-            step.warnings.extend(remarks::of(object, next, regions, &mut cache));
+            let mut step = put(current.object(&object.id()).as_ref(), object, at < MAX_DETAILED_STEPS);
+            step.warnings.extend(warnings::for_object(object, next, regions, &mut cache));
             step
         }
         Change::Remove(id) => removal(id, referrers.get(&references::target(id))),
@@ -179,39 +184,39 @@ fn steps(
     changes.iter().enumerate().map(step).collect()
 }
 
-fn put(old: Option<&Object>, new: &Object, in_full: bool) -> Step {
-    Step {
-        action: if old.is_some() { Action::Change } else { Action::Add },
+fn put(old: Option<&CatalogObject>, new: &CatalogObject, in_full: bool) -> PlanStep {
+    PlanStep {
+        action: if old.is_some() { PlanAction::Change } else { PlanAction::Add },
         object: new.id().to_string(),
         fields: if in_full || old.is_some() { fields(old, Some(new)) } else { Vec::new() },
-        warnings: old.and_then(|old| loses(old, new)).into_iter().collect(),
+        warnings: old.and_then(|old| history_warning(old, new)).into_iter().collect(),
     }
 }
 
-fn removal(id: &ObjectId, broken: Option<&BTreeSet<ObjectId>>) -> Step {
-    Step {
-        action: Action::Remove,
+fn removal(id: &ObjectId, referrers: Option<&BTreeSet<ObjectId>>) -> PlanStep {
+    PlanStep {
+        action: PlanAction::Remove,
         object: id.to_string(),
         fields: Vec::new(),
-        warnings: broken.into_iter().flatten().map(|user| format!("breaks {user}")).collect(),
+        warnings: referrers.into_iter().flatten().map(|user| format!("breaks {user}")).collect(),
     }
 }
 
 /// What an object's new form takes from what was written under its old one. A budget that counts something else is another
 /// budget.
-fn loses(old: &Object, new: &Object) -> Option<String> {
+fn history_warning(old: &CatalogObject, new: &CatalogObject) -> Option<String> {
     match (old, new) {
-        (Object::Budget(old), Object::Budget(new)) => {
+        (CatalogObject::Budget(old), CatalogObject::Budget(new)) => {
             let same = old.scope == new.scope && old.unit == new.unit && old.window == new.window;
             (!same)
                 .then(|| "counts from nothing: what was spent so far belongs to the old meaning".to_owned())
         }
-        (Object::Model(old), Object::Model(new)) => remarks::reprices(old, new),
+        (CatalogObject::Model(old), CatalogObject::Model(new)) => warnings::repricing_warning(old, new),
         (_old, _new) => None,
     }
 }
 
-fn fields(old: Option<&Object>, new: Option<&Object>) -> Vec<FieldChange> {
+fn fields(old: Option<&CatalogObject>, new: Option<&CatalogObject>) -> Vec<FieldChange> {
     let mut forms = [old, new].map(|object| object.map(export_object).unwrap_or_default());
     let listed = forms.iter().any(|form| form.get("price").is_some_and(Value::is_array));
     if listed {
@@ -263,19 +268,19 @@ fn flatten(path: String, value: &Value, flat: &mut BTreeMap<String, String>) {
     }
 }
 
-impl Plan {
+impl ChangePlan {
     /// Whether nothing would change.
     #[must_use]
     pub const fn is_empty(&self) -> bool {
         self.steps.is_empty() && self.credentials.is_empty()
     }
 
-    fn count(&self, action: Action) -> usize {
+    fn count(&self, action: PlanAction) -> usize {
         self.steps.iter().filter(|step| step.action == action).count()
     }
 }
 
-impl fmt::Display for Plan {
+impl fmt::Display for ChangePlan {
     /// For people: one paragraph per object, then a sum.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         for step in &self.steps {
@@ -287,18 +292,18 @@ impl fmt::Display for Plan {
         if self.is_empty() {
             return writeln!(f, "Nothing to change; epoch {} stands.", self.base);
         }
-        let (add, change) = (self.count(Action::Add), self.count(Action::Change));
-        let remove = self.count(Action::Remove);
+        let (add, change) = (self.count(PlanAction::Add), self.count(PlanAction::Change));
+        let remove = self.count(PlanAction::Remove);
         writeln!(f, "{add} to add, {change} to change, {remove} to remove, on epoch {}.", self.base)
     }
 }
 
-impl fmt::Display for Step {
+impl fmt::Display for PlanStep {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let sign = match self.action {
-            Action::Add => '+',
-            Action::Change => '~',
-            Action::Remove => '-',
+            PlanAction::Add => '+',
+            PlanAction::Change => '~',
+            PlanAction::Remove => '-',
         };
         writeln!(f, "{sign} {}", self.object)?;
         for FieldChange { field, before, after } in &self.fields {

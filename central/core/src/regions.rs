@@ -8,43 +8,43 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use base::{ModelName, Name, RegionName, Stamp, WallMs};
-use scheduler::{Orders, Plan};
+use scheduler::{RoutingPlan, SiteOrders};
 use serde::{Deserialize, Serialize};
-use wire::catalog::{Alarm, Catalog};
-use wire::regions::{Latch, Legend, Notice, OrderKind, Site, SiteName, Sites, Table};
+use wire::catalog::{Catalog, LatchAlarm};
+use wire::regions::{IdMap, Latch, OrderKind, PlanMetadata, Site, SiteName, SiteSet, TrafficTable};
 
 /// The state.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Regions {
+pub struct RegionsState {
     /// Of its last change.
     pub stamp: Stamp,
     /// When that was.
     pub at: WallMs,
     /// What numbers stand for.
-    pub legend: Legend,
+    pub ids: IdMap,
     /// Weights and verdicts.
-    pub plan: Arc<Plan>,
+    pub plan: Arc<RoutingPlan>,
     /// Drains and shifts.
-    pub orders: Orders,
+    pub orders: SiteOrders,
     /// What waits for a human, with the first cause and its time.
-    pub latches: BTreeMap<Latch, (Cause, WallMs)>,
+    pub latches: BTreeMap<Latch, (LatchCause, WallMs)>,
     pub(crate) returns: BTreeMap<Site, Stamp>,
     /// Where replicas are to run.
-    pub placement: Placement,
+    pub placement: PlacementState,
 }
 
 /// Why something was latched.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Cause {
+pub enum LatchCause {
     /// An operator said so.
     Operator,
     /// A replica kept failing for its model's `latch_after_s`.
     Failing,
     /// One of its model's `latch_on`.
-    Alarm(Alarm),
+    Alarm(LatchAlarm),
 }
 
-impl Cause {
+impl LatchCause {
     /// As the API and logs spell it.
     #[must_use]
     pub const fn as_str(self) -> &'static str {
@@ -58,22 +58,22 @@ impl Cause {
 
 /// Where replicas are to run.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Placement {
+pub struct PlacementState {
     /// Rises with each change of the goals.
     pub revision: u64,
     /// Whether the leader applies what is worthwhile.
     pub auto: bool,
     /// What drivers work towards now.
-    pub goals: BTreeMap<RegionName, Goal>,
+    pub goals: BTreeMap<RegionName, PlacementGoal>,
     /// Those that the last rollout is for.
     pub regions: BTreeSet<RegionName>,
     /// What follows, each wave when the goals are met.
-    pub waves: VecDeque<Vec<Move>>,
+    pub waves: VecDeque<Vec<RolloutMove>>,
 }
 
 /// What one region is to run.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Goal {
+pub struct PlacementGoal {
     /// The edge whose driver does it.
     pub edge: Name,
     /// Of each model that has any.
@@ -82,7 +82,7 @@ pub struct Goal {
 
 /// One replica more or less.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Move {
+pub struct RolloutMove {
     /// Whether it starts, rather than stops.
     pub starts: bool,
     /// Of which model.
@@ -94,19 +94,19 @@ pub struct Move {
 /// A way from what runs to a placement.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Rollout {
-    /// The [`Placement::revision`] that it was made at.
+    /// The [`PlacementState::revision`] that it was made at.
     pub base: u64,
     /// What ran then, in the regions that it is for.
-    pub from: BTreeMap<RegionName, Goal>,
+    pub from: BTreeMap<RegionName, PlacementGoal>,
     /// In order.
-    pub waves: Vec<Vec<Move>>,
+    pub waves: Vec<Vec<RolloutMove>>,
 }
 
 /// What may be asked. It grows at its end only.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Steer {
+pub enum SteerCommand {
     /// The plan that follows the state of a stamp.
-    Plan(Stamp, Arc<Plan>),
+    Plan(Stamp, Arc<RoutingPlan>),
     /// Keep calls from a site.
     Order {
         /// Which.
@@ -121,7 +121,7 @@ pub enum Steer {
     /// End a site's order and latches, or only the latches of one model there.
     Return(SiteName, Option<ModelName>),
     /// Keep calls away until a return.
-    Latch(Latch, Cause),
+    Latch(Latch, LatchCause),
     /// Begin a rollout, in place of one under way.
     Place(Rollout),
     /// The goals of this revision are met.
@@ -130,17 +130,13 @@ pub enum Steer {
     Auto(bool),
 }
 
-impl Regions {
+impl RegionsState {
     /// The plan for the edges of a region.
     #[must_use]
-    pub fn table(&self, region: &RegionName) -> Table {
-        let rows = self
-            .legend
-            .region(region)
-            .and_then(|site| self.plan.rows.get(&site))
-            .cloned()
-            .unwrap_or_default();
-        Table {
+    pub fn table(&self, region: &RegionName) -> TrafficTable {
+        let rows =
+            self.ids.region(region).and_then(|site| self.plan.rows.get(&site)).cloned().unwrap_or_default();
+        TrafficTable {
             stamp: self.stamp,
             at: self.at,
             rows,
@@ -151,19 +147,19 @@ impl Regions {
 
     /// What an edge gets with its plan.
     #[must_use]
-    pub fn notice(&self, edge: &Name, region: &RegionName) -> Notice {
+    pub fn notice(&self, edge: &Name, region: &RegionName) -> PlanMetadata {
         let goal = self.placement.goals.get(region).filter(|goal| goal.edge == *edge);
-        Notice {
-            legend: self.legend.clone(),
+        PlanMetadata {
+            ids: self.ids.clone(),
             latches: self.latches.keys().cloned().collect(),
             returns: self.returns.clone(),
-            wanted: goal.map(|goal| goal.replicas.clone()).unwrap_or_default(),
+            desired_replicas: goal.map(|goal| goal.replicas.clone()).unwrap_or_default(),
         }
     }
 
     /// Some calls, in words, for which `site` is the last place that is not down, latched or ordered away.
-    fn stranded(&self, catalog: &Catalog, site: Site, at: WallMs) -> Option<String> {
-        let ordered: Sites = self
+    fn stranded_calls(&self, catalog: &Catalog, site: Site, at: WallMs) -> Option<String> {
+        let ordered: SiteSet = self
             .orders
             .in_force(at)
             .iter()
@@ -187,7 +183,7 @@ impl Regions {
                             Some(&replica.name),
                         )
                     })
-                    .filter_map(|replica| self.legend.region(&replica.region));
+                    .filter_map(|replica| self.ids.region(&replica.region));
                 let provider = model
                     .provider
                     .as_ref()
@@ -197,11 +193,11 @@ impl Regions {
                         !self.is_latched(&model.name, &SiteName::Provider(provider.name.clone()), None)
                     });
                 regions
-                    .chain(provider.and_then(|provider| self.legend.provider(&provider.name)))
-                    .collect::<Sites>()
+                    .chain(provider.and_then(|provider| self.ids.provider(&provider.name)))
+                    .collect::<SiteSet>()
                     - ordered
                     - self.plan.down
-                    == Sites::only(site)
+                    == SiteSet::only(site)
             })?;
         let bound =
             residency.regions().map(|_| format!(" that are bound to {residency}")).unwrap_or_default();
@@ -209,25 +205,25 @@ impl Regions {
     }
 
     fn site(&self, name: &SiteName) -> Result<Site, String> {
-        self.legend.site(name).ok_or_else(|| {
-            let known: Vec<_> = self.legend.sites().map(|(name, _)| name.to_string()).collect();
+        self.ids.site(name).ok_or_else(|| {
+            let known: Vec<_> = self.ids.sites().map(|(name, _)| name.to_string()).collect();
             format!("there is no {name}; known are {}", known.join(", "))
         })
     }
 
     /// The same with numbers for what is new, and without what is no more.
-    pub(crate) fn under<'a>(
+    pub(crate) fn renumbered<'a>(
         &self,
         catalog: &'a Catalog,
         edges: impl Iterator<Item = &'a RegionName>,
     ) -> Self {
         let mut next = self.clone();
-        next.legend.renew(catalog, edges);
-        next.orders.retain(|site| next.legend.name(site).is_some());
+        next.ids.reassign(catalog, edges);
+        next.orders.retain(|site| next.ids.name(site).is_some());
         // That of a whole site outlasts its replicas.
         next.latches.retain(|latch, _| match latch.replica {
             Some(_) => is_served(catalog, latch),
-            None => catalog.models.contains_key(&latch.model) && next.legend.site(&latch.site).is_some(),
+            None => catalog.models.contains_key(&latch.model) && next.ids.site(&latch.site).is_some(),
         });
         next.placement
             .goals
@@ -246,33 +242,35 @@ impl Regions {
 
     pub(crate) fn steer(
         &mut self,
-        steer: &Steer,
+        steer: &SteerCommand,
         catalog: &Catalog,
         at: WallMs,
         stamp: Stamp,
     ) -> Result<(), String> {
         match steer {
-            Steer::Plan(base, _) if *base != self.stamp => return Err("another change came first".to_owned()),
-            Steer::Plan(_, plan) => self.plan = Arc::clone(plan),
-            Steer::Order { site: name, kind, span, force } => {
+            SteerCommand::Plan(base, _) if *base != self.stamp => {
+                return Err("another change came first".to_owned());
+            }
+            SteerCommand::Plan(_, plan) => self.plan = Arc::clone(plan),
+            SteerCommand::Order { site: name, kind, span, force } => {
                 let site = self.site(name)?;
-                if let Some(calls) = self.stranded(catalog, site, at).filter(|_| !force) {
+                if let Some(calls) = self.stranded_calls(catalog, site, at).filter(|_| !force) {
                     return Err(format!(
                         "without {name}, {calls} would have nowhere to go; nothing was changed (--force does it all the same)"
                     ));
                 }
-                self.orders.give(site, *kind, *span, at).map_err(|long| long.to_string())?;
+                self.orders.issue(site, *kind, *span, at).map_err(|long| long.to_string())?;
             }
-            Steer::Return(name, Some(model))
+            SteerCommand::Return(name, Some(model))
                 if !self.latches.keys().any(|latch| (&latch.site, &latch.model) == (name, model)) =>
             {
                 return Err(format!("nothing of {model} is latched at {name}"));
             }
-            Steer::Latch(latch, _) if !is_served(catalog, latch) => {
+            SteerCommand::Latch(latch, _) if !is_served(catalog, latch) => {
                 self.site(&latch.site)?;
                 return Err(format!("there is no {latch}"));
             }
-            Steer::Return(name, model) => {
+            SteerCommand::Return(name, model) => {
                 let site = self.site(name)?;
                 self.latches.retain(|latch, _| {
                     latch.site != *name || model.as_ref().is_some_and(|model| *model != latch.model)
@@ -282,16 +280,16 @@ impl Regions {
                     self.orders.lift(site, at);
                 }
             }
-            Steer::Latch(latch, cause) => {
+            SteerCommand::Latch(latch, cause) => {
                 self.latches.entry(latch.clone()).or_insert((*cause, at));
             }
-            Steer::Place(Rollout { base, .. }) | Steer::NextWave(base)
+            SteerCommand::Place(Rollout { base, .. }) | SteerCommand::NextWave(base)
                 if *base != self.placement.revision =>
             {
                 return Err("the placement has changed since this was planned; plan again".to_owned());
             }
-            Steer::Place(rollout) => {
-                if let Some(Move { model, region, .. }) = rollout
+            SteerCommand::Place(rollout) => {
+                if let Some(RolloutMove { model, region, .. }) = rollout
                     .waves
                     .iter()
                     .flatten()
@@ -304,18 +302,18 @@ impl Regions {
                 self.placement.waves = rollout.waves.clone().into();
                 self.placement.advance();
             }
-            Steer::NextWave(_) => self.placement.advance(),
-            Steer::Auto(auto) => self.placement.auto = *auto,
+            SteerCommand::NextWave(_) => self.placement.advance(),
+            SteerCommand::Auto(auto) => self.placement.auto = *auto,
         }
         (self.at, self.stamp) = (at, stamp);
         Ok(())
     }
 }
 
-impl Placement {
+impl PlacementState {
     fn advance(&mut self) {
         self.revision += 1;
-        for Move { starts, model, region } in self.waves.pop_front().unwrap_or_default() {
+        for RolloutMove { starts, model, region } in self.waves.pop_front().unwrap_or_default() {
             let Some(goal) = self.goals.get_mut(&region) else { continue };
             let count = goal.replicas.entry(model).or_default();
             *count = count.saturating_add_signed(if starts { 1 } else { -1 });

@@ -11,7 +11,7 @@ use crate::Registration;
 
 /// The nodes of the mesh.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Registry {
+pub struct NodeRegistry {
     /// Members of the Raft group.
     pub members: BTreeMap<NodeId, NodeAddr>,
     /// Every number of a member that was ever seen to hold a log.
@@ -41,7 +41,7 @@ pub struct EdgeNode {
     pub left: bool,
 }
 
-impl Registry {
+impl NodeRegistry {
     /// Every node, central ones first, each group in the order of its key. Edges that left are not listed.
     #[must_use]
     pub fn nodes(&self) -> Vec<NodeAddr> {
@@ -59,26 +59,26 @@ impl Registry {
     pub(crate) fn register(
         &mut self,
         at: WallMs,
-        who: &Registration,
+        registration: &Registration,
         level: u16,
         incarnation: Incarnation,
     ) -> bool {
         let now = EdgeNode {
-            region: who.region.clone(),
-            mesh: who.hello.mesh,
-            boot: who.hello.boot,
+            region: registration.region.clone(),
+            mesh: registration.hello.mesh,
+            boot: registration.hello.boot,
             incarnation,
             level,
-            build: who.hello.build.clone(),
+            build: registration.hello.build.clone(),
             registered: at,
             left: false,
         };
-        match self.edges.insert(who.edge.clone(), now) {
+        match self.edges.insert(registration.edge.clone(), now) {
             None => true,
             Some(before) => {
                 (before.left && !base::mutant!(ReturnUntold))
-                    || before.mesh != who.hello.mesh
-                    || before.region != who.region
+                    || before.mesh != registration.hello.mesh
+                    || before.region != registration.region
             }
         }
     }

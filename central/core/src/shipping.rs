@@ -5,7 +5,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::{Refusal, Reply};
+use crate::{CommandRejection, CommandReply};
 
 /// Receipts between two places.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -19,17 +19,20 @@ pub struct Shipment {
 impl Shipment {
     /// Whether receipts are on their way.
     #[must_use]
-    pub const fn is_open(&self) -> bool {
+    pub const fn is_in_flight(&self) -> bool {
         self.after < self.upto
     }
 
     /// Goes on to `next`, which begins where this one ends, or behind it where receipts were given up.
-    pub(crate) fn go_on(&mut self, next: &Self) -> Reply {
+    pub(crate) fn advance(&mut self, next: &Self) -> CommandReply {
         if next.after < self.upto || next.upto < next.after {
-            return Reply::Refused(Refusal::Shipped { after: next.after, now: self.upto });
+            return CommandReply::Refused(CommandRejection::ShipmentConflict {
+                after: next.after,
+                now: self.upto,
+            });
         }
         *self = *next;
-        Reply::Done
+        CommandReply::Done
     }
 }
 
@@ -48,7 +51,7 @@ mod tests {
             for (after, length) in wishes {
                 let next = Shipment { after, upto: after + length };
                 let before = now;
-                if now.go_on(&next) == Reply::Done {
+                if now.advance(&next) == CommandReply::Done {
                     prop_assert!(next.after >= before.upto);
                     for place in next.after + 1..=next.upto {
                         prop_assert_eq!(ends.insert(place, next.upto), None);

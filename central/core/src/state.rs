@@ -11,24 +11,25 @@ use std::sync::Arc;
 
 use base::{BudgetId, Epoch, Era, Name, Revision, SharedMap, Since, Stamp, Unit, WallMs};
 use serde::{Deserialize, Serialize};
-use wire::catalog::{Budget, Catalog, Change, Scope, Window};
+use wire::catalog::{Budget, BudgetScope, Catalog, Change, Window};
 use wire::control::NodeAddr;
 
 use crate::catalog::IndexedCatalog;
-use crate::claims::Claims;
+use crate::claims::ClaimTable;
 use crate::ledger::Ledger;
-use crate::regions::Regions;
+use crate::regions::RegionsState;
 use crate::{
-    Applied, Command, Effect, Entry, History, KeyOf, LogMs, Refusal, Registry, Reply, Sealed, Shipment, Usage,
+    ApplyOutcome, Command, CommandEntry, CommandRejection, CommandReply, CredentialId, EpochHistory, LogMs,
+    NodeRegistry, SealedSecret, Shipment, StateEffect, UsageTotals,
 };
-pub use revoked::Revoked;
+pub use revoked::RevocationList;
 
 /// The level that every release speaks, and at which every group begins.
 const FIRST_LEVEL: u16 = 1;
 
 /// Everything that central's nodes agree on. Two nodes that applied the same entries hold equal states.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct State {
+pub struct ReplicatedState {
     era: Era,
     level: u16,
     catalog: IndexedCatalog,
@@ -36,71 +37,81 @@ pub struct State {
     catalog_stamp: Stamp,
     /// When the list of nodes last changed.
     nodes_stamp: Stamp,
-    history: History,
-    registry: Registry,
-    credentials: BTreeMap<KeyOf, Sealed>,
-    budgets: BudgetNumbers,
+    history: EpochHistory,
+    registry: NodeRegistry,
+    credentials: BTreeMap<CredentialId, SealedSecret>,
+    budgets: BudgetIds,
     ledger: Ledger,
-    usage: Usage,
+    usage: UsageTotals,
     /// Hashes of keys that were revoked and have since gone from the configuration.
-    revoked: revoked::Hashes,
+    revoked: revoked::RevokedHashes,
     shipment: Shipment,
-    claims: Claims,
-    regions: Arc<Regions>,
+    claims: ClaimTable,
+    regions: Arc<RegionsState>,
     /// Large changes of configuration whose parts are arriving.
-    uploads: Since<2, Vec<staged::Upload>>,
+    uploads: Since<2, Vec<staged::StagedUpload>>,
 }
 
 /// Numbers given to budgets. A budget that was removed and comes back with the same meaning gets its number again, and
 /// with it what was spent of it; one whose meaning changed is another budget.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-struct BudgetNumbers {
+struct BudgetIds {
     next: u64,
-    given: SharedMap<Meaning, BudgetId>,
+    given: SharedMap<BudgetIdentity, BudgetId>,
 }
 
 /// When and where in the log an entry is applied.
 #[derive(Clone, Copy, Debug)]
-struct Moment {
+struct ApplyTime {
     at: WallMs,
     clock: LogMs,
     stamp: Stamp,
 }
 
 /// What makes a budget the same budget: its name, whose calls it pays for, its unit, its window, and whose midnight.
-type Meaning = (Name, Scope, Unit, Window, String);
+type BudgetIdentity = (Name, BudgetScope, Unit, Window, String);
 
-impl State {
+impl ReplicatedState {
     /// Applies one entry of the log. `revision` is its index; the same entries give the same state everywhere.
-    pub fn apply(&mut self, revision: Revision, entry: &Entry) -> Applied {
-        let now = Moment { at: entry.at, clock: entry.clock, stamp: Stamp { era: self.era, revision } };
+    pub fn apply(&mut self, revision: Revision, entry: &CommandEntry) -> ApplyOutcome {
+        let now = ApplyTime { at: entry.at, clock: entry.clock, stamp: Stamp { era: self.era, revision } };
         let mut effects = Vec::new();
         self.claims.sweep(now.clock);
         let reply = match &entry.command {
-            Command::Batch(commands) => {
-                Reply::Batch(commands.iter().map(|command| self.one(now, command, &mut effects)).collect())
-            }
-            single => self.one(now, single, &mut effects),
+            Command::Batch(commands) => CommandReply::Batch(
+                commands.iter().map(|command| self.apply_command(now, command, &mut effects)).collect(),
+            ),
+            single => self.apply_command(now, single, &mut effects),
         };
-        Applied { reply, effects }
+        ApplyOutcome { reply, effects }
     }
 
-    fn one(&mut self, now: Moment, command: &Command, effects: &mut Vec<Effect>) -> Reply {
+    fn apply_command(
+        &mut self,
+        now: ApplyTime,
+        command: &Command,
+        effects: &mut Vec<StateEffect>,
+    ) -> CommandReply {
         match command {
-            Command::Batch(_nested) => Reply::Refused(Refusal::Nested),
-            Command::Register(who) => {
-                let reply = self.register(now, who, effects);
+            Command::Batch(_nested) => CommandReply::Refused(CommandRejection::NestedBatch),
+            Command::Register(registration) => {
+                let reply = self.register(now, registration, effects);
                 self.renumber(now);
                 reply
             }
-            Command::Steer(steer) => Arc::make_mut(&mut self.regions)
-                .steer(steer, &self.catalog, now.at, now.stamp)
-                .map_or_else(|why| Reply::Refused(Refusal::Unsteered(why)), |()| Reply::Done),
-            Command::Placed(region, ready) => self.list_placed(now, region, ready, effects),
+            Command::Steer(steer) => {
+                Arc::make_mut(&mut self.regions).steer(steer, &self.catalog, now.at, now.stamp).map_or_else(
+                    |why| CommandReply::Refused(CommandRejection::InvalidSteering(why)),
+                    |()| CommandReply::Done,
+                )
+            }
+            Command::SetPlacedReplicas(region, ready) => {
+                self.set_placed_replicas(now, region, ready, effects)
+            }
             Command::Reports(reports) => self.reports(now, reports, effects),
             Command::Receipts { edge, batch } => self.receipts(now, edge, batch, effects),
-            Command::Final { edge, report } => self.close(now, edge, report, effects),
-            Command::Bye { edge, boot } => self.bye(now, edge, *boot, effects),
+            Command::FinalReport { edge, report } => self.close(now, edge, report, effects),
+            Command::Leave { edge, boot } => self.leave(now, edge, *boot, effects),
             Command::ChangeCatalog(change) => self.change_catalog(now, [], change, effects),
             Command::Staged(staged) => self.stage(now, staged, effects),
             Command::Rollback { base, to, by } => self.roll_back(now, *base, *to, by, effects),
@@ -108,39 +119,40 @@ impl State {
             Command::SetMembers(members) => self.set_members(now, members, effects),
             Command::Joined(members) => self.joined(members),
             Command::Decide(decision) => self.decide(now, decision, effects),
-            Command::Ship(next) => self.shipment.go_on(next),
-            Command::Claims { edge, ask } => {
+            Command::Ship(next) => self.shipment.advance(next),
+            Command::Claims { edge, request } => {
                 let boot = |edge: &Name| {
                     self.registry.edges.get(edge).filter(|node| !node.left).map(|node| node.boot)
                 };
-                Reply::Claims(self.claims.apply(now.clock, edge, ask, boot))
+                CommandReply::Claims(self.claims.apply(now.clock, edge, request, boot))
             }
         }
     }
 
     /// What this build knows does not matter here: all nodes must come to the same state. A build that is too old for
     /// the level stops when it meets the effect.
-    fn raise_level(&mut self, asked: u16, effects: &mut Vec<Effect>) -> Reply {
-        if asked < self.level() {
-            return Reply::Refused(Refusal::Level { asked, now: self.level() });
+    fn raise_level(&mut self, requested: u16, effects: &mut Vec<StateEffect>) -> CommandReply {
+        if requested < self.level() {
+            return CommandReply::Refused(CommandRejection::Level { asked: requested, now: self.level() });
         }
-        if asked > self.level() {
-            self.level = asked;
-            effects.push(Effect::LevelRaised(asked));
+        if requested > self.level() {
+            self.level = requested;
+            effects.push(StateEffect::LevelRaised(requested));
         }
-        Reply::Done
+        CommandReply::Done
     }
 
-    fn renumber(&mut self, now: Moment) {
-        let next = self.regions.under(&self.catalog, self.registry.edges.values().map(|edge| &edge.region));
+    fn renumber(&mut self, now: ApplyTime) {
+        let next =
+            self.regions.renumbered(&self.catalog, self.registry.edges.values().map(|edge| &edge.region));
         if next != *self.regions {
-            self.regions = Arc::new(Regions { at: now.at, stamp: now.stamp, ..next });
+            self.regions = Arc::new(RegionsState { at: now.at, stamp: now.stamp, ..next });
         }
     }
 
     /// The plan, orders and placement.
     #[must_use]
-    pub fn regions(&self) -> Arc<Regions> {
+    pub fn regions(&self) -> Arc<RegionsState> {
         Arc::clone(&self.regions)
     }
 
@@ -212,19 +224,19 @@ impl State {
 
     /// The epochs kept.
     #[must_use]
-    pub const fn history(&self) -> &History {
+    pub const fn history(&self) -> &EpochHistory {
         &self.history
     }
 
     /// The nodes.
     #[must_use]
-    pub const fn registry(&self) -> &Registry {
+    pub const fn registry(&self) -> &NodeRegistry {
         &self.registry
     }
 
     /// Sealed credentials of providers' keys.
     #[must_use]
-    pub const fn credentials(&self) -> &BTreeMap<KeyOf, Sealed> {
+    pub const fn credentials(&self) -> &BTreeMap<CredentialId, SealedSecret> {
         &self.credentials
     }
 
@@ -236,7 +248,7 @@ impl State {
 
     /// What was used.
     #[must_use]
-    pub const fn usage(&self) -> &Usage {
+    pub const fn usage(&self) -> &UsageTotals {
         &self.usage
     }
 
@@ -265,16 +277,16 @@ impl State {
     }
 }
 
-impl BudgetNumbers {
-    fn number(&mut self, budget: &Budget) -> BudgetId {
+impl BudgetIds {
+    fn id_for(&mut self, budget: &Budget) -> BudgetId {
         let Budget { name, scope, unit, window, zone, .. } = budget;
-        let meaning = (name.clone(), scope.clone(), *unit, *window, zone.name.clone());
-        if let Some(known) = self.given.get(&meaning) {
+        let identity = (name.clone(), scope.clone(), *unit, *window, zone.name.clone());
+        if let Some(known) = self.given.get(&identity) {
             return *known;
         }
         self.next = self.next.saturating_add(1);
         let fresh = BudgetId(self.next.into());
-        self.given.insert(meaning, fresh);
+        self.given.insert(identity, fresh);
         fresh
     }
 }

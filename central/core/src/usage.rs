@@ -35,11 +35,11 @@ pub struct UsageTotal {
 
 /// Totals by who used what.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Usage {
+pub struct UsageTotals {
     totals: SharedMap<UsageKey, UsageTotal>,
 }
 
-impl Usage {
+impl UsageTotals {
     /// The totals, in the order of their keys.
     pub fn totals(&self) -> impl Iterator<Item = (&UsageKey, &UsageTotal)> {
         self.totals.iter()

@@ -27,11 +27,11 @@ use std::sync::Arc;
 
 use base::KeyHash;
 use serde::{Deserialize, Serialize};
-use settings::{Fault, Fields, Node, Place, Value, redact};
-use wire::catalog::{Budget, Catalog, Object, ObjectId};
+use settings::{FieldReader, SettingError, SettingNode, SettingValue, SourcePosition, redact};
+use wire::catalog::{Budget, Catalog, CatalogObject, ObjectId};
 
-use crate::KeyOf;
-use crate::catalog::Problem;
+use crate::CredentialId;
+use crate::catalog::CatalogProblem;
 pub use export::{export, object as export_object};
 pub use presets::PRESETS;
 pub use values::json;
@@ -39,7 +39,7 @@ pub use values::json;
 /// One file's text.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct Source {
+pub struct SourceFile {
     /// How the operator calls it; stands in front of its faults.
     pub name: String,
     /// What it holds.
@@ -48,14 +48,14 @@ pub struct Source {
 
 /// A secret of a provider, as it was written in a file. Sealed by whoever applies the files.
 #[derive(Clone, PartialEq, Eq)]
-pub struct Credential {
+pub struct PlainCredential {
     /// Whose.
-    pub of: KeyOf,
+    pub of: CredentialId,
     /// The secret.
     pub secret: String,
 }
 
-impl fmt::Debug for Credential {
+impl fmt::Debug for PlainCredential {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "Credential({})", self.of)
     }
@@ -75,35 +75,35 @@ impl RevokedSecrets for BTreeSet<KeyHash> {
 
 /// What files say, each object well formed in itself.
 #[derive(Debug)]
-pub struct Parsed {
+pub struct ParsedConfig {
     /// The objects, in the order of the files.
-    pub objects: Vec<Object>,
+    pub objects: Vec<CatalogObject>,
     /// Secrets of providers.
-    pub credentials: Vec<Credential>,
-    origins: BTreeMap<ObjectId, Origin>,
+    pub credentials: Vec<PlainCredential>,
+    origins: BTreeMap<ObjectId, ObjectSource>,
 }
 
 /// Where an object was written.
 #[derive(Clone, Debug)]
-struct Origin {
-    file: Arc<File>,
+struct ObjectSource {
+    file: Arc<ParsedFile>,
     path: String,
     /// The object with the fields of its preset, if it names one.
-    expanded: Option<Arc<Value>>,
+    expanded: Option<Arc<SettingValue>>,
 }
 
 /// A file's name and tree.
 #[derive(Debug)]
-struct File {
+struct ParsedFile {
     name: String,
-    root: Value,
+    root: SettingValue,
 }
 
-impl Origin {
-    fn place_of(&self, field: &str) -> Place {
+impl ObjectSource {
+    fn position_of(&self, field: &str) -> SourcePosition {
         match &self.expanded {
-            Some(value) => value.place_of(field),
-            None => self.file.root.place_of(&format!("{}.{field}", self.path)),
+            Some(value) => value.position_of(field),
+            None => self.file.root.position_of(&format!("{}.{field}", self.path)),
         }
     }
 }
@@ -114,76 +114,82 @@ impl Origin {
 /// the hashes of every secret that was ever revoked: no file opens one again. `hash` is SHA-256.
 ///
 /// # Errors
-/// Every [`Fault`] of every file.
+/// Every [`SettingError`] of every file.
 pub fn read(
-    sources: &[Source],
+    sources: &[SourceFile],
     current: &Catalog,
     revoked: &dyn RevokedSecrets,
     hash: &dyn Fn(&[u8]) -> KeyHash,
-) -> Result<Parsed, Vec<Fault>> {
+) -> Result<ParsedConfig, Vec<SettingError>> {
     read_at(wire::LEVEL, sources, current, revoked, hash)
 }
 
 /// As [`read`], for a mesh at format `level`: presets give only the fields that this level can store.
 ///
 /// # Errors
-/// Every [`Fault`] of every file.
+/// Every [`SettingError`] of every file.
 pub fn read_at(
     level: u16,
-    sources: &[Source],
+    sources: &[SourceFile],
     current: &Catalog,
     revoked: &dyn RevokedSecrets,
     hash: &dyn Fn(&[u8]) -> KeyHash,
-) -> Result<Parsed, Vec<Fault>> {
-    let mut reading = Reading {
+) -> Result<ParsedConfig, Vec<SettingError>> {
+    let mut reader = ConfigReader {
         level,
         current,
         revoked,
         hash,
-        parsed: Parsed { objects: Vec::new(), credentials: Vec::new(), origins: BTreeMap::new() },
+        parsed: ParsedConfig { objects: Vec::new(), credentials: Vec::new(), origins: BTreeMap::new() },
         faults: Vec::new(),
     };
-    sources.iter().for_each(|source| reading.source(source));
-    if reading.faults.is_empty() { Ok(reading.parsed) } else { Err(reading.faults) }
+    sources.iter().for_each(|source| reader.source(source));
+    if reader.faults.is_empty() { Ok(reader.parsed) } else { Err(reader.faults) }
 }
 
-impl Parsed {
+impl ParsedConfig {
     /// Gives a problem of the whole configuration its place in the files.
     #[must_use]
-    pub fn place(&self, problem: &Problem) -> Fault {
+    pub fn locate(&self, problem: &CatalogProblem) -> SettingError {
         let Some(origin) = self.origins.get(&problem.object) else {
             let field = format!("{}: {}", problem.object, problem.field);
-            return Fault { file: String::new(), line: 0, column: 0, field, what: redact(&problem.what) };
+            return SettingError {
+                file: String::new(),
+                line: 0,
+                column: 0,
+                field,
+                what: redact(&problem.message),
+            };
         };
-        let at = origin.place_of(&problem.field);
-        Fault {
+        let at = origin.position_of(&problem.field);
+        SettingError {
             file: origin.file.name.clone(),
             line: at.line,
             column: at.column,
             field: format!("{}.{}", origin.path, problem.field),
-            what: redact(&problem.what),
+            what: redact(&problem.message),
         }
     }
 }
 
-struct Reading<'a> {
+struct ConfigReader<'a> {
     level: u16,
     current: &'a Catalog,
     revoked: &'a dyn RevokedSecrets,
     hash: &'a dyn Fn(&[u8]) -> KeyHash,
-    parsed: Parsed,
-    faults: Vec<Fault>,
+    parsed: ParsedConfig,
+    faults: Vec<SettingError>,
 }
 
 /// Reads one object; `None` when it is at fault.
-type ReadObject = fn(&mut Fields<'_, '_>, &mut Extra<'_>) -> Option<Object>;
+type ReadObject = fn(&mut FieldReader<'_, '_>, &mut ReadContext<'_>) -> Option<CatalogObject>;
 
 /// What reading an object needs beside its own fields.
-struct Extra<'a> {
+struct ReadContext<'a> {
     current: &'a Catalog,
     revoked: &'a dyn RevokedSecrets,
     hash: &'a dyn Fn(&[u8]) -> KeyHash,
-    credentials: &'a mut Vec<Credential>,
+    credentials: &'a mut Vec<PlainCredential>,
     /// Budgets that the object has beside it.
     budgets: Vec<Budget>,
 }
@@ -199,23 +205,23 @@ const LISTS: [(&str, ReadObject); 8] = [
     ("budgets", budgets::budget),
 ];
 
-impl Reading<'_> {
-    fn source(&mut self, source: &Source) {
+impl ConfigReader<'_> {
+    fn source(&mut self, source: &SourceFile) {
         let value = match settings::yaml(&source.text) {
             Ok(value) => value,
-            Err(broken) => {
-                let (line, column) = (broken.at.line, broken.at.column);
+            Err(error) => {
+                let (line, column) = (error.at.line, error.at.column);
                 let (file, field) = (source.name.clone(), String::new());
-                return self.faults.push(Fault { file, line, column, field, what: broken.what });
+                return self.faults.push(SettingError { file, line, column, field, what: error.message });
             }
         };
         if value.is_null() {
             return;
         }
         let mut faults = Vec::new();
-        let file = Arc::new(File { name: source.name.clone(), root: value });
-        let root = Node { file: &source.name, path: String::new(), value: &file.root };
-        if let Some(mut fields) = Fields::open(&root, &mut faults) {
+        let file = Arc::new(ParsedFile { name: source.name.clone(), root: value });
+        let root = SettingNode { file: &source.name, path: String::new(), value: &file.root };
+        if let Some(mut fields) = FieldReader::open(&root, &mut faults) {
             let lists: Vec<_> =
                 LISTS.into_iter().map(|(name, read)| (name, fields.items(name), read)).collect();
             fields.finish();
@@ -229,31 +235,37 @@ impl Reading<'_> {
                             continue;
                         }
                     };
-                    let origin = Origin { file: Arc::clone(&file), path: item.path.clone(), expanded };
+                    let origin = ObjectSource { file: Arc::clone(&file), path: item.path.clone(), expanded };
                     let value = origin.expanded.as_deref().unwrap_or(item.value);
-                    self.item(&Node { value, ..item }, &origin, read, &mut faults);
+                    self.item(&SettingNode { value, ..item }, &origin, read, &mut faults);
                 }
             }
         }
         self.faults.append(&mut faults);
     }
 
-    fn item(&mut self, item: &Node<'_>, origin: &Origin, read: ReadObject, faults: &mut Vec<Fault>) {
-        let Some(mut fields) = Fields::open(item, faults) else { return };
-        let mut extra = Extra {
+    fn item(
+        &mut self,
+        item: &SettingNode<'_>,
+        origin: &ObjectSource,
+        read: ReadObject,
+        faults: &mut Vec<SettingError>,
+    ) {
+        let Some(mut fields) = FieldReader::open(item, faults) else { return };
+        let mut context = ReadContext {
             current: self.current,
             revoked: self.revoked,
             hash: self.hash,
             credentials: &mut self.parsed.credentials,
             budgets: Vec::new(),
         };
-        let object = read(&mut fields, &mut extra);
-        let budgets = extra.budgets;
+        let object = read(&mut fields, &mut context);
+        let budgets = context.budgets;
         fields.finish();
         let Some(object) = object else { return };
         match self.parsed.origins.get(&object.id()) {
             Some(first) => {
-                let at = first.place_of("");
+                let at = first.position_of("");
                 let what = format!(
                     "{} is already given at {}:{}:{}; keep one",
                     object.id(),
@@ -261,10 +273,10 @@ impl Reading<'_> {
                     at.line,
                     at.column
                 );
-                faults.push(item.fault(what));
+                faults.push(item.error(what));
             }
             None => {
-                for object in [object].into_iter().chain(budgets.into_iter().map(Object::Budget)) {
+                for object in [object].into_iter().chain(budgets.into_iter().map(CatalogObject::Budget)) {
                     self.parsed.origins.insert(object.id(), origin.clone());
                     self.parsed.objects.push(object);
                 }

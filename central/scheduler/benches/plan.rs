@@ -8,25 +8,25 @@ use std::time::Duration;
 use base::WallMs;
 use criterion::Criterion;
 use fastrand::Rng;
-use scheduler::{Conditions, Demand, Event, Orders, Plan, Planner, Supply};
-use wire::regions::{ClassId, PoolId, Sites};
+use scheduler::{ClassDemand, MeshConditions, Planner, PlannerEvent, RoutingPlan, SiteOrders, SiteSupply};
+use wire::regions::{ClassId, PoolId, SiteSet};
 
-const SITES: Sites = Sites(0xFFF);
+const SITES: SiteSet = SiteSet(0xFFF);
 const CLASSES: u16 = 250;
 
 fn main() {
     let mut criterion = Criterion::default().sample_size(10).configure_from_args();
     for pools in [50, 1] {
         let conditions = conditions(pools);
-        let plan = |last: &Plan, ms| {
+        let plan = |last: &RoutingPlan, ms| {
             let round =
-                Planner::default().plan(last, &conditions, &Orders::default(), WallMs::from_millis(ms));
-            assert!(round.as_ref().is_some_and(|round| !round.events.contains(&Event::Greedy)));
+                Planner::default().plan(last, &conditions, &SiteOrders::default(), WallMs::from_millis(ms));
+            assert!(round.as_ref().is_some_and(|round| !round.events.contains(&PlannerEvent::Greedy)));
             round.map(|round| round.plan).unwrap_or_default()
         };
-        let first = plan(&Plan::default(), 0);
+        let first = plan(&RoutingPlan::default(), 0);
         criterion.bench_function(&format!("{pools} pools, first"), |bencher| {
-            bencher.iter(|| plan(&Plan::default(), 0));
+            bencher.iter(|| plan(&RoutingPlan::default(), 0));
         });
         criterion.bench_function(&format!("{pools} pools, later"), |bencher| {
             bencher.iter(|| plan(&first, 30_000));
@@ -34,8 +34,8 @@ fn main() {
     }
 }
 
-fn conditions(pools: u16) -> Conditions {
-    let (mut conditions, mut rng) = (Conditions::default(), Rng::with_seed(1));
+fn conditions(pools: u16) -> MeshConditions {
+    let (mut conditions, mut rng) = (MeshConditions::default(), Rng::with_seed(1));
     for origin in SITES.iter() {
         for site in SITES.iter() {
             conditions.rtts.insert(
@@ -46,9 +46,11 @@ fn conditions(pools: u16) -> Conditions {
         let mean = 440 + 65 * u32::try_from(origin.index()).unwrap_or_default();
         for class in 0..CLASSES {
             let pool = conditions.pools.entry(PoolId(class % pools)).or_default();
-            pool.supplies
-                .insert(origin, Supply { capacity: u32::from(CLASSES / pools) * 1_000, ..Supply::default() });
-            pool.demands.push(Demand {
+            pool.supplies.insert(
+                origin,
+                SiteSupply { capacity: u32::from(CLASSES / pools) * 1_000, ..SiteSupply::default() },
+            );
+            pool.demands.push(ClassDemand {
                 origin,
                 class: ClassId(class),
                 allowed: SITES,

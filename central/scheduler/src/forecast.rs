@@ -17,22 +17,22 @@ const DAY: u64 = 144;
 const WEEK: u64 = 7 * DAY;
 
 /// Weight of a new day in the daily pattern, and of a new week in what weekdays add to that.
-const LEARN: f64 = 0.25;
+const LEARNING_RATE: f64 = 0.25;
 
 /// The part of today's deviation from the pattern that lasts another step.
-const LASTS: f64 = 0.95;
+const DEVIATION_DECAY: f64 = 0.95;
 
-/// How far ahead [`Forecast::peak`] is checked against what came, in steps.
+/// How far ahead [`DemandForecast::peak`] is checked against what came, in steps.
 const HOUR: u64 = 6;
 
 /// The demand of one class in one region.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
-pub struct Forecast {
+pub struct DemandForecast {
     daily: BTreeMap<u64, f64>,
     weekly: BTreeMap<u64, f64>,
     /// The last step observed, its rate, and how far that was off the pattern.
     last: Option<(u64, f64, f64)>,
-    /// What [`Forecast::peak`] adds, as a share.
+    /// What [`DemandForecast::peak`] adds, as a share.
     reserve: f64,
     /// For the steps to come, from an hour before: the peak, the rate then, and the change foretold.
     promised: BTreeMap<u64, (u32, f64, f64)>,
@@ -40,7 +40,7 @@ pub struct Forecast {
     record: (f64, f64),
 }
 
-impl Forecast {
+impl DemandForecast {
     /// How often demand is observed.
     pub const STEP: Duration = Duration::from_millis(STEP_MS);
 
@@ -50,17 +50,17 @@ impl Forecast {
         if self.last.is_some_and(|(last, ..)| last == step) {
             return;
         }
-        if let Some((promised, then, foretold)) = self.promised.get(&step) {
-            let kept = 1.0 - 1.0 / (3 * DAY) as f64;
-            self.record.0 = self.record.0 * kept + foretold * (f64::from(rate) - then);
-            self.record.1 = self.record.1 * kept + foretold * foretold;
+        if let Some((promised, then, predicted)) = self.promised.get(&step) {
+            let decay = 1.0 - 1.0 / (3 * DAY) as f64;
+            self.record.0 = self.record.0 * decay + predicted * (f64::from(rate) - then);
+            self.record.1 = self.record.1 * decay + predicted * predicted;
             // Steps of 19 to 1 settle where one rate in twenty is above the promise.
             self.reserve = (self.reserve + if rate > *promised { 0.019 } else { -0.001 }).clamp(0.0, 2.0);
         }
         let rate = f64::from(rate);
         let deviation = self.pattern(step).map_or(0.0, |usual| rate - usual);
-        *self.daily.entry(step % DAY).or_insert(rate) += LEARN * deviation;
-        *self.weekly.entry(step % WEEK).or_default() += LEARN * (1.0 - LEARN) * deviation;
+        *self.daily.entry(step % DAY).or_insert(rate) += LEARNING_RATE * deviation;
+        *self.weekly.entry(step % WEEK).or_default() += LEARNING_RATE * (1.0 - LEARNING_RATE) * deviation;
         self.last = Some((step, rate, deviation));
         self.promised.retain(|ahead, _| (step + 1..step + HOUR).contains(ahead));
         let peak = self.peak(at, Duration::from_millis(HOUR * STEP_MS));
@@ -83,15 +83,16 @@ impl Forecast {
     }
 
     fn mean(&self, step: u64) -> f64 {
-        let belief = if self.record.1 > 0.0 { (self.record.0 / self.record.1).clamp(0.0, 1.0) } else { 1.0 };
-        self.last.map_or(0.0, |(_, rate, _)| rate + belief * self.change(step))
+        let confidence =
+            if self.record.1 > 0.0 { (self.record.0 / self.record.1).clamp(0.0, 1.0) } else { 1.0 };
+        self.last.map_or(0.0, |(_, rate, _)| rate + confidence * self.change(step))
     }
 
     /// From the last rate, as the pattern has it.
     fn change(&self, step: u64) -> f64 {
         let Some((last, rate, deviation)) = self.last else { return 0.0 };
         let usual = self.pattern(step).filter(|_| step > last);
-        usual.map_or(0.0, |usual| usual - rate + deviation * LASTS.powf((step - last) as f64))
+        usual.map_or(0.0, |usual| usual - rate + deviation * DEVIATION_DECAY.powf((step - last) as f64))
     }
 
     fn pattern(&self, step: u64) -> Option<f64> {

@@ -5,10 +5,10 @@
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
-use wire::regions::{Site, Sites};
+use wire::regions::{Site, SiteSet};
 
-use crate::Pool;
-use crate::transport::Transport;
+use crate::PoolConditions;
+use crate::transport::TransportProblem;
 
 /// Tokens of work a second that a pool has to spare in its tightest residency group; below 0, what it cannot serve.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -22,21 +22,21 @@ pub struct Headroom {
 }
 
 impl Headroom {
-    pub(crate) fn of(pool: &Pool) -> Self {
-        let sites: Sites = pool.supplies.keys().copied().collect();
+    pub(crate) fn of(pool: &PoolConditions) -> Self {
+        let sites: SiteSet = pool.supplies.keys().copied().collect();
         let mut groups = BTreeMap::from([(sites, 0)]);
         for demand in pool.demands.iter().filter(|demand| demand.rate > 0) {
             *groups.entry(demand.allowed & sites).or_default() += i64::from(demand.rate);
         }
         let now = spare(pool, &groups, sites);
-        let worst = sites.iter().map(|site| (spare(pool, &groups, sites - Sites::only(site)), site)).min();
+        let worst = sites.iter().map(|site| (spare(pool, &groups, sites - SiteSet::only(site)), site)).min();
         Self { now, after_loss: worst.map_or(now, |(spare, _)| spare), worst: worst.map(|(_, site)| site) }
     }
 }
 
-fn spare(pool: &Pool, groups: &BTreeMap<Sites, i64>, left: Sites) -> i64 {
+fn spare(pool: &PoolConditions, groups: &BTreeMap<SiteSet, i64>, left: SiteSet) -> i64 {
     let capacity = |site| pool.supplies.get(&site).map_or(0, |supply| i64::from(supply.capacity));
-    let mut problem = Transport::new(left.iter().map(|site| vec![(capacity(site), 0)]), 1);
+    let mut problem = TransportProblem::new(left.iter().map(|site| vec![(capacity(site), 0)]), 1);
     for (group, rate) in groups {
         problem.push(*rate, left.iter().map(|site| group.contains(site).then_some(0)));
     }
@@ -44,7 +44,7 @@ fn spare(pool: &Pool, groups: &BTreeMap<Sites, i64>, left: Sites) -> i64 {
     if unserved > 0 {
         return -unserved;
     }
-    let spare = |group: &Sites| {
+    let spare = |group: &SiteSet| {
         let confined = groups.iter().filter(|(other, _)| ((**other & left) - *group).is_empty());
         (*group & left).iter().map(capacity).sum::<i64>() - confined.map(|(_, rate)| rate).sum::<i64>()
     };

@@ -1,8 +1,8 @@
 //! What central's leader concludes from reports: which regions are down, where calls should go, and where replicas
 //! should run (PLC-2, PLC-3, PLC-5, PLC-6).
 //!
-//! A [`Monitor`] turns reports into [`Conditions`]; a [`Planner`] turns those into a [`Plan`]. The plan is what goes into
-//! the log: followers never solve. [`Forecast`] and [`placement`] work on hours rather than seconds. The words *site*,
+//! A [`MeshMonitor`] turns reports into [`MeshConditions`]; a [`Planner`] turns those into a [`RoutingPlan`]. The plan is what goes into
+//! the log: followers never solve. [`DemandForecast`] and [`placement`] work on hours rather than seconds. The words *site*,
 //! *pool*, *class* and *work* are those of [`wire::regions`]. Nothing here does I/O, reads a clock or draws a number.
 
 mod conditions;
@@ -16,13 +16,13 @@ mod planner;
 mod transport;
 mod weights;
 
-pub use conditions::{Conditions, Demand, Pool, RoundTrips, Supply};
+pub use conditions::{ClassDemand, MeshConditions, PoolConditions, RoundTrips, SiteSupply};
 pub use flow::least_mean_rtt;
-pub use forecast::Forecast;
+pub use forecast::DemandForecast;
 pub use headroom::Headroom;
-pub use monitor::{Layout, Monitor, Offer};
-pub use orders::{Orders, TooLong};
-pub use planner::{Event, Plan, Planner, Round};
+pub use monitor::{MeshLayout, MeshMonitor, SiteCapacity};
+pub use orders::{OrderTooLongError, SiteOrders};
+pub use planner::{Planner, PlannerEvent, PlanningRound, RoutingPlan};
 
 #[cfg(test)]
 mod tests;

@@ -5,36 +5,38 @@ use std::time::Duration;
 
 use base::WallMs;
 use serde::{Deserialize, Serialize};
-use wire::regions::{Order, OrderKind, Site};
+use wire::regions::{OrderKind, Site, TrafficOrder};
 
 /// How long an order holds that names no time.
-const USUAL: Duration = Duration::from_secs(3_600);
+const DEFAULT_DURATION: Duration = Duration::from_secs(3_600);
 
-/// An order would hold for longer than [`Order::LONGEST`].
+/// An order would hold for longer than [`TrafficOrder::MAX_DURATION`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("an order holds for at most 72 hours")]
-pub struct TooLong;
+pub struct OrderTooLongError;
 
 /// The last order for each site.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Orders(BTreeMap<Site, Order>);
+pub struct SiteOrders(BTreeMap<Site, TrafficOrder>);
 
-impl Orders {
+impl SiteOrders {
     /// Keeps calls from a site for `span`, or for an hour. A site that an earlier order still spares is left at once,
     /// so that renewing a drain sends no calls back.
     ///
     /// # Errors
-    /// [`TooLong`].
-    pub fn give(
+    /// [`OrderTooLongError`].
+    pub fn issue(
         &mut self,
         site: Site,
         kind: OrderKind,
         span: Option<Duration>,
         at: WallMs,
-    ) -> Result<(), TooLong> {
-        let span = Some(span.unwrap_or(USUAL)).filter(|span| *span <= Order::LONGEST).ok_or(TooLong)?;
+    ) -> Result<(), OrderTooLongError> {
+        let span = Some(span.unwrap_or(DEFAULT_DURATION))
+            .filter(|span| *span <= TrafficOrder::MAX_DURATION)
+            .ok_or(OrderTooLongError)?;
         let kind = if self.share(site, at) < 1.0 { OrderKind::Shift } else { kind };
-        self.0.insert(site, Order { kind, from: at, until: at.plus(span) });
+        self.0.insert(site, TrafficOrder { kind, from: at, until: at.plus(span) });
         Ok(())
     }
 
@@ -52,7 +54,7 @@ impl Orders {
 
     /// Those that still have an effect.
     #[must_use]
-    pub fn in_force(&self, at: WallMs) -> BTreeMap<Site, Order> {
+    pub fn in_force(&self, at: WallMs) -> BTreeMap<Site, TrafficOrder> {
         self.0.iter().filter(|(_, order)| !order.is_over(at)).map(|(site, order)| (*site, *order)).collect()
     }
 

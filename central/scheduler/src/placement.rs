@@ -1,8 +1,8 @@
 //! How many replicas of which model run in which region (PLC-3).
 //!
 //! The cost of a placement is time: each token of work a second pays its round trip and [`CONGESTION`], or
-//! [`UNSERVED`]; GPUs and moves are priced in the same unit, token-microseconds a second. A [`Search`] lowers that cost
-//! step by step for as long as its caller has time, and ends in a [`Proposal`]. Nothing here starts or stops a server.
+//! [`UNSERVED_COST`]; GPUs and moves are priced in the same unit, token-microseconds a second. A [`PlacementSearch`] lowers that cost
+//! step by step for as long as its caller has time, and ends in a [`PlacementProposal`]. Nothing here starts or stops a server.
 
 #![expect(clippy::indexing_slicing, reason = "every index is a model or a region of the one problem")]
 
@@ -17,37 +17,37 @@ use std::time::Duration;
 use wire::regions::{PoolId, Site};
 
 pub use crate::flow::CONGESTION;
-use crate::{Demand, RoundTrips};
+use crate::{ClassDemand, RoundTrips};
 pub use packing::pack;
-pub use proposal::{Change, Effect, Move, Proposal};
-pub use search::Search;
+pub use proposal::{PlacementCost, PlacementProposal, ReplicaAction, ReplicaMove};
+pub use search::PlacementSearch;
 
 /// Microseconds that work costs which no replica serves, and which goes to a provider or is refused.
-pub const UNSERVED: i64 = 1_500_000;
+pub const UNSERVED_COST: i64 = 1_500_000;
 
 /// How long a placement is meant for; the cost of a move is spread over it.
 pub const HORIZON: Duration = Duration::from_secs(3_600);
 
 /// A younger replica is not stopped.
-const RESIDENCE: Duration = Duration::from_secs(900);
+const MIN_REPLICA_AGE: Duration = Duration::from_secs(900);
 
 /// Replicas by model, then by region, in the problem's order.
-type Counts = Vec<Vec<u16>>;
+type ReplicaCounts = Vec<Vec<u16>>;
 
 /// What is to be placed, and where it can be.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Problem {
+pub struct PlacementProblem {
     /// Each once.
-    pub regions: Vec<Region>,
+    pub regions: Vec<RegionResources>,
     /// Each once.
-    pub models: Vec<Model>,
+    pub models: Vec<ModelProfile>,
     /// Distances.
     pub rtts: RoundTrips,
 }
 
 /// The machines of one region.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Region {
+pub struct RegionResources {
     /// Which.
     pub site: Site,
     /// GPUs of each node.
@@ -62,7 +62,7 @@ pub struct Region {
 
 /// A model's resource profile, its demand, and where it runs.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Model {
+pub struct ModelProfile {
     /// Which.
     pub pool: PoolId,
     /// Its weights, in GB.
@@ -76,24 +76,24 @@ pub struct Model {
     /// Whether what the loss of any one region would leave unserved counts as unserved now (N−1).
     pub critical: bool,
     /// Over the [`HORIZON`], from [`crate::Forecast::peak`].
-    pub demands: Vec<Demand>,
+    pub demands: Vec<ClassDemand>,
     /// The age of each replica that runs.
     pub running: BTreeMap<Site, Vec<Duration>>,
 }
 
-impl Model {
+impl ModelProfile {
     /// GPUs that a replica takes in a region: a power of two, as tensor parallelism asks. `None` if no node has as many.
     #[must_use]
-    pub fn gpus(&self, region: &Region) -> Option<u8> {
+    pub fn gpus(&self, region: &RegionResources) -> Option<u8> {
         let gpus = wire::regions::gpus_for(self.weights_gb, self.cache_gb, region.gpu_gb)?;
         region.nodes.iter().any(|node| *node >= gpus).then_some(gpus)
     }
 }
 
-impl Problem {
+impl PlacementProblem {
     /// The replicas that run and are `wanted` by their age.
-    fn running(&self, wanted: impl Fn(Duration) -> bool) -> Counts {
-        let count = |model: &Model, region: &Region| {
+    fn running(&self, wanted: impl Fn(Duration) -> bool) -> ReplicaCounts {
+        let count = |model: &ModelProfile, region: &RegionResources| {
             let ages = model.running.get(&region.site).into_iter().flatten();
             u16::try_from(ages.filter(|age| wanted(**age)).count()).unwrap_or(u16::MAX)
         };

@@ -4,7 +4,7 @@ use base::{Mono, Revision, Stamp, WallMs};
 use proptest::collection::vec;
 use proptest::prelude::*;
 use wire::codec::{decode, encode};
-use wire::regions::{ClassId, EdgeReport, Load, OrderKind, PoolId, Site, Sites, WHOLE};
+use wire::regions::{ClassId, EdgeReport, OrderKind, PoolId, PoolLoadReport, Site, SiteSet, TOTAL_WEIGHT};
 
 use super::*;
 
@@ -14,7 +14,7 @@ const CLASS: ClassId = ClassId(0);
 /// REQ PLC-2
 #[test]
 fn demand_spills_to_the_nearest_when_congestion_costs_more_than_the_way() {
-    let plan = next(&Plan::default(), 1_000, 0).unwrap().plan;
+    let plan = next(&RoutingPlan::default(), 1_000, 0).unwrap().plan;
     let row = &plan.rows[&site(0)][&CLASS];
     assert_eq!(row.weights, [(site(0), 820), (site(1), 180)]);
     assert_eq!(row.backups[&site(0)], [(site(1), 820), (site(2), 180)]);
@@ -22,7 +22,7 @@ fn demand_spills_to_the_nearest_when_congestion_costs_more_than_the_way() {
 
 #[test]
 fn calls_flee_overload_at_once_and_return_in_steps() {
-    let mut plan = Plan::default();
+    let mut plan = RoutingPlan::default();
     let own = [500, 1_640, 500, 500].map(|rate| {
         plan = next(&plan, rate, 0).unwrap().plan;
         plan.rows[&site(0)][&CLASS].weights[0].1
@@ -32,36 +32,36 @@ fn calls_flee_overload_at_once_and_return_in_steps() {
 
 #[test]
 fn a_plan_that_gains_nothing_is_published_every_half_minute() {
-    let plan = next(&Plan::default(), 500, 0).unwrap().plan;
+    let plan = next(&RoutingPlan::default(), 500, 0).unwrap().plan;
     assert!(next(&plan, 510, 29).is_none() && next(&plan, 510, 30).is_some());
 }
 
 #[test]
 fn a_deficit_after_one_loss_is_told_once_with_its_size() {
-    let mut plan = Plan::default();
+    let mut plan = RoutingPlan::default();
     let events = [(3_300, 0), (2_900, 60), (3_300, 120), (2_900, 420)].map(|(rate, second)| {
         let round = next(&plan, rate, second).unwrap();
         plan = round.plan;
         round.events
     });
-    let deficit = Event::Deficit(POOL, Headroom { now: 700, after_loss: -300, worst: Some(site(0)) });
-    assert_eq!(events, [vec![deficit], vec![], vec![], vec![Event::Covered(POOL)]]);
+    let deficit = PlannerEvent::Deficit(POOL, Headroom { now: 700, after_loss: -300, worst: Some(site(0)) });
+    assert_eq!(events, [vec![deficit], vec![], vec![], vec![PlannerEvent::Covered(POOL)]]);
 }
 
 /// REQ PLC-6
 #[test]
 fn a_verdict_takes_silence_and_witnesses_in_two_regions_and_is_lifted_after_ten_seconds() {
-    let (layout, mut monitor, mut second) = (layout(), Monitor::new(Sites::NONE, Mono::ZERO), 0);
+    let (layout, mut monitor, mut second) = (layout(), MeshMonitor::new(SiteSet::NONE, Mono::ZERO), 0);
     let mut is_down_after = |seconds, reports: bool, accusers| {
         let verdicts = (0..seconds).map(|_| {
             second += 1;
             let now = Mono::ZERO + Duration::from_secs(second);
             if reports {
-                monitor.hear_load(&layout, (POOL, site(0)), Load::default(), now);
+                monitor.record_load(&layout, (POOL, site(0)), PoolLoadReport::default(), now);
             }
             for edge in 1..4 {
-                let report = EdgeReport { down: Sites((edge <= accusers).into()), ..EdgeReport::default() };
-                monitor.hear_edge(
+                let report = EdgeReport { down: SiteSet((edge <= accusers).into()), ..EdgeReport::default() };
+                monitor.record_edge_report(
                     &layout,
                     (&edge.to_string().parse().unwrap(), site(edge)),
                     POOL,
@@ -69,9 +69,9 @@ fn a_verdict_takes_silence_and_witnesses_in_two_regions_and_is_lifted_after_ten_
                     now,
                 );
             }
-            monitor.judge(&layout, now)
+            monitor.detect_down_sites(&layout, now)
         });
-        verdicts.collect::<Vec<_>>().ends_with(&[Sites(1)])
+        verdicts.collect::<Vec<_>>().ends_with(&[SiteSet(1)])
     };
     assert!(!is_down_after(5, true, 3) && !is_down_after(5, false, 1));
     assert!(is_down_after(1, false, 2) && is_down_after(10, true, 0));
@@ -81,22 +81,31 @@ fn a_verdict_takes_silence_and_witnesses_in_two_regions_and_is_lifted_after_ten_
 #[test]
 fn a_node_that_missed_a_regions_return_does_not_condemn_it_again() {
     let (layout, now) = (layout(), Mono::ZERO + Duration::from_secs(60));
-    let mut monitor = Monitor::new(Sites(1), Mono::ZERO);
-    monitor.hear_load(&layout, (POOL, site(0)), Load::default(), now);
-    assert_eq!(monitor.judge(&layout, now), Sites(1), "by itself it waits for ten seconds of reports");
-    monitor.adopt(Sites::NONE);
-    assert_eq!(monitor.judge(&layout, now), Sites::NONE);
+    let mut monitor = MeshMonitor::new(SiteSet(1), Mono::ZERO);
+    monitor.record_load(&layout, (POOL, site(0)), PoolLoadReport::default(), now);
+    assert_eq!(
+        monitor.detect_down_sites(&layout, now),
+        SiteSet(1),
+        "by itself it waits for ten seconds of reports"
+    );
+    monitor.adopt(SiteSet::NONE);
+    assert_eq!(monitor.detect_down_sites(&layout, now), SiteSet::NONE);
 }
 
 #[test]
 fn one_liar_changes_no_capacity_and_invents_no_class() {
     let (layout, now) = (layout(), Mono::ZERO);
-    let mut monitor = Monitor::new(Sites::NONE, now);
-    monitor.hear_load(&layout, (POOL, site(0)), Load { replicas: u32::MAX, ..Load::default() }, now);
+    let mut monitor = MeshMonitor::new(SiteSet::NONE, now);
+    monitor.record_load(
+        &layout,
+        (POOL, site(0)),
+        PoolLoadReport { replicas: u32::MAX, ..PoolLoadReport::default() },
+        now,
+    );
     for (edge, slowdown) in [("liar", u32::MAX), ("honest", 1_000)] {
         let (work, slowdown) =
             ([(CLASS, u64::MAX), (ClassId(9), 1)].into(), [(site(0), slowdown), (site(1), 5_000)].into());
-        monitor.hear_edge(
+        monitor.record_edge_report(
             &layout,
             (&edge.parse().unwrap(), site(1)),
             POOL,
@@ -113,10 +122,10 @@ fn one_liar_changes_no_capacity_and_invents_no_class() {
 
 #[test]
 fn orders_expire_and_a_renewed_drain_sends_nothing_back() {
-    let mut orders = Orders::default();
-    assert_eq!(orders.give(site(0), OrderKind::Shift, Some(Duration::MAX), at(0)), Err(TooLong));
-    orders.give(site(0), OrderKind::Drain, None, at(0)).unwrap();
-    orders.give(site(0), OrderKind::Drain, None, at(100)).unwrap();
+    let mut orders = SiteOrders::default();
+    assert_eq!(orders.issue(site(0), OrderKind::Shift, Some(Duration::MAX), at(0)), Err(OrderTooLongError));
+    orders.issue(site(0), OrderKind::Drain, None, at(0)).unwrap();
+    orders.issue(site(0), OrderKind::Drain, None, at(100)).unwrap();
     assert!(orders.share(site(0), at(101)) <= 0.0);
     assert_eq!([3_759, 3_760].map(|second| orders.in_force(at(second)).len()), [1, 0]);
     orders.lift(site(0), at(200));
@@ -126,7 +135,7 @@ fn orders_expire_and_a_renewed_drain_sends_nothing_back() {
 /// REQ PLC-5
 #[test]
 fn the_morning_peak_is_foreseen_on_weekdays_and_less_so_on_sundays() {
-    let (mut forecast, mut at_half_past_eight) = (Forecast::default(), Vec::new());
+    let (mut forecast, mut at_half_past_eight) = (DemandForecast::default(), Vec::new());
     for step in 0..8 * 7 * 144 {
         let is_busy = step / 144 % 7 < 5 && (54..102).contains(&(step % 144));
         forecast.observe(if is_busy { 1_000 } else { 100 }, at(step * 600));
@@ -150,22 +159,22 @@ proptest! {
         rounds in vec((vec((0..16u64, amounts()), 0..8), vec(amounts(), 4), prop_oneof![Just(0), 0..16u64]), 1..6),
         effort in prop_oneof![0..100u64, Just(u64::MAX)],
     ) {
-        let mut plan = Plan::default();
+        let mut plan = RoutingPlan::default();
         let mut table = plan.table(site(0), Stamp::default());
         for (round, (demands, capacities, down)) in (1..).zip(rounds) {
-            let conditions = Conditions { down: Sites(down), ..conditions(&demands, &capacities) };
-            plan = Planner { effort }.plan(&plan, &conditions, &Orders::default(), at(round)).map_or(plan, |round| round.plan);
-            let serving: Sites = (0..4).filter(|index| capacities[*index] > 0).map(site).collect();
+            let conditions = MeshConditions { down: SiteSet(down), ..conditions(&demands, &capacities) };
+            plan = Planner { effort }.plan(&plan, &conditions, &SiteOrders::default(), at(round)).map_or(plan, |round| round.plan);
+            let serving: SiteSet = (0..4).filter(|index| capacities[*index] > 0).map(site).collect();
             for demand in &conditions.pools[&POOL].demands {
                 let (row, open) = (&plan.rows[&demand.origin][&demand.class], demand.allowed & (serving - conditions.down));
                 let total: u16 = row.weights.iter().map(|(_, weight)| weight).sum();
-                prop_assert_eq!(total, if open.is_empty() { 0 } else { WHOLE });
+                prop_assert_eq!(total, if open.is_empty() { 0 } else { TOTAL_WEIGHT });
                 prop_assert!(row.backups.values().flatten().chain(&row.weights).all(|(site, _)| open.contains(*site)));
                 prop_assert!(row.weights.iter().all(|(lost, _)| weights::of(&row.backups[lost], *lost) == 0));
             }
             let newer = plan.table(site(0), Stamp { revision: Revision(round), ..Stamp::default() });
-            prop_assert_eq!(newer.with(newer.since(&table)), None);
-            table = table.with(decode(&encode(&newer.since(&table)).unwrap()).unwrap()).unwrap();
+            prop_assert_eq!(newer.apply_delta(newer.delta_from(&table)), None);
+            table = table.apply_delta(decode(&encode(&newer.delta_from(&table)).unwrap()).unwrap()).unwrap();
             prop_assert_eq!(&table, &newer);
         }
     }
@@ -175,30 +184,35 @@ fn amounts() -> impl Strategy<Value = u32> {
     prop_oneof![1 => Just(0), 6 => 0..2_000u32, 1 => Just(u32::MAX)]
 }
 
-fn next(last: &Plan, rate: u32, second: u64) -> Option<Round> {
-    Planner::default().plan(last, &conditions(&[(15, rate)], &[1_000; 4]), &Orders::default(), at(second))
+fn next(last: &RoutingPlan, rate: u32, second: u64) -> Option<PlanningRound> {
+    Planner::default().plan(last, &conditions(&[(15, rate)], &[1_000; 4]), &SiteOrders::default(), at(second))
 }
 
-fn conditions(demands: &[(u64, u32)], capacities: &[u32]) -> Conditions {
-    let demand = |(index, (allowed, rate)): (u16, &(u64, u32))| Demand {
+fn conditions(demands: &[(u64, u32)], capacities: &[u32]) -> MeshConditions {
+    let demand = |(index, (allowed, rate)): (u16, &(u64, u32))| ClassDemand {
         origin: site((index % 4).into()),
         class: ClassId(index / 4),
-        allowed: Sites(*allowed),
+        allowed: SiteSet(*allowed),
         rate: *rate,
     };
-    let supplies = Sites::ALL
+    let supplies = SiteSet::ALL
         .iter()
-        .zip(capacities.iter().map(|capacity| Supply { capacity: *capacity, ..Supply::default() }));
-    let pool = Pool { demands: (0..).zip(demands).map(demand).collect(), supplies: supplies.collect() };
-    Conditions { pools: [(POOL, pool)].into(), rtts: rtts(), down: Sites::NONE }
+        .zip(capacities.iter().map(|capacity| SiteSupply { capacity: *capacity, ..SiteSupply::default() }));
+    let pool =
+        PoolConditions { demands: (0..).zip(demands).map(demand).collect(), supplies: supplies.collect() };
+    MeshConditions { pools: [(POOL, pool)].into(), rtts: rtts(), down: SiteSet::NONE }
 }
 
-fn layout() -> Layout {
-    let offer =
-        Offer { replicas: 2, peak: 500, first_byte: Duration::from_millis(100), surcharge: Duration::ZERO };
-    Layout {
-        classes: [(CLASS, (POOL, Sites::ALL))].into(),
-        offers: (0..4).map(|index| ((POOL, site(index)), offer)).collect(),
+fn layout() -> MeshLayout {
+    let offer = SiteCapacity {
+        replicas: 2,
+        peak: 500,
+        first_byte: Duration::from_millis(100),
+        surcharge: Duration::ZERO,
+    };
+    MeshLayout {
+        classes: [(CLASS, (POOL, SiteSet::ALL))].into(),
+        capacities: (0..4).map(|index| ((POOL, site(index)), offer)).collect(),
         rtts: rtts(),
     }
 }

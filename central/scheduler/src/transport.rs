@@ -7,32 +7,32 @@
 #![expect(clippy::indexing_slicing, reason = "every index is a source or a sink of the one problem")]
 
 /// More than any sum of amounts or of costs.
-pub(crate) const ENDLESS: i64 = i64::MAX / 4;
+pub(crate) const INFINITE: i64 = i64::MAX / 4;
 
 /// Up to which load a unit costs how much, both rising. The sink takes no more than the last.
-pub(crate) type Segments = Vec<(i64, i64)>;
+pub(crate) type CostSegments = Vec<(i64, i64)>;
 
 #[derive(Clone, Debug)]
-pub(crate) struct Transport {
+pub(crate) struct TransportProblem {
     /// The last one takes what no other does.
-    pub(crate) sinks: Vec<Segments>,
+    pub(crate) sinks: Vec<CostSegments>,
     amounts: Vec<i64>,
-    /// By source, then by sink; [`ENDLESS`] where the source may not go.
+    /// By source, then by sink; [`INFINITE`] where the source may not go.
     costs: Vec<i64>,
 }
 
 #[derive(Clone, Debug)]
-pub(crate) struct Solution {
+pub(crate) struct FlowSolution {
     /// Laid out like the costs.
     flows: Vec<i64>,
     pub(crate) loads: Vec<i64>,
 }
 
-impl Transport {
+impl TransportProblem {
     /// A problem without sources, in which a unit that is not served costs `unserved`.
-    pub(crate) fn new(sinks: impl Iterator<Item = Segments>, unserved: i64) -> Self {
+    pub(crate) fn new(sinks: impl Iterator<Item = CostSegments>, unserved: i64) -> Self {
         Self {
-            sinks: sinks.chain([vec![(ENDLESS, unserved)]]).collect(),
+            sinks: sinks.chain([vec![(INFINITE, unserved)]]).collect(),
             amounts: Vec::new(),
             costs: Vec::new(),
         }
@@ -41,31 +41,31 @@ impl Transport {
     /// Adds a source with its cost at each sink, `None` where it may not go.
     pub(crate) fn push(&mut self, amount: i64, costs: impl Iterator<Item = Option<i64>>) {
         let costs = costs.chain(std::iter::repeat(None)).take(self.sinks.len() - 1);
-        self.costs.extend(costs.map(|cost| cost.unwrap_or(ENDLESS)).chain([0]));
+        self.costs.extend(costs.map(|cost| cost.unwrap_or(INFINITE)).chain([0]));
         self.amounts.push(amount);
     }
 
     /// The cheapest flow, for as long as there is `effort` left, counted in arcs looked at. What remains then goes
     /// greedily to the cheapest segment with room, which is feasible as well.
-    pub(crate) fn solve(&self, effort: &mut u64) -> Solution {
+    pub(crate) fn solve(&self, effort: &mut u64) -> FlowSolution {
         let width = self.sinks.len();
-        let mut solver = Solver {
+        let mut solver = FlowSolver {
             problem: self,
-            solution: Solution { flows: vec![0; self.costs.len()], loads: vec![0; width] },
+            solution: FlowSolution { flows: vec![0; self.costs.len()], loads: vec![0; width] },
             users: vec![Vec::new(); width],
             prices: vec![0; width],
-            labels: vec![Label::default(); width],
+            labels: vec![PathLabel::default(); width],
         };
         // Those with the least choice go first, which saves moves and is all the foresight that greed has.
         let mut sources: Vec<_> = (0..self.amounts.len()).collect();
         sources.sort_by_cached_key(|source| {
-            self.costs_of(*source).iter().filter(|cost| **cost < ENDLESS).count()
+            self.costs_of(*source).iter().filter(|cost| **cost < INFINITE).count()
         });
         for source in sources {
-            let mut left = self.amounts[source];
-            while left > 0 {
+            let mut remaining = self.amounts[source];
+            while remaining > 0 {
                 let exit = solver.search(source, effort);
-                left -= solver.augment(exit, left);
+                remaining -= solver.augment(exit, remaining);
             }
         }
         solver.solution
@@ -79,17 +79,17 @@ impl Transport {
     }
 
     /// The flow in which each source's amount is split by `shares` of `whole`, by sink.
-    pub(crate) fn split(&self, shares: impl Fn(usize, usize) -> i64, whole: i64) -> Solution {
+    pub(crate) fn split(&self, shares: impl Fn(usize, usize) -> i64, whole: i64) -> FlowSolution {
         let width = self.sinks.len();
         let flow = |at: usize| self.amounts[at / width] * shares(at / width, at % width) / whole;
         let flows: Vec<_> = (0..self.costs.len()).map(flow).collect();
-        Solution {
+        FlowSolution {
             loads: (0..width).map(|sink| flows.iter().skip(sink).step_by(width).sum()).collect(),
             flows,
         }
     }
 
-    pub(crate) fn cost(&self, solution: &Solution) -> f64 {
+    pub(crate) fn cost(&self, solution: &FlowSolution) -> f64 {
         let mut sum =
             solution.flows.iter().zip(&self.costs).map(|(flow, cost)| *flow as f64 * *cost as f64).sum();
         for (segments, load) in self.sinks.iter().zip(&solution.loads) {
@@ -103,7 +103,7 @@ impl Transport {
     }
 
     pub(crate) fn allows(&self, source: usize, sink: usize) -> bool {
-        self.costs_of(source)[sink] < ENDLESS
+        self.costs_of(source)[sink] < INFINITE
     }
 
     fn costs_of(&self, source: usize) -> &[i64] {
@@ -111,7 +111,7 @@ impl Transport {
     }
 }
 
-impl Solution {
+impl FlowSolution {
     /// Each source's flow to each sink, and last what is not served.
     pub(crate) fn rows(&self) -> impl Iterator<Item = &[i64]> {
         self.flows.chunks(self.loads.len())
@@ -122,33 +122,33 @@ impl Solution {
     }
 }
 
-struct Solver<'a> {
-    problem: &'a Transport,
-    solution: Solution,
+struct FlowSolver<'a> {
+    problem: &'a TransportProblem,
+    solution: FlowSolution,
     /// The sources that have flow at each sink.
     users: Vec<Vec<usize>>,
     prices: Vec<i64>,
-    labels: Vec<Label>,
+    labels: Vec<PathLabel>,
 }
 
 /// The shortest known path to a sink ends with flow of `source` that leaves the sink `from`, or is new.
 #[derive(Clone, Copy, Default)]
-struct Label {
+struct PathLabel {
     distance: i64,
     source: usize,
     from: Option<usize>,
     is_final: bool,
 }
 
-impl Solver<'_> {
+impl FlowSolver<'_> {
     /// Dijkstra's search for the sink whose load should grow for one more unit of `source`.
     fn search(&mut self, source: usize, effort: &mut u64) -> usize {
         let width = self.prices.len();
         for (sink, cost) in self.problem.costs_of(source).iter().enumerate() {
             self.labels[sink] =
-                Label { distance: cost + self.prices[sink], source, from: None, is_final: false };
+                PathLabel { distance: cost + self.prices[sink], source, from: None, is_final: false };
         }
-        let (mut least, mut exit) = (ENDLESS, width - 1);
+        let (mut least, mut exit) = (INFINITE, width - 1);
         while let Some(sink) = self.nearest(least) {
             self.labels[sink].is_final = true;
             let distance = self.labels[sink].distance;
@@ -180,22 +180,22 @@ impl Solver<'_> {
             let start = self.labels[from].distance - costs[from] - self.prices[from];
             for ((label, cost), price) in self.labels.iter_mut().zip(costs).zip(&self.prices) {
                 let distance = start + cost + price;
-                if distance < label.distance && *cost < ENDLESS && !label.is_final {
-                    *label = Label { distance, source, from: Some(from), is_final: false };
+                if distance < label.distance && *cost < INFINITE && !label.is_final {
+                    *label = PathLabel { distance, source, from: Some(from), is_final: false };
                 }
             }
         }
     }
 
     /// Sends as much of `most` as fits along the path to `exit`, and says how much.
-    fn augment(&mut self, exit: usize, most: i64) -> i64 {
-        let room = self.segment(exit).map_or(most, |(to, _)| to - self.solution.loads[exit]);
+    fn augment(&mut self, exit: usize, max_amount: i64) -> i64 {
+        let capacity = self.segment(exit).map_or(max_amount, |(to, _)| to - self.solution.loads[exit]);
         let (width, labels, flows) = (self.prices.len(), &self.labels, &mut self.solution.flows);
         let path =
             || std::iter::successors(Some(exit), |sink| labels[*sink].from).map(|sink| (sink, labels[sink]));
         let movable = path().filter_map(|(_, label)| Some(flows[label.source * width + label.from?]));
-        let amount = movable.fold(most.min(room), i64::min);
-        for (sink, Label { source, from, .. }) in path() {
+        let amount = movable.fold(max_amount.min(capacity), i64::min);
+        for (sink, PathLabel { source, from, .. }) in path() {
             for (sink, change) in [(sink, amount)].into_iter().chain(from.map(|from| (from, -amount))) {
                 let flow = &mut flows[source * width + sink];
                 if *flow == 0 {
@@ -262,11 +262,11 @@ mod tests {
         }
     }
 
-    fn problems() -> impl Strategy<Value = Transport> {
+    fn problems() -> impl Strategy<Value = TransportProblem> {
         let sources = vec((0..60i64, vec(weighted(0.7, 0..100i64), 4)), 0..10);
         (vec((0..50i64, 0..30i64, 0..80i64), 4), sources).prop_map(|(sinks, sources)| {
             let sinks = sinks.into_iter().map(|(free, more, cost)| vec![(free, 0), (free + more, cost)]);
-            let mut problem = Transport::new(sinks, 150);
+            let mut problem = TransportProblem::new(sinks, 150);
             for (amount, costs) in sources {
                 problem.push(amount, costs.into_iter());
             }

@@ -1,17 +1,17 @@
 //! From flows to weights that add up exactly, and how far weights move in one round.
 
-use wire::regions::{Site, Sites, WHOLE, Weights};
+use wire::regions::{Site, SiteSet, SiteWeights, TOTAL_WEIGHT};
 
 /// The most thousandths by which a weight moves in a round, unless calls flee.
-const STEP: i64 = 100;
+const MAX_STEP: i64 = 100;
 
 /// Weights in proportion to `amounts`; none if those are all 0.
-pub(crate) fn normalize(amounts: impl Iterator<Item = (Site, i64)> + Clone) -> Weights {
+pub(crate) fn normalize(amounts: impl Iterator<Item = (Site, i64)> + Clone) -> SiteWeights {
     let total: i64 = amounts.clone().map(|(_, amount)| amount).sum();
     let (mut sum, mut given) = (0, 0);
     let weights = amounts.filter(|(_, amount)| *amount > 0).filter_map(|(site, amount)| {
         sum += amount;
-        let weight = sum * i64::from(WHOLE) / total - given;
+        let weight = sum * i64::from(TOTAL_WEIGHT) / total - given;
         given += weight;
         Some((site, u16::try_from(weight).ok().filter(|weight| *weight > 0)?))
     });
@@ -23,12 +23,12 @@ pub(crate) fn of(weights: &[(Site, u16)], site: Site) -> i64 {
 }
 
 /// One step from `old` towards `new`; the whole way if that takes calls from a site that is to be `fled`.
-pub(crate) fn step(old: &Weights, new: Weights, fled: Sites) -> Weights {
-    let sites: Sites = old.iter().chain(&new).map(|(site, _)| *site).collect();
+pub(crate) fn step(old: &SiteWeights, new: SiteWeights, evacuated: SiteSet) -> SiteWeights {
+    let sites: SiteSet = old.iter().chain(&new).map(|(site, _)| *site).collect();
     let change = |site| of(&new, site) - of(old, site);
     let widest = sites.iter().map(|site| change(site).abs()).max().unwrap_or_default();
-    if old.is_empty() || widest <= STEP || (sites & fled).iter().any(|site| change(site) < 0) {
+    if old.is_empty() || widest <= MAX_STEP || (sites & evacuated).iter().any(|site| change(site) < 0) {
         return new;
     }
-    normalize(sites.iter().map(|site| (site, of(old, site) * widest + change(site) * STEP)))
+    normalize(sites.iter().map(|site| (site, of(old, site) * widest + change(site) * MAX_STEP)))
 }

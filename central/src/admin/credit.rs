@@ -5,23 +5,23 @@
 use axum::extract::State;
 use axum::{Extension, Json};
 use base::{Amount, Incarnation, Name, Only, UserHash};
-use central_core::ledger::{self, Decision, EdgeLife, Ledger, Verdict};
-use central_core::{Command, Reply};
+use central_core::ledger::{self, Decision, DecisionKind, IncarnationId, Ledger};
+use central_core::{Command, CommandReply};
 
-use super::error::Refused;
-use super::extract::{Named, Whole};
-use super::{Answer, By, Door, Operator, Shared, parsed};
+use super::error::AdminError;
+use super::extract::{BufferedBody, PathParams};
+use super::{AdminState, ApiResult, OperatorExtension, OperatorName, SharedState, parse_json};
 use crate::api;
 use crate::consensus::ProposeError;
 
 /// How often a decision is proposed when nobody says what became of it.
-const TRIES: usize = 4;
+const MAX_ATTEMPTS: usize = 4;
 
 /// The longest number and the longest reason, in bytes.
-const LONGEST: (usize, usize) = (64, 1_024);
+const MAX_LENGTHS: (usize, usize) = (64, 1_024);
 
 /// Accounts that one audit line names; the decision keeps them all.
-const AUDITED_ROWS: usize = 100;
+const MAX_AUDITED_ROWS: usize = 100;
 
 /// The operator's record of a decision about credit.
 struct Justification {
@@ -30,220 +30,228 @@ struct Justification {
     reason: String,
 }
 
-pub(super) async fn lost(
-    State(door): Shared,
-    Extension(by): By,
-    Named(edge): Named<Name>,
-    Whole(body): Whole,
-) -> Answer<api::Decided> {
-    let api::Lost { reason, refund, life, id } = parsed(&body)?;
-    let done = door.lost(&by, edge.clone(), life, refund, Justification { id, reason: reason.clone() }).await;
+pub(super) async fn declare_lost(
+    State(admin): SharedState,
+    Extension(by): OperatorExtension,
+    PathParams(edge): PathParams<Name>,
+    BufferedBody(body): BufferedBody,
+) -> ApiResult<api::DecisionResponse> {
+    let api::LostEdgeRequest { reason, refund, life, id } = parse_json(&body)?;
+    let done = admin
+        .declare_lost(&by, edge.clone(), life, refund, Justification { id, reason: reason.clone() })
+        .await;
     audit(&by, if refund { "refund lost edge" } else { "write off lost edge" }, &edge, &reason, &done);
     done.map(Json)
 }
 
 pub(super) async fn correct(
-    State(door): Shared,
-    Extension(by): By,
-    Named(budget): Named<Name>,
-    Whole(body): Whole,
-) -> Answer<api::Decided> {
-    let api::Correction { reason, user, window, charge, credit, id } = parsed(&body)?;
+    State(admin): SharedState,
+    Extension(by): OperatorExtension,
+    PathParams(budget): PathParams<Name>,
+    BufferedBody(body): BufferedBody,
+) -> ApiResult<api::DecisionResponse> {
+    let api::CorrectionRequest { reason, user, window, charge, credit, id } = parse_json(&body)?;
     let (amount, is_credit) = match (charge, credit) {
         (Some(amount), None) => (amount, false),
         (None, Some(amount)) => (amount, true),
         (Some(_), Some(_)) | (None, None) => {
-            return Err(Refused::bad_request("say either charge or credit, in the budget's unit"));
+            return Err(AdminError::bad_request("say either charge or credit, in the budget's unit"));
         }
     };
     if amount == Amount::ZERO {
-        return Err(Refused::bad_request("a correction of nothing corrects nothing"));
+        return Err(AdminError::bad_request("a correction of nothing corrects nothing"));
     }
     let user = user.as_deref().map(super::usage::user).transpose();
     let (of, credit) = (budget.clone(), is_credit);
-    let what = match user.map_err(|why| Refused::bad_request(format!("user: {why}")))? {
-        Some(user) => Verdict::CorrectUser { budget: of, user, window, amount, credit },
-        None => Verdict::Correct { budget: of, window, amount, credit },
+    let what = match user.map_err(|why| AdminError::bad_request(format!("user: {why}")))? {
+        Some(user) => DecisionKind::CorrectUser { budget: of, user, window, amount, credit },
+        None => DecisionKind::Correct { budget: of, window, amount, credit },
     };
-    let done = door.decide(&by, what, Justification { id, reason: reason.clone() }).await;
+    let done = admin.decide(&by, what, Justification { id, reason: reason.clone() }).await;
     audit(&by, "correct budget", &budget, &reason, &done);
     done.map(Json)
 }
 
-pub(super) async fn crashes(State(door): Shared) -> Answer<api::Crashes> {
-    door.consensus.read_index().await?;
-    let row = |crash: &ledger::Crash| api::CrashRow {
+pub(super) async fn crashes(State(admin): SharedState) -> ApiResult<api::CrashesResponse> {
+    admin.consensus.read_index().await?;
+    let row = |crash: &ledger::CrashRecord| api::CrashRow {
         edge: crash.of.edge.clone(),
-        life: crash.of.life,
+        life: crash.of.incarnation,
         at: crash.at,
         receipts: crash.receipts,
         cost: crash.cost,
         accounts: crash.accounts() as u64,
         refunded: crash.refunded,
     };
-    let crashes = door.consensus.read(|state| state.ledger().crashes().rev().map(row).collect());
-    Ok(Json(api::Crashes { crashes }))
+    let crashes = admin.consensus.read(|state| state.ledger().crashes().rev().map(row).collect());
+    Ok(Json(api::CrashesResponse { crashes }))
 }
 
 pub(super) async fn refund_crash(
-    State(door): Shared,
-    Extension(by): By,
-    Named((edge, life)): Named<(Name, u32)>,
-    Whole(body): Whole,
-) -> Answer<api::Decided> {
-    let api::CrashRefund { reason, id } = parsed(&body)?;
-    let of = EdgeLife { edge: edge.clone(), life: Incarnation(life) };
-    let done = door.refund_crash(&by, of, Justification { id, reason: reason.clone() }).await;
+    State(admin): SharedState,
+    Extension(by): OperatorExtension,
+    PathParams((edge, life)): PathParams<(Name, u32)>,
+    BufferedBody(body): BufferedBody,
+) -> ApiResult<api::DecisionResponse> {
+    let api::CrashRefundRequest { reason, id } = parse_json(&body)?;
+    let of = IncarnationId { edge: edge.clone(), incarnation: Incarnation(life) };
+    let done = admin.refund_crash(&by, of, Justification { id, reason: reason.clone() }).await;
     audit(&by, &format!("refund crash of life {life}"), &edge, &reason, &done);
     done.map(Json)
 }
 
-pub(super) async fn decisions(State(door): Shared) -> Answer<api::Decisions> {
-    door.consensus.read_index().await?;
-    let decisions = door.consensus.read(|state| {
+pub(super) async fn decisions(State(admin): SharedState) -> ApiResult<api::DecisionsResponse> {
+    admin.consensus.read_index().await?;
+    let decisions = admin.consensus.read(|state| {
         let ledger = state.ledger();
-        ledger.decided().rev().map(|decided| shown(ledger, decided)).collect()
+        ledger.decisions().rev().map(|decided| to_response(ledger, decided)).collect()
     });
-    Ok(Json(api::Decisions { decisions }))
+    Ok(Json(api::DecisionsResponse { decisions }))
 }
 
 /// A budget, or whose account of it.
-fn account(row: &api::DecidedRow) -> String {
+fn account_label(row: &api::DecisionRow) -> String {
     row.user.as_ref().map_or_else(|| row.budget.to_string(), |user| format!("{} of {user}", row.budget))
 }
 
 /// One line per decision, whatever came of it.
-fn audit(by: &Operator, action: &str, what: &Name, why: &str, done: &Result<api::Decided, Refused>) {
+fn audit(
+    by: &OperatorName,
+    action: &str,
+    what: &Name,
+    why: &str,
+    done: &Result<api::DecisionResponse, AdminError>,
+) {
     let by = &by.0;
-    let why: String = why.chars().take(LONGEST.1).collect();
+    let why: String = why.chars().take(MAX_LENGTHS.1).collect();
     match done {
         Ok(done) => {
-            let shown = done.rows.iter().take(AUDITED_ROWS);
+            let listed = done.rows.iter().take(MAX_AUDITED_ROWS);
             let mut rows: Vec<String> =
-                shown.map(|row| format!("{}: {}", account(row), row.amount.0)).collect();
-            if done.rows.len() > AUDITED_ROWS {
-                rows.push(format!("and {} more", done.rows.len() - AUDITED_ROWS));
+                listed.map(|row| format!("{}: {}", account_label(row), row.amount.0)).collect();
+            if done.rows.len() > MAX_AUDITED_ROWS {
+                rows.push(format!("and {} more", done.rows.len() - MAX_AUDITED_ROWS));
             }
             tracing::info!(target: "audit", by, action, %what, why, id = done.id, rows = rows.join(", "), "done");
         }
-        Err(refused) => {
-            tracing::warn!(target: "audit", by, action, %what, why, because = refused.message(), "refused");
+        Err(error) => {
+            tracing::warn!(target: "audit", by, action, %what, why, because = error.message(), "refused");
         }
     }
 }
 
-impl Door {
+impl AdminState {
     /// An edge that is attached is not lost: what it holds, it spends.
-    async fn lost(
+    async fn declare_lost(
         &self,
-        by: &Operator,
+        by: &OperatorName,
         edge: Name,
-        life: Option<Incarnation>,
+        incarnation: Option<Incarnation>,
         refund: bool,
-        told: Justification,
-    ) -> Result<api::Decided, Refused> {
+        id_and_reason: Justification,
+    ) -> Result<api::DecisionResponse, AdminError> {
         self.consensus.read_index().await?;
         let current = self.consensus.read(|state| {
             let node = state.registry().edges.get(&edge)?;
             Some(node.incarnation)
         });
-        if life.is_none() || life == current {
+        if incarnation.is_none() || incarnation == current {
             let status = self.overview.status().await;
             let at =
                 status.edges.iter().find(|row| row.name == edge).and_then(|row| row.attached_to.as_ref());
             if let Some(central) = at {
-                return Err(Refused::conflict(format!(
+                return Err(AdminError::conflict(format!(
                     "{edge} is attached to {central} and spends what it holds: stop it first, or name a former life of \
                      it (`portolan leases`)"
                 )));
             }
         }
-        self.decide(by, Verdict::Lost { edge, life, refund }, told).await
+        self.decide(by, DecisionKind::Lost { edge, incarnation, refund }, id_and_reason).await
     }
 
     async fn refund_crash(
         &self,
-        by: &Operator,
-        of: EdgeLife,
-        told: Justification,
-    ) -> Result<api::Decided, Refused> {
+        by: &OperatorName,
+        of: IncarnationId,
+        id_and_reason: Justification,
+    ) -> Result<api::DecisionResponse, AdminError> {
         self.consensus.read_index().await?;
         if !self.consensus.read(|state| state.ledger().crashes().any(|crash| crash.of == of)) {
-            return Err(Refused::not_found(format!(
+            return Err(AdminError::not_found(format!(
                 "no crash of {} in life {} is kept: `portolan ledger crashes` lists them. One from before \
                  `portolan level` reached 2 is refunded with `portolan budgets correct`",
-                of.edge, of.life.0
+                of.edge, of.incarnation.0
             )));
         }
-        self.decide(by, Verdict::RefundCrash(Only(of)), told).await
+        self.decide(by, DecisionKind::RefundCrash(Only(of)), id_and_reason).await
     }
 
     async fn decide(
         &self,
-        by: &Operator,
-        what: Verdict,
+        by: &OperatorName,
+        kind: DecisionKind,
         Justification { id, reason }: Justification,
-    ) -> Result<api::Decided, Refused> {
-        let (longest_id, longest_reason) = LONGEST;
-        if reason.trim().is_empty() || reason.len() > longest_reason || reason.chars().any(char::is_control) {
+    ) -> Result<api::DecisionResponse, AdminError> {
+        let (max_id_len, max_reason_len) = MAX_LENGTHS;
+        if reason.trim().is_empty() || reason.len() > max_reason_len || reason.chars().any(char::is_control) {
             let why = format!(
-                "reason: say why, in one line of at most {longest_reason} bytes without control characters"
+                "reason: say why, in one line of at most {max_reason_len} bytes without control characters"
             );
-            return Err(Refused::bad_request(why));
+            return Err(AdminError::bad_request(why));
         }
         let id = id.unwrap_or_else(|| format!("{:032x}", self.host.random_u128()));
-        if id.is_empty() || id.len() > longest_id || id.chars().any(char::is_control) {
-            let why = format!("id: 1 to {longest_id} bytes without control characters");
-            return Err(Refused::bad_request(why));
+        if id.is_empty() || id.len() > max_id_len || id.chars().any(char::is_control) {
+            let why = format!("id: 1 to {max_id_len} bytes without control characters");
+            return Err(AdminError::bad_request(why));
         }
-        let decision = Decision { id, by: by.0.clone(), reason, what };
+        let decision = Decision { id, by: by.0.clone(), reason, kind };
         let mut tried = None;
-        for _try in 0..TRIES {
+        for _try in 0..MAX_ATTEMPTS {
             match self.consensus.propose(Command::Decide(decision.clone())).await {
-                Ok(Reply::Decided(decided))
-                    if (&decided.decision.what, &decided.decision.reason)
-                        == (&decision.what, &decision.reason) =>
+                Ok(CommandReply::Decided(decided))
+                    if (&decided.decision.kind, &decided.decision.reason)
+                        == (&decision.kind, &decision.reason) =>
                 {
-                    return Ok(self.consensus.read(|state| shown(state.ledger(), &decided)));
+                    return Ok(self.consensus.read(|state| to_response(state.ledger(), &decided)));
                 }
-                Ok(Reply::Decided(_other)) => {
-                    return Err(Refused::conflict(format!(
+                Ok(CommandReply::Decided(_other)) => {
+                    return Err(AdminError::conflict(format!(
                         "id {} was given to another decision, or one with another reason, already",
                         decision.id
                     )));
                 }
-                Ok(Reply::Refused(refusal)) => return Err(refusal.into()),
-                Ok(_another) => return Err(Refused::internal("the log answered another question")),
+                Ok(CommandReply::Refused(refusal)) => return Err(refusal.into()),
+                Ok(_another) => return Err(AdminError::internal("the log answered another question")),
                 Err(error @ ProposeError::Unknown(_)) => tried = Some(error),
                 Err(error) => return Err(tried.unwrap_or(error).into()),
             }
         }
         let why = format!("nobody said what became of it; ask again under id {}", decision.id);
-        Err(Refused::unknown(&why))
+        Err(AdminError::unknown(&why))
     }
 }
 
-fn shown(ledger: &Ledger, decided: &ledger::Decided) -> api::Decided {
-    let ledger::Decided { at, decision, rows } = decided;
-    let (action, edge) = match &decision.what {
-        Verdict::Lost { edge, refund: false, .. } => (api::Action::WriteOff, Some(edge.clone())),
-        Verdict::Lost { edge, refund: true, .. } => (api::Action::Refund, Some(edge.clone())),
-        Verdict::RefundCrash(Only(of)) => (api::Action::RefundCrash, Some(of.edge.clone())),
-        Verdict::Correct { credit: false, .. } | Verdict::CorrectUser { credit: false, .. } => {
-            (api::Action::Charge, None)
+fn to_response(ledger: &Ledger, decided: &ledger::DecisionRecord) -> api::DecisionResponse {
+    let ledger::DecisionRecord { at, decision, rows } = decided;
+    let (action, edge) = match &decision.kind {
+        DecisionKind::Lost { edge, refund: false, .. } => (api::DecisionAction::WriteOff, Some(edge.clone())),
+        DecisionKind::Lost { edge, refund: true, .. } => (api::DecisionAction::Refund, Some(edge.clone())),
+        DecisionKind::RefundCrash(Only(of)) => (api::DecisionAction::RefundCrash, Some(of.edge.clone())),
+        DecisionKind::Correct { credit: false, .. } | DecisionKind::CorrectUser { credit: false, .. } => {
+            (api::DecisionAction::Charge, None)
         }
-        Verdict::Correct { credit: true, .. } | Verdict::CorrectUser { credit: true, .. } => {
-            (api::Action::Credit, None)
+        DecisionKind::Correct { credit: true, .. } | DecisionKind::CorrectUser { credit: true, .. } => {
+            (api::DecisionAction::Credit, None)
         }
     };
-    let row = |row: &ledger::DecidedRow| {
+    let row = |row: &ledger::DecisionEntry| {
         let budget = ledger.budget(row.budget)?;
         let (name, unit) = (budget.name.clone(), budget.unit);
         let user = Some(UserHash(row.budget.user())).filter(|user| user.0 != 0).map(|user| user.to_string());
-        let (window, life, amount) = (row.window, row.life, row.amount);
-        Some(api::DecidedRow { budget: name, user, unit, window, life, amount })
+        let (window, life, amount) = (row.window, row.incarnation, row.amount);
+        Some(api::DecisionRow { budget: name, user, unit, window, life, amount })
     };
-    api::Decided {
+    api::DecisionResponse {
         id: decision.id.clone(),
         at: *at,
         by: decision.by.clone(),

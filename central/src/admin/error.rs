@@ -2,32 +2,32 @@
 
 use axum::Json;
 use axum::response::{IntoResponse, Response};
-use central_core::Refusal;
-use central_core::catalog::limits::TooLarge;
-use central_core::ledger::Undecided;
+use central_core::CommandRejection;
+use central_core::catalog::limits::CatalogSizeError;
+use central_core::ledger::DecisionError;
 use http::StatusCode;
-use settings::Fault;
-use usage_store::StoreError;
+use settings::SettingError;
+use usage_store::UsageStoreError;
 
-use crate::api::Problem;
+use crate::api::ErrorResponse;
 use crate::consensus::{MemberError, ProposeError, ReadError};
 use crate::seal::SealError;
 use crate::usage::UsageError;
 
 /// Most faults in one audit line.
-const LOGGED_FAULTS: usize = 20;
+const MAX_LOGGED_FAULTS: usize = 20;
 
 /// An answer that is not a success.
 #[derive(Debug)]
-pub(super) struct Refused {
+pub(super) struct AdminError {
     status: StatusCode,
-    problem: Problem,
+    body: ErrorResponse,
 }
 
-impl Refused {
+impl AdminError {
     fn new(status: StatusCode, code: &str, message: impl Into<String>) -> Self {
-        let problem = Problem { code: code.to_owned(), message: message.into(), faults: Vec::new() };
-        Self { status, problem }
+        let body = ErrorResponse { code: code.to_owned(), message: message.into(), faults: Vec::new() };
+        Self { status, body }
     }
 
     /// The request itself is wrong.
@@ -36,7 +36,7 @@ impl Refused {
     }
 
     /// The request cannot be read, for the reason that HTTP gives.
-    pub(super) fn unfit(status: StatusCode, why: impl Into<String>) -> Self {
+    pub(super) fn unreadable(status: StatusCode, why: impl Into<String>) -> Self {
         Self::new(status, "bad_request", why)
     }
 
@@ -51,10 +51,10 @@ impl Refused {
     }
 
     /// Files cannot be applied.
-    pub(super) fn invalid(message: impl Into<String>, faults: Vec<Fault>) -> Self {
-        let mut refused = Self::new(StatusCode::UNPROCESSABLE_ENTITY, "invalid", message);
-        refused.problem.faults = faults;
-        refused
+    pub(super) fn invalid(message: impl Into<String>, faults: Vec<SettingError>) -> Self {
+        let mut error = Self::new(StatusCode::UNPROCESSABLE_ENTITY, "invalid", message);
+        error.body.faults = faults;
+        error
     }
 
     /// Another node, or the same one later, may do it.
@@ -75,37 +75,37 @@ impl Refused {
 
     /// In words, for the audit line: the first faults, and nothing that looks like a secret.
     pub(super) fn message(&self) -> String {
-        let faults = self.problem.faults.iter().take(LOGGED_FAULTS).map(|fault| format!(" {fault};"));
+        let faults = self.body.faults.iter().take(MAX_LOGGED_FAULTS).map(|fault| format!(" {fault};"));
         let mut listed: String = faults.collect();
-        if let more @ 1.. = self.problem.faults.len().saturating_sub(LOGGED_FAULTS) {
+        if let more @ 1.. = self.body.faults.len().saturating_sub(MAX_LOGGED_FAULTS) {
             listed = format!("{listed} and {more} more");
         }
-        settings::redact(&format!("{}{}", self.problem.message, listed.trim_end_matches(';')))
+        settings::redact(&format!("{}{}", self.body.message, listed.trim_end_matches(';')))
     }
 }
 
-impl IntoResponse for Refused {
+impl IntoResponse for AdminError {
     fn into_response(self) -> Response {
-        (self.status, Json(self.problem)).into_response()
+        (self.status, Json(self.body)).into_response()
     }
 }
 
-impl From<TooLarge> for Refused {
-    fn from(error: TooLarge) -> Self {
+impl From<CatalogSizeError> for AdminError {
+    fn from(error: CatalogSizeError) -> Self {
         Self::invalid(format!("nothing was changed: {error}"), Vec::new())
     }
 }
 
-impl From<ReadError> for Refused {
+impl From<ReadError> for AdminError {
     fn from(error: ReadError) -> Self {
         Self::unavailable(error.to_string())
     }
 }
 
-impl From<UsageError> for Refused {
+impl From<UsageError> for AdminError {
     fn from(error: UsageError) -> Self {
         match error {
-            UsageError::Store(StoreError::TooMuch { .. }) => Self::bad_request(error.to_string()),
+            UsageError::Store(UsageStoreError::QueryTooLarge { .. }) => Self::bad_request(error.to_string()),
             UsageError::Failing(_) | UsageError::Incomplete(_) => Self::unavailable(format!(
                 "{error}; ask another central node, or take what is here with partial=true"
             )),
@@ -116,7 +116,7 @@ impl From<UsageError> for Refused {
     }
 }
 
-impl From<ProposeError> for Refused {
+impl From<ProposeError> for AdminError {
     fn from(error: ProposeError) -> Self {
         match error {
             ProposeError::Unknown(_) => Self::unknown(&error.to_string()),
@@ -132,29 +132,36 @@ impl From<ProposeError> for Refused {
     }
 }
 
-impl From<Refusal> for Refused {
-    fn from(refusal: Refusal) -> Self {
+impl From<CommandRejection> for AdminError {
+    fn from(refusal: CommandRejection) -> Self {
         match refusal {
-            Refusal::Conflict { .. } | Refusal::Unsteered(_) => Self::conflict(refusal.to_string()),
-            Refusal::Invalid(_) => Self::invalid(refusal.to_string(), Vec::new()),
-            Refusal::NoSuchEpoch { .. } => Self::not_found(refusal.to_string()),
-            Refusal::Level { .. } => Self::invalid(refusal.to_string(), Vec::new()),
-            Refusal::Undecided(
-                Undecided::NoEdge(_) | Undecided::NoLife(..) | Undecided::NoBudget(_) | Undecided::NoWindow,
+            CommandRejection::Conflict { .. } | CommandRejection::InvalidSteering(_) => {
+                Self::conflict(refusal.to_string())
+            }
+            CommandRejection::Invalid(_) => Self::invalid(refusal.to_string(), Vec::new()),
+            CommandRejection::NoSuchEpoch { .. } => Self::not_found(refusal.to_string()),
+            CommandRejection::Level { .. } => Self::invalid(refusal.to_string(), Vec::new()),
+            CommandRejection::InvalidDecision(
+                DecisionError::NoEdge(_)
+                | DecisionError::NoIncarnation(..)
+                | DecisionError::NoBudget(_)
+                | DecisionError::NoWindow,
             ) => Self::not_found(refusal.to_string()),
-            Refusal::Undecided(
-                Undecided::Rolling
-                | Undecided::EachUsers
-                | Undecided::NotEachUsers
-                | Undecided::Full
-                | Undecided::TooMuch(_),
+            CommandRejection::InvalidDecision(
+                DecisionError::Rolling
+                | DecisionError::UserRequired
+                | DecisionError::NotPerUser
+                | DecisionError::TooManyUsers
+                | DecisionError::CreditExceedsSpend(_),
             ) => Self::conflict(refusal.to_string()),
-            Refusal::Nested | Refusal::Shipped { .. } => Self::internal(refusal.to_string()),
+            CommandRejection::NestedBatch | CommandRejection::ShipmentConflict { .. } => {
+                Self::internal(refusal.to_string())
+            }
         }
     }
 }
 
-impl From<MemberError> for Refused {
+impl From<MemberError> for AdminError {
     fn from(error: MemberError) -> Self {
         match error {
             MemberError::Unknown(_) => Self::not_found(error.to_string()),
@@ -171,17 +178,17 @@ impl From<MemberError> for Refused {
     }
 }
 
-impl From<SealError> for Refused {
+impl From<SealError> for AdminError {
     fn from(error: SealError) -> Self {
         Self::internal(error.to_string())
     }
 }
 
-pub(super) async fn no_such_path(uri: http::Uri) -> Refused {
-    std::future::ready(Refused::not_found(format!("no such path: {}", uri.path()))).await
+pub(super) async fn no_such_path(uri: http::Uri) -> AdminError {
+    std::future::ready(AdminError::not_found(format!("no such path: {}", uri.path()))).await
 }
 
-pub(super) async fn no_such_method(method: http::Method) -> Refused {
+pub(super) async fn no_such_method(method: http::Method) -> AdminError {
     let message = format!("{method} is not for this path");
-    std::future::ready(Refused::new(StatusCode::METHOD_NOT_ALLOWED, "bad_request", message)).await
+    std::future::ready(AdminError::new(StatusCode::METHOD_NOT_ALLOWED, "bad_request", message)).await
 }

@@ -7,31 +7,32 @@ use axum::extract::State;
 use axum::response::{IntoResponse as _, Response};
 use base::{Amount, BudgetId, WindowId};
 use central_core::ledger::{LeaseRow, Ledger, LedgerRow};
-use central_core::{State as Replicated, yaml};
+use central_core::{ReplicatedState as Replicated, yaml};
 
-use wire::catalog::{Budget, Mode};
+use wire::catalog::{Budget, BudgetMode};
 
-use super::error::Refused;
-use super::{Answer, Shared};
+use super::error::AdminError;
+use super::{ApiResult, SharedState};
 use crate::api;
 use crate::{ledger_scan, status};
 
-pub(super) async fn status(State(door): Shared) -> Result<Response, Refused> {
-    let status = door.overview.status().await;
-    door.compute(move || Json(status).into_response()).await
+pub(super) async fn status(State(admin): SharedState) -> Result<Response, AdminError> {
+    let status = admin.overview.status().await;
+    admin.compute(move || Json(status).into_response()).await
 }
 
-pub(super) async fn catalog(State(door): Shared) -> Result<Response, Refused> {
-    door.consensus.read_index().await?;
+pub(super) async fn catalog(State(admin): SharedState) -> Result<Response, AdminError> {
+    admin.consensus.read_index().await?;
     let (catalog, credentials) =
-        door.consensus.read(|state| (state.shared_catalog(), state.credentials().keys().cloned().collect()));
-    let export = move || api::Catalog { epoch: catalog.epoch, catalog: yaml::export(&catalog), credentials };
-    door.compute(move || Json(export()).into_response()).await
+        admin.consensus.read(|state| (state.shared_catalog(), state.credentials().keys().cloned().collect()));
+    let export =
+        move || api::CatalogResponse { epoch: catalog.epoch, catalog: yaml::export(&catalog), credentials };
+    admin.compute(move || Json(export()).into_response()).await
 }
 
-pub(super) async fn epochs(State(door): Shared) -> Answer<Vec<api::EpochRow>> {
-    door.consensus.read_index().await?;
-    let rows = door.consensus.read(|state: &Replicated| {
+pub(super) async fn epochs(State(admin): SharedState) -> ApiResult<Vec<api::EpochRow>> {
+    admin.consensus.read_index().await?;
+    let rows = admin.consensus.read(|state: &Replicated| {
         let records = state.history().records().rev();
         records
             .map(|record| api::EpochRow {
@@ -46,10 +47,10 @@ pub(super) async fn epochs(State(door): Shared) -> Answer<Vec<api::EpochRow>> {
     Ok(Json(rows))
 }
 
-pub(super) async fn ledger(State(door): Shared) -> Answer<api::Ledger> {
-    door.consensus.read_index().await?;
-    let rows = ledger_scan::rows(&door.consensus).await;
-    Ok(Json(api::Ledger {
+pub(super) async fn ledger(State(admin): SharedState) -> ApiResult<api::LedgerResponse> {
+    admin.consensus.read_index().await?;
+    let rows = ledger_scan::rows(&admin.consensus).await;
+    Ok(Json(api::LedgerResponse {
         balanced: rows.iter().all(|row| row.balanced),
         rows: rows.into_iter().map(ledger_row).collect(),
     }))
@@ -79,35 +80,37 @@ fn ledger_row(row: LedgerRow) -> api::LedgerRow {
     }
 }
 
-pub(super) async fn budgets(State(door): Shared) -> Result<Response, Refused> {
-    door.consensus.read_index().await?;
-    let rows = ledger_scan::rows(&door.consensus).await.into_iter();
+pub(super) async fn budgets(State(admin): SharedState) -> Result<Response, AdminError> {
+    admin.consensus.read_index().await?;
+    let rows = ledger_scan::rows(&admin.consensus).await.into_iter();
     let open: BTreeMap<_, _> = rows.filter(|row| row.open).map(|row| (row.budget, row)).collect();
     let mut holders: BTreeMap<_, Vec<_>> = BTreeMap::new();
-    for lease in ledger_scan::leases(&door.consensus).await {
+    for lease in ledger_scan::leases(&admin.consensus).await {
         if lease.granted > lease.returned {
             let of: &mut Vec<api::BudgetHolder> = holders.entry((lease.budget, lease.window)).or_default();
-            add(of, holder(lease));
+            merge_holder(of, holder(lease));
         }
     }
     // The ledger's time stands still while no edge reports.
     let (catalog, now) =
-        door.consensus.read(|state| (state.shared_catalog(), state.ledger().now().max(door.host.wall())));
-    door.compute(move || {
-        let account = |budget: &Budget| {
-            let is_current = |row: &&LedgerRow| budget.window_end(row.window).is_none_or(|end| now < end);
-            let row = open.get(&budget.id).filter(is_current);
-            let since = row.map_or_else(|| budget.window_at(now), |row| row.window);
-            account(budget, since, row, holders.remove(&(budget.id, since)).unwrap_or_default())
-        };
-        Json(api::Budgets { budgets: catalog.budgets.values().map(account).collect() }).into_response()
-    })
-    .await
+        admin.consensus.read(|state| (state.shared_catalog(), state.ledger().now().max(admin.host.wall())));
+    admin
+        .compute(move || {
+            let account = |budget: &Budget| {
+                let is_current = |row: &&LedgerRow| budget.window_end(row.window).is_none_or(|end| now < end);
+                let row = open.get(&budget.id).filter(is_current);
+                let since = row.map_or_else(|| budget.window_at(now), |row| row.window);
+                account(budget, since, row, holders.remove(&(budget.id, since)).unwrap_or_default())
+            };
+            Json(api::BudgetsResponse { budgets: catalog.budgets.values().map(account).collect() })
+                .into_response()
+        })
+        .await
 }
 
 /// One account of a budget: its own, or an end user's.
-pub(super) fn standing(ledger: &Ledger, budget: &Budget, account_id: BudgetId) -> api::BudgetAccount {
-    let row = ledger.standing(account_id);
+pub(super) fn account_status(ledger: &Ledger, budget: &Budget, account_id: BudgetId) -> api::BudgetAccount {
+    let row = ledger.current_row(account_id);
     let since = row.as_ref().map_or_else(|| budget.window_at(ledger.now()), |row| row.window);
     let is_open = |lease: &LeaseRow| lease.window == since && lease.granted > lease.returned;
     let holders = ledger.leases_of(account_id).filter(is_open).map(holder).collect();
@@ -121,16 +124,16 @@ fn account(
     holders: Vec<api::BudgetHolder>,
 ) -> api::BudgetAccount {
     let of = |part: fn(&LedgerRow) -> Amount| row.map(part).unwrap_or_default();
-    let untouched = if budget.is_each_users() { Amount::ZERO } else { budget.limit };
+    let untouched = if budget.is_per_user() { Amount::ZERO } else { budget.limit };
     api::BudgetAccount {
         budget: budget.name.clone(),
         scope: status::scope(&budget.scope),
         unit: budget.unit,
         window: budget.window,
-        soft: budget.mode != Mode::Strict,
+        soft: budget.mode != BudgetMode::Strict,
         since,
         until: budget.window_end(since),
-        accounts: row.map_or_else(|| u64::from(!budget.is_each_users()), |row| row.accounts),
+        accounts: row.map_or_else(|| u64::from(!budget.is_per_user()), |row| row.accounts),
         limit: budget.limit,
         spent: of(|row| row.spent),
         held: of(|row| row.outstanding.saturating_add(row.orphaned)),
@@ -144,7 +147,7 @@ fn account(
 }
 
 /// Adds what a life holds; of each user's accounts, all together.
-fn add(holders: &mut Vec<api::BudgetHolder>, more: api::BudgetHolder) {
+fn merge_holder(holders: &mut Vec<api::BudgetHolder>, more: api::BudgetHolder) {
     match holders.iter_mut().find(|known| (&known.edge, known.life) == (&more.edge, more.life)) {
         Some(known) => {
             known.granted = known.granted.saturating_add(more.granted);
@@ -160,14 +163,14 @@ fn holder(lease: LeaseRow) -> api::BudgetHolder {
         life: lease.incarnation,
         granted: lease.granted.saturating_sub(lease.returned),
         held: if lease.lost { Amount::ZERO } else { lease.unspent },
-        lives: lease.lives,
+        lives: lease.is_active,
     }
 }
 
-pub(super) async fn leases(State(door): Shared) -> Answer<api::Leases> {
-    door.consensus.read_index().await?;
-    let rows = ledger_scan::leases(&door.consensus).await.into_iter().map(lease_row).collect();
-    Ok(Json(api::Leases { rows }))
+pub(super) async fn leases(State(admin): SharedState) -> ApiResult<api::LeasesResponse> {
+    admin.consensus.read_index().await?;
+    let rows = ledger_scan::leases(&admin.consensus).await.into_iter().map(lease_row).collect();
+    Ok(Json(api::LeasesResponse { rows }))
 }
 
 fn lease_row(row: LeaseRow) -> api::LeaseRow {
@@ -178,19 +181,19 @@ fn lease_row(row: LeaseRow) -> api::LeaseRow {
         window: row.window,
         edge: row.edge,
         incarnation: row.incarnation,
-        lives: row.lives,
+        lives: row.is_active,
         lost: row.lost,
         refunded: row.refunded,
         granted: row.granted,
         spent: row.spent,
         returned: row.returned,
         unspent: row.unspent,
-        want: row.want,
-        waiting: row.waiting,
-        heard: row.heard,
+        want: row.demand,
+        waiting: row.shortfall,
+        heard: row.last_seen,
     }
 }
 
-pub(super) async fn metrics(State(door): Shared, headers: http::HeaderMap) -> Response {
-    std::future::ready(crate::metrics::exposition(&door.metrics, &headers)).await
+pub(super) async fn metrics(State(admin): SharedState, headers: http::HeaderMap) -> Response {
+    std::future::ready(crate::metrics::exposition(&admin.metrics, &headers)).await
 }

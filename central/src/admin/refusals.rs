@@ -3,41 +3,44 @@
 use axum::Json;
 use axum::extract::State;
 use base::RequestId;
-use central_core::State as Replicated;
+use central_core::ReplicatedState as Replicated;
 use wire::catalog::Budget;
 use wire::control::NodeAddr;
-use wire::refusal::{Refusal, Stood};
+use wire::refusal::{BudgetAtRefusal, RefusalRecord};
 
-use super::error::Refused;
-use super::extract::Named;
-use super::reads::standing;
-use super::{Answer, Shared};
+use super::error::AdminError;
+use super::extract::PathParams;
+use super::reads::account_status;
+use super::{ApiResult, SharedState};
 use crate::api;
-use crate::status::refusals::Searched;
+use crate::status::refusals::RefusalSearch;
 
-pub(super) async fn refusal(State(door): Shared, Named(request): Named<String>) -> Answer<api::Refusal> {
+pub(super) async fn refusal(
+    State(admin): SharedState,
+    PathParams(request): PathParams<String>,
+) -> ApiResult<api::RefusalResponse> {
     let request: RequestId =
-        request.parse().map_err(|error| Refused::bad_request(format!("{request:?}: {error}")))?;
-    door.consensus.read_index().await?;
-    let Searched { found, silent, answered } = door.overview.refusal(request).await;
+        request.parse().map_err(|error| AdminError::bad_request(format!("{request:?}: {error}")))?;
+    admin.consensus.read_index().await?;
+    let RefusalSearch { found, unresponsive, responded } = admin.overview.find_refusal(request).await;
     match found {
-        Some((edge, refusal)) => Ok(Json(door.consensus.read(|state| explained(state, &edge, refusal)))),
-        None if silent.is_empty() => Err(Refused::not_found(format!(
-            "none of the {answered} edges remembers that it refused {request}; each keeps its last 4,096 refusals until it \
+        Some((edge, refusal)) => Ok(Json(admin.consensus.read(|state| to_response(state, &edge, refusal)))),
+        None if unresponsive.is_empty() => Err(AdminError::not_found(format!(
+            "none of the {responded} edges remembers that it refused {request}; each keeps its last 4,096 refusals until it \
              is restarted, and a call that was made has a receipt"
         ))),
         None => {
-            let silent: Vec<String> = silent.iter().map(ToString::to_string).collect();
-            Err(Refused::unavailable(format!(
-                "{answered} edges do not remember that they refused {request}, and these do not answer: {}",
-                silent.join(", ")
+            let unresponsive: Vec<String> = unresponsive.iter().map(ToString::to_string).collect();
+            Err(AdminError::unavailable(format!(
+                "{responded} edges do not remember that they refused {request}, and these do not answer: {}",
+                unresponsive.join(", ")
             )))
         }
     }
 }
 
-fn explained(state: &Replicated, edge: &NodeAddr, refusal: Refusal) -> api::Refusal {
-    api::Refusal {
+fn to_response(state: &Replicated, edge: &NodeAddr, refusal: RefusalRecord) -> api::RefusalResponse {
+    api::RefusalResponse {
         request: refusal.request.to_string(),
         at: refusal.at,
         edge: edge.name.clone(),
@@ -45,33 +48,33 @@ fn explained(state: &Replicated, edge: &NodeAddr, refusal: Refusal) -> api::Refu
         tenant: refusal.tenant,
         app: refusal.app,
         key: refusal.key,
-        asked: refusal.asked,
+        requested_model: refusal.requested_model,
         code: refusal.code,
-        message: refusal.told,
+        message: refusal.message,
         limit: refusal.limit,
         budget: refusal.budget,
         attached: refusal.attached,
-        budgets: refusal.budgets.into_iter().map(|stood| budget(state, stood)).collect(),
+        budgets: refusal.budgets.into_iter().map(|budget_status| budget(state, budget_status)).collect(),
     }
 }
 
-fn budget(state: &Replicated, stood: Stood) -> api::RefusalBudget {
-    let is_it = |budget: &&Budget| budget.id == stood.account.budget();
-    let configured = state.catalog().budgets.get(&stood.name).filter(is_it);
-    let user = stood.account.user();
+fn budget(state: &Replicated, budget_status: BudgetAtRefusal) -> api::RefusalBudget {
+    let is_same_budget = |budget: &&Budget| budget.id == budget_status.account.budget();
+    let configured = state.catalog().budgets.get(&budget_status.name).filter(is_same_budget);
+    let user = budget_status.account.user();
     api::RefusalBudget {
-        budget: stood.name,
+        budget: budget_status.name,
         user: (user != 0).then(|| format!("{user:016x}")),
         unit: configured.map(|budget| budget.unit),
-        needed: stood.needed,
-        free: stood.free,
-        held: stood.held,
-        said: stood.said.map(|said| api::RefusalSaid {
-            limit: said.limit,
-            spent: said.spent,
-            remaining: said.left,
-            ms_before: said.ms_before,
+        needed: budget_status.needed,
+        free: budget_status.free,
+        held: budget_status.held,
+        last_grant: budget_status.last_grant.map(|last_grant| api::RefusalLastGrant {
+            limit: last_grant.limit,
+            spent: last_grant.spent,
+            remaining: last_grant.remaining,
+            ms_before: last_grant.ms_before,
         }),
-        now: configured.map(|budget| standing(state.ledger(), budget, stood.account)),
+        now: configured.map(|budget| account_status(state.ledger(), budget, budget_status.account)),
     }
 }

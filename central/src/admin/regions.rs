@@ -4,129 +4,142 @@ use std::time::Duration;
 
 use axum::extract::State;
 use axum::{Extension, Json};
-use central_core::regions::{Cause, Rollout, Steer};
-use central_core::{Command, Reply};
-use wire::regions::{Latch, Order, OrderKind, SiteName};
+use central_core::regions::{LatchCause, Rollout, SteerCommand};
+use central_core::{Command, CommandReply};
+use wire::regions::{Latch, OrderKind, SiteName, TrafficOrder};
 
-use super::error::Refused;
-use super::extract::{Named, Whole};
+use super::error::AdminError;
+use super::extract::{BufferedBody, PathParams};
 use super::members::audit;
-use super::{Answer, By, Door, Operator, Shared, parsed};
+use super::{AdminState, ApiResult, OperatorExtension, OperatorName, SharedState, parse_json};
 use crate::api;
 
-pub(super) async fn list(State(door): Shared) -> Json<api::Regions> {
-    Json(door.regions.overview())
+pub(super) async fn list(State(admin): SharedState) -> Json<api::RegionsResponse> {
+    Json(admin.regions.overview())
 }
 
-pub(super) async fn plan(State(door): Shared) -> Json<api::TrafficPlan> {
-    Json(door.regions.traffic())
+pub(super) async fn plan(State(admin): SharedState) -> Json<api::TrafficPlanResponse> {
+    Json(admin.regions.traffic())
 }
 
 pub(super) async fn drain(
-    State(door): Shared,
-    Extension(by): By,
-    Named(site): Named<SiteName>,
-    Whole(body): Whole,
-) -> Answer<api::Regions> {
-    door.order(&by, "drain", OrderKind::Drain, site, parsed(&body)?).await
+    State(admin): SharedState,
+    Extension(by): OperatorExtension,
+    PathParams(site): PathParams<SiteName>,
+    BufferedBody(body): BufferedBody,
+) -> ApiResult<api::RegionsResponse> {
+    admin.order(&by, "drain", OrderKind::Drain, site, parse_json(&body)?).await
 }
 
 pub(super) async fn shift(
-    State(door): Shared,
-    Extension(by): By,
-    Named(site): Named<SiteName>,
-    Whole(body): Whole,
-) -> Answer<api::Regions> {
-    door.order(&by, "shift", OrderKind::Shift, site, parsed(&body)?).await
+    State(admin): SharedState,
+    Extension(by): OperatorExtension,
+    PathParams(site): PathParams<SiteName>,
+    BufferedBody(body): BufferedBody,
+) -> ApiResult<api::RegionsResponse> {
+    admin.order(&by, "shift", OrderKind::Shift, site, parse_json(&body)?).await
 }
 
 pub(super) async fn latch(
-    State(door): Shared,
-    Extension(by): By,
-    Named(site): Named<SiteName>,
-    Whole(body): Whole,
-) -> Answer<api::Regions> {
-    let api::SiteLatch { model, replica } = parsed(&body)?;
+    State(admin): SharedState,
+    Extension(by): OperatorExtension,
+    PathParams(site): PathParams<SiteName>,
+    BufferedBody(body): BufferedBody,
+) -> ApiResult<api::RegionsResponse> {
+    let api::SiteLatchRequest { model, replica } = parse_json(&body)?;
     let latch = Latch { site, model, replica };
-    door.steer(&by, "latch", &latch.to_string(), Steer::Latch(latch, Cause::Operator)).await?;
-    Ok(Json(door.regions.overview()))
+    admin.steer(&by, "latch", &latch.to_string(), SteerCommand::Latch(latch, LatchCause::Operator)).await?;
+    Ok(Json(admin.regions.overview()))
 }
 
-pub(super) async fn give_back(
-    State(door): Shared,
-    Extension(by): By,
-    Named(site): Named<SiteName>,
-    Whole(body): Whole,
-) -> Answer<api::Regions> {
-    let api::SiteReturn { model } = parsed(&body)?;
+pub(super) async fn return_site(
+    State(admin): SharedState,
+    Extension(by): OperatorExtension,
+    PathParams(site): PathParams<SiteName>,
+    BufferedBody(body): BufferedBody,
+) -> ApiResult<api::RegionsResponse> {
+    let api::SiteReturnRequest { model } = parse_json(&body)?;
     let what = model.as_ref().map_or_else(|| site.to_string(), |model| format!("{model} at {site}"));
-    door.steer(&by, "return", &what, Steer::Return(site, model)).await?;
-    Ok(Json(door.regions.overview()))
+    admin.steer(&by, "return", &what, SteerCommand::Return(site, model)).await?;
+    Ok(Json(admin.regions.overview()))
 }
 
-pub(super) async fn placement(State(door): Shared) -> Answer<api::Placement> {
-    door.consensus.read_index().await?;
-    Ok(Json(door.regions.placement()))
+pub(super) async fn placement(State(admin): SharedState) -> ApiResult<api::PlacementResponse> {
+    admin.consensus.read_index().await?;
+    Ok(Json(admin.regions.placement()))
 }
 
-pub(super) async fn propose(State(door): Shared) -> Answer<api::Proposal> {
-    door.consensus.read_index().await?;
-    door.regions
+pub(super) async fn propose(State(admin): SharedState) -> ApiResult<api::ProposalResponse> {
+    admin.consensus.read_index().await?;
+    admin
+        .regions
         .propose_placement()
         .await
         .map(Json)
-        .map_err(|_gone| Refused::internal("the search broke off"))
+        .map_err(|_gone| AdminError::internal("the search broke off"))
 }
 
 pub(super) async fn apply(
-    State(door): Shared,
-    Extension(by): By,
-    Whole(body): Whole,
-) -> Answer<api::Placement> {
-    let rollout: Rollout = parsed(&body)?;
-    door.steer(
-        &by,
-        "apply placement",
-        &format!("{} moves", rollout.waves.iter().flatten().count()),
-        Steer::Place(rollout),
-    )
-    .await?;
-    Ok(Json(door.regions.placement()))
+    State(admin): SharedState,
+    Extension(by): OperatorExtension,
+    BufferedBody(body): BufferedBody,
+) -> ApiResult<api::PlacementResponse> {
+    let rollout: Rollout = parse_json(&body)?;
+    admin
+        .steer(
+            &by,
+            "apply placement",
+            &format!("{} moves", rollout.waves.iter().flatten().count()),
+            SteerCommand::Place(rollout),
+        )
+        .await?;
+    Ok(Json(admin.regions.placement()))
 }
 
 pub(super) async fn auto(
-    State(door): Shared,
-    Extension(by): By,
-    Whole(body): Whole,
-) -> Answer<api::Placement> {
-    let api::Auto { on } = parsed(&body)?;
-    door.steer(&by, "automatic placement", if on { "on" } else { "off" }, Steer::Auto(on)).await?;
-    Ok(Json(door.regions.placement()))
+    State(admin): SharedState,
+    Extension(by): OperatorExtension,
+    BufferedBody(body): BufferedBody,
+) -> ApiResult<api::PlacementResponse> {
+    let api::AutoPlacementRequest { on } = parse_json(&body)?;
+    admin.steer(&by, "automatic placement", if on { "on" } else { "off" }, SteerCommand::Auto(on)).await?;
+    Ok(Json(admin.regions.placement()))
 }
 
-impl Door {
+impl AdminState {
     async fn order(
         &self,
-        by: &Operator,
+        by: &OperatorName,
         action: &str,
         kind: OrderKind,
         site: SiteName,
-        asked: api::SiteOrder,
-    ) -> Answer<api::Regions> {
-        let span = asked.for_s.map(Duration::from_secs);
-        if span.is_some_and(|span| span.is_zero() || span > Order::LONGEST) {
-            return Err(Refused::bad_request(
+        request: api::SiteOrderRequest,
+    ) -> ApiResult<api::RegionsResponse> {
+        let span = request.for_s.map(Duration::from_secs);
+        if span.is_some_and(|span| span.is_zero() || span > TrafficOrder::MAX_DURATION) {
+            return Err(AdminError::bad_request(
                 "an order holds for a second at least, and for 72 hours at most",
             ));
         }
-        self.steer(by, action, &site.to_string(), Steer::Order { site, kind, span, force: asked.force })
-            .await?;
+        self.steer(
+            by,
+            action,
+            &site.to_string(),
+            SteerCommand::Order { site, kind, span, force: request.force },
+        )
+        .await?;
         Ok(Json(self.regions.overview()))
     }
 
-    async fn steer(&self, by: &Operator, action: &str, what: &str, steer: Steer) -> Result<(), Refused> {
+    async fn steer(
+        &self,
+        by: &OperatorName,
+        action: &str,
+        what: &str,
+        steer: SteerCommand,
+    ) -> Result<(), AdminError> {
         let done = match self.consensus.propose(Command::Steer(steer)).await {
-            Ok(Reply::Refused(refusal)) => Err(refusal.into()),
+            Ok(CommandReply::Refused(refusal)) => Err(refusal.into()),
             Ok(_done) => Ok(()),
             Err(error) => Err(error.into()),
         };

@@ -5,24 +5,24 @@ use std::sync::Arc;
 
 use base::Only;
 use base::level::FIRST_LEVEL;
-use central_core::{CatalogChange, Command, Reply, StagedChange, State};
+use central_core::{CatalogChange, Command, CommandReply, ReplicatedState, StagedChange};
 use futures_util::StreamExt as _;
 use futures_util::stream::FuturesOrdered;
 use wire::catalog::take_part;
 
-use super::Door;
+use super::AdminState;
 use crate::consensus::ProposeError;
 
 /// Size of a part in bytes, as the decoder counts them; about half of that is sent.
-const PART: usize = 512 * 1024;
+const PART_BYTES: usize = 512 * 1024;
 
 /// Parts that may be uncommitted at once.
-const WINDOW: usize = 3;
+const MAX_PARTS_IN_FLIGHT: usize = 3;
 
-impl Door {
+impl AdminState {
     /// Proposes a command. From level 2 on, a large change of configuration goes in parts.
-    pub(super) async fn propose_change(&self, command: Command) -> Result<Reply, ProposeError> {
-        if self.consensus.read(State::level) > FIRST_LEVEL
+    pub(super) async fn propose_change(&self, command: Command) -> Result<CommandReply, ProposeError> {
+        if self.consensus.read(ReplicatedState::level) > FIRST_LEVEL
             && let Command::ChangeCatalog(change) = command
         {
             return self.propose_in_parts(change).await;
@@ -30,10 +30,10 @@ impl Door {
         self.consensus.propose(command).await
     }
 
-    async fn propose_in_parts(&self, mut change: CatalogChange) -> Result<Reply, ProposeError> {
-        let mut left = std::mem::take(&mut change.changes).into_iter();
-        let mut part = take_part(&mut left, PART);
-        if left.as_slice().is_empty() {
+    async fn propose_in_parts(&self, mut change: CatalogChange) -> Result<CommandReply, ProposeError> {
+        let mut remaining = std::mem::take(&mut change.changes).into_iter();
+        let mut part = take_part(&mut remaining, PART_BYTES);
+        if remaining.as_slice().is_empty() {
             return self
                 .consensus
                 .propose(Command::ChangeCatalog(CatalogChange { changes: part, ..change }))
@@ -42,19 +42,19 @@ impl Door {
         let (upload, base) = (self.host.random_u64(), change.base);
         let (mut proposed, mut parts) = (FuturesOrdered::new(), 0);
         loop {
-            while !part.is_empty() && proposed.len() < WINDOW {
-                let changes = Arc::new(std::mem::replace(&mut part, take_part(&mut left, PART)));
+            while !part.is_empty() && proposed.len() < MAX_PARTS_IN_FLIGHT {
+                let changes = Arc::new(std::mem::replace(&mut part, take_part(&mut remaining, PART_BYTES)));
                 let staged = StagedChange::Part { upload, base, index: parts, changes };
                 proposed.push_back(self.consensus.propose(Command::Staged(Only(staged))));
                 parts += 1;
             }
             match proposed.next().await {
-                Some(Ok(Reply::Done)) => {}
+                Some(Ok(CommandReply::Done)) => {}
                 Some(refused) => return refused,
                 None => break,
             }
         }
-        drop(left);
+        drop(remaining);
         self.consensus.propose(Command::Staged(Only(StagedChange::Commit { upload, parts, change }))).await
     }
 }

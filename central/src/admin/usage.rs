@@ -10,53 +10,63 @@ use base::{Name, RequestId, UserHash, WallMs};
 use ring::digest;
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
-use usage_store::{Dimension, Dimensions, Filter, Group, HOUR_MS, Listing, Mark, Question};
+use usage_store::{
+    Dimension, Dimensions, GroupTotal, HOUR_MS, ListingCursor, ReceiptQuery, UsageFilter, UsageQuery,
+};
 use wire::ledger::Receipt;
 
-use super::error::Refused;
-use super::extract::Parameters;
-use super::{Answer, Door, Shared};
+use super::error::AdminError;
+use super::extract::QueryParams;
+use super::{AdminState, ApiResult, SharedState};
 use crate::api;
-use crate::usage::lacks;
+use crate::usage::missing_entries;
 
 /// Rows of a page, unless asked for others; and the most that can be asked for.
-const ROWS: (usize, usize) = (1_000, 10_000);
+const ROW_LIMITS: (usize, usize) = (1_000, 10_000);
 /// The same of receipts.
-const RECEIPTS: (usize, usize) = (100, 1_000);
+const RECEIPT_LIMITS: (usize, usize) = (100, 1_000);
 const DAY_MS: u64 = 24 * HOUR_MS;
 
 /// Parameters that both questions share.
 #[derive(Debug, Default)]
-struct Asked {
+struct UsageParams {
     by: Vec<Dimension>,
-    filter: Filter,
+    filter: UsageFilter,
     request: Option<RequestId>,
     limit: Option<usize>,
     cursor: Option<String>,
     partial: bool,
 }
 
-pub(super) async fn totals(State(door): Shared, Parameters(given): Parameters) -> Result<Response, Refused> {
-    if given.is_empty() {
-        return Ok(Json(since_the_beginning(&door).await?).into_response());
+pub(super) async fn totals(
+    State(admin): SharedState,
+    QueryParams(pairs): QueryParams,
+) -> Result<Response, AdminError> {
+    if pairs.is_empty() {
+        return Ok(Json(lifetime_totals(&admin).await?).into_response());
     }
-    let asked = Asked::read(&given, door.host.wall())?;
-    if asked.request.is_some() {
-        return Err(Refused::bad_request("request is for GET /v1/receipts"));
+    let params = UsageParams::parse(&pairs, admin.host.wall())?;
+    if params.request.is_some() {
+        return Err(AdminError::bad_request("request is for GET /v1/receipts"));
     }
-    let after = asked.cursor.map(|cursor| serde_json::from_str(&cursor)).transpose();
-    let after = after.map_err(|_bad| Refused::bad_request("cursor is not one that an answer gave"))?;
-    let (by, filter) = (asked.by.clone(), asked.filter.clone());
-    let question = Question { by: asked.by, filter: asked.filter, after, limit: bounded(asked.limit, ROWS)? };
-    let asking = door.usage.ask(&door.consensus, asked.partial, move |view| view.totals(&question));
-    let totals = asking.await?;
+    let after = params.cursor.map(|cursor| serde_json::from_str(&cursor)).transpose();
+    let after = after.map_err(|_bad| AdminError::bad_request("cursor is not one that an answer gave"))?;
+    let (by, filter) = (params.by.clone(), params.filter.clone());
+    let query = UsageQuery {
+        by: params.by,
+        filter: params.filter,
+        after,
+        limit: page_limit(params.limit, ROW_LIMITS)?,
+    };
+    let querying = admin.usage.query(&admin.consensus, params.partial, move |view| view.totals(&query));
+    let totals = querying.await?;
     let last = totals.groups.last().filter(|_group| totals.more);
     let next = last.and_then(|group| serde_json::to_string(&group.values).ok());
-    let whole = |ms: u64| WallMs::from_millis(ms.saturating_mul(HOUR_MS));
+    let hour_start = |ms: u64| WallMs::from_millis(ms.saturating_mul(HOUR_MS));
     let report = api::UsageReport {
-        since: filter.since.map(|since| whole(since.as_millis() / HOUR_MS)),
-        until: filter.until.map(|until| whole(until.as_millis().div_ceil(HOUR_MS))),
-        missing_entries: lacks(&door.usage.standing()),
+        since: filter.since.map(|since| hour_start(since.as_millis() / HOUR_MS)),
+        until: filter.until.map(|until| hour_start(until.as_millis().div_ceil(HOUR_MS))),
+        missing_entries: missing_entries(&admin.usage.status()),
         kept_from: totals.kept_from,
         rows: totals.groups.into_iter().map(|group| row(&by, group)).collect(),
         next,
@@ -65,9 +75,9 @@ pub(super) async fn totals(State(door): Shared, Parameters(given): Parameters) -
     Ok(Json(report).into_response())
 }
 
-async fn since_the_beginning(door: &Door) -> Result<Vec<api::UsageRow>, Refused> {
-    door.consensus.read_index().await?;
-    Ok(door.consensus.read(|state| {
+async fn lifetime_totals(admin: &AdminState) -> Result<Vec<api::UsageRow>, AdminError> {
+    admin.consensus.read_index().await?;
+    Ok(admin.consensus.read(|state| {
         let totals = state.usage().totals();
         totals
             .map(|(who, total)| api::UsageRow {
@@ -84,46 +94,50 @@ async fn since_the_beginning(door: &Door) -> Result<Vec<api::UsageRow>, Refused>
     }))
 }
 
-pub(super) async fn receipts(State(door): Shared, Parameters(given): Parameters) -> Answer<api::Receipts> {
-    let asked = Asked::read(&given, door.host.wall())?;
-    if !asked.by.is_empty() {
-        return Err(Refused::bad_request("by is for GET /v1/usage"));
+pub(super) async fn receipts(
+    State(admin): SharedState,
+    QueryParams(pairs): QueryParams,
+) -> ApiResult<api::ReceiptsResponse> {
+    let params = UsageParams::parse(&pairs, admin.host.wall())?;
+    if !params.by.is_empty() {
+        return Err(AdminError::bad_request("by is for GET /v1/usage"));
     }
-    let after = asked.cursor.as_deref().map(mark).transpose()?;
-    let listing = Listing { filter: asked.filter, after, limit: bounded(asked.limit, RECEIPTS)? };
-    let request = asked.request;
-    let asking = door.usage.ask(&door.consensus, asked.partial, move |view| match request {
+    let after = params.cursor.as_deref().map(parse_cursor).transpose()?;
+    let listing =
+        ReceiptQuery { filter: params.filter, after, limit: page_limit(params.limit, RECEIPT_LIMITS)? };
+    let request = params.request;
+    let querying = admin.usage.query(&admin.consensus, params.partial, move |view| match request {
         Some(request) => Ok((view.receipts_of(request, listing.limit)?, None)),
         None => view.list(&listing).map(|listed| (listed.receipts, listed.next)),
     });
-    let (receipts, next) = asking.await?;
-    Ok(Json(api::Receipts {
-        missing_entries: lacks(&door.usage.standing()),
+    let (receipts, next) = querying.await?;
+    Ok(Json(api::ReceiptsResponse {
+        missing_entries: missing_entries(&admin.usage.status()),
         receipts: receipts.into_iter().map(|(edge, receipt)| receipt_row(edge, receipt)).collect(),
-        next: next.map(|mark| format!("{}.{}", mark.at.as_millis(), mark.place)),
+        next: next.map(|cursor| format!("{}.{}", cursor.at.as_millis(), cursor.place)),
     }))
 }
 
-impl Asked {
-    fn read(given: &[(String, String)], now: WallMs) -> Result<Self, Refused> {
-        let mut asked = Self::default();
-        for (name, value) in given {
-            asked
-                .take(name, value, now)
-                .map_err(|why| Refused::bad_request(format!("{name}={value}: {why}")))?;
+impl UsageParams {
+    fn parse(pairs: &[(String, String)], now: WallMs) -> Result<Self, AdminError> {
+        let mut params = Self::default();
+        for (name, value) in pairs {
+            params
+                .set(name, value, now)
+                .map_err(|why| AdminError::bad_request(format!("{name}={value}: {why}")))?;
         }
-        Ok(asked)
+        Ok(params)
     }
 
-    fn take(&mut self, name: &str, value: &str, now: WallMs) -> Result<(), String> {
+    fn set(&mut self, name: &str, value: &str, now: WallMs) -> Result<(), String> {
         match name {
             "by" => {
                 for one in value.split(',') {
                     self.by.push(one.parse()?);
                 }
             }
-            "since" => self.filter.since = Some(instant(value, now)?),
-            "until" => self.filter.until = Some(instant(value, now)?),
+            "since" => self.filter.since = Some(parse_time(value, now)?),
+            "until" => self.filter.until = Some(parse_time(value, now)?),
             "request" => {
                 self.request = Some(value.parse().map_err(|error: base::IdError| error.to_string())?);
             }
@@ -146,14 +160,14 @@ impl Asked {
 /// The end user of this name, as edges know them.
 pub(super) fn user(name: &str) -> Result<UserHash, String> {
     let name = name.as_bytes().trim_ascii();
-    if name.is_empty() || name.len() > UserHash::LONGEST_NAME {
-        return Err(format!("must have 1 to {} bytes", UserHash::LONGEST_NAME));
+    if name.is_empty() || name.len() > UserHash::MAX_NAME_BYTES {
+        return Err(format!("must have 1 to {} bytes", UserHash::MAX_NAME_BYTES));
     }
     Ok(UserHash::of_digest(digest::digest(&digest::SHA256, name).as_ref()))
 }
 
 /// An instant in RFC 3339, or how long ago: `30m`, `24h`, `7d`.
-fn instant(text: &str, now: WallMs) -> Result<WallMs, String> {
+fn parse_time(text: &str, now: WallMs) -> Result<WallMs, String> {
     const EXPECTED: &str = "must be an instant such as 2026-01-31T12:00:00Z, or how long ago: 30m, 24h, 7d";
     let unit = text.chars().last().unwrap_or_default();
     let ms = match unit {
@@ -170,33 +184,34 @@ fn instant(text: &str, now: WallMs) -> Result<WallMs, String> {
     Ok(WallMs::from_millis(now.as_millis().saturating_sub(count.saturating_mul(ms))))
 }
 
-fn bounded(asked: Option<usize>, (default, most): (usize, usize)) -> Result<usize, Refused> {
-    match asked {
+fn page_limit(requested: Option<usize>, (default, max): (usize, usize)) -> Result<usize, AdminError> {
+    match requested {
         None => Ok(default),
-        Some(limit) if (1..=most).contains(&limit) => Ok(limit),
-        Some(limit) => Err(Refused::bad_request(format!("limit={limit}: must lie between 1 and {most}"))),
+        Some(limit) if (1..=max).contains(&limit) => Ok(limit),
+        Some(limit) => Err(AdminError::bad_request(format!("limit={limit}: must lie between 1 and {max}"))),
     }
 }
 
-fn mark(text: &str) -> Result<Mark, Refused> {
+fn parse_cursor(text: &str) -> Result<ListingCursor, AdminError> {
     let parts = text.split_once('.').and_then(|(at, place)| Some((at.parse().ok()?, place.parse().ok()?)));
-    let (at, place) = parts.ok_or_else(|| Refused::bad_request("cursor is not one that an answer gave"))?;
-    Ok(Mark { at: WallMs::from_millis(at), place })
+    let (at, place) =
+        parts.ok_or_else(|| AdminError::bad_request("cursor is not one that an answer gave"))?;
+    Ok(ListingCursor { at: WallMs::from_millis(at), place })
 }
 
-fn row(by: &[Dimension], group: Group) -> api::UsageGroup {
+fn row(by: &[Dimension], group: GroupTotal) -> api::UsageGroup {
     let value = |(by, value): (&Dimension, String)| {
         let value = match by {
             Dimension::Hour => start(&value, HOUR_MS),
             Dimension::Day => start(&value, DAY_MS),
             _other => value,
         };
-        (*by, some(&value))
+        (*by, non_empty(&value))
     };
     api::UsageGroup { values: by.iter().zip(group.values).map(value).collect(), total: group.total }
 }
 
-fn some(value: &str) -> Option<String> {
+fn non_empty(value: &str) -> Option<String> {
     (!value.is_empty()).then(|| value.to_owned())
 }
 
@@ -217,7 +232,7 @@ fn receipt_row(edge: Name, receipt: Receipt) -> api::ReceiptRow {
         at: receipt.at,
         edge,
         user: receipt.user.map(|user| user.to_string()),
-        values: timeless.map(|one| (*one, some(dimensions.text(*one)))).collect(),
+        values: timeless.map(|one| (*one, non_empty(dimensions.text(*one)))).collect(),
         requested_model: receipt.requested_model.0,
         attempts: receipt.attempts,
         estimated: receipt.estimated,
@@ -256,7 +271,7 @@ mod tests {
     #[test]
     fn instants_are_given_as_such_or_as_how_long_ago() {
         let now = WallMs::from_millis(1_700_000_000_000);
-        let read = |text| instant(text, now).map(WallMs::as_millis);
+        let read = |text| parse_time(text, now).map(WallMs::as_millis);
         assert_eq!(read("24h"), Ok(1_700_000_000_000 - DAY_MS));
         assert_eq!(read("7d"), Ok(1_700_000_000_000 - 7 * DAY_MS));
         assert_eq!(read("90m"), Ok(1_700_000_000_000 - 5_400_000));
@@ -271,7 +286,8 @@ mod tests {
     #[test]
     fn what_does_not_fit_is_named() {
         let read = |name: &str, value: &str| {
-            Asked::read(&[(name.to_owned(), value.to_owned())], WallMs::default()).map_err(|no| no.message())
+            UsageParams::parse(&[(name.to_owned(), value.to_owned())], WallMs::default())
+                .map_err(|no| no.message())
         };
         assert!(read("by", "tenant,colour").unwrap_err().contains("no dimension \"colour\""));
         assert!(read("colour", "red").unwrap_err().contains("no such parameter"));

@@ -6,7 +6,7 @@ use wire::catalog::Window;
 
 /// Answer to `GET /v1/budgets`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Budgets {
+pub struct BudgetsResponse {
     /// One per budget, by name.
     pub budgets: Vec<BudgetAccount>,
 }
@@ -67,7 +67,7 @@ pub struct BudgetHolder {
 /// `POST /v1/edges/NAME/lost`: what the edge holds and did not tell as spent counts as spent.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct Lost {
+pub struct LostEdgeRequest {
     /// Why, in the operator's words; kept with the decision.
     pub reason: String,
     /// It is granted again instead, on the operator's word that it was not spent.
@@ -84,7 +84,7 @@ pub struct Lost {
 /// `POST /v1/budgets/NAME/corrections`: more was spent than receipts say, or less.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct Correction {
+pub struct CorrectionRequest {
     /// Why, in the operator's words; kept with the decision.
     pub reason: String,
     /// Of which end user, of a budget of which each has an account, as the application names them.
@@ -106,7 +106,7 @@ pub struct Correction {
 
 /// Answer to `GET /v1/crashes`, newest first.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Crashes {
+pub struct CrashesResponse {
     /// The last 1,000 that left a receipt.
     pub crashes: Vec<CrashRow>,
 }
@@ -133,7 +133,7 @@ pub struct CrashRow {
 /// `POST /v1/edges/NAME/crashes/LIFE/refund`: credit every account with what that crash charged it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct CrashRefund {
+pub struct CrashRefundRequest {
     /// Why, in the operator's words; kept with the decision.
     pub reason: String,
     /// Names the decision, so that a retry returns the first result.
@@ -143,14 +143,14 @@ pub struct CrashRefund {
 
 /// Answer to `GET /v1/decisions`, newest first.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Decisions {
+pub struct DecisionsResponse {
     /// The last 10,000.
-    pub decisions: Vec<Decided>,
+    pub decisions: Vec<DecisionResponse>,
 }
 
 /// What an operator decided about credit, and what came of it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Decided {
+pub struct DecisionResponse {
     /// Its number.
     pub id: String,
     /// When, by the ledger's time.
@@ -160,17 +160,17 @@ pub struct Decided {
     /// Why.
     pub reason: String,
     /// What was done.
-    pub action: Action,
+    pub action: DecisionAction,
     /// The edge that was lost or crashed.
     pub edge: Option<Name>,
     /// What changed, by budget, window and life.
-    pub rows: Vec<DecidedRow>,
+    pub rows: Vec<DecisionRow>,
 }
 
 /// What a decision does.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Action {
+pub enum DecisionAction {
     /// What a lost edge held counts as spent.
     WriteOff,
     /// What a lost edge held is granted again.
@@ -185,7 +185,7 @@ pub enum Action {
 
 /// What a decision changed of one budget and window, the accounts of all its users together.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct DecidedRow {
+pub struct DecisionRow {
     /// The budget.
     pub budget: Name,
     /// The hash of the end user whose account was corrected.

@@ -7,7 +7,7 @@ use super::BudgetAccount;
 
 /// Answer to `GET /v1/refusals/REQUEST`: why an edge refused a call, and how the call's budgets are now.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Refusal {
+pub struct RefusalResponse {
     /// The call.
     pub request: String,
     /// When it came.
@@ -23,7 +23,8 @@ pub struct Refusal {
     /// The key, by name.
     pub key: Name,
     /// What was asked for, when that was read.
-    pub asked: Option<ModelName>,
+    #[serde(rename = "asked")]
+    pub requested_model: Option<ModelName>,
     /// Why, in a word.
     pub code: Code,
     /// What its caller was told.
@@ -54,14 +55,15 @@ pub struct RefusalBudget {
     /// Credit at the edge that calls held.
     pub held: Amount,
     /// What central had said to the edge; `None`: nothing yet.
-    pub said: Option<RefusalSaid>,
+    #[serde(rename = "said")]
+    pub last_grant: Option<RefusalLastGrant>,
     /// The same account at central, now.
     pub now: Option<BudgetAccount>,
 }
 
 /// What central had said of a budget before a refusal.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct RefusalSaid {
+pub struct RefusalLastGrant {
     /// What may be spent in the window.
     pub limit: Amount,
     /// What was spent.

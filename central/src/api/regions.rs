@@ -3,15 +3,15 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use base::{ModelName, Name, RegionName, WallMs};
-use central_core::regions::{Goal, Move, Rollout};
-use scheduler::placement::Effect;
+use central_core::regions::{PlacementGoal, Rollout, RolloutMove};
+use scheduler::placement::PlacementCost;
 use serde::{Deserialize, Serialize};
 use wire::catalog::Residency;
-use wire::regions::{Fleet, Latch, Outage, SiteName, Status};
+use wire::regions::{Fleet, Latch, ReplicaOutage, SiteName, SiteStatus};
 
 /// `GET /v1/regions`: what the asked node has heard within 3 s.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Regions {
+pub struct RegionsResponse {
     /// Regions and providers.
     pub sites: BTreeMap<SiteName, SiteRow>,
     /// Models with replicas.
@@ -46,7 +46,7 @@ pub struct SiteRow {
     /// Round trips to other regions.
     pub rtts_us: BTreeMap<RegionName, u32>,
     /// Its replicas that get no calls.
-    pub outages: BTreeSet<Outage>,
+    pub outages: BTreeSet<ReplicaOutage>,
 }
 
 /// A model in all regions. Without a `speed` it has no rates.
@@ -80,12 +80,12 @@ pub struct SupplyRow {
     /// What they can serve.
     pub capacity: Option<u32>,
     /// Edges that do not take it for simply up.
-    pub doubts: BTreeMap<Name, Status>,
+    pub doubts: BTreeMap<Name, SiteStatus>,
 }
 
 /// `GET /v1/regions/plan`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct TrafficPlan {
+pub struct TrafficPlanResponse {
     /// Seconds since it was made.
     pub age_s: u64,
     /// One for each model, residency and region that had calls.
@@ -110,7 +110,7 @@ pub struct FlowRow {
 /// `POST /v1/regions/{site}/drain` and `/shift`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct SiteOrder {
+pub struct SiteOrderRequest {
     /// For how many seconds; an hour unless said, 72 at most.
     pub for_s: Option<u64>,
     /// Even if some calls then have nowhere to go.
@@ -121,7 +121,7 @@ pub struct SiteOrder {
 /// `POST /v1/regions/{site}/latch`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct SiteLatch {
+pub struct SiteLatchRequest {
     /// Which model.
     pub model: ModelName,
     /// Only this replica of it.
@@ -131,35 +131,35 @@ pub struct SiteLatch {
 /// `POST /v1/regions/{site}/return`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct SiteReturn {
+pub struct SiteReturnRequest {
     /// Only release the latches of this model.
     pub model: Option<ModelName>,
 }
 
 /// `GET /v1/placement`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Placement {
+pub struct PlacementResponse {
     /// Whether central applies what is worthwhile.
     pub auto: bool,
     /// GPUs and replicas of the regions whose driver is heard.
     pub fleets: BTreeMap<RegionName, Fleet>,
     /// What regions are to run.
-    pub goals: BTreeMap<RegionName, Goal>,
+    pub goals: BTreeMap<RegionName, PlacementGoal>,
     /// Those that do not yet.
     pub lagging: Vec<RegionName>,
     /// What follows then.
-    pub waves: Vec<Vec<Move>>,
+    pub waves: Vec<Vec<RolloutMove>>,
 }
 
 /// `POST /v1/placement/plan`.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub struct Proposal {
+pub struct ProposalResponse {
     /// For `POST /v1/placement/apply`.
     pub rollout: Rollout,
     /// Of what runs.
-    pub before: Effect,
+    pub before: PlacementCost,
     /// Of the placement.
-    pub after: Effect,
+    pub after: PlacementCost,
     /// Whether automatic placement would apply it.
     pub worthwhile: bool,
     /// Models for which no allowed region has room.
@@ -169,7 +169,7 @@ pub struct Proposal {
 /// `POST /v1/placement/auto`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct Auto {
+pub struct AutoPlacementRequest {
     /// Whether central is to place by itself.
     pub on: bool,
 }

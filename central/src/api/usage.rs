@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use base::{Amount, BudgetId, ModelName, Name, NanoUsd, TenantName, Tokens, WallMs, WindowId};
 use serde::{Deserialize, Serialize};
-use usage_store::{Dimension, Total};
+use usage_store::{Dimension, ReceiptTotal};
 
 /// One of `GET /v1/usage` without parameters: totals since the mesh began.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -55,12 +55,12 @@ pub struct UsageGroup {
     pub values: BTreeMap<Dimension, Option<String>>,
     /// The total; `cost` is in nano-dollars.
     #[serde(flatten)]
-    pub total: Total,
+    pub total: ReceiptTotal,
 }
 
 /// Answer to `GET /v1/receipts`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Receipts {
+pub struct ReceiptsResponse {
     /// Log entries whose receipts are not looked at because this node lacks them; not 0 only with `partial`.
     pub missing_entries: u64,
     /// Newest first.

@@ -9,26 +9,26 @@ use std::collections::BTreeMap;
 use base::NodeId;
 use wire::control::NodeAddr;
 
-use super::protocol::{Known, LeaderAnswer, LeaderQuestion};
-use super::types::Place;
-use super::{Consensus, PAUSE};
+use super::protocol::{MemberHistory, MemberRequest, MemberResponse};
+use super::types::MemberAddr;
+use super::{Consensus, LEADER_RETRY_DELAY};
 
 /// Whether this member takes part.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Part {
+pub(super) enum Participation {
     /// It is not decided.
-    Asks,
+    Undecided,
     /// It does.
-    Takes,
+    Active,
     /// It must not; in words.
-    Refuses(String),
+    Refused(String),
 }
 
 /// What the answers so far mean.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Verdict {
-    Ask,
-    Found,
+enum BootstrapAction {
+    Retry,
+    Bootstrap,
     Join,
     Refuse,
     Leave,
@@ -36,69 +36,69 @@ enum Verdict {
 
 /// One member that knows of a group outweighs any number that do not; a group is founded when a majority of its first
 /// members, this one included, knows of none.
-fn judge(answers: &[Option<Known>], first_members: usize) -> Verdict {
-    let count = |wanted: Known| answers.iter().filter(|answer| **answer == Some(wanted)).count();
-    if count(Known::Left) > 0 {
-        Verdict::Leave
-    } else if count(Known::Lost) > 0 {
-        Verdict::Refuse
-    } else if count(Known::Newcomer) > 0 {
-        Verdict::Join
-    } else if (count(Known::NoGroup) + 1) * 2 > first_members {
-        Verdict::Found
+fn decide_action(responses: &[Option<MemberHistory>], initial_members: usize) -> BootstrapAction {
+    let count = |wanted: MemberHistory| responses.iter().filter(|answer| **answer == Some(wanted)).count();
+    if count(MemberHistory::Removed) > 0 {
+        BootstrapAction::Leave
+    } else if count(MemberHistory::DiskLost) > 0 {
+        BootstrapAction::Refuse
+    } else if count(MemberHistory::Newcomer) > 0 {
+        BootstrapAction::Join
+    } else if (count(MemberHistory::NoCluster) + 1) * 2 > initial_members {
+        BootstrapAction::Bootstrap
     } else {
-        Verdict::Ask
+        BootstrapAction::Retry
     }
 }
 
 impl Consensus {
     /// What this member knows of `id`.
-    pub(super) async fn known(&self, id: NodeId) -> Known {
+    pub(super) async fn member_history(&self, id: NodeId) -> MemberHistory {
         let (lost, named) = self.read(|state| {
             let registry = state.registry();
             (registry.joined.contains(&id), registry.members.contains_key(&id))
         });
-        let member = named || self.standing().members.iter().any(|member| member.id == id);
+        let member = named || self.status().members.iter().any(|member| member.id == id);
         match self.raft().is_initialized().await {
-            _any if lost && !member => Known::Left,
-            _any if lost => Known::Lost,
-            Ok(true) => Known::Newcomer,
-            Ok(false) | Err(_) => Known::NoGroup,
+            _any if lost && !member => MemberHistory::Removed,
+            _any if lost => MemberHistory::DiskLost,
+            Ok(true) => MemberHistory::Newcomer,
+            Ok(false) | Err(_) => MemberHistory::NoCluster,
         }
     }
 
     /// Decides, for a member without a log.
-    pub(super) async fn decide_part(self) {
+    pub(super) async fn decide_participation(self) {
         let me = self.shared.options.id;
-        let first = &self.shared.options.first_members;
-        let verdict = loop {
-            let mut answers = Vec::new();
+        let first = &self.shared.options.initial_members;
+        let action = loop {
+            let mut responses = Vec::new();
             for (id, node) in first.iter().filter(|(id, _)| **id != me) {
-                answers.push(self.ask_known(*id, node, me).await);
+                responses.push(self.request_member_history(*id, node, me).await);
             }
-            match judge(&answers, first.len()) {
-                Verdict::Ask => self.host().sleep(PAUSE).await,
+            match decide_action(&responses, first.len()) {
+                BootstrapAction::Retry => self.host().sleep(LEADER_RETRY_DELAY).await,
                 decided => break decided,
             }
         };
-        match verdict {
-            Verdict::Refuse => self.refuse_part(),
-            Verdict::Leave => self.leave(),
-            Verdict::Found => self.found().await,
-            Verdict::Join | Verdict::Ask => {
-                self.shared.part.send_replace(Part::Takes);
+        match action {
+            BootstrapAction::Refuse => self.refuse_participation(),
+            BootstrapAction::Leave => self.leave(),
+            BootstrapAction::Bootstrap => self.bootstrap().await,
+            BootstrapAction::Join | BootstrapAction::Retry => {
+                self.shared.participation.send_replace(Participation::Active);
             }
         }
     }
 
-    pub(super) fn refuse_part(&self) {
+    pub(super) fn refuse_participation(&self) {
         let why = format!(
             "member {} was seen to hold a log and has none: its disk was lost or wiped. Remove it from the group and \
              add this node as a member with a new number",
             self.shared.options.id
         );
         tracing::error!("{why}");
-        self.shared.part.send_replace(Part::Refuses(why));
+        self.shared.participation.send_replace(Participation::Refused(why));
     }
 
     fn leave(&self) {
@@ -107,43 +107,50 @@ impl Consensus {
              data directory and add it as a member with a new number",
             self.shared.options.id
         );
-        self.shared.part.send_replace(Part::Refuses(why));
+        self.shared.participation.send_replace(Participation::Refused(why));
     }
 
     /// Nobody tells a member that it was removed: the others no longer speak to it. One without a leader asks.
-    pub(super) async fn ask_whether_removed(&self) {
-        let standing = self.standing();
-        if standing.leader.is_some() && !self.is_leaving() {
+    pub(super) async fn check_if_removed(&self) {
+        let status = self.status();
+        if status.leader.is_some() && !self.is_leaving() {
             return;
         }
-        let others: Vec<_> = self.others();
-        let asked = others.iter().map(|(id, node)| self.ask_known(*id, node, standing.id));
-        if futures_util::future::join_all(asked).await.contains(&Some(Known::Left)) {
+        let other_members: Vec<_> = self.other_members();
+        let requests =
+            other_members.iter().map(|(id, node)| self.request_member_history(*id, node, status.id));
+        if futures_util::future::join_all(requests).await.contains(&Some(MemberHistory::Removed)) {
             self.leave();
         }
     }
 
     /// Members as far as is known, from the log and from the state: a removal may be the last thing that the log says.
-    pub(super) fn others(&self) -> Vec<(NodeId, NodeAddr)> {
+    pub(super) fn other_members(&self) -> Vec<(NodeId, NodeAddr)> {
         let me = self.shared.options.id;
         let mut members = self.read(|state| state.registry().members.clone());
-        members.extend(self.standing().members.into_iter().map(|member| (member.id, member.node)));
+        members.extend(self.status().members.into_iter().map(|member| (member.id, member.node)));
         members.into_iter().filter(|(id, _node)| *id != me).collect()
     }
 
-    async fn ask_known(&self, id: NodeId, node: &NodeAddr, about: NodeId) -> Option<Known> {
+    async fn request_member_history(
+        &self,
+        id: NodeId,
+        node: &NodeAddr,
+        about: NodeId,
+    ) -> Option<MemberHistory> {
         let within = self.shared.timing.append_deadline();
-        match self.ask(id, node, LeaderQuestion::Known(about), within).await {
-            Ok(LeaderAnswer::Known(known)) => Some(known),
+        match self.call_member(id, node, MemberRequest::MemberHistory(about), within).await {
+            Ok(MemberResponse::MemberHistory(known)) => Some(known),
             Ok(_other) => None,
             Err(_unreachable) => None,
         }
     }
 
-    async fn found(&self) {
-        self.shared.part.send_replace(Part::Takes);
-        let members = self.shared.options.first_members.iter().map(|(id, node)| (id.0, Place(node.clone())));
-        let members: BTreeMap<u64, Place> = members.collect();
+    async fn bootstrap(&self) {
+        self.shared.participation.send_replace(Participation::Active);
+        let members =
+            self.shared.options.initial_members.iter().map(|(id, node)| (id.0, MemberAddr(node.clone())));
+        let members: BTreeMap<u64, MemberAddr> = members.collect();
         // It fails when another founder was faster, which is as good.
         if let Err(error) = self.raft().initialize(members).await {
             tracing::debug!(%error, "another member founded the group");
@@ -157,12 +164,13 @@ mod tests {
 
     #[test]
     fn a_group_is_founded_by_a_majority_and_a_lost_disk_is_never_overlooked() {
-        let (none, newcomer, lost) = (Some(Known::NoGroup), Some(Known::Newcomer), Some(Known::Lost));
-        assert_eq!(judge(&[], 1), Verdict::Found);
-        assert_eq!(judge(&[None, None], 3), Verdict::Ask);
-        assert_eq!(judge(&[none, None], 3), Verdict::Found);
-        assert_eq!(judge(&[none, newcomer], 3), Verdict::Join);
-        assert_eq!(judge(&[newcomer, lost], 3), Verdict::Refuse);
-        assert_eq!(judge(&[none, Some(Known::Left)], 3), Verdict::Leave);
+        let (none, newcomer, lost) =
+            (Some(MemberHistory::NoCluster), Some(MemberHistory::Newcomer), Some(MemberHistory::DiskLost));
+        assert_eq!(decide_action(&[], 1), BootstrapAction::Bootstrap);
+        assert_eq!(decide_action(&[None, None], 3), BootstrapAction::Retry);
+        assert_eq!(decide_action(&[none, None], 3), BootstrapAction::Bootstrap);
+        assert_eq!(decide_action(&[none, newcomer], 3), BootstrapAction::Join);
+        assert_eq!(decide_action(&[newcomer, lost], 3), BootstrapAction::Refuse);
+        assert_eq!(decide_action(&[none, Some(MemberHistory::Removed)], 3), BootstrapAction::Leave);
     }
 }

@@ -9,95 +9,105 @@ use std::time::Duration;
 
 use base::Mono;
 
-use super::Timing;
+use super::RaftTiming;
 
 /// Turns wait no longer than this many times the first pause between tries.
-const LONGEST_PAUSE: u32 = 4;
+const MAX_BACKOFF_FACTOR: u32 = 4;
 
 /// What this member waits for before it stands.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Waits {
+enum WaitingFor {
     /// A leader that has fallen silent.
     Leader,
     /// The end of a try, its own or one that it supports.
-    Try,
+    Election,
 }
 
 /// A member's readiness to stand.
 #[derive(Debug)]
 pub(super) struct Candidacy {
-    timing: Timing,
+    timing: RaftTiming,
     /// When a leader was last heard; at first when the member started.
-    heard: Mono,
-    waits: Waits,
+    last_leader_contact: Mono,
+    waiting_for: WaitingFor,
     /// It stands at this time, or later when others come first.
     due: Mono,
     /// Others come first.
-    ranked: bool,
+    staggered: bool,
     /// The term before its last try, and how long it waited for the outcome.
-    tried: Option<(u64, Duration)>,
+    last_attempt: Option<(u64, Duration)>,
 }
 
 impl Candidacy {
-    pub(super) fn new(timing: Timing, now: Mono) -> Self {
-        let mut new = Self { timing, heard: now, waits: Waits::Leader, due: now, ranked: true, tried: None };
-        new.leader_heard(now);
+    pub(super) fn new(timing: RaftTiming, now: Mono) -> Self {
+        let mut new = Self {
+            timing,
+            last_leader_contact: now,
+            waiting_for: WaitingFor::Leader,
+            due: now,
+            staggered: true,
+            last_attempt: None,
+        };
+        new.on_leader_message(now);
         new
     }
 
     /// When to stand, for a member with `before` others in front of it; the only voter waits for nobody.
     pub(super) fn due(&self, before: u32, alone: bool) -> Mono {
-        match self.waits {
-            Waits::Leader if alone => Mono::ZERO,
-            Waits::Leader | Waits::Try if self.ranked => self.due + self.timing.turn() * before,
-            Waits::Leader | Waits::Try => self.due,
+        match self.waiting_for {
+            WaitingFor::Leader if alone => Mono::ZERO,
+            WaitingFor::Leader | WaitingFor::Election if self.staggered => {
+                self.due + self.timing.election_stagger() * before
+            }
+            WaitingFor::Leader | WaitingFor::Election => self.due,
         }
     }
 
     /// Whether a leader ought to have been heard since.
     pub(super) fn is_leader_silent(&self, now: Mono) -> bool {
-        now.since(self.heard) > self.timing.silence()
+        now.since(self.last_leader_contact) > self.timing.silence_threshold()
     }
 
     /// A leader's message arrived.
-    pub(super) fn leader_heard(&mut self, now: Mono) {
-        self.heard = now;
-        self.waits = Waits::Leader;
+    pub(super) fn on_leader_message(&mut self, now: Mono) {
+        self.last_leader_contact = now;
+        self.waiting_for = WaitingFor::Leader;
         self.due = now + self.timing.lease() + self.timing.margin();
-        self.ranked = true;
-        self.tried = None;
+        self.staggered = true;
+        self.last_attempt = None;
     }
 
     /// Another was promised a vote, or given it: it gets the time to use it.
-    pub(super) fn supported(&mut self, now: Mono) {
-        self.waits = Waits::Try;
-        self.due = self.due.max(now + self.timing.turn());
-        self.ranked = true;
+    pub(super) fn on_vote_granted(&mut self, now: Mono) {
+        self.waiting_for = WaitingFor::Election;
+        self.due = self.due.max(now + self.timing.election_stagger());
+        self.staggered = true;
     }
 
     /// Another was refused because it lacks entries that this member has, and would be again. Gives whether this member
     /// stands at once in its place.
-    pub(super) fn knows_more(&mut self, now: Mono) -> bool {
-        let stands = self.waits == Waits::Leader && now.since(self.heard) > self.timing.lease();
-        if stands {
+    pub(super) fn on_stale_candidate(&mut self, now: Mono) -> bool {
+        let starts_now = self.waiting_for == WaitingFor::Leader
+            && now.since(self.last_leader_contact) > self.timing.lease();
+        if starts_now {
             self.due = now;
-            self.ranked = false;
+            self.staggered = false;
         }
-        stands
+        starts_now
     }
 
     /// It stands, while the group is in `term`. A try that made a term and no leader gets twice the time the next time:
     /// votes may be slow to reach the disks.
-    pub(super) fn stands(&mut self, now: Mono, term: u64) {
+    pub(super) fn on_election_started(&mut self, now: Mono, term: u64) {
         let first = self.timing.election_min;
-        let pause = match self.tried {
-            Some((before, waited)) if before < term => (waited * 2).min(first * LONGEST_PAUSE),
+        let pause = match self.last_attempt {
+            Some((before, waited)) if before < term => (waited * 2).min(first * MAX_BACKOFF_FACTOR),
             Some(_) | None => first,
         };
-        self.tried = Some((term, pause));
-        self.waits = Waits::Try;
+        self.last_attempt = Some((term, pause));
+        self.waiting_for = WaitingFor::Election;
         self.due = now + pause;
-        self.ranked = true;
+        self.staggered = true;
     }
 }
 
@@ -111,18 +121,18 @@ mod tests {
         Mono::ZERO + MS * u32::try_from(ms).unwrap()
     }
 
-    fn timing() -> Timing {
-        Timing::for_round_trip(70 * MS)
+    fn timing() -> RaftTiming {
+        RaftTiming::for_round_trip(70 * MS)
     }
 
     #[test]
     fn a_member_stands_once_the_lease_of_the_last_message_is_over_and_others_had_their_turn() {
         let timing = timing();
         let mut member = Candidacy::new(timing, at(0));
-        member.leader_heard(at(100));
+        member.on_leader_message(at(100));
         let first = at(100) + timing.lease() + timing.margin();
         assert_eq!(member.due(0, false), first);
-        assert_eq!(member.due(2, false), first + timing.turn() * 2);
+        assert_eq!(member.due(2, false), first + timing.election_stagger() * 2);
     }
 
     #[test]
@@ -130,22 +140,22 @@ mod tests {
         let timing = timing();
         let mut member = Candidacy::new(timing, at(0));
         let due = member.due(0, false);
-        member.supported(at(0));
+        member.on_vote_granted(at(0));
         assert_eq!(member.due(0, false), due);
-        member.supported(due);
-        assert_eq!(member.due(0, false), due + timing.turn());
+        member.on_vote_granted(due);
+        assert_eq!(member.due(0, false), due + timing.election_stagger());
     }
 
     #[test]
     fn who_knows_more_stands_in_the_place_of_the_one_it_refused_but_not_against_a_leader() {
         let timing = timing();
         let mut member = Candidacy::new(timing, at(0));
-        assert!(!member.knows_more(at(0) + timing.lease()));
+        assert!(!member.on_stale_candidate(at(0) + timing.lease()));
         let late = at(1) + timing.lease();
-        assert!(member.knows_more(late));
+        assert!(member.on_stale_candidate(late));
         assert_eq!(member.due(3, false), late);
-        member.stands(late, 1);
-        assert!(!member.knows_more(late), "its try goes on");
+        member.on_election_started(late, 1);
+        assert!(!member.on_stale_candidate(late), "its try goes on");
     }
 
     #[test]
@@ -153,9 +163,9 @@ mod tests {
         let timing = timing();
         let mut member = Candidacy::new(timing, at(0));
         let mut pauses = |terms: [u64; 5]| {
-            member.leader_heard(at(0));
+            member.on_leader_message(at(0));
             terms.map(|term| {
-                member.stands(at(0), term);
+                member.on_election_started(at(0), term);
                 member.due(0, false).since(at(0)).as_millis() / timing.election_min.as_millis()
             })
         };
@@ -167,7 +177,7 @@ mod tests {
     fn the_only_voter_stands_at_once_and_again_when_that_took_too_long() {
         let mut member = Candidacy::new(timing(), at(5));
         assert_eq!(member.due(0, true), Mono::ZERO);
-        member.stands(at(5), 1);
+        member.on_election_started(at(5), 1);
         assert_eq!(member.due(0, true), at(5) + timing().election_min);
     }
 

@@ -8,31 +8,31 @@ use central_core::LogMs;
 use runtime::Lock;
 
 /// A node's clock may run fast by one part in so many; the log's clock is slower by as much.
-const DRIFT: u32 = 2_000;
+const DRIFT_DIVISOR: u32 = 2_000;
 
 /// Cheap to clone; all clones are the same.
 #[derive(Clone, Debug)]
-pub(super) struct LogClock(Arc<Lock<Heard>>);
+pub(super) struct LogClock(Arc<Lock<ClockReading>>);
 
 /// What the log's clock showed when.
 #[derive(Clone, Copy, Debug)]
-struct Heard {
-    shown: LogMs,
+struct ClockReading {
+    time: LogMs,
     at: Mono,
 }
 
-impl Heard {
+impl ClockReading {
     fn now(self, now: Mono) -> LogMs {
         let passed = now.since(self.at);
-        let ms = passed.saturating_sub(passed / DRIFT).as_millis();
-        LogMs(self.shown.0.saturating_add(u64::try_from(ms).unwrap_or(u64::MAX)))
+        let ms = passed.saturating_sub(passed / DRIFT_DIVISOR).as_millis();
+        LogMs(self.time.0.saturating_add(u64::try_from(ms).unwrap_or(u64::MAX)))
     }
 }
 
 impl LogClock {
     /// A clock that shows nothing yet.
     pub(super) fn new(now: Mono) -> Self {
-        Self(Arc::new(Lock::new(Heard { shown: LogMs::default(), at: now })))
+        Self(Arc::new(Lock::new(ClockReading { time: LogMs::default(), at: now })))
     }
 
     /// What it shows.
@@ -41,10 +41,10 @@ impl LogClock {
     }
 
     /// An entry, or a snapshot, shows this.
-    pub(super) fn heard(&self, shown: LogMs, now: Mono) {
-        let mut heard = self.0.lock();
-        if shown > heard.now(now) {
-            *heard = Heard { shown, at: now };
+    pub(super) fn observe(&self, time: LogMs, now: Mono) {
+        let mut reading = self.0.lock();
+        if time > reading.now(now) {
+            *reading = ClockReading { time, at: now };
         }
     }
 }
@@ -62,9 +62,9 @@ mod tests {
         let start = Mono::ZERO + SECOND;
         let clock = LogClock::new(start);
         assert_eq!(clock.now(start), LogMs(0));
-        clock.heard(LogMs(5_000), start + SECOND);
+        clock.observe(LogMs(5_000), start + SECOND);
         assert_eq!(clock.now(start + SECOND * 3), LogMs(6_999));
-        clock.heard(LogMs(6_000), start + SECOND * 3);
+        clock.observe(LogMs(6_000), start + SECOND * 3);
         assert_eq!(clock.now(start + SECOND * 3), LogMs(6_999), "an older entry changes nothing");
     }
 }

@@ -10,25 +10,25 @@ use std::time::Duration;
 use base::Mono;
 
 /// Between two times that one member gives up: where all are far from each other, nobody leads better than it does.
-const PAUSE: Duration = Duration::from_secs(60);
+const STEP_DOWN_COOLDOWN: Duration = Duration::from_secs(60);
 
 /// So many looks in a row must find the majority too far: one burst of traffic says nothing of the way.
-const LOOKS: u32 = 3;
+const MAX_SLOW_CHECKS: u32 = 3;
 
 /// How a leader hears its majority.
 #[derive(Debug, Default)]
-pub(super) struct Contact {
+pub(super) struct QuorumContact {
     /// The oldest since one was answered in time, and the term it was asked in.
-    waits: Option<(u64, Mono)>,
+    pending_since: Option<(u64, Mono)>,
     /// Looks in a row that found the majority too far.
-    far: u32,
+    slow_checks: u32,
     /// It gives up no earlier than this.
     not_before: Mono,
 }
 
 /// The round trip in which a majority can answer a member with these round trips to the other voters; `None`: to no
 /// majority is it known.
-pub(super) fn to_majority(mut others: Vec<Option<Duration>>) -> Option<Duration> {
+pub(super) fn quorum_rtt(mut others: Vec<Option<Duration>>) -> Option<Duration> {
     let needed = others.len().div_ceil(2);
     others.sort_unstable_by_key(|round_trip| round_trip.unwrap_or(Duration::MAX));
     match needed.checked_sub(1) {
@@ -37,34 +37,35 @@ pub(super) fn to_majority(mut others: Vec<Option<Duration>>) -> Option<Duration>
     }
 }
 
-impl Contact {
+impl QuorumContact {
     /// A majority is asked, in `term`. Gives whether to give up: no question of this term was answered in time for
     /// `patience`.
-    pub(super) fn asked(&mut self, term: u64, now: Mono, patience: Duration) -> bool {
-        let since = self.waits.filter(|(old, _since)| *old == term).map_or(now, |(_term, since)| since);
-        let gives_up = now.since(since) > patience && self.may_give_up(now);
-        self.waits = (!gives_up).then_some((term, since));
-        gives_up
+    pub(super) fn on_request(&mut self, term: u64, now: Mono, timeout: Duration) -> bool {
+        let since =
+            self.pending_since.filter(|(old, _since)| *old == term).map_or(now, |(_term, since)| since);
+        let steps_down = now.since(since) > timeout && self.try_step_down(now);
+        self.pending_since = (!steps_down).then_some((term, since));
+        steps_down
     }
 
     /// This leader looked how far its majority is. Gives whether to give up: it was too far several times in a row.
-    pub(super) fn looked(&mut self, too_far: bool, now: Mono) -> bool {
-        self.far = if too_far { self.far.saturating_add(1) } else { 0 };
-        self.far >= LOOKS && self.may_give_up(now)
+    pub(super) fn on_rtt_check(&mut self, too_far: bool, now: Mono) -> bool {
+        self.slow_checks = if too_far { self.slow_checks.saturating_add(1) } else { 0 };
+        self.slow_checks >= MAX_SLOW_CHECKS && self.try_step_down(now)
     }
 
-    fn may_give_up(&mut self, now: Mono) -> bool {
+    fn try_step_down(&mut self, now: Mono) -> bool {
         let may = now >= self.not_before;
         if may {
-            self.not_before = now + PAUSE;
-            self.far = 0;
+            self.not_before = now + STEP_DOWN_COOLDOWN;
+            self.slow_checks = 0;
         }
         may
     }
 
     /// A majority answered in time.
-    pub(super) fn answered(&mut self) {
-        self.waits = None;
+    pub(super) fn on_response(&mut self) {
+        self.pending_since = None;
     }
 }
 
@@ -80,18 +81,18 @@ mod tests {
 
     #[test]
     fn it_gives_up_after_its_patience_and_not_again_for_a_while() {
-        let mut contact = Contact::default();
+        let mut contact = QuorumContact::default();
         let times = [0, 50, 100, 101, 102, 300, 60_100, 60_101];
-        let gives_up = times.map(|ms| contact.asked(1, at(ms), MS * 100));
-        assert_eq!(gives_up, [false, false, false, true, false, false, false, true]);
+        let steps_down = times.map(|ms| contact.on_request(1, at(ms), MS * 100));
+        assert_eq!(steps_down, [false, false, false, true, false, false, false, true]);
     }
 
     #[test]
     fn a_majority_that_is_too_far_three_times_in_a_row_is_told_once() {
-        let mut contact = Contact::default();
+        let mut contact = QuorumContact::default();
         let looks = [true, true, false, true, true, true, true, true, true];
-        let gives_up = looks.map(|far| contact.looked(far, at(1_000)));
-        assert_eq!(gives_up, [false, false, false, false, false, true, false, false, false]);
+        let steps_down = looks.map(|slow_checks| contact.on_rtt_check(slow_checks, at(1_000)));
+        assert_eq!(steps_down, [false, false, false, false, false, true, false, false, false]);
     }
 
     #[test]
@@ -106,17 +107,17 @@ mod tests {
             (&[0, 70, 200, 30], Some(70)),
         ];
         for (others, expected) in cases {
-            assert_eq!(to_majority(ms(others)), expected.map(|ms| MS * ms), "{others:?}");
+            assert_eq!(quorum_rtt(ms(others)), expected.map(|ms| MS * ms), "{others:?}");
         }
     }
 
     #[test]
     fn an_answer_or_another_term_begins_anew_and_time_without_questions_counts_for_nothing() {
-        let mut contact = Contact::default();
-        assert!(!contact.asked(1, at(0), MS * 100));
-        contact.answered();
-        assert!(!contact.asked(1, at(500), MS * 100));
-        assert!(!contact.asked(2, at(900), MS * 100), "another term");
-        assert!(contact.asked(2, at(1_001), MS * 100));
+        let mut contact = QuorumContact::default();
+        assert!(!contact.on_request(1, at(0), MS * 100));
+        contact.on_response();
+        assert!(!contact.on_request(1, at(500), MS * 100));
+        assert!(!contact.on_request(2, at(900), MS * 100), "another term");
+        assert!(contact.on_request(2, at(1_001), MS * 100));
     }
 }

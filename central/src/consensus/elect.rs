@@ -9,25 +9,25 @@ use super::{Consensus, StorageState};
 
 impl Consensus {
     /// Stands for election whenever this member is due, until it stops.
-    pub(super) async fn stand_when_due(self) {
+    pub(super) async fn run_election_timer(self) {
         loop {
-            if self.leads() {
-                self.candidacy(Candidacy::leader_heard);
+            if self.is_leader() {
+                self.candidacy(Candidacy::on_leader_message);
             }
             let now = self.host().now();
-            let due = self.due();
+            let due = self.next_election();
             if due > now {
                 tokio::select! {
                     biased;
                     _why = self.stopped() => return,
-                    () = self.shared.hurry.notified() => {}
+                    () = self.shared.election_wakeup.notified() => {}
                     () = self.host().sleep_until(due) => {}
                 }
                 continue;
             }
             let term = self.raft().metrics().borrow_watched().current_term;
             tracing::debug!(term, "standing for election");
-            self.candidacy(|candidacy, now| candidacy.stands(now, term));
+            self.candidacy(|candidacy, now| candidacy.on_election_started(now, term));
             if self.raft().trigger().elect(true).await.is_err() {
                 return;
             }
@@ -35,19 +35,19 @@ impl Consensus {
     }
 
     /// A message of a leader arrived. One of an earlier term leads no more.
-    pub(super) fn leader_spoke(&self, vote: &Vote) {
+    pub(super) fn on_leader_message(&self, vote: &Vote) {
         let is_current = *vote >= self.raft().metrics().borrow_watched().vote;
         if is_current {
-            self.candidacy(Candidacy::leader_heard);
+            self.candidacy(Candidacy::on_leader_message);
         }
     }
 
     /// Another member asked for a vote and has entries up to `theirs`; ours go up to `ours`.
-    pub(super) fn vote_asked(&self, granted: bool, theirs: Option<LogId>, ours: Option<LogId>) {
+    pub(super) fn on_vote_request(&self, granted: bool, theirs: Option<LogId>, ours: Option<LogId>) {
         if granted {
-            self.candidacy(Candidacy::supported);
-        } else if ours > theirs && self.candidacy(Candidacy::knows_more) {
-            self.shared.hurry.notify_one();
+            self.candidacy(Candidacy::on_vote_granted);
+        } else if ours > theirs && self.candidacy(Candidacy::on_stale_candidate) {
+            self.shared.election_wakeup.notify_one();
         }
     }
 
@@ -57,7 +57,7 @@ impl Consensus {
     }
 
     /// When this member stands; after a while it looks again when it may not.
-    fn due(&self) -> Mono {
+    fn next_election(&self) -> Mono {
         let metrics = self.raft().metrics();
         let metrics = metrics.borrow_watched();
         let membership = metrics.membership_config.membership();

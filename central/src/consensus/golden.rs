@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 
 use base::{Epoch, NodeId, Revision, WallMs};
-use central_core::{Command, Reply};
+use central_core::{Command, CommandReply};
 use openraft::raft::{
     AppendEntriesRequest, StreamAppendResult, TransferLeaderRequest, VoteRequest, VoteResponse,
 };
@@ -12,7 +12,9 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use wire::codec;
 
-use super::protocol::{Answer, Asked, Known, LeaderAnswer, LeaderQuestion, RaftAsked, RaftQuestion};
+use super::protocol::{
+    MemberEnvelope, MemberHistory, MemberRequest, MemberResponse, RaftEnvelope, RaftRequest, RaftResponse,
+};
 use super::types::{LogEntry, LogId, SnapshotMeta, Types, Vote};
 use super::{MemberChange, MemberError, ProposeError, ReadError};
 
@@ -22,15 +24,15 @@ const MESSAGES: &str = include_str!("../../../tests/compat/level-1/central-messa
 #[test]
 fn released_log_records_encode_to_the_same_bytes() {
     for (kind, bytes) in records() {
-        let again = match kind {
-            "1" => again::<NodeId>(&bytes),
-            "2" => again::<Vote>(&bytes),
-            "3" => again::<LogEntry>(&bytes),
-            "5" => again::<LogId>(&bytes),
-            "4" | "6" => again::<Option<LogId>>(&bytes),
+        let reencode = match kind {
+            "1" => reencode::<NodeId>(&bytes),
+            "2" => reencode::<Vote>(&bytes),
+            "3" => reencode::<LogEntry>(&bytes),
+            "5" => reencode::<LogId>(&bytes),
+            "4" | "6" => reencode::<Option<LogId>>(&bytes),
             unknown => panic!("kind {unknown}"),
         };
-        assert_eq!(again, bytes, "kind {kind}");
+        assert_eq!(reencode, bytes, "kind {kind}");
     }
 }
 
@@ -44,50 +46,50 @@ fn raft_messages() -> Vec<String> {
     let entries = records().filter(|(kind, _)| *kind == "3");
     let entries: Vec<LogEntry> = entries.map(|(_, bytes)| codec::decode(&bytes).unwrap()).collect();
     let (vote, last) = (Vote::new(7, 2), entries.last().map(|entry| entry.log_id));
-    let asked = |question| RaftAsked { to: NodeId(3), joined: true, question };
+    let envelope = |request| RaftEnvelope { to: NodeId(3), joined: true, request };
     let meta = Box::new(SnapshotMeta { last_log_id: last, ..SnapshotMeta::default() });
     let append = AppendEntriesRequest::<Types> { vote, prev_log_id: last, entries, leader_commit: None };
     vec![
-        line("pre-vote", &asked(RaftQuestion::PreVote(VoteRequest::new(vote, last)))),
-        line("vote", &asked(RaftQuestion::Vote(VoteRequest::new(vote, None)))),
-        line("appends", &asked(RaftQuestion::Appends)),
-        line("snapshot", &asked(RaftQuestion::Snapshot { vote, meta, length: 300 })),
-        line("transfer", &asked(RaftQuestion::Transfer(TransferLeaderRequest::new(vote, 3, last)))),
+        line("pre-vote", &envelope(RaftRequest::PreVote(VoteRequest::new(vote, last)))),
+        line("vote", &envelope(RaftRequest::Vote(VoteRequest::new(vote, None)))),
+        line("appends", &envelope(RaftRequest::Appends)),
+        line("snapshot", &envelope(RaftRequest::Snapshot { vote, meta, length: 300 })),
+        line("transfer", &envelope(RaftRequest::Transfer(TransferLeaderRequest::new(vote, 3, last)))),
         line("append", &append),
-        line::<Answer<VoteResponse<Types>>>("voted", &Ok(VoteResponse::new(vote, last, true))),
-        line::<Answer<StreamAppendResult<Types>>>("appended", &Ok(Ok(last))),
+        line::<RaftResponse<VoteResponse<Types>>>("voted", &Ok(VoteResponse::new(vote, last, true))),
+        line::<RaftResponse<StreamAppendResult<Types>>>("appended", &Ok(Ok(last))),
     ]
 }
 
 fn leader_messages() -> Vec<String> {
     let requests = [
-        LeaderQuestion::Propose(Box::new(Command::Joined(BTreeSet::from([NodeId(1)])))),
-        LeaderQuestion::ReadIndex,
-        LeaderQuestion::Members(MemberChange::Replace { old: NodeId(1), new: NodeId(4) }),
-        LeaderQuestion::Members(MemberChange::Transfer(NodeId(2))),
-        LeaderQuestion::Known(NodeId(4)),
-        LeaderQuestion::Wall,
+        MemberRequest::Propose(Box::new(Command::Joined(BTreeSet::from([NodeId(1)])))),
+        MemberRequest::ReadIndex,
+        MemberRequest::Members(MemberChange::Replace { old: NodeId(1), new: NodeId(4) }),
+        MemberRequest::Members(MemberChange::Transfer(NodeId(2))),
+        MemberRequest::MemberHistory(NodeId(4)),
+        MemberRequest::WallClock,
     ];
     let responses = [
-        LeaderAnswer::Proposed(Ok(Reply::Changed(Epoch(9)))),
-        LeaderAnswer::Proposed(Err(ProposeError::Stopped("why".into()))),
-        LeaderAnswer::ReadIndex(Ok(Revision(300))),
-        LeaderAnswer::ReadIndex(Err(ReadError::Behind)),
-        LeaderAnswer::Members(Err(MemberError::Failed("why".into()))),
-        LeaderAnswer::Known(Known::Left),
-        LeaderAnswer::Wall(WallMs::from_millis(1_700_000_000_000)),
+        MemberResponse::Proposed(Ok(CommandReply::Changed(Epoch(9)))),
+        MemberResponse::Proposed(Err(ProposeError::Stopped("why".into()))),
+        MemberResponse::ReadIndex(Ok(Revision(300))),
+        MemberResponse::ReadIndex(Err(ReadError::Behind)),
+        MemberResponse::Members(Err(MemberError::Failed("why".into()))),
+        MemberResponse::MemberHistory(MemberHistory::Removed),
+        MemberResponse::WallClock(WallMs::from_millis(1_700_000_000_000)),
     ];
-    let requests = requests.map(|question| line("request", &Asked { to: NodeId(2), question }));
+    let requests = requests.map(|request| line("request", &MemberEnvelope { to: NodeId(2), request }));
     requests.into_iter().chain(responses.iter().map(|response| line("response", response))).collect()
 }
 
 fn line<T: Serialize + DeserializeOwned>(name: &str, message: &T) -> String {
     let bytes = codec::encode(message).unwrap();
-    assert_eq!(again::<T>(&bytes), bytes, "{name}");
+    assert_eq!(reencode::<T>(&bytes), bytes, "{name}");
     format!("{name} {}\n", bytes.iter().map(|byte| format!("{byte:02x}")).collect::<String>())
 }
 
-fn again<T: Serialize + DeserializeOwned>(bytes: &[u8]) -> Vec<u8> {
+fn reencode<T: Serialize + DeserializeOwned>(bytes: &[u8]) -> Vec<u8> {
     assert!(codec::can_carry_level::<T>(), "{}", std::any::type_name::<T>());
     codec::encode(&codec::decode::<T>(bytes).unwrap()).unwrap()
 }

@@ -8,40 +8,40 @@ use mesh::MeshError;
 use openraft::async_runtime::WatchReceiver as _;
 use openraft::error::{ChangeMembershipError, ClientWriteError, RaftError};
 use openraft::{ChangeMembers, ReadPolicy};
-use runtime::Late;
+use runtime::Elapsed;
 use serde::{Deserialize, Serialize};
-use wire::control::{NodeAddr, Opening};
-use wire::frame::Kind;
+use wire::control::{NodeAddr, StreamPurpose};
+use wire::frame::FrameKind;
 
 use super::propose::ProposeError;
-use super::protocol::{Asked, LeaderAnswer, LeaderQuestion};
-use super::types::{Place, Types};
-use super::{Consensus, Member, PAUSE};
+use super::protocol::{MemberEnvelope, MemberRequest, MemberResponse};
+use super::types::{MemberAddr, Types};
+use super::{Consensus, LEADER_RETRY_DELAY, MemberStatus};
 
 /// A learner that lacks more entries than this is not made a voter: commits might have to wait for it.
 const MAX_LAG: u64 = 64;
 
 /// Where the leader is.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Leader {
+pub(super) enum LeaderLocation {
     Here,
     At(NodeId, NodeAddr),
 }
 
 /// Why a leader has no answer for us.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Unasked {
+pub(super) enum LeaderRpcError {
     /// It never got the question.
     Unreachable(MeshError),
     /// It may have got it.
-    Silent(String),
+    NoResponse(String),
 }
 
-impl<T> From<Unasked> for Result<T, ProposeError> {
-    fn from(unasked: Unasked) -> Self {
-        match unasked {
-            Unasked::Unreachable(_) => Err(ProposeError::NoLeader),
-            Unasked::Silent(why) => Err(ProposeError::Unknown(why)),
+impl<T> From<LeaderRpcError> for Result<T, ProposeError> {
+    fn from(rpc_error: LeaderRpcError) -> Self {
+        match rpc_error {
+            LeaderRpcError::Unreachable(_) => Err(ProposeError::NoLeader),
+            LeaderRpcError::NoResponse(why) => Err(ProposeError::Unknown(why)),
         }
     }
 }
@@ -114,36 +114,36 @@ pub enum MemberError {
 impl Consensus {
     /// Where the leader is, as far as this node knows. Nothing is sent to one that has fallen silent: it is not known
     /// what would become of it, and soon there is another.
-    pub(super) fn leader(&self) -> Option<Leader> {
+    pub(super) fn leader(&self) -> Option<LeaderLocation> {
         let metrics = self.raft().metrics();
         let metrics = metrics.borrow_watched();
         let leader = metrics.current_leader?;
         if leader == metrics.id {
-            return Some(Leader::Here);
+            return Some(LeaderLocation::Here);
         }
         if self.is_leader_silent() {
             return None;
         }
         let node = metrics.membership_config.membership().get_node(&leader)?;
-        Some(Leader::At(NodeId(leader), node.0.clone()))
+        Some(LeaderLocation::At(NodeId(leader), node.0.clone()))
     }
 
     /// Asks the leader; gives up as soon as another leads, for a dead one's silence shows late.
-    pub(super) async fn ask_leader(
+    pub(super) async fn call_leader(
         &self,
         to: NodeId,
         node: &NodeAddr,
-        question: LeaderQuestion,
+        request: MemberRequest,
         within: Duration,
-    ) -> Result<LeaderAnswer, Unasked> {
+    ) -> Result<MemberResponse, LeaderRpcError> {
         tokio::select! {
             biased;
-            answer = self.ask(to, node, question, within) => answer,
-            () = self.leader_other_than(to) => Err(Unasked::Silent("leadership changed".to_owned())),
+            response = self.call_member(to, node, request, within) => response,
+            () = self.wait_for_other_leader(to) => Err(LeaderRpcError::NoResponse("leadership changed".to_owned())),
         }
     }
 
-    async fn leader_other_than(&self, old: NodeId) {
+    async fn wait_for_other_leader(&self, old: NodeId) {
         let mut metrics = self.raft().metrics();
         loop {
             let now = metrics.borrow_watched().current_leader;
@@ -155,28 +155,30 @@ impl Consensus {
     }
 
     /// Asks a member.
-    pub(super) async fn ask(
+    pub(super) async fn call_member(
         &self,
         to: NodeId,
         node: &NodeAddr,
-        question: LeaderQuestion,
+        request: MemberRequest,
         within: Duration,
-    ) -> Result<LeaderAnswer, Unasked> {
+    ) -> Result<MemberResponse, LeaderRpcError> {
         let opening = async {
             let connection = self.calls().connect(node).await?;
-            connection.open(Opening::Rpc).await
+            connection.open(StreamPurpose::Rpc).await
         };
         let opened = self.host().timeout(within, opening).await;
         let opened = opened.unwrap_or(Err(MeshError::Unreachable { remote: node.mesh }));
-        let (mut sender, mut receiver) = opened.map_err(Unasked::Unreachable)?;
-        let asking = async {
-            sender.send(Kind::RPC_REQUEST, &Asked { to, question }).await?;
+        let (mut sender, mut receiver) = opened.map_err(LeaderRpcError::Unreachable)?;
+        let exchange = async {
+            sender.send(FrameKind::RPC_REQUEST, &MemberEnvelope { to, request }).await?;
             sender.finish()?;
-            receiver.expect(Kind::RPC_REPLY).await
+            receiver.expect(FrameKind::RPC_REPLY).await
         };
-        match self.host().timeout(within, asking).await {
-            Ok(answered) => answered.map_err(|error: MeshError| Unasked::Silent(error.to_string())),
-            Err(Late) => Err(Unasked::Silent("the leader did not answer in time".to_owned())),
+        match self.host().timeout(within, exchange).await {
+            Ok(response) => {
+                response.map_err(|error: MeshError| LeaderRpcError::NoResponse(error.to_string()))
+            }
+            Err(Elapsed) => Err(LeaderRpcError::NoResponse("the leader did not answer in time".to_owned())),
         }
     }
 
@@ -189,17 +191,19 @@ impl Consensus {
         if base::mutant!(ReadUnconfirmed) {
             return Ok(*self.applied().borrow());
         }
-        let deadline = self.host().now() + self.patience();
+        let deadline = self.host().now() + self.request_timeout();
         let wanted = loop {
-            let left = deadline.since(self.host().now());
+            let remaining = deadline.since(self.host().now());
             let tried = match self.leader() {
-                Some(Leader::Here) => self.read_index_here().await,
-                Some(Leader::At(id, node)) => {
-                    match self.ask_leader(id, &node, LeaderQuestion::ReadIndex, left).await {
-                        Ok(LeaderAnswer::ReadIndex(answer)) => answer,
+                Some(LeaderLocation::Here) => self.read_index_here().await,
+                Some(LeaderLocation::At(id, node)) => {
+                    match self.call_leader(id, &node, MemberRequest::ReadIndex, remaining).await {
+                        Ok(MemberResponse::ReadIndex(response)) => response,
                         Ok(_other) => Err(ReadError::NoLeader("it answered another question".to_owned())),
-                        Err(Unasked::Unreachable(error)) => Err(ReadError::NoLeader(error.to_string())),
-                        Err(Unasked::Silent(why)) => Err(ReadError::NoLeader(why)),
+                        Err(LeaderRpcError::Unreachable(error)) => {
+                            Err(ReadError::NoLeader(error.to_string()))
+                        }
+                        Err(LeaderRpcError::NoResponse(why)) => Err(ReadError::NoLeader(why)),
                     }
                 }
                 None => Err(ReadError::NoLeader("none is known".to_owned())),
@@ -207,7 +211,7 @@ impl Consensus {
             match tried {
                 Ok(wanted) => break wanted,
                 Err(error) if self.host().now() >= deadline => return Err(error),
-                Err(_again) => self.host().sleep(PAUSE).await,
+                Err(_again) => self.host().sleep(LEADER_RETRY_DELAY).await,
             }
         };
         let mut applied = self.applied();
@@ -215,7 +219,7 @@ impl Consensus {
         match self.host().timeout(deadline.since(self.host().now()), caught_up).await {
             Ok(Ok(revision)) => Ok(*revision),
             Ok(Err(_stopped)) => Err(ReadError::Behind),
-            Err(Late) => Err(ReadError::Behind),
+            Err(Elapsed) => Err(ReadError::Behind),
         }
     }
 
@@ -223,21 +227,22 @@ impl Consensus {
     /// hands over.
     pub(super) async fn read_index_here(&self) -> Result<Revision, ReadError> {
         let term = self.raft().metrics().borrow_watched().current_term;
-        let (asked, timing) = (self.host().now(), self.shared.timing);
-        let gives_up = self.leads() && self.shared.contact.lock().asked(term, asked, timing.out_of_touch());
-        if gives_up {
-            self.hand_over("the majority answers too late").await;
+        let (started, timing) = (self.host().now(), self.shared.timing);
+        let steps_down = self.is_leader()
+            && self.shared.contact.lock().on_request(term, started, timing.quorum_loss_timeout());
+        if steps_down {
+            self.step_down("the majority answers too late").await;
         }
         let confirmed = self.raft().get_read_linearizer(ReadPolicy::ReadIndex);
-        match self.host().timeout(self.patience(), confirmed).await {
+        match self.host().timeout(self.request_timeout(), confirmed).await {
             Ok(Ok(linearizer)) => {
-                if self.host().now().since(asked) <= timing.in_time() {
-                    self.shared.contact.lock().answered();
+                if self.host().now().since(started) <= timing.quorum_deadline() {
+                    self.shared.contact.lock().on_response();
                 }
                 Ok(Revision(linearizer.read_log_id().index()))
             }
             Ok(Err(error)) => Err(ReadError::NoLeader(error.to_string())),
-            Err(Late) => Err(ReadError::NoLeader("no majority answers".to_owned())),
+            Err(Elapsed) => Err(ReadError::NoLeader("no majority answers".to_owned())),
         }
     }
 
@@ -247,17 +252,17 @@ impl Consensus {
     /// # Errors
     /// [`MemberError`]. After [`MemberError::Failed`] look at the members before trying again.
     pub async fn change_members(&self, change: MemberChange) -> Result<(), MemberError> {
-        let deadline = self.host().now() + self.patience();
+        let deadline = self.host().now() + self.request_timeout();
         let mut unsure = false;
         loop {
-            let left = deadline.since(self.host().now());
-            let tried = self.try_change_members(change.clone(), left).await;
+            let remaining = deadline.since(self.host().now());
+            let tried = self.try_change_members(change.clone(), remaining).await;
             let is_late = self.host().now() >= deadline;
             match tried {
-                Err(MemberError::Unknown(_)) if unsure && self.is_made(&change) => return Ok(()),
+                Err(MemberError::Unknown(_)) if unsure && self.took_effect(&change) => return Ok(()),
                 Err(MemberError::Moved | MemberError::NoLeader | MemberError::Busy) if !is_late => {
                     unsure |= tried == Err(MemberError::Moved);
-                    self.host().sleep(PAUSE).await;
+                    self.host().sleep(LEADER_RETRY_DELAY).await;
                 }
                 Err(MemberError::NoLeader | MemberError::Busy) if unsure => return Err(MemberError::Moved),
                 done => return done,
@@ -266,7 +271,7 @@ impl Consensus {
     }
 
     /// Whether a change that may have been made was, now that the member it takes out is unknown.
-    fn is_made(&self, change: &MemberChange) -> bool {
+    fn took_effect(&self, change: &MemberChange) -> bool {
         match change {
             MemberChange::Remove(_) => true,
             MemberChange::Replace { new, .. } => self.membership().0.contains(new),
@@ -274,16 +279,16 @@ impl Consensus {
         }
     }
 
-    async fn try_change_members(&self, change: MemberChange, left: Duration) -> Result<(), MemberError> {
+    async fn try_change_members(&self, change: MemberChange, remaining: Duration) -> Result<(), MemberError> {
         match self.leader() {
-            Some(Leader::Here) => self.change_members_here(change).await,
-            Some(Leader::At(id, node)) => {
-                let question = LeaderQuestion::Members(change);
-                match self.ask_leader(id, &node, question, left).await {
-                    Ok(LeaderAnswer::Members(answer)) => answer,
+            Some(LeaderLocation::Here) => self.change_members_here(change).await,
+            Some(LeaderLocation::At(id, node)) => {
+                let request = MemberRequest::Members(change);
+                match self.call_leader(id, &node, request, remaining).await {
+                    Ok(MemberResponse::Members(response)) => response,
                     Ok(_other) => Err(MemberError::Failed("the leader answered another question".to_owned())),
-                    Err(Unasked::Unreachable(_)) => Err(MemberError::NoLeader),
-                    Err(Unasked::Silent(_)) => Err(MemberError::Moved),
+                    Err(LeaderRpcError::Unreachable(_)) => Err(MemberError::NoLeader),
+                    Err(LeaderRpcError::NoResponse(_)) => Err(MemberError::Moved),
                 }
             }
             None => Err(MemberError::NoLeader),
@@ -293,15 +298,16 @@ impl Consensus {
     /// The change goes on when its time is over: half of one is worse than a late one.
     pub(super) async fn change_members_here(&self, change: MemberChange) -> Result<(), MemberError> {
         let member = self.clone();
-        let changing = self.host().spawn("raft-change", async move { member.take_step(change).await });
+        let changing =
+            self.host().spawn("raft-change", async move { member.apply_member_change(change).await });
         let failed = |why: &str| Err(MemberError::Failed(why.to_owned()));
-        match self.host().timeout(self.patience(), changing).await {
+        match self.host().timeout(self.request_timeout(), changing).await {
             Ok(changed) => changed.unwrap_or_else(|_gone| failed("the node is closing")),
-            Err(Late) => failed("it was not committed in time"),
+            Err(Elapsed) => failed("it was not committed in time"),
         }
     }
 
-    async fn take_step(self, change: MemberChange) -> Result<(), MemberError> {
+    async fn apply_member_change(self, change: MemberChange) -> Result<(), MemberError> {
         let (voters, nodes) = self.membership();
         match change {
             MemberChange::AddLearner(id, node) => {
@@ -316,8 +322,8 @@ impl Consensus {
                 if used && !nodes.contains_key(&id) {
                     return Err(MemberError::Taken(format!("member {id}, who left for ever,")));
                 }
-                let added = self.raft().add_learner(id.0, Place(node), false).await;
-                added.map(drop).map_err(unmade)
+                let added = self.raft().add_learner(id.0, MemberAddr(node), false).await;
+                added.map(drop).map_err(to_member_error)
             }
             MemberChange::Promote(id) => {
                 self.check_caught_up(id)?;
@@ -348,11 +354,11 @@ impl Consensus {
                     return Err(MemberError::Unknown(to));
                 }
                 // openraft would give up the leadership first, and another member could win the election.
-                if to == self.standing().id {
+                if to == self.status().id {
                     return Ok(());
                 }
-                let asked = self.raft().trigger().transfer_leader(to.0).await;
-                asked.map_err(|error| MemberError::Failed(error.to_string()))
+                let triggered = self.raft().trigger().transfer_leader(to.0).await;
+                triggered.map_err(|error| MemberError::Failed(error.to_string()))
             }
         }
     }
@@ -360,12 +366,12 @@ impl Consensus {
     /// Gives leadership to the voter that lacks least, in another region if there is one: what makes this node slow is often
     /// near it. Until then it is silent, so that
     /// another comes even when the order is lost on the way.
-    pub(super) async fn hand_over(&self, why: &str) {
-        let standing = self.standing();
-        let here = standing.members.iter().find(|member| member.id == standing.id);
+    pub(super) async fn step_down(&self, why: &str) {
+        let status = self.status();
+        let here = status.members.iter().find(|member| member.id == status.id);
         let here = here.map(|member| &member.node.region);
-        let others = standing.members.iter().filter(|member| member.votes && member.id != standing.id);
-        let far = |member: &Member| Some(&member.node.region) != here;
+        let others = status.members.iter().filter(|member| member.is_voter && member.id != status.id);
+        let far = |member: &MemberStatus| Some(&member.node.region) != here;
         let Some(best) = others.max_by_key(|member| (far(member), member.matched, member.id)) else { return };
         let NodeId(to) = best.id;
         tracing::warn!(to, why, "handing leadership over");
@@ -373,9 +379,9 @@ impl Consensus {
         drop(self.raft().trigger().transfer_leader(to).await);
     }
 
-    async fn change(&self, change: ChangeMembers<u64, Place>, retain: bool) -> Result<(), MemberError> {
+    async fn change(&self, change: ChangeMembers<u64, MemberAddr>, retain: bool) -> Result<(), MemberError> {
         let changed = self.raft().change_membership(change, retain).await;
-        changed.map(drop).map_err(unmade)
+        changed.map(drop).map_err(to_member_error)
     }
 
     /// Voters, and all nodes by number.
@@ -384,7 +390,7 @@ impl Consensus {
         let metrics = metrics.borrow_watched();
         let membership = metrics.membership_config.membership();
         let voters = membership.voter_ids().map(NodeId).collect();
-        let nodes = membership.nodes().map(|(id, place)| (NodeId(*id), place.0.clone())).collect();
+        let nodes = membership.nodes().map(|(id, node_addr)| (NodeId(*id), node_addr.0.clone())).collect();
         (voters, nodes)
     }
 
@@ -399,7 +405,7 @@ impl Consensus {
     }
 }
 
-fn unmade(error: RaftError<Types, ClientWriteError<Types>>) -> MemberError {
+fn to_member_error(error: RaftError<Types, ClientWriteError<Types>>) -> MemberError {
     match error {
         RaftError::APIError(
             ClientWriteError::ForwardToLeader(_) | ClientWriteError::LogEntryDiscarded(_),

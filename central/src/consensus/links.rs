@@ -5,35 +5,35 @@ use std::time::Duration;
 use base::Name;
 use wire::control::NodeAddr;
 
-use super::contact::to_majority;
-use super::rtt::{self, RoundTrips};
-use super::{Consensus, Verdict};
+use super::contact::quorum_rtt;
+use super::rtt::{self, RttSamples};
+use super::{Consensus, RttFit};
 
 /// Between two looks at the links.
-const LOOK: Duration = Duration::from_secs(1);
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 impl Consensus {
     /// Keeps a link to each other member, and keeps what is measured on them, until this member stops.
-    pub(super) async fn keep_links(self) {
-        let mut measured = RoundTrips::default();
-        let (mut written, mut told) = (self.shared.measured, None);
+    pub(super) async fn maintain_links(self) {
+        let mut measured = RttSamples::default();
+        let (mut written, mut last_logged) = (self.shared.measured, None);
         loop {
             tokio::select! {
                 biased;
                 _why = self.stopped() => return,
-                () = self.host().sleep(LOOK) => {}
+                () = self.host().sleep(CHECK_INTERVAL) => {}
             }
-            let others = self.others();
+            let others = self.other_members();
             // A leader's heartbeats dial by themselves.
-            for (_id, node) in others.iter().filter(|_other| !self.leads()) {
+            for (_id, node) in others.iter().filter(|_other| !self.is_leader()) {
                 self.shared.consensus.prepare(node);
             }
             let round_trips = self.shared.consensus.rtts();
-            self.look_at_majority(&round_trips).await;
+            self.check_quorum_rtt(&round_trips).await;
             let is_member = |name: &Name| others.iter().any(|(_id, node)| node.name == *name);
             measured.add(round_trips, is_member);
             let Some((node, longest)) = measured.longest() else { continue };
-            self.judge(node, longest, &mut told);
+            self.log_rtt_fit(node, longest, &mut last_logged);
             if rtt::differs(written, longest) {
                 match rtt::write(self.host(), &self.shared.options.dir, longest).await {
                     Ok(()) => written = Some(longest),
@@ -44,32 +44,33 @@ impl Consensus {
     }
 
     /// A leader whose heartbeats cannot be answered in time hands over.
-    async fn look_at_majority(&self, round_trips: &[(Name, Duration)]) {
+    async fn check_quorum_rtt(&self, round_trips: &[(Name, Duration)]) {
         let to = |node: &NodeAddr| {
             round_trips.iter().find(|(name, _)| *name == node.name).map(|(_, round_trip)| *round_trip)
         };
-        let standing = self.standing();
-        let voters = standing.members.iter().filter(|member| member.votes && member.id != standing.id);
-        let majority = to_majority(voters.map(|member| to(&member.node)).collect());
-        let too_far =
-            majority.is_some_and(|round_trip| self.shared.timing.judge(round_trip) == Verdict::Unworkable);
-        let gives_up = self.shared.contact.lock().looked(too_far && self.leads(), self.host().now());
-        if gives_up {
-            self.hand_over("its heartbeats cannot be answered in time").await;
+        let status = self.status();
+        let voters = status.members.iter().filter(|member| member.is_voter && member.id != status.id);
+        let majority = quorum_rtt(voters.map(|member| to(&member.node)).collect());
+        let too_far = majority
+            .is_some_and(|round_trip| self.shared.timing.classify_rtt(round_trip) == RttFit::Unworkable);
+        let steps_down =
+            self.shared.contact.lock().on_rtt_check(too_far && self.is_leader(), self.host().now());
+        if steps_down {
+            self.step_down("its heartbeats cannot be answered in time").await;
         }
     }
 
-    fn judge(&self, node: &Name, longest: Duration, told: &mut Option<Verdict>) {
-        let verdict = self.shared.timing.judge(longest);
-        if told.replace(verdict) == Some(verdict) {
+    fn log_rtt_fit(&self, node: &Name, longest: Duration, last_logged: &mut Option<RttFit>) {
+        let verdict = self.shared.timing.classify_rtt(longest);
+        if last_logged.replace(verdict) == Some(verdict) {
             return;
         }
         let (rtt_ms, heartbeat_ms) = (longest.as_millis(), self.shared.timing.heartbeat.as_millis());
         match verdict {
-            Verdict::Good => {
+            RttFit::Good => {
                 tracing::info!(%node, rtt_ms, heartbeat_ms, "round trips between members fit");
             }
-            Verdict::Tight => {
+            RttFit::Tight => {
                 tracing::warn!(
                     %node,
                     rtt_ms,
@@ -77,7 +78,7 @@ impl Consensus {
                     "round trips leave heartbeats little room; a restart of this member adapts to them"
                 );
             }
-            Verdict::Unworkable => {
+            RttFit::Unworkable => {
                 tracing::error!(
                     %node,
                     rtt_ms,

@@ -13,7 +13,7 @@ use bytes::Bytes;
 use futures_util::Stream;
 use futures_util::future::select_ok;
 use futures_util::stream::BoxStream;
-use mesh::{Connection, Links, MeshError, Receiver, Sender};
+use mesh::{FrameReceiver, FrameSender, MeshConnection, MeshError, PeerLinks};
 use openraft::error::{NetworkError, RPCError, ReplicationClosed, StreamingError, Timeout, Unreachable};
 use openraft::network::RPCOption;
 use openraft::raft::{
@@ -21,60 +21,60 @@ use openraft::raft::{
     TransferLeaderResponse, VoteRequest, VoteResponse,
 };
 use openraft::{OptionalSend, RPCTypes, RaftNetworkFactory, RaftNetworkV2};
-use runtime::{Host, Late, Lock};
+use runtime::{Elapsed, Host, Lock};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-use wire::control::{NodeAddr, Opening};
-use wire::frame::Kind;
+use wire::control::{NodeAddr, StreamPurpose};
+use wire::frame::FrameKind;
 
-use super::protocol::{Answer, RaftAsked, RaftQuestion};
-use super::state_machine::Current;
-use super::types::{Place, Snapshot, Types, Vote};
+use super::protocol::{RaftEnvelope, RaftRequest, RaftResponse};
+use super::state_machine::AppliedState;
+use super::types::{MemberAddr, Snapshot, Types, Vote};
 
-type Failed = RPCError<Types>;
+type RaftRpcError = RPCError<Types>;
 
 /// How often a leader says who shall lead, and how long after one another. Who hands over is often slow, and its packets get
 /// lost; a member that lacks entries waits for them as long as an election, and needs telling again.
-const ORDERS: u32 = 4;
-const BETWEEN_ORDERS: Duration = Duration::from_millis(250);
+const TRANSFER_ATTEMPTS: u32 = 4;
+const TRANSFER_INTERVAL: Duration = Duration::from_millis(250);
 /// How long an order may be on its way.
-const ORDER_TIME: Duration = Duration::from_secs(4);
+const TRANSFER_TIMEOUT: Duration = Duration::from_secs(4);
 
 /// Makes clients of members.
 #[derive(Clone, Debug)]
-pub(crate) struct Network {
+pub(crate) struct MeshRaftNetwork {
     host: Host,
     me: NodeId,
-    links: Links,
-    current: Arc<Lock<Current>>,
+    links: PeerLinks,
+    current: Arc<Lock<AppliedState>>,
     append_deadline: Duration,
 }
 
-impl Network {
+impl MeshRaftNetwork {
     pub(crate) const fn new(
         host: Host,
         me: NodeId,
-        links: Links,
-        current: Arc<Lock<Current>>,
+        links: PeerLinks,
+        current: Arc<Lock<AppliedState>>,
         append_deadline: Duration,
     ) -> Self {
         Self { host, me, links, current, append_deadline }
     }
 
-    fn peer(&self, target: u64, place: &Place, lane: Lane) -> Peer {
-        Peer { network: self.clone(), target, node: place.0.clone(), lane }
+    fn peer(&self, target: u64, place: &MemberAddr, class: StreamClass) -> RaftClient {
+        RaftClient { network: self.clone(), target, node: place.0.clone(), class }
     }
 }
 
 /// What a client's streams carry; each has its place in the queue.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Lane {
+enum StreamClass {
     Log,
     Heartbeat,
     Snapshot,
 }
 
-impl Lane {
+impl StreamClass {
     const fn priority(self) -> i32 {
         match self {
             Self::Heartbeat => 10,
@@ -84,121 +84,121 @@ impl Lane {
     }
 }
 
-impl RaftNetworkFactory<Types> for Network {
-    type Network = Peer;
+impl RaftNetworkFactory<Types> for MeshRaftNetwork {
+    type Network = RaftClient;
 
-    async fn new_client(&mut self, target: u64, node: &Place) -> Peer {
-        self.peer(target, node, Lane::Log)
+    async fn new_client(&mut self, target: u64, node: &MemberAddr) -> RaftClient {
+        self.peer(target, node, StreamClass::Log)
     }
 
-    async fn new_heartbeat_client(&mut self, target: u64, node: &Place) -> Peer {
-        self.peer(target, node, Lane::Heartbeat)
+    async fn new_heartbeat_client(&mut self, target: u64, node: &MemberAddr) -> RaftClient {
+        self.peer(target, node, StreamClass::Heartbeat)
     }
 
-    async fn new_snapshot_client(&mut self, target: u64, node: &Place) -> Peer {
-        self.peer(target, node, Lane::Snapshot)
+    async fn new_snapshot_client(&mut self, target: u64, node: &MemberAddr) -> RaftClient {
+        self.peer(target, node, StreamClass::Snapshot)
     }
 }
 
 /// A client of one member.
 #[derive(Clone, Debug)]
-pub(crate) struct Peer {
-    network: Network,
+pub(crate) struct RaftClient {
+    network: MeshRaftNetwork,
     target: u64,
     node: NodeAddr,
-    lane: Lane,
+    class: StreamClass,
 }
 
-impl Peer {
+impl RaftClient {
     /// Opens a stream and sends the question on it.
-    async fn open(&self, question: RaftQuestion) -> Result<(Sender, Receiver), MeshError> {
-        let connection: Connection = self.network.links.connect(&self.node).await?;
-        let (mut sender, receiver) = connection.open(Opening::Rpc).await?;
-        let priority = match question {
-            RaftQuestion::PreVote(_) | RaftQuestion::Vote(_) | RaftQuestion::Transfer(_) => {
-                Lane::Heartbeat.priority()
+    async fn open(&self, request: RaftRequest) -> Result<(FrameSender, FrameReceiver), MeshError> {
+        let connection: MeshConnection = self.network.links.connect(&self.node).await?;
+        let (mut sender, receiver) = connection.open(StreamPurpose::Rpc).await?;
+        let priority = match request {
+            RaftRequest::PreVote(_) | RaftRequest::Vote(_) | RaftRequest::Transfer(_) => {
+                StreamClass::Heartbeat.priority()
             }
-            RaftQuestion::Appends | RaftQuestion::Snapshot { .. } => self.lane.priority(),
+            RaftRequest::Appends | RaftRequest::Snapshot { .. } => self.class.priority(),
         };
         sender.set_priority(priority);
         let to = NodeId(self.target);
         let joined = self.network.current.lock().state.registry().joined.contains(&to);
-        let asked = RaftAsked { to, joined, question };
-        sender.send(Kind::RPC_REQUEST, &asked).await?;
+        let envelope = RaftEnvelope { to, joined, request };
+        sender.send(FrameKind::RPC_REQUEST, &envelope).await?;
         Ok((sender, receiver))
     }
 
-    async fn ask<T: DeserializeOwned>(
+    async fn call<T: DeserializeOwned>(
         &self,
-        question: RaftQuestion,
+        request: RaftRequest,
         action: RPCTypes,
         time: Duration,
-    ) -> Result<T, Failed> {
-        let asking = async {
-            let (mut sender, mut receiver) = self.open(question).await?;
+    ) -> Result<T, RaftRpcError> {
+        let exchange = async {
+            let (mut sender, mut receiver) = self.open(request).await?;
             sender.finish()?;
-            receiver.expect::<Answer<T>>(Kind::RPC_REPLY).await
+            receiver.expect::<RaftResponse<T>>(FrameKind::RPC_REPLY).await
         };
-        self.within(time, action, asking).await?.map_err(remote)
+        self.with_timeout(time, action, exchange).await?.map_err(remote_error)
     }
 
-    async fn within<T>(
+    async fn with_timeout<T>(
         &self,
         time: Duration,
         action: RPCTypes,
         work: impl Future<Output = Result<T, MeshError>>,
-    ) -> Result<T, Failed> {
+    ) -> Result<T, RaftRpcError> {
         match self.network.host.timeout(time, work).await {
             Ok(Ok(done)) => Ok(done),
             Ok(Err(error)) => Err(unreachable(&error)),
-            Err(Late) => Err(self.late(action, time)),
+            Err(Elapsed) => Err(self.timeout_error(action, time)),
         }
     }
 
-    const fn late(&self, action: RPCTypes, timeout: Duration) -> Failed {
+    const fn timeout_error(&self, action: RPCTypes, timeout: Duration) -> RaftRpcError {
         RPCError::Timeout(Timeout { action, id: self.network.me.0, target: self.target, timeout })
     }
 
     /// Says who shall lead until the member agrees, whatever becomes of single orders; it takes the first alone.
-    async fn order(self, request: TransferLeaderRequest<Types>) -> Result<(), Failed> {
-        let order = |nth: u32| {
+    async fn request_transfer(self, request: TransferLeaderRequest<Types>) -> Result<(), RaftRpcError> {
+        let attempt = |nth: u32| {
             let (peer, request) = (&self, request.clone());
             Box::pin(async move {
-                peer.network.host.sleep(BETWEEN_ORDERS * nth).await;
-                let question = RaftQuestion::Transfer(request);
+                peer.network.host.sleep(TRANSFER_INTERVAL * nth).await;
+                let message = RaftRequest::Transfer(request);
                 let agreed: TransferLeaderResponse<Types> =
-                    peer.ask(question, RPCTypes::TransferLeader, ORDER_TIME).await?;
-                agreed.map_err(|refused| remote(refused.to_string()))
+                    peer.call(message, RPCTypes::TransferLeader, TRANSFER_TIMEOUT).await?;
+                agreed.map_err(|refused| remote_error(refused.to_string()))
             })
         };
-        select_ok((0..ORDERS).map(order)).await.map(|(agreed, _others)| agreed)
+        select_ok((0..TRANSFER_ATTEMPTS).map(attempt)).await.map(|(agreed, _others)| agreed)
     }
 
     async fn send_snapshot(
         &self,
         vote: Vote,
         snapshot: Snapshot,
-    ) -> Result<Answer<SnapshotResponse<Types>>, MeshError> {
+    ) -> Result<RaftResponse<SnapshotResponse<Types>>, MeshError> {
         let length = snapshot.snapshot.len() as u64;
-        let question = RaftQuestion::Snapshot { vote, meta: Box::new(snapshot.meta), length };
-        let (mut sender, mut receiver) = self.open(question).await?;
+        let request = RaftRequest::Snapshot { vote, meta: Box::new(snapshot.meta), length };
+        let (mut sender, mut receiver) = self.open(request).await?;
         sender.send_data(snapshot.snapshot).await?;
         sender.finish()?;
-        receiver.expect(Kind::RPC_REPLY).await
+        receiver.expect(FrameKind::RPC_REPLY).await
     }
 }
 
 /// Tried again after a pause.
-fn unreachable(error: &MeshError) -> Failed {
+fn unreachable(error: &MeshError) -> RaftRpcError {
     RPCError::Unreachable(Unreachable::new(error))
 }
 
 /// The member answered that it cannot.
-fn remote(why: String) -> Failed {
+fn remote_error(why: String) -> RaftRpcError {
     RPCError::Unreachable(Unreachable::from_string(why))
 }
 
-impl RaftNetworkV2<Types> for Peer {
+impl RaftNetworkV2<Types> for RaftClient {
     type SnapshotData = Bytes;
 
     /// Never called: all appends, heartbeats too, go through [`Self::stream_append`].
@@ -206,7 +206,7 @@ impl RaftNetworkV2<Types> for Peer {
         &mut self,
         _rpc: AppendEntriesRequest<Types>,
         _option: RPCOption,
-    ) -> Result<AppendEntriesResponse<Types>, Failed> {
+    ) -> Result<AppendEntriesResponse<Types>, RaftRpcError> {
         Err(RPCError::Network(NetworkError::from_string("appends go through streams")))
     }
 
@@ -216,7 +216,7 @@ impl RaftNetworkV2<Types> for Peer {
         option: RPCOption,
     ) -> futures_util::future::BoxFuture<
         's,
-        Result<BoxStream<'s, Result<StreamAppendResult<Types>, Failed>>, Failed>,
+        Result<BoxStream<'s, Result<StreamAppendResult<Types>, RaftRpcError>>, RaftRpcError>,
     >
     where
         S: Stream<Item = AppendEntriesRequest<Types>> + OptionalSend + Unpin + 'static,
@@ -228,16 +228,16 @@ impl RaftNetworkV2<Types> for Peer {
         &mut self,
         rpc: VoteRequest<Types>,
         option: RPCOption,
-    ) -> Result<VoteResponse<Types>, Failed> {
-        self.ask(RaftQuestion::Vote(rpc), RPCTypes::Vote, option.hard_ttl()).await
+    ) -> Result<VoteResponse<Types>, RaftRpcError> {
+        self.call(RaftRequest::Vote(rpc), RPCTypes::Vote, option.hard_ttl()).await
     }
 
     async fn pre_vote(
         &mut self,
         rpc: VoteRequest<Types>,
         option: RPCOption,
-    ) -> Result<VoteResponse<Types>, Failed> {
-        self.ask(RaftQuestion::PreVote(rpc), RPCTypes::Vote, option.hard_ttl()).await
+    ) -> Result<VoteResponse<Types>, RaftRpcError> {
+        self.call(RaftRequest::PreVote(rpc), RPCTypes::Vote, option.hard_ttl()).await
     }
 
     async fn full_snapshot(
@@ -247,12 +247,15 @@ impl RaftNetworkV2<Types> for Peer {
         cancel: impl Future<Output = ReplicationClosed> + OptionalSend + 'static,
         option: RPCOption,
     ) -> Result<SnapshotResponse<Types>, StreamingError<Types>> {
-        let sending =
-            self.within(option.hard_ttl(), RPCTypes::InstallSnapshot, self.send_snapshot(vote, snapshot));
+        let sending = self.with_timeout(
+            option.hard_ttl(),
+            RPCTypes::InstallSnapshot,
+            self.send_snapshot(vote, snapshot),
+        );
         tokio::select! {
             biased;
             closed = cancel => Err(StreamingError::Closed(closed)),
-            sent = sending => Ok(sent?.map_err(remote)?),
+            sent = sending => Ok(sent?.map_err(remote_error)?),
         }
     }
 
@@ -260,18 +263,19 @@ impl RaftNetworkV2<Types> for Peer {
         &mut self,
         request: TransferLeaderRequest<Types>,
         _option: RPCOption,
-    ) -> Result<TransferLeaderResponse<Types>, Failed> {
+    ) -> Result<TransferLeaderResponse<Types>, RaftRpcError> {
         // Orders go on when nobody waits for their answers any more.
-        let ordering = self.network.host.spawn("raft-order", self.clone().order(request));
-        let agreed = ordering.await.unwrap_or_else(|_gone| Err(remote("the node is closing".to_owned())));
+        let transfer = self.network.host.spawn("raft-order", self.clone().request_transfer(request));
+        let agreed =
+            transfer.await.unwrap_or_else(|_gone| Err(remote_error("the node is closing".to_owned())));
         agreed.map(Ok)
     }
 }
 
 /// Answers a question; whoever asked may be gone.
-pub(super) async fn answer<T: Serialize>(sender: &mut Sender, answer: &T) {
+pub(super) async fn respond<T: Serialize>(sender: &mut FrameSender, response: &T) {
     let sent = async {
-        sender.send(Kind::RPC_REPLY, answer).await?;
+        sender.send(FrameKind::RPC_REPLY, response).await?;
         sender.finish()
     };
     if let Err(error) = sent.await {

@@ -3,33 +3,33 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use central_core::regions::Steer;
+use central_core::regions::SteerCommand;
 use openraft::error::ClientWriteError;
 use openraft::impls::ProgressResponder;
-use runtime::{Host, Late, Lock};
+use runtime::{Elapsed, Host, Lock};
 use serde::{Deserialize, Serialize};
 use tokio::sync::{mpsc, oneshot, watch};
 use wire::regions::OrderKind;
 
-use central_core::{Command, Entry, Refusal, Reply, StagedChange};
+use central_core::{Command, CommandEntry, CommandRejection, CommandReply, StagedChange};
 
 use super::clock::LogClock;
-use super::protocol::{LeaderAnswer, LeaderQuestion};
+use super::protocol::{MemberRequest, MemberResponse};
 use super::store::StorageState;
-use super::types::{Proposal, Raft};
-use super::wall_clock::Walls;
-use super::{Consensus, Leader, PAUSE};
+use super::types::{EncodedEntry, Raft};
+use super::wall_clock::ClusterClock;
+use super::{Consensus, LEADER_RETRY_DELAY, LeaderLocation};
 
 /// Entries are at least this far apart; what is proposed meanwhile shares one.
-const TICK: Duration = Duration::from_millis(10);
+const BATCH_INTERVAL: Duration = Duration::from_millis(10);
 /// An entry is not made longer once it holds this many commands.
 const MAX_COMMANDS: usize = 1_024;
 /// An entry of several commands is split when it is longer than this, in bytes.
-const SPLIT_ABOVE: usize = 1024 * 1024;
+const SPLIT_THRESHOLD_BYTES: usize = 1024 * 1024;
 /// Longest entry, in bytes.
 const MAX_ENTRY: usize = 12 * 1024 * 1024;
 /// Proposals that may wait for the next entry.
-pub(super) const MAX_WAITING: usize = 4_096;
+pub(super) const MAX_QUEUED_PROPOSALS: usize = 4_096;
 
 /// Why a command has no answer.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
@@ -80,9 +80,9 @@ impl ProposeError {
 
 /// A command that waits for its entry.
 #[derive(Debug)]
-pub(super) struct Waiting {
+pub(super) struct PendingProposal {
     pub(super) command: Command,
-    pub(super) done: oneshot::Sender<Result<Reply, ProposeError>>,
+    pub(super) done: oneshot::Sender<Result<CommandReply, ProposeError>>,
 }
 
 impl Consensus {
@@ -92,36 +92,38 @@ impl Consensus {
     ///
     /// # Errors
     /// [`ProposeError`]; only after [`ProposeError::Unknown`] may the command still take effect.
-    pub async fn propose(&self, command: Command) -> Result<Reply, ProposeError> {
+    pub async fn propose(&self, command: Command) -> Result<CommandReply, ProposeError> {
         if matches!(command, Command::Batch(_)) {
-            return Ok(Reply::Refused(Refusal::Nested));
+            return Ok(CommandReply::Refused(CommandRejection::NestedBatch));
         }
         // Checked before forwarding too: the stream to the leader would leave out fields above the level in force.
         self.check_level(&command)?;
-        let deadline = self.host().now() + self.patience();
+        let deadline = self.host().now() + self.request_timeout();
         loop {
-            let left = deadline.since(self.host().now());
+            let remaining = deadline.since(self.host().now());
             let tried = match self.leader() {
-                Some(Leader::Here) => self.propose_here(command.clone(), left).await,
-                Some(Leader::At(id, node)) => {
-                    let question = LeaderQuestion::Propose(Box::new(command.clone()));
-                    match self.ask_leader(id, &node, question, left).await {
-                        Ok(LeaderAnswer::Proposed(answer)) => answer,
+                Some(LeaderLocation::Here) => self.propose_here(command.clone(), remaining).await,
+                Some(LeaderLocation::At(id, node)) => {
+                    let request = MemberRequest::Propose(Box::new(command.clone()));
+                    match self.call_leader(id, &node, request, remaining).await {
+                        Ok(MemberResponse::Proposed(response)) => response,
                         Ok(_other) => {
                             Err(ProposeError::Unknown("the leader answered another question".into()))
                         }
-                        Err(unasked) => unasked.into(),
+                        Err(error) => error.into(),
                     }
                 }
                 None => Err(ProposeError::NoLeader),
             };
-            let again = match &tried {
+            let retry = match &tried {
                 Err(ProposeError::NoLeader | ProposeError::NotLeader) => true,
                 Err(ProposeError::Unknown(_)) => is_idempotent(&command),
                 _decided => false,
             };
             match tried {
-                Err(_failed) if again && self.host().now() < deadline => self.host().sleep(PAUSE).await,
+                Err(_failed) if retry && self.host().now() < deadline => {
+                    self.host().sleep(LEADER_RETRY_DELAY).await
+                }
                 Err(ProposeError::NotLeader) => return Err(ProposeError::NoLeader),
                 done => return done,
             }
@@ -134,7 +136,7 @@ impl Consensus {
         if formats.in_force() == wire::LEVEL {
             return Ok(());
         }
-        formats.raise(self.read(central_core::State::level));
+        formats.raise(self.read(central_core::ReplicatedState::level));
         let in_force = formats.in_force();
         // A command that cannot be encoded is refused when its entry is made.
         match wire::codec::required_level(command) {
@@ -148,75 +150,75 @@ impl Consensus {
     pub(super) async fn propose_here(
         &self,
         command: Command,
-        within: Duration,
-    ) -> Result<Reply, ProposeError> {
+        timeout: Duration,
+    ) -> Result<CommandReply, ProposeError> {
         self.check_level(&command)?;
         match &*self.storage().borrow() {
             StorageState::Good => {}
             StorageState::Full => return Err(ProposeError::Full),
             StorageState::Failed(why) => return Err(ProposeError::Stopped(why.clone())),
         }
-        let (done, answer) = oneshot::channel();
-        self.proposals().try_send(Waiting { command, done }).map_err(|refused| match refused {
+        let (done, response) = oneshot::channel();
+        self.proposals().try_send(PendingProposal { command, done }).map_err(|refused| match refused {
             mpsc::error::TrySendError::Full(_) => ProposeError::Overloaded,
             mpsc::error::TrySendError::Closed(_) => ProposeError::Stopped("it is closing".to_owned()),
         })?;
-        match self.host().timeout(within, answer).await {
-            Ok(Ok(answered)) => answered,
+        match self.host().timeout(timeout, response).await {
+            Ok(Ok(result)) => result,
             Ok(Err(_dropped)) => Err(ProposeError::Unknown("the node is closing".to_owned())),
-            Err(Late) => Err(ProposeError::Unknown("it was not committed in time".to_owned())),
+            Err(Elapsed) => Err(ProposeError::Unknown("it was not committed in time".to_owned())),
         }
     }
 }
 
 /// Makes entries of what waits.
 #[derive(Debug)]
-pub(super) struct Batcher {
+pub(super) struct ProposalBatcher {
     pub(super) host: Host,
     pub(super) raft: Raft,
     pub(super) clock: LogClock,
-    pub(super) walls: Arc<Lock<Walls>>,
+    pub(super) cluster_clock: Arc<Lock<ClusterClock>>,
     pub(super) storage: watch::Receiver<StorageState>,
 }
 
-impl Batcher {
-    pub(super) async fn run(self, mut queue: mpsc::Receiver<Waiting>) {
+impl ProposalBatcher {
+    pub(super) async fn run(self, mut queue: mpsc::Receiver<PendingProposal>) {
         let mut last = self.host.now();
-        let mut waiting = Vec::new();
-        while queue.recv_many(&mut waiting, MAX_COMMANDS).await > 0 {
-            if self.host.now() < last + TICK {
-                self.host.sleep_until(last + TICK).await;
+        let mut pending = Vec::new();
+        while queue.recv_many(&mut pending, MAX_COMMANDS).await > 0 {
+            if self.host.now() < last + BATCH_INTERVAL {
+                self.host.sleep_until(last + BATCH_INTERVAL).await;
             }
-            while waiting.len() < MAX_COMMANDS
+            while pending.len() < MAX_COMMANDS
                 && let Ok(more) = queue.try_recv()
             {
-                waiting.push(more);
+                pending.push(more);
             }
             last = self.host.now();
-            self.submit(std::mem::take(&mut waiting)).await;
+            self.submit(std::mem::take(&mut pending)).await;
         }
     }
 
     /// Makes one entry, or several when one would be too long.
-    async fn submit(&self, waiting: Vec<Waiting>) {
-        let mut parts = vec![waiting];
+    async fn submit(&self, pending: Vec<PendingProposal>) {
+        let mut parts = vec![pending];
         while let Some(mut part) = parts.pop() {
             match self.encode(&mut part) {
-                Ok(proposal) if proposal.len() > SPLIT_ABOVE && part.len() > 1 => {
+                Ok(proposal) if proposal.len() > SPLIT_THRESHOLD_BYTES && part.len() > 1 => {
                     let later = part.split_off(part.len() / 2);
                     parts.push(later);
                     parts.push(part);
                 }
                 Ok(proposal) if proposal.len() <= MAX_ENTRY => self.write(part, proposal).await,
-                Ok(proposal) => refuse(part, &ProposeError::TooLarge(proposal.len())),
-                Err(error) => refuse(part, &error),
+                Ok(proposal) => fail_all(part, &ProposeError::TooLarge(proposal.len())),
+                Err(error) => fail_all(part, &error),
             }
         }
     }
 
     /// Encodes the commands as one entry, stamped with the members' wall clocks and the log's.
-    fn encode(&self, part: &mut [Waiting]) -> Result<Proposal, ProposeError> {
-        let mut commands: Vec<Command> = part.iter_mut().map(|waiting| take(&mut waiting.command)).collect();
+    fn encode(&self, part: &mut [PendingProposal]) -> Result<EncodedEntry, ProposeError> {
+        let mut commands: Vec<Command> = part.iter_mut().map(|pending| take(&mut pending.command)).collect();
         let single = commands.len() == 1;
         let command = match commands.pop() {
             Some(only) if single => only,
@@ -227,36 +229,36 @@ impl Batcher {
             None => Command::Batch(commands),
         };
         let entry = self.entry(command);
-        let encoded = Proposal::new(&entry);
-        put_back(part, entry.command);
+        let encoded = EncodedEntry::new(&entry);
+        restore_commands(part, entry.command);
         encoded.map_err(|error| {
             tracing::warn!(%error, "a command cannot be encoded");
             ProposeError::TooLarge(usize::MAX)
         })
     }
 
-    fn entry(&self, command: Command) -> Entry {
+    fn entry(&self, command: Command) -> CommandEntry {
         let now = self.host.now();
-        let at = self.walls.lock().at(now, self.host.wall());
-        Entry { at, clock: self.clock.now(now), command }
+        let at = self.cluster_clock.lock().at(now, self.host.wall());
+        CommandEntry { at, clock: self.clock.now(now), command }
     }
 
     /// Writes an entry, in the order of calls, and sees to its answers without waiting for them.
-    async fn write(&self, part: Vec<Waiting>, proposal: Proposal) {
+    async fn write(&self, part: Vec<PendingProposal>, proposal: EncodedEntry) {
         if *self.storage.borrow() == StorageState::Full {
-            refuse(part, &ProposeError::Full);
+            fail_all(part, &ProposeError::Full);
             return;
         }
-        let (responder, answer) = ProgressResponder::complete_only();
+        let (responder, response) = ProgressResponder::complete_only();
         if let Err(fatal) = self.raft.client_write_ff(proposal, Some(responder)).await {
-            refuse(part, &ProposeError::Stopped(fatal.to_string()));
+            fail_all(part, &ProposeError::Stopped(fatal.to_string()));
             return;
         }
         drop(self.host.spawn("raft-proposal", async move {
-            match answer.await {
-                Ok(Ok(written)) => distribute(part, written.data),
-                Ok(Err(error)) => refuse(part, &refusal(&error)),
-                Err(_stopped) => refuse(part, &ProposeError::Unknown("the node stopped".to_owned())),
+            match response.await {
+                Ok(Ok(written)) => deliver_replies(part, written.data),
+                Ok(Err(error)) => fail_all(part, &to_propose_error(&error)),
+                Err(_stopped) => fail_all(part, &ProposeError::Unknown("the node stopped".to_owned())),
             }
         }));
     }
@@ -268,22 +270,22 @@ const fn is_idempotent(command: &Command) -> bool {
         Command::Register(_)
         | Command::Reports(_)
         | Command::Receipts { .. }
-        | Command::Final { .. }
-        | Command::Bye { .. }
+        | Command::FinalReport { .. }
+        | Command::Leave { .. }
         | Command::RaiseLevel { .. }
         | Command::SetMembers(_)
         | Command::Joined(_)
         | Command::Claims { .. }
         | Command::Decide(_)
-        | Command::Placed(..)
+        | Command::SetPlacedReplicas(..)
         | Command::Ship(_) => true,
         // The second of two equal drains is a shift, the second of two rollouts a conflict.
         Command::Steer(steer) => matches!(
             steer,
-            Steer::Order { kind: OrderKind::Shift, .. }
-                | Steer::Return(_, None)
-                | Steer::Latch(..)
-                | Steer::Auto(_)
+            SteerCommand::Order { kind: OrderKind::Shift, .. }
+                | SteerCommand::Return(_, None)
+                | SteerCommand::Latch(..)
+                | SteerCommand::Auto(_)
         ),
         // The second of two equal changes is a conflict, the second of two rollbacks another epoch.
         Command::Batch(_) | Command::ChangeCatalog(_) | Command::Rollback { .. } => false,
@@ -295,11 +297,11 @@ fn take(command: &mut Command) -> Command {
     std::mem::replace(command, Command::Batch(Vec::new()))
 }
 
-fn put_back(part: &mut [Waiting], command: Command) {
+fn restore_commands(part: &mut [PendingProposal], command: Command) {
     match command {
         Command::Batch(commands) => {
-            for (waiting, command) in part.iter_mut().zip(commands) {
-                waiting.command = command;
+            for (pending, command) in part.iter_mut().zip(commands) {
+                pending.command = command;
             }
         }
         single => {
@@ -310,7 +312,7 @@ fn put_back(part: &mut [Waiting], command: Command) {
     }
 }
 
-fn refusal(error: &ClientWriteError<super::types::Types>) -> ProposeError {
+fn to_propose_error(error: &ClientWriteError<super::types::Types>) -> ProposeError {
     match error {
         ClientWriteError::ForwardToLeader(_) => ProposeError::NotLeader,
         ClientWriteError::LogEntryDiscarded(_) => {
@@ -321,15 +323,15 @@ fn refusal(error: &ClientWriteError<super::types::Types>) -> ProposeError {
 }
 
 /// Who proposed may be gone.
-fn refuse(part: Vec<Waiting>, why: &ProposeError) {
-    for waiting in part {
-        drop(waiting.done.send(Err(why.clone())));
+fn fail_all(part: Vec<PendingProposal>, why: &ProposeError) {
+    for pending in part {
+        drop(pending.done.send(Err(why.clone())));
     }
 }
 
-fn distribute(part: Vec<Waiting>, reply: Option<Reply>) {
+fn deliver_replies(part: Vec<PendingProposal>, reply: Option<CommandReply>) {
     let replies = match reply {
-        Some(Reply::Batch(replies)) => replies,
+        Some(CommandReply::Batch(replies)) => replies,
         Some(single) => vec![single],
         None => Vec::new(),
     };
@@ -337,8 +339,8 @@ fn distribute(part: Vec<Waiting>, reply: Option<Reply>) {
         tracing::error!(asked = part.len(), answered = replies.len(), "an entry was answered in part");
     }
     let mut replies = replies.into_iter();
-    for waiting in part {
+    for pending in part {
         let missing = || ProposeError::Unknown("the entry gave no answer".to_owned());
-        drop(waiting.done.send(replies.next().ok_or_else(missing)));
+        drop(pending.done.send(replies.next().ok_or_else(missing)));
     }
 }

@@ -6,23 +6,23 @@ use base::{NodeId, Revision, WallMs};
 use openraft::raft::{TransferLeaderRequest, VoteRequest};
 use serde::{Deserialize, Serialize};
 
-use central_core::{Command, Reply};
+use central_core::{Command, CommandReply};
 
 use super::types::{SnapshotMeta, Types, Vote};
 use super::{MemberChange, MemberError, ProposeError, ReadError};
 
 /// A question of Raft, and for whom.
 #[derive(Debug, Serialize, Deserialize)]
-pub(crate) struct RaftAsked {
+pub(crate) struct RaftEnvelope {
     pub(crate) to: NodeId,
     /// Whether the member was ever seen to hold a log. One that was and has none lost its disk.
     pub(crate) joined: bool,
-    pub(crate) question: RaftQuestion,
+    pub(crate) request: RaftRequest,
 }
 
 /// A question of Raft; on connections for consensus.
 #[derive(Debug, Serialize, Deserialize)]
-pub(crate) enum RaftQuestion {
+pub(crate) enum RaftRequest {
     /// Would the member vote so?
     PreVote(VoteRequest<Types>),
     /// Does it?
@@ -36,18 +36,18 @@ pub(crate) enum RaftQuestion {
 }
 
 /// The answer to a question of Raft; in words when the member has stopped or is another.
-pub(crate) type Answer<T> = Result<T, String>;
+pub(crate) type RaftResponse<T> = Result<T, String>;
 
 /// A question between central nodes, and for whom.
 #[derive(Debug, Serialize, Deserialize)]
-pub(crate) struct Asked {
+pub(crate) struct MemberEnvelope {
     pub(crate) to: NodeId,
-    pub(crate) question: LeaderQuestion,
+    pub(crate) request: MemberRequest,
 }
 
 /// A question to the leader, or to any member; on connections for calls.
 #[derive(Debug, Serialize, Deserialize)]
-pub(crate) enum LeaderQuestion {
+pub(crate) enum MemberRequest {
     /// Put this into the log.
     Propose(Box<Command>),
     /// How far must a state be, so that reading it misses nothing that was acknowledged?
@@ -55,30 +55,30 @@ pub(crate) enum LeaderQuestion {
     /// Change who is a member.
     Members(MemberChange),
     /// What does the group know of a member that has no log? Any member may answer.
-    Known(NodeId),
+    MemberHistory(NodeId),
     /// What does your wall clock show? Any member may answer.
-    Wall,
+    WallClock,
 }
 
 /// What a member knows of the group and of one without a log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) enum Known {
+pub(crate) enum MemberHistory {
     /// There is no group yet.
-    NoGroup,
+    NoCluster,
     /// There is one, and the member never held a log of it.
     Newcomer,
     /// The member held a log. When it says that it has none, its disk was lost.
-    Lost,
+    DiskLost,
     /// It was a member and was removed.
-    Left,
+    Removed,
 }
 
 /// The answer of a leader, or of one that is none.
 #[derive(Debug, Serialize, Deserialize)]
-pub(crate) enum LeaderAnswer {
-    Proposed(Result<Reply, ProposeError>),
+pub(crate) enum MemberResponse {
+    Proposed(Result<CommandReply, ProposeError>),
     ReadIndex(Result<Revision, ReadError>),
     Members(Result<(), MemberError>),
-    Known(Known),
-    Wall(WallMs),
+    MemberHistory(MemberHistory),
+    WallClock(WallMs),
 }

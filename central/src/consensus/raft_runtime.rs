@@ -20,9 +20,9 @@ pub(crate) struct HostRuntime(TokioRuntime);
 
 /// A task ended without a result.
 #[derive(Debug)]
-pub(crate) struct Ended;
+pub(crate) struct RaftJoinError;
 
-impl fmt::Display for Ended {
+impl fmt::Display for RaftJoinError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("the task panicked or was ended with its host")
     }
@@ -30,13 +30,13 @@ impl fmt::Display for Ended {
 
 /// Waits for a task's result.
 #[derive(Debug)]
-pub(crate) struct Handle<T>(Task<T>);
+pub(crate) struct RaftJoinHandle<T>(Task<T>);
 
-impl<T> Future for Handle<T> {
-    type Output = Result<T, Ended>;
+impl<T> Future for RaftJoinHandle<T> {
+    type Output = Result<T, RaftJoinError>;
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
-        Pin::new(&mut self.0).poll(cx).map_err(|_gone| Ended)
+        Pin::new(&mut self.0).poll(cx).map_err(|_gone| RaftJoinError)
     }
 }
 
@@ -50,8 +50,8 @@ fn host() -> Host {
 }
 
 impl AsyncRuntime for HostRuntime {
-    type JoinError = Ended;
-    type JoinHandle<T: OptionalSend + 'static> = Handle<T>;
+    type JoinError = RaftJoinError;
+    type JoinHandle<T: OptionalSend + 'static> = RaftJoinHandle<T>;
     type Sleep = <TokioRuntime as AsyncRuntime>::Sleep;
     type Instant = <TokioRuntime as AsyncRuntime>::Instant;
     type TimeoutError = <TokioRuntime as AsyncRuntime>::TimeoutError;
@@ -67,7 +67,7 @@ impl AsyncRuntime for HostRuntime {
         T: Future + OptionalSend + 'static,
         T::Output: OptionalSend + 'static,
     {
-        Handle(host().spawn("raft", future))
+        RaftJoinHandle(host().spawn("raft", future))
     }
 
     fn sleep(duration: Duration) -> Self::Sleep {
@@ -118,6 +118,6 @@ impl AsyncRuntime for HostRuntime {
         T: Send + 'static,
     {
         let host = host();
-        async move { host.compute(work).await.map_err(|_gone| io::Error::other(Ended.to_string())) }
+        async move { host.compute(work).await.map_err(|_gone| io::Error::other(RaftJoinError.to_string())) }
     }
 }

@@ -13,22 +13,22 @@ use base::Name;
 use bytes::Bytes;
 use runtime::Host;
 
-use super::timing::LONGEST_RTT_MS;
+use super::timing::MAX_RTT_MS;
 
 /// The file's name in a member's data directory; it holds whole milliseconds.
 pub const FILE: &str = "round-trip";
 /// Samples kept of each link, the newest.
-const KEPT: usize = 31;
+const MAX_SAMPLES: usize = 31;
 /// A link with fewer samples says nothing yet.
-const ENOUGH: usize = 8;
+const MIN_SAMPLES: usize = 8;
 /// Longest round trip that is believed.
-const LONGEST: Duration = Duration::from_millis(LONGEST_RTT_MS as u64);
+const MAX_RTT: Duration = Duration::from_millis(MAX_RTT_MS as u64);
 
 /// Samples of each link.
 #[derive(Debug, Default)]
-pub(super) struct RoundTrips(BTreeMap<Name, VecDeque<Duration>>);
+pub(super) struct RttSamples(BTreeMap<Name, VecDeque<Duration>>);
 
-impl RoundTrips {
+impl RttSamples {
     /// Adds a sample of each link. Links to nodes that are not `wanted` any more are forgotten; one that is only broken
     /// keeps what was measured.
     pub(super) fn add(&mut self, now: Vec<(Name, Duration)>, wanted: impl Fn(&Name) -> bool) {
@@ -36,7 +36,7 @@ impl RoundTrips {
         for (name, round_trip) in now.into_iter().filter(|(name, _)| wanted(name)) {
             let samples = self.0.entry(name).or_default();
             samples.push_back(round_trip);
-            if samples.len() > KEPT {
+            if samples.len() > MAX_SAMPLES {
                 samples.pop_front();
             }
         }
@@ -44,7 +44,7 @@ impl RoundTrips {
 
     /// The link with the longest round trip, of those that were measured often enough.
     pub(super) fn longest(&self) -> Option<(&Name, Duration)> {
-        let measured = self.0.iter().filter(|(_name, samples)| samples.len() >= ENOUGH);
+        let measured = self.0.iter().filter(|(_name, samples)| samples.len() >= MIN_SAMPLES);
         let medians = measured.filter_map(|(name, samples)| Some((name, median(samples)?)));
         medians.max_by_key(|(_name, median)| *median)
     }
@@ -75,14 +75,14 @@ pub(super) async fn write(host: &Host, dir: &Path, measured: Duration) -> io::Re
 }
 
 fn format(measured: Duration) -> Bytes {
-    let ms = measured.min(LONGEST).as_micros().div_ceil(1_000).max(1);
+    let ms = measured.min(MAX_RTT).as_micros().div_ceil(1_000).max(1);
     Bytes::from(format!("{ms}\n"))
 }
 
 fn parse(text: &[u8]) -> Option<Duration> {
     let ms: u32 = std::str::from_utf8(text).ok()?.strip_suffix('\n')?.parse().ok()?;
     let round_trip = Duration::from_millis(ms.into());
-    (Duration::from_millis(1)..=LONGEST).contains(&round_trip).then_some(round_trip)
+    (Duration::from_millis(1)..=MAX_RTT).contains(&round_trip).then_some(round_trip)
 }
 
 #[cfg(test)]
@@ -95,7 +95,7 @@ mod tests {
         text.parse().unwrap()
     }
 
-    fn add(measured: &mut RoundTrips, node: &str, ms: u32, times: usize) {
+    fn add(measured: &mut RttSamples, node: &str, ms: u32, times: usize) {
         for _ in 0..times {
             measured.add(vec![(name(node), MS * ms)], |_name| true);
         }
@@ -103,9 +103,9 @@ mod tests {
 
     #[test]
     fn the_longest_link_counts_once_it_was_measured_often_enough() {
-        let mut measured = RoundTrips::default();
-        add(&mut measured, "near", 30, ENOUGH);
-        add(&mut measured, "far", 70, ENOUGH - 1);
+        let mut measured = RttSamples::default();
+        add(&mut measured, "near", 30, MIN_SAMPLES);
+        add(&mut measured, "far", 70, MIN_SAMPLES - 1);
         assert_eq!(measured.longest(), Some((&name("near"), MS * 30)));
         add(&mut measured, "far", 70, 1);
         assert_eq!(measured.longest(), Some((&name("far"), MS * 70)));
@@ -113,18 +113,18 @@ mod tests {
 
     #[test]
     fn a_pause_changes_nothing_and_a_longer_way_does() {
-        let mut measured = RoundTrips::default();
-        add(&mut measured, "far", 70, KEPT);
-        add(&mut measured, "far", 650, KEPT / 3);
+        let mut measured = RttSamples::default();
+        add(&mut measured, "far", 70, MAX_SAMPLES);
+        add(&mut measured, "far", 650, MAX_SAMPLES / 3);
         assert_eq!(measured.longest().unwrap().1, MS * 70);
-        add(&mut measured, "far", 90, KEPT);
+        add(&mut measured, "far", 90, MAX_SAMPLES);
         assert_eq!(measured.longest().unwrap().1, MS * 90);
     }
 
     #[test]
     fn a_node_that_left_is_forgotten() {
-        let mut measured = RoundTrips::default();
-        add(&mut measured, "far", 70, ENOUGH);
+        let mut measured = RttSamples::default();
+        add(&mut measured, "far", 70, MIN_SAMPLES);
         measured.add(Vec::new(), |node| *node != name("far"));
         assert_eq!(measured.longest(), None);
     }
@@ -134,7 +134,7 @@ mod tests {
         for (measured, read) in [(70 * MS, 70), (Duration::from_micros(70_001), 71), (Duration::ZERO, 1)] {
             assert_eq!(parse(&format(measured)), Some(MS * read));
         }
-        assert_eq!(parse(&format(LONGEST * 2)), Some(LONGEST));
+        assert_eq!(parse(&format(MAX_RTT * 2)), Some(MAX_RTT));
         for nonsense in ["", "70", "0\n", "-3\n", "70 ms\n", "3000\n", "99999999999\n"] {
             assert_eq!(parse(nonsense.as_bytes()), None, "{nonsense:?}");
         }

@@ -8,24 +8,24 @@ mod pacing;
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use wire::codec;
 
-use central_core::State;
+use central_core::ReplicatedState;
 
 use super::types::SnapshotMeta;
-pub(crate) use pacing::Pacing;
+pub(crate) use pacing::SnapshotPacing;
 
 const MAGIC: [u8; 4] = *b"PSNP";
 const FORMAT: u16 = 1;
-const HEADER: usize = 8;
-const SECTION_HEADER: usize = 16;
+const HEADER_LEN: usize = 8;
+const SECTION_HEADER_LEN: usize = 16;
 const MUST_UNDERSTAND: u16 = 0x8000;
 const META: u16 = 0x8001;
 const STATE: u16 = 0x8002;
 
 /// Why bytes are not a snapshot.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub(crate) enum BadSnapshot {
+pub(crate) enum SnapshotFormatError {
     #[error("the snapshot is cut short")]
-    Short,
+    Truncated,
     #[error("not a snapshot of format {FORMAT}")]
     Format,
     #[error("section {0:#06x} of the snapshot is damaged")]
@@ -39,10 +39,10 @@ pub(crate) enum BadSnapshot {
 }
 
 /// Writes a snapshot.
-pub(crate) fn encode(meta: &SnapshotMeta, state: &State) -> Result<Bytes, BadSnapshot> {
+pub(crate) fn encode(meta: &SnapshotMeta, state: &ReplicatedState) -> Result<Bytes, SnapshotFormatError> {
     let sections = [(META, codec::encode(meta)?), (STATE, codec::encode_state(state)?)];
-    let length: usize = sections.iter().map(|(_, payload)| SECTION_HEADER + payload.len()).sum();
-    let mut out = BytesMut::with_capacity(HEADER + length);
+    let length: usize = sections.iter().map(|(_, payload)| SECTION_HEADER_LEN + payload.len()).sum();
+    let mut out = BytesMut::with_capacity(HEADER_LEN + length);
     out.put_slice(&MAGIC);
     out.put_u16_le(FORMAT);
     out.put_u16_le(u16::try_from(sections.len()).unwrap_or(u16::MAX));
@@ -57,51 +57,51 @@ pub(crate) fn encode(meta: &SnapshotMeta, state: &State) -> Result<Bytes, BadSna
 }
 
 /// Reads what a snapshot covers.
-pub(crate) fn meta(bytes: &Bytes) -> Result<SnapshotMeta, BadSnapshot> {
+pub(crate) fn meta(bytes: &Bytes) -> Result<SnapshotMeta, SnapshotFormatError> {
     Ok(codec::decode(&section(bytes.clone(), META)?)?)
 }
 
 /// Reads what a snapshot covers, once all of it is known to be undamaged.
-pub(crate) fn checked_meta(bytes: &Bytes) -> Result<SnapshotMeta, BadSnapshot> {
+pub(crate) fn checked_meta(bytes: &Bytes) -> Result<SnapshotMeta, SnapshotFormatError> {
     drop(section(bytes.clone(), STATE)?);
     meta(bytes)
 }
 
 /// Reads a snapshot.
-pub(crate) fn decode(bytes: &Bytes) -> Result<(SnapshotMeta, State), BadSnapshot> {
+pub(crate) fn decode(bytes: &Bytes) -> Result<(SnapshotMeta, ReplicatedState), SnapshotFormatError> {
     Ok((meta(bytes)?, codec::decode_state(&section(bytes.clone(), STATE)?)?))
 }
 
 /// The payload of section `wanted`; every section is checked on the way.
-fn section(mut bytes: Bytes, wanted: u16) -> Result<Bytes, BadSnapshot> {
-    if bytes.len() < HEADER {
-        return Err(BadSnapshot::Short);
+fn section(mut bytes: Bytes, wanted: u16) -> Result<Bytes, SnapshotFormatError> {
+    if bytes.len() < HEADER_LEN {
+        return Err(SnapshotFormatError::Truncated);
     }
     if bytes.split_to(MAGIC.len()) != MAGIC.as_slice() || bytes.get_u16_le() != FORMAT {
-        return Err(BadSnapshot::Format);
+        return Err(SnapshotFormatError::Format);
     }
     let mut found = None;
     for _ in 0..bytes.get_u16_le() {
-        if bytes.len() < SECTION_HEADER {
-            return Err(BadSnapshot::Short);
+        if bytes.len() < SECTION_HEADER_LEN {
+            return Err(SnapshotFormatError::Truncated);
         }
         let (id, _zero, crc) = (bytes.get_u16_le(), bytes.get_u16_le(), bytes.get_u32_le());
         let length = usize::try_from(bytes.get_u64_le()).unwrap_or(usize::MAX);
         if bytes.len() < length {
-            return Err(BadSnapshot::Short);
+            return Err(SnapshotFormatError::Truncated);
         }
         let payload = bytes.split_to(length);
         if crc32c::crc32c(&payload) != crc {
-            return Err(BadSnapshot::Damaged(id));
+            return Err(SnapshotFormatError::Damaged(id));
         }
         match id {
             this if this == wanted => found = Some(payload),
             META | STATE => {}
-            unknown if unknown & MUST_UNDERSTAND != 0 => return Err(BadSnapshot::Unknown(unknown)),
+            unknown if unknown & MUST_UNDERSTAND != 0 => return Err(SnapshotFormatError::Unknown(unknown)),
             _skipped => {}
         }
     }
-    found.ok_or(BadSnapshot::Missing(wanted))
+    found.ok_or(SnapshotFormatError::Missing(wanted))
 }
 
 #[cfg(test)]
@@ -110,7 +110,7 @@ mod tests {
 
     #[test]
     fn a_snapshot_reads_back_and_any_damage_shows() {
-        let (meta, state) = (SnapshotMeta::default(), State::default());
+        let (meta, state) = (SnapshotMeta::default(), ReplicatedState::default());
         let whole = encode(&meta, &state).unwrap();
         assert_eq!(decode(&whole).unwrap(), (meta, state));
         for at in 0..whole.len() {
@@ -119,13 +119,13 @@ mod tests {
             let read = decode(&Bytes::from(damaged));
             assert!(read.is_err() || is_reserved(&whole, at), "byte {at}");
         }
-        assert_eq!(decode(&whole.slice(..whole.len() - 1)), Err(BadSnapshot::Short));
+        assert_eq!(decode(&whole.slice(..whole.len() - 1)), Err(SnapshotFormatError::Truncated));
     }
 
     /// The two zeros behind each section's id mean nothing yet.
     fn is_reserved(whole: &Bytes, at: usize) -> bool {
-        let first = HEADER;
-        let second = first + SECTION_HEADER + codec::encode(&SnapshotMeta::default()).unwrap().len();
+        let first = HEADER_LEN;
+        let second = first + SECTION_HEADER_LEN + codec::encode(&SnapshotMeta::default()).unwrap().len();
         whole.len() > second && [first, second].iter().any(|start| (start + 2..start + 4).contains(&at))
     }
 }

@@ -14,26 +14,26 @@ use openraft::{EntryPayload, OptionalSend};
 use runtime::{Host, Lock};
 use tokio::sync::{mpsc, watch};
 
-use central_core::{Applied, Effect, Entry, Reply, State};
+use central_core::{ApplyOutcome, CommandEntry, CommandReply, ReplicatedState, StateEffect};
 
-use crate::receipt_feed::Feed;
+use crate::receipt_feed::ReceiptFeed;
 
 use super::clock::LogClock;
-use super::snapshot::{self, Pacing};
-use super::types::{LogId, Proposal, Snapshot, SnapshotMeta, StoredMembership, Types};
+use super::snapshot::{self, SnapshotPacing};
+use super::types::{EncodedEntry, LogId, Snapshot, SnapshotMeta, StoredMembership, Types};
 
 /// How often a full disk is tried again.
-const RETRY: Duration = Duration::from_secs(1);
+const DISK_FULL_RETRY_DELAY: Duration = Duration::from_secs(1);
 
 /// What applying the log causes on this node, in order.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Event {
+pub enum ApplyEvent {
     /// An entry was applied.
     Applied {
         /// Its index.
         revision: Revision,
         /// What it causes.
-        effects: Vec<Effect>,
+        effects: Vec<StateEffect>,
     },
     /// The state was replaced by a snapshot; the effects of the entries it stands for are not told.
     Replaced {
@@ -44,15 +44,15 @@ pub enum Event {
 
 /// The state and how far it is.
 #[derive(Debug, Default)]
-pub(crate) struct Current {
-    pub(crate) state: State,
+pub(crate) struct AppliedState {
+    pub(crate) state: ReplicatedState,
     last: Option<LogId>,
     membership: StoredMembership,
 }
 
 impl super::Consensus {
     /// Like [`Self::read`], and also returns the exact log position of the state that was read.
-    pub(crate) fn read_stamped<T>(&self, read: impl FnOnce(&State) -> T) -> (base::Stamp, T) {
+    pub(crate) fn read_stamped<T>(&self, read: impl FnOnce(&ReplicatedState) -> T) -> (base::Stamp, T) {
         let current = self.shared.current.lock();
         (base::Stamp { era: current.state.era(), revision: revision(current.last) }, read(&current.state))
     }
@@ -60,38 +60,43 @@ impl super::Consensus {
 
 /// The state machine as openraft drives it.
 #[derive(Debug)]
-pub(crate) struct Machine {
+pub(crate) struct CentralStateMachine {
     host: Host,
     file: PathBuf,
     clock: LogClock,
-    current: Arc<Lock<Current>>,
+    current: Arc<Lock<AppliedState>>,
     /// What the file holds.
     saved: Option<SnapshotMeta>,
-    pacing: Arc<Lock<Pacing>>,
-    outlets: Outlets,
+    pacing: Arc<Lock<SnapshotPacing>>,
+    outputs: ApplyOutputs,
 }
 
 /// Where the state machine tells what it does.
 #[derive(Debug)]
-pub(crate) struct Outlets {
-    pub(crate) events: mpsc::Sender<Event>,
+pub(crate) struct ApplyOutputs {
+    pub(crate) events: mpsc::Sender<ApplyEvent>,
     /// How far it is; told behind the others.
     pub(crate) applied: watch::Sender<Revision>,
-    pub(crate) feed: Feed,
+    pub(crate) feed: ReceiptFeed,
 }
 
-impl Machine {
+impl CentralStateMachine {
     /// Reads the snapshot in `dir`, if there is one.
     ///
     /// # Errors
     /// When the disk refuses or the snapshot is damaged.
-    pub(crate) async fn open(host: Host, dir: &Path, state: State, outlets: Outlets) -> io::Result<Self> {
-        let current = Arc::new(Lock::new(Current { state, ..Current::default() }));
+    pub(crate) async fn open(
+        host: Host,
+        dir: &Path,
+        state: ReplicatedState,
+        outputs: ApplyOutputs,
+    ) -> io::Result<Self> {
+        let current = Arc::new(Lock::new(AppliedState { state, ..AppliedState::default() }));
         let file = dir.join("state.snapshot");
         let clock = LogClock::new(host.now());
-        let mut machine = Self { host, file, clock, current, saved: None, pacing: Arc::default(), outlets };
-        if let Some(bytes) = machine.read().await? {
-            machine.take(&bytes).await?;
+        let mut machine = Self { host, file, clock, current, saved: None, pacing: Arc::default(), outputs };
+        if let Some(bytes) = machine.read_snapshot().await? {
+            machine.restore(&bytes).await?;
         }
         Ok(machine)
     }
@@ -102,11 +107,11 @@ impl Machine {
     }
 
     /// The state, for readers.
-    pub(crate) fn current(&self) -> Arc<Lock<Current>> {
+    pub(crate) fn current(&self) -> Arc<Lock<AppliedState>> {
         Arc::clone(&self.current)
     }
 
-    async fn read(&self) -> io::Result<Option<Bytes>> {
+    async fn read_snapshot(&self) -> io::Result<Option<Bytes>> {
         match self.host.disk().read(&self.file).await {
             Ok(bytes) => Ok(Some(bytes)),
             Err(absent) if absent.kind() == io::ErrorKind::NotFound => Ok(None),
@@ -115,36 +120,36 @@ impl Machine {
     }
 
     /// Makes a snapshot's state the current one.
-    async fn take(&mut self, bytes: &Bytes) -> io::Result<()> {
+    async fn restore(&mut self, bytes: &Bytes) -> io::Result<()> {
         self.pacing.lock().saved(bytes.len());
         let bytes = bytes.clone();
         let decoded = self.host.compute(move || snapshot::decode(&bytes)).await;
         let decoded = decoded.map_err(|_gone| io::Error::other("reading the snapshot was ended"))?;
         let (meta, state) = decoded.map_err(|bad| io::Error::new(io::ErrorKind::InvalidData, bad))?;
         let last = meta.last_log_id;
-        self.clock.heard(state.clock(), self.host.now());
-        let next = Current { state, last, membership: meta.last_membership.clone() };
+        self.clock.observe(state.clock(), self.host.now());
+        let next = AppliedState { state, last, membership: meta.last_membership.clone() };
         let old = std::mem::replace(&mut *self.current.lock(), next);
         self.discard(old.state).await;
         self.saved = Some(meta);
         let revision = revision(last);
-        self.outlets.feed.jumped(revision);
-        self.tell(Event::Replaced { revision }).await;
-        self.outlets.applied.send_replace(revision);
+        self.outputs.feed.skip_to(revision);
+        self.emit(ApplyEvent::Replaced { revision }).await;
+        self.outputs.applied.send_replace(revision);
         Ok(())
     }
 
     /// Nobody may listen, as in a node that only keeps the log.
-    async fn tell(&self, event: Event) {
-        drop(self.outlets.events.send(event).await);
+    async fn emit(&self, event: ApplyEvent) {
+        drop(self.outputs.events.send(event).await);
     }
 
-    async fn apply_one(&self, log_id: LogId, proposal: &Proposal) -> io::Result<Reply> {
+    async fn apply_one(&self, log_id: LogId, proposal: &EncodedEntry) -> io::Result<CommandReply> {
         let entry = proposal.entry().map_err(|error| {
             tracing::error!(index = log_id.index, %error, "a log entry is unknown to this build; it stops");
             io::Error::new(io::ErrorKind::InvalidData, error)
         })?;
-        self.clock.heard(entry.clock, self.host.now());
+        self.clock.observe(entry.clock, self.host.now());
         self.pacing.lock().applied(proposal.len());
         let revision = Revision(log_id.index);
         let at = entry.at;
@@ -155,16 +160,16 @@ impl Machine {
             current.last = Some(log_id);
             current.state.apply(revision, &entry)
         };
-        self.outlets.feed.effects(revision, at, &applied.effects).await;
+        self.outputs.feed.effects(revision, at, &applied.effects).await;
         if !applied.effects.is_empty() {
-            self.tell(Event::Applied { revision, effects: applied.effects }).await;
+            self.emit(ApplyEvent::Applied { revision, effects: applied.effects }).await;
         }
         Ok(applied.reply)
     }
 
     /// Applies an entry to a copy of the state, away from the tasks and without the lock: readers that wait for the lock
     /// block the threads that send heartbeats. Only this machine writes the state, so no change is lost meanwhile.
-    async fn apply_to_copy(&self, log_id: LogId, entry: Entry) -> io::Result<Applied> {
+    async fn apply_to_copy(&self, log_id: LogId, entry: CommandEntry) -> io::Result<ApplyOutcome> {
         let mut state = self.current.lock().state.clone();
         let work = move || (state.apply(Revision(log_id.index), &entry), state);
         let done = self.host.compute(work).await;
@@ -179,7 +184,7 @@ impl Machine {
     }
 
     /// Frees a state away from the tasks.
-    async fn discard(&self, state: State) {
+    async fn discard(&self, state: ReplicatedState) {
         let _freed = self.host.compute(move || drop(state)).await;
     }
 }
@@ -188,9 +193,9 @@ pub(crate) fn revision(last: Option<LogId>) -> Revision {
     Revision(last.map_or(0, |last| last.index))
 }
 
-impl RaftStateMachine<Types> for Machine {
+impl RaftStateMachine<Types> for CentralStateMachine {
     type SnapshotData = Bytes;
-    type SnapshotBuilder = Builder;
+    type SnapshotBuilder = StateSnapshotBuilder;
 
     async fn applied_state(&mut self) -> Result<(Option<LogId>, StoredMembership), io::Error> {
         let current = self.current.lock();
@@ -217,7 +222,7 @@ impl RaftStateMachine<Types> for Machine {
                 }
                 EntryPayload::Normal(proposal) => Some(self.apply_one(log_id, &proposal).await?),
             };
-            self.outlets.applied.send_replace(Revision(log_id.index));
+            self.outputs.applied.send_replace(Revision(log_id.index));
             if let Some(responder) = responder {
                 responder.send(reply);
             }
@@ -233,23 +238,23 @@ impl RaftStateMachine<Types> for Machine {
     async fn get_snapshot_builder(&mut self) -> Self::SnapshotBuilder {
         let current = self.current.lock();
         let meta = SnapshotMeta { last_log_id: current.last, last_membership: current.membership.clone() };
-        Builder {
+        StateSnapshotBuilder {
             host: self.host.clone(),
             file: self.file.clone(),
             meta,
             state: current.state.clone(),
-            feed: self.outlets.feed.clone(),
+            feed: self.outputs.feed.clone(),
             pacing: Arc::clone(&self.pacing),
         }
     }
 
     async fn install_snapshot(&mut self, _meta: &SnapshotMeta, snapshot: Bytes) -> Result<(), io::Error> {
         save(&self.host, &self.file, &snapshot).await?;
-        self.take(&snapshot).await
+        self.restore(&snapshot).await
     }
 
     async fn get_current_snapshot(&mut self) -> Result<Option<Snapshot>, io::Error> {
-        let Some(bytes) = self.read().await? else { return Ok(None) };
+        let Some(bytes) = self.read_snapshot().await? else { return Ok(None) };
         let meta = snapshot::meta(&bytes).map_err(|bad| io::Error::new(io::ErrorKind::InvalidData, bad))?;
         Ok(Some(Snapshot { meta, snapshot: bytes }))
     }
@@ -257,16 +262,16 @@ impl RaftStateMachine<Types> for Machine {
 
 /// A view of the state at one moment, to be written to the snapshot file.
 #[derive(Debug)]
-pub(crate) struct Builder {
+pub(crate) struct StateSnapshotBuilder {
     host: Host,
     file: PathBuf,
     meta: SnapshotMeta,
-    state: State,
-    feed: Feed,
-    pacing: Arc<Lock<Pacing>>,
+    state: ReplicatedState,
+    feed: ReceiptFeed,
+    pacing: Arc<Lock<SnapshotPacing>>,
 }
 
-impl RaftSnapshotBuilder<Types> for Builder {
+impl RaftSnapshotBuilder<Types> for StateSnapshotBuilder {
     type SnapshotData = Bytes;
 
     async fn build_snapshot(&mut self) -> Result<Snapshot, io::Error> {
@@ -275,7 +280,7 @@ impl RaftSnapshotBuilder<Types> for Builder {
         let encoded = encoded.map_err(|_gone| io::Error::other("writing the snapshot was ended"))?;
         let bytes = encoded.map_err(io::Error::other)?;
         // What the snapshot stands for is not told again after a restart.
-        self.feed.settled(revision(self.meta.last_log_id)).await;
+        self.feed.flush(revision(self.meta.last_log_id)).await;
         save(&self.host, &self.file, &bytes).await?;
         self.pacing.lock().saved(bytes.len());
         Ok(Snapshot { meta: self.meta.clone(), snapshot: bytes })
@@ -284,17 +289,17 @@ impl RaftSnapshotBuilder<Types> for Builder {
 
 /// Replaces the snapshot file. Without room it waits: the old snapshot stands, and the log is kept meanwhile.
 async fn save(host: &Host, file: &Path, bytes: &Bytes) -> io::Result<()> {
-    let mut told = false;
+    let mut logged = false;
     loop {
         match runtime::write_atomic(host.disk().as_ref(), file, bytes.clone()).await {
             Err(error)
                 if matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded) =>
             {
-                if !told {
+                if !logged {
                     tracing::error!(file = %file.display(), "no space left for a snapshot; waiting for some");
                 }
-                told = true;
-                host.sleep(RETRY).await;
+                logged = true;
+                host.sleep(DISK_FULL_RETRY_DELAY).await;
             }
             done => return done,
         }

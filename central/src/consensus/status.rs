@@ -9,20 +9,20 @@ use super::{Consensus, StorageState};
 
 /// One member as another sees it.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Member {
+pub struct MemberStatus {
     /// Its number.
     pub id: NodeId,
     /// Where it is.
     pub node: NodeAddr,
     /// Whether it votes; a learner does not.
-    pub votes: bool,
+    pub is_voter: bool,
     /// How far its log is known to agree with the leader's; only the leader knows.
     pub matched: Option<Revision>,
 }
 
 /// How a member stands.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Standing {
+pub struct RaftStatus {
     /// Its number.
     pub id: NodeId,
     /// Who leads, as far as it knows.
@@ -30,7 +30,7 @@ pub struct Standing {
     /// The leader's term.
     pub term: u64,
     /// Everybody in the group.
-    pub members: Vec<Member>,
+    pub members: Vec<MemberStatus>,
     /// How far its log is.
     pub last: Revision,
     /// How far it knows the log to be committed.
@@ -48,19 +48,19 @@ pub struct Standing {
 impl Consensus {
     /// How this member stands.
     #[must_use]
-    pub fn standing(&self) -> Standing {
+    pub fn status(&self) -> RaftStatus {
         let metrics = self.raft().metrics();
         let metrics = metrics.borrow_watched();
         let membership = metrics.membership_config.membership();
         let voters: Vec<u64> = membership.voter_ids().collect();
         let matched = |id: &u64| metrics.replication.as_ref()?.get(id).copied().map(revision);
-        let members = membership.nodes().map(|(id, place)| Member {
+        let members = membership.nodes().map(|(id, node_addr)| MemberStatus {
             id: NodeId(*id),
-            node: place.0.clone(),
-            votes: voters.contains(id),
+            node: node_addr.0.clone(),
+            is_voter: voters.contains(id),
             matched: matched(id),
         });
-        Standing {
+        RaftStatus {
             id: NodeId(metrics.id),
             leader: metrics.current_leader.map(NodeId),
             term: metrics.current_term,
@@ -88,7 +88,7 @@ impl Consensus {
 
     /// Whether this node leads, as far as it knows.
     #[must_use]
-    pub fn leads(&self) -> bool {
+    pub fn is_leader(&self) -> bool {
         let metrics = self.raft().metrics();
         let leader = metrics.borrow_watched().current_leader;
         leader.map(NodeId) == Some(self.shared.options.id)

@@ -19,17 +19,17 @@ use openraft::storage::{IOFlushed, LogState, RaftLogReader, RaftLogStorage};
 use openraft::{OptionalSend, RaftTypeConfig};
 use runtime::{Host, Lock};
 use tokio::sync::{mpsc, oneshot, watch};
-use wal::{Options, Wal, WalError};
+use wal::{Wal, WalError, WalOptions};
 
 use super::types::{LogEntry, LogId, Types, Vote};
-use memory::Memory;
-use records::Change;
-use writer::{Done, Write, Writer};
+use memory::InMemoryLog;
+use records::LogChange;
+use writer::{LogWriter, QueuedWrite, WriteCompletion};
 
 /// Segments are small because the log is: a purge frees whole ones.
-const SEGMENTS: Options = Options { segment_bytes: 32 * 1024 * 1024, max_record: 20 * 1024 * 1024 };
+const WAL_OPTIONS: WalOptions = WalOptions { segment_bytes: 32 * 1024 * 1024, max_record: 20 * 1024 * 1024 };
 /// Largest read of entries for one message, in bytes; one entry is always read.
-const MAX_READ: usize = 1024 * 1024;
+const MAX_READ_BYTES: usize = 1024 * 1024;
 
 /// What the disk under the log does.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -45,7 +45,7 @@ pub enum StorageState {
 
 /// Why the log could not be opened.
 #[derive(Debug, thiserror::Error)]
-pub enum StoreError {
+pub enum LogStoreError {
     /// The write-ahead log.
     #[error(transparent)]
     Wal(#[from] WalError),
@@ -59,7 +59,7 @@ pub enum StoreError {
     },
     /// The directory is another member's.
     #[error("the Raft log belongs to member {found}, this node is member {expected}")]
-    Other {
+    WrongOwner {
         /// Whose it is.
         found: NodeId,
         /// Who asked.
@@ -70,25 +70,25 @@ pub enum StoreError {
 /// The Raft log. Cheap to clone; all clones are the same log.
 #[derive(Clone, Debug)]
 pub(crate) struct LogStore {
-    memory: Arc<Lock<Memory>>,
-    writes: mpsc::UnboundedSender<Write>,
+    memory: Arc<Lock<InMemoryLog>>,
+    writes: mpsc::UnboundedSender<QueuedWrite>,
     state: watch::Receiver<StorageState>,
 }
 
 impl LogStore {
     /// Opens the log of member `id` in `dir`.
-    pub(crate) async fn open(host: &Host, dir: &Path, id: NodeId) -> Result<Self, StoreError> {
-        let (wal, found) = Wal::open(host, dir, SEGMENTS).await?;
-        let mut memory = Memory::default();
+    pub(crate) async fn open(host: &Host, dir: &Path, id: NodeId) -> Result<Self, LogStoreError> {
+        let (wal, found) = Wal::open(host, dir, WAL_OPTIONS).await?;
+        let mut memory = InMemoryLog::default();
         for record in found {
-            let unreadable = |why: String| StoreError::Record { seq: record.seq, why };
-            let change = Change::decode(&record).map_err(unreadable)?;
+            let unreadable = |why: String| LogStoreError::Record { seq: record.seq, why };
+            let change = LogChange::decode(&record).map_err(unreadable)?;
             memory.replay(change, record.seq);
         }
         let memory = Arc::new(Lock::new(memory));
         let (writes, queue) = mpsc::unbounded_channel();
         let (report, state) = watch::channel(StorageState::Good);
-        let writer = Writer::new(host.clone(), wal, Arc::clone(&memory), report);
+        let writer = LogWriter::new(host.clone(), wal, Arc::clone(&memory), report);
         drop(host.spawn("raft-log", writer.run(queue)));
         let store = Self { memory, writes, state };
         store.claim(id).await?;
@@ -96,14 +96,14 @@ impl LogStore {
     }
 
     /// Sees to it that the log is member `id`'s; a new one becomes it.
-    async fn claim(&self, id: NodeId) -> Result<(), StoreError> {
+    async fn claim(&self, id: NodeId) -> Result<(), LogStoreError> {
         let owner = self.memory.lock().owner();
         match owner {
-            Some(found) if found != id => Err(StoreError::Other { found, expected: id }),
+            Some(found) if found != id => Err(LogStoreError::WrongOwner { found, expected: id }),
             Some(_same) => Ok(()),
             None => {
-                let failed = |error: io::Error| StoreError::Wal(WalError::Failed(error.to_string()));
-                self.write(Change::Owner(id)).await.map_err(failed)
+                let failed = |error: io::Error| LogStoreError::Wal(WalError::Failed(error.to_string()));
+                self.write(LogChange::Owner(id)).await.map_err(failed)
             }
         }
     }
@@ -119,16 +119,16 @@ impl LogStore {
     }
 
     /// Makes a change in memory and waits until it is durable.
-    async fn write(&self, change: Change) -> io::Result<()> {
+    async fn write(&self, change: LogChange) -> io::Result<()> {
         let (done, durable) = oneshot::channel();
-        self.submit(change, Done::Change(done))?;
+        self.submit(change, WriteCompletion::Change(done))?;
         durable.await.unwrap_or_else(|_dropped| Err(closed()))
     }
 
     /// Changes memory and queues the write, in one step, so that both have the same order.
-    fn submit(&self, change: Change, done: Done) -> io::Result<()> {
+    fn submit(&self, change: LogChange, done: WriteCompletion) -> io::Result<()> {
         let mut memory = self.memory.lock();
-        let write = Write::new(&change, done)?;
+        let write = QueuedWrite::new(&change, done)?;
         memory.apply(change);
         self.writes.send(write).map_err(|_gone| closed())
     }
@@ -147,7 +147,7 @@ impl RaftLogReader<Types> for LogStore {
     }
 
     async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> Result<Vec<LogEntry>, io::Error> {
-        Ok(self.memory.lock().read(start..end, MAX_READ))
+        Ok(self.memory.lock().read(start..end, MAX_READ_BYTES))
     }
 
     async fn read_vote(&mut self) -> Result<Option<Vote>, io::Error> {
@@ -169,16 +169,17 @@ impl RaftLogStorage<Types> for LogStore {
 
     async fn save_vote(&mut self, vote: &Vote) -> Result<(), io::Error> {
         if base::mutant!(VoteLost) {
-            self.memory.lock().apply(Change::Vote(*vote));
+            self.memory.lock().apply(LogChange::Vote(*vote));
             return Ok(());
         }
-        self.write(Change::Vote(*vote)).await
+        self.write(LogChange::Vote(*vote)).await
     }
 
     /// Written with the next change, or shortly on its own: a node restarted without a majority applies the log up to here.
     async fn save_committed(&mut self, committed: Option<LogId>) -> Result<(), io::Error> {
-        let done = if base::mutant!(EntryNotDurable) { Done::Whenever } else { Done::Soon };
-        self.submit(Change::Committed(committed), done)
+        let done =
+            if base::mutant!(EntryNotDurable) { WriteCompletion::Lazy } else { WriteCompletion::Delayed };
+        self.submit(LogChange::Committed(committed), done)
     }
 
     async fn read_committed(&mut self) -> Result<Option<LogId>, io::Error> {
@@ -197,23 +198,23 @@ impl RaftLogStorage<Types> for LogStore {
         }
         while let Some(entry) = entries.next() {
             if entries.peek().is_some() {
-                self.submit(Change::Entry(entry), Done::WithNext)?;
+                self.submit(LogChange::Entry(entry), WriteCompletion::WithNext)?;
             } else if base::mutant!(EntryNotDurable) {
-                self.submit(Change::Entry(entry), Done::Whenever)?;
+                self.submit(LogChange::Entry(entry), WriteCompletion::Lazy)?;
                 callback.io_completed(Ok(()));
                 return Ok(());
             } else {
-                return self.submit(Change::Entry(entry), Done::Append(callback));
+                return self.submit(LogChange::Entry(entry), WriteCompletion::Append(callback));
             }
         }
         Ok(())
     }
 
     async fn truncate_after(&mut self, last_log_id: Option<LogId>) -> Result<(), io::Error> {
-        self.write(Change::Truncate(last_log_id)).await
+        self.write(LogChange::Truncate(last_log_id)).await
     }
 
     async fn purge(&mut self, log_id: LogId) -> Result<(), io::Error> {
-        self.write(Change::Purge(log_id)).await
+        self.write(LogChange::Purge(log_id)).await
     }
 }

@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use base::{NodeId, Revision, Role};
-use central_core::State;
+use central_core::ReplicatedState;
 use openraft::entry::RaftEntry as _;
 use openraft::storage::{IOFlushed, RaftLogReader as _, RaftLogStorage as _};
 use openraft::testing::log::{StoreBuilder, Suite};
@@ -17,12 +17,12 @@ use tokio::sync::{mpsc, watch};
 use wire::control::NodeAddr;
 
 use super::raft_runtime::HostRuntime;
-use super::state_machine::{Machine, Outlets};
+use super::state_machine::{ApplyOutputs, CentralStateMachine};
 use super::store::LogStore;
-use super::types::{LogEntry, LogId, Place, Types, Vote};
-use crate::receipt_feed::Feed;
+use super::types::{LogEntry, LogId, MemberAddr, Types, Vote};
+use crate::receipt_feed::ReceiptFeed;
 
-impl Default for Place {
+impl Default for MemberAddr {
     fn default() -> Self {
         Self(NodeAddr {
             name: "nobody".parse().unwrap(),
@@ -33,36 +33,39 @@ impl Default for Place {
     }
 }
 
-struct Fresh;
+struct FreshStoreBuilder;
 
-impl StoreBuilder<Types, LogStore, Machine, TempDir> for Fresh {
-    async fn build(&self) -> Result<(TempDir, LogStore, Machine), StorageError<Types>> {
+impl StoreBuilder<Types, LogStore, CentralStateMachine, TempDir> for FreshStoreBuilder {
+    async fn build(&self) -> Result<(TempDir, LogStore, CentralStateMachine), StorageError<Types>> {
         let (host, dir) = (Host::real(), tempfile::tempdir().unwrap());
         let store = LogStore::open(&host, &dir.path().join("log"), NodeId(1)).await.unwrap();
         let (events, mut read) = mpsc::channel(1_024);
         drop(host.spawn("events", async move { while read.recv().await.is_some() {} }));
         let (applied, _) = watch::channel(Revision(0));
-        let outlets = Outlets { events, applied, feed: Feed::default() };
-        let machine = Machine::open(host, dir.path(), State::default(), outlets).await.unwrap();
+        let outlets = ApplyOutputs { events, applied, feed: ReceiptFeed::default() };
+        let machine =
+            CentralStateMachine::open(host, dir.path(), ReplicatedState::default(), outlets).await.unwrap();
         Ok((dir, store, machine))
     }
 }
 
 #[test]
 fn the_log_and_the_state_machine_keep_openrafts_contract() {
-    HostRuntime::new(1).block_on(async { Host::real().scope(Suite::test_all(Fresh)).await }).unwrap();
+    HostRuntime::new(1)
+        .block_on(async { Host::real().scope(Suite::test_all(FreshStoreBuilder)).await })
+        .unwrap();
 }
 
 /// What a log should hold.
 #[derive(Debug, Default)]
-struct Model {
+struct ExpectedLog {
     vote: Option<Vote>,
     purged: Option<LogId>,
     entries: Vec<LogId>,
 }
 
 #[derive(Clone, Debug)]
-enum Step {
+enum LogOperation {
     Append(u64),
     /// Keeps this part (of 8).
     Truncate(usize),
@@ -72,14 +75,14 @@ enum Step {
     Reopen,
 }
 
-impl Model {
+impl ExpectedLog {
     fn next(&self) -> u64 {
         self.entries.last().or(self.purged.as_ref()).map_or(0, |last| last.index + 1)
     }
 
-    async fn step(&mut self, term: u64, step: &Step, mut store: LogStore, dir: &Path) -> LogStore {
+    async fn step(&mut self, term: u64, step: &LogOperation, mut store: LogStore, dir: &Path) -> LogStore {
         match step {
-            Step::Append(count) => {
+            LogOperation::Append(count) => {
                 let ids: Vec<_> =
                     (self.next()..self.next() + count).map(|index| log_id(term, index)).collect();
                 let (done, appended) = Types::oneshot();
@@ -88,22 +91,22 @@ impl Model {
                 appended.await.unwrap().unwrap();
                 self.entries.extend(ids);
             }
-            Step::Truncate(part) => {
+            LogOperation::Truncate(part) => {
                 self.entries.truncate(self.entries.len() * part / 8);
                 store.truncate_after(self.entries.last().copied().or(self.purged)).await.unwrap();
             }
-            Step::Purge(part) => {
+            LogOperation::Purge(part) => {
                 let given_up: Vec<_> = self.entries.drain(..self.entries.len() * part / 8).collect();
                 if let Some(last) = given_up.last() {
                     store.purge(*last).await.unwrap();
                     self.purged = Some(*last);
                 }
             }
-            Step::Vote => {
+            LogOperation::Vote => {
                 self.vote = Some(Vote::new(term, 1));
                 store.save_vote(&Vote::new(term, 1)).await.unwrap();
             }
-            Step::Reopen => {
+            LogOperation::Reopen => {
                 drop(store);
                 store = reopen(dir).await;
             }
@@ -138,13 +141,13 @@ async fn reopen(dir: &Path) -> LogStore {
     }
 }
 
-fn steps() -> impl Strategy<Value = Vec<Step>> {
+fn steps() -> impl Strategy<Value = Vec<LogOperation>> {
     let step = prop_oneof![
-        4 => (1u64..20).prop_map(Step::Append),
-        2 => (0usize..9).prop_map(Step::Truncate),
-        2 => (0usize..9).prop_map(Step::Purge),
-        1 => Just(Step::Vote),
-        2 => Just(Step::Reopen),
+        4 => (1u64..20).prop_map(LogOperation::Append),
+        2 => (0usize..9).prop_map(LogOperation::Truncate),
+        2 => (0usize..9).prop_map(LogOperation::Purge),
+        1 => Just(LogOperation::Vote),
+        2 => Just(LogOperation::Reopen),
     ];
     prop::collection::vec(step, 1..20)
 }
@@ -156,7 +159,7 @@ proptest! {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build().unwrap();
         runtime.block_on(async {
             let dir = tempfile::tempdir().unwrap();
-            let mut model = Model::default();
+            let mut model = ExpectedLog::default();
             let mut store = reopen(dir.path()).await;
             for (term, step) in (1..).zip(&steps) {
                 store = model.step(term, step, store, dir.path()).await;

@@ -8,23 +8,23 @@ use serde::{Deserialize, Serialize};
 use wire::codec::{self, CodecError};
 use wire::control::NodeAddr;
 
-use central_core::{Entry, Reply};
+use central_core::{CommandEntry, CommandReply};
 
 use super::raft_runtime::HostRuntime;
-use super::state_machine::Machine;
+use super::state_machine::CentralStateMachine;
 
 openraft::declare_raft_types!(
     /// One leader a term, as Raft has it.
     pub(crate) Types:
-        D = Proposal,
-        R = Option<Reply>,
+        D = EncodedEntry,
+        R = Option<CommandReply>,
         NodeId = u64,
-        Node = Place,
+        Node = MemberAddr,
         LeaderId = leader_id_std::LeaderId<u64, u64>,
         AsyncRuntime = HostRuntime,
 );
 
-pub(crate) type Raft = openraft::Raft<Types, Machine>;
+pub(crate) type Raft = openraft::Raft<Types, CentralStateMachine>;
 pub(crate) type LogId = openraft::type_config::alias::LogIdOf<Types>;
 pub(crate) type Vote = openraft::type_config::alias::VoteOf<Types>;
 pub(crate) type LogEntry = openraft::type_config::alias::EntryOf<Types>;
@@ -34,23 +34,23 @@ pub(crate) type Snapshot = openraft::type_config::alias::SnapshotOf<Types, Bytes
 
 /// Where a member is, as the log has it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Place(pub(crate) NodeAddr);
+pub(crate) struct MemberAddr(pub(crate) NodeAddr);
 
 /// An entry of central's state machine, encoded once by who proposes it and decoded once by who applies it; between
 /// them it is only copied.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Proposal(Bytes);
+pub(crate) struct EncodedEntry(Bytes);
 
-impl Proposal {
+impl EncodedEntry {
     /// # Errors
     /// When the entry cannot be encoded or is too large.
-    pub(crate) fn new(entry: &Entry) -> Result<Self, CodecError> {
+    pub(crate) fn new(entry: &CommandEntry) -> Result<Self, CodecError> {
         codec::encode(entry).map(|bytes| Self(bytes.into()))
     }
 
     /// # Errors
     /// When a newer build proposed something that this one does not know.
-    pub(crate) fn entry(&self) -> Result<Entry, CodecError> {
+    pub(crate) fn entry(&self) -> Result<CommandEntry, CodecError> {
         codec::decode(&self.0)
     }
 
@@ -60,13 +60,13 @@ impl Proposal {
     }
 }
 
-impl fmt::Debug for Proposal {
+impl fmt::Debug for EncodedEntry {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "Proposal({} bytes)", self.len())
     }
 }
 
-impl fmt::Display for Proposal {
+impl fmt::Display for EncodedEntry {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{} bytes", self.len())
     }

@@ -9,27 +9,27 @@ use openraft::async_runtime::WatchReceiver as _;
 
 use central_core::Command;
 
-use super::bootstrap::Part;
+use super::bootstrap::Participation;
 use super::state_machine::revision;
 use super::{Consensus, StorageState};
 
 /// Between two looks.
-const LOOK: Duration = Duration::from_secs(5);
+const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 
 pub(super) fn start(member: &Consensus) {
-    let (names, looks) = (member.clone(), member.clone());
-    drop(member.host().spawn("raft-end", member.clone().await_end()));
-    drop(member.host().spawn("raft-members", async move { names.keep_names().await }));
-    drop(member.host().spawn("raft-looks", async move { looks.keep_looking().await }));
-    drop(member.host().spawn("raft-links", member.clone().keep_links()));
-    drop(member.host().spawn("raft-walls", member.clone().keep_walls()));
-    drop(member.host().spawn("raft-elect", member.clone().stand_when_due()));
+    let (syncer, checker) = (member.clone(), member.clone());
+    drop(member.host().spawn("raft-end", member.clone().publish_stop_reason()));
+    drop(member.host().spawn("raft-members", async move { syncer.sync_members().await }));
+    drop(member.host().spawn("raft-looks", async move { checker.run_periodic_checks().await }));
+    drop(member.host().spawn("raft-links", member.clone().maintain_links()));
+    drop(member.host().spawn("raft-walls", member.clone().sync_cluster_clock()));
+    drop(member.host().spawn("raft-elect", member.clone().run_election_timer()));
 }
 
 impl Consensus {
     /// Waits until this member stops by itself, and says why: a failed disk, an entry of a newer build, a fault.
     pub async fn stopped(&self) -> String {
-        let mut end = self.shared.end.subscribe();
+        let mut end = self.shared.stop_reason.subscribe();
         match end.wait_for(Option::is_some).await.map(|why| why.clone()) {
             Ok(Some(why)) => why,
             Ok(None) | Err(_) => "the consensus ended".to_owned(),
@@ -37,21 +37,21 @@ impl Consensus {
     }
 
     /// Tells the end to all who wait for it, who would else wake at every change of the metrics.
-    async fn await_end(self) {
-        let why = self.end_seen().await;
-        self.shared.end.send_replace(Some(why));
+    async fn publish_stop_reason(self) {
+        let why = self.wait_for_stop().await;
+        self.shared.stop_reason.send_replace(Some(why));
     }
 
-    async fn end_seen(&self) -> String {
+    async fn wait_for_stop(&self) -> String {
         // The server's metrics end with it and change seldom; the others, which hold its fault, change with every entry.
         let (metrics, mut server) = (self.raft().metrics(), self.raft().server_metrics());
         let mut storage = self.storage();
-        let mut part = self.shared.part.subscribe();
+        let mut participation = self.shared.participation.subscribe();
         loop {
             if let StorageState::Failed(why) = &*storage.borrow_and_update() {
                 return why.clone();
             }
-            if let Part::Refuses(why) = &*part.borrow_and_update() {
+            if let Participation::Refused(why) = &*participation.borrow_and_update() {
                 return why.clone();
             }
             let fault = || metrics.borrow_watched().running_state.as_ref().err().map(ToString::to_string);
@@ -62,7 +62,7 @@ impl Consensus {
                 tokio::select! {
                     biased;
                     changed = storage.changed() => changed.is_ok(),
-                    changed = part.changed() => changed.is_ok(),
+                    changed = participation.changed() => changed.is_ok(),
                     changed = server.changed() => changed.is_ok(),
                 }
             };
@@ -73,23 +73,23 @@ impl Consensus {
     }
 
     /// While this node leads, the state knows the members that the log has, and who of them was seen to hold a log.
-    async fn keep_names(&self) {
+    async fn sync_members(&self) {
         let (mut metrics, mut server) = (self.raft().metrics(), self.raft().server_metrics());
         let mut led = None;
         // All metrics change with every entry; the server's alone, which do not say who holds a log, once nothing is left to tell.
-        let is_busy = || self.is_half_reported() || (self.leads() && !self.is_told());
+        let is_busy = || self.are_metrics_stale() || (self.is_leader() && !self.is_fully_synced());
         while if is_busy() { metrics.changed().await } else { server.changed().await }.is_ok() {
-            let term = self.leads().then(|| metrics.borrow_watched().current_term);
+            let term = self.is_leader().then(|| metrics.borrow_watched().current_term);
             if term != led
                 && let Some(term) = term
             {
                 tracing::info!(term, "this member leads");
             }
             led = term;
-            if !self.leads() || self.is_named() {
+            if !self.is_leader() || self.is_synced() {
                 continue;
             }
-            let members = self.standing().members;
+            let members = self.status().members;
             let nodes = members.iter().map(|member| (member.id, member.node.clone())).collect();
             let holding = members.iter().filter(|member| member.matched > Some(Revision(0)));
             let joined: BTreeSet<NodeId> = holding.map(|member| member.id).collect();
@@ -99,10 +99,10 @@ impl Consensus {
             });
             // Tried again at the next change when it fails, by whoever leads then.
             if !named && self.start_at_newest_level().await {
-                drop(self.propose_here(Command::SetMembers(nodes), self.patience()).await);
+                drop(self.propose_here(Command::SetMembers(nodes), self.request_timeout()).await);
             }
             if !known {
-                drop(self.propose_here(Command::Joined(joined), self.patience()).await);
+                drop(self.propose_here(Command::Joined(joined), self.request_timeout()).await);
             }
         }
     }
@@ -113,18 +113,18 @@ impl Consensus {
         let is_new = || self.read(|state| state.registry().members.is_empty());
         // After a restart the state is empty until the log is replayed, so only an up-to-date state proves a new mesh.
         while is_new() && self.read_index().await.is_err() {
-            if !self.leads() {
+            if !self.is_leader() {
                 return false;
             }
-            self.host().sleep(super::PAUSE).await;
+            self.host().sleep(super::LEADER_RETRY_DELAY).await;
         }
         let raise = Command::RaiseLevel { to: self.host().formats().supported() };
-        !is_new() || self.propose_here(raise, self.patience()).await.is_ok()
+        !is_new() || self.propose_here(raise, self.request_timeout()).await.is_ok()
     }
 
     /// Whether the server's metrics have news that all metrics lack. openraft sends them in this order, so that a task on another
     /// thread may be woken by the first and read the second too early; nothing would wake it again.
-    fn is_half_reported(&self) -> bool {
+    fn are_metrics_stale(&self) -> bool {
         let (server, metrics) = (self.raft().server_metrics(), self.raft().metrics());
         let server = server.borrow_watched().clone();
         let metrics = metrics.borrow_watched();
@@ -133,16 +133,16 @@ impl Consensus {
     }
 
     /// Whether nothing is left to tell the state until the members change: it knows of each that it holds a log, too.
-    fn is_told(&self) -> bool {
+    fn is_fully_synced(&self) -> bool {
         let metrics = self.raft().metrics();
         let metrics = metrics.borrow_watched();
         let mut members = metrics.membership_config.membership().nodes();
-        self.is_named()
+        self.is_synced()
             && self.read(|state| members.all(|(id, _place)| state.registry().joined.contains(&NodeId(*id))))
     }
 
-    /// Whether the state knows all that [`Consensus::keep_names`] would tell it.
-    fn is_named(&self) -> bool {
+    /// Whether the state knows all that [`Consensus::sync_members`] would tell it.
+    fn is_synced(&self) -> bool {
         let metrics = self.raft().metrics();
         let metrics = metrics.borrow_watched();
         let membership = metrics.membership_config.membership();
@@ -160,17 +160,17 @@ impl Consensus {
         })
     }
 
-    async fn keep_looking(&self) {
+    async fn run_periodic_checks(&self) {
         loop {
             tokio::select! {
                 biased;
                 // A member that ended lets go of its log at once.
                 _why = self.stopped() => return,
-                () = self.host().sleep(LOOK) => {}
+                () = self.host().sleep(CHECK_INTERVAL) => {}
             }
-            self.ask_whether_removed().await;
-            if *self.storage().borrow() == StorageState::Full && self.leads() {
-                self.hand_over("the disk here is full").await;
+            self.check_if_removed().await;
+            if *self.storage().borrow() == StorageState::Full && self.is_leader() {
+                self.step_down("the disk here is full").await;
             }
         }
     }

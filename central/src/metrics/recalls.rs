@@ -6,18 +6,18 @@ use base::{Amount, BudgetId, Name, WindowId};
 use wire::ledger::{GrantRow, WindowState};
 
 /// Accounts of one edge of which it is known that they were asked. Beyond it they are forgotten: one may count again.
-const MOST: usize = 4_096;
+const MAX_TRACKED_ACCOUNTS: usize = 4_096;
 
 /// What edges attached here were asked for.
 #[derive(Debug, Default)]
-pub(super) struct Recalls {
+pub(super) struct RecallTracker {
     /// By edge and account: what had come back when the edge was last told.
-    asked: BTreeMap<Name, BTreeMap<(BudgetId, WindowId), Amount>>,
+    active: BTreeMap<Name, BTreeMap<(BudgetId, WindowId), Amount>>,
 }
 
 /// What one row adds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Recalled {
+pub(super) struct RecallProgress {
     pub(super) budget: BudgetId,
     /// It is the first that asks.
     pub(super) begun: bool,
@@ -25,39 +25,39 @@ pub(super) struct Recalled {
     pub(super) credit: Amount,
 }
 
-impl Recalls {
+impl RecallTracker {
     /// An edge is told of its credit.
-    pub(super) fn told(&mut self, edge: &Name, rows: &[GrantRow]) -> Vec<Recalled> {
-        let asks = |row: &GrantRow| row.keep.is_some() && row.state == WindowState::Open;
-        if !self.asked.contains_key(edge) && !rows.iter().any(asks) {
+    pub(super) fn record_grants(&mut self, edge: &Name, rows: &[GrantRow]) -> Vec<RecallProgress> {
+        let is_recall = |row: &GrantRow| row.keep.is_some() && row.state == WindowState::Open;
+        if !self.active.contains_key(edge) && !rows.iter().any(is_recall) {
             return Vec::new();
         }
-        let asked = self.asked.entry(edge.clone()).or_default();
+        let active = self.active.entry(edge.clone()).or_default();
         let mut recalled = Vec::new();
         for row in rows {
             let account = (row.budget, row.window);
-            let before = asked.remove(&account);
-            if asks(row) {
-                if asked.len() >= MOST {
-                    asked.clear();
+            let before = active.remove(&account);
+            if is_recall(row) {
+                if active.len() >= MAX_TRACKED_ACCOUNTS {
+                    active.clear();
                 }
-                asked.insert(account, row.heard_returned);
+                active.insert(account, row.acked_returned);
             }
-            let begun = before.is_none() && asks(row);
-            let credit = before.map_or(Amount::ZERO, |before| row.heard_returned.saturating_sub(before));
+            let begun = before.is_none() && is_recall(row);
+            let credit = before.map_or(Amount::ZERO, |before| row.acked_returned.saturating_sub(before));
             if begun || credit > Amount::ZERO {
-                recalled.push(Recalled { budget: row.budget.budget(), begun, credit });
+                recalled.push(RecallProgress { budget: row.budget.budget(), begun, credit });
             }
         }
-        if asked.is_empty() {
-            self.asked.remove(edge);
+        if active.is_empty() {
+            self.active.remove(edge);
         }
         recalled
     }
 
     /// An edge attaches, here or elsewhere: what it gave back meanwhile is not known.
     pub(super) fn forget(&mut self, edge: &Name) {
-        self.asked.remove(edge);
+        self.active.remove(edge);
     }
 }
 
@@ -66,9 +66,9 @@ mod tests {
     use base::{Era, Incarnation, Unit, WallMs};
     use central_core::LogMs;
     use central_core::ledger::Ledger;
-    use wire::calendar::Zone;
-    use wire::catalog::{Budget, Mode, Scope, Window};
-    use wire::ledger::{Report, UsageRow};
+    use wire::calendar::BudgetTimeZone;
+    use wire::catalog::{Budget, BudgetMode, BudgetScope, Window};
+    use wire::ledger::{CreditReport, CreditReportRow};
 
     use super::*;
 
@@ -81,35 +81,37 @@ mod tests {
         for edge in &edges {
             ledger.register(edge, 1, None, None);
         }
-        let mut recalls = Recalls::default();
-        let mut say = |at: usize, row: UsageRow| {
-            let report = Report { era: Era(0), incarnation: Incarnation(1), rows: vec![row] };
+        let mut recalls = RecallTracker::default();
+        let mut say = |at: usize, row: CreditReportRow| {
+            let report = CreditReport { era: Era(0), incarnation: Incarnation(1), rows: vec![row] };
             let now = (WallMs::from_millis(1_000), LogMs(1_000));
             let answers = ledger.report(now, &[(edges[at].clone(), report)]);
-            let told = answers.iter().flat_map(|(edge, grants)| recalls.told(edge, &grants.rows));
-            told.map(|recalled| (recalled.begun, recalled.credit.0)).collect::<Vec<_>>()
+            let record_grants =
+                answers.iter().flat_map(|(edge, grants)| recalls.record_grants(edge, &grants.rows));
+            record_grants.map(|recalled| (recalled.begun, recalled.credit.0)).collect::<Vec<_>>()
         };
-        assert_eq!(say(0, asks(1, 90, 0)), []);
-        assert_eq!(say(0, asks(2, 90, 0)), []);
-        assert_eq!(say(1, asks(1, 90, 90)), [(true, 0)]);
-        assert_eq!(say(1, asks(2, 90, 90)), [], "it was asked before");
-        let gives = |number, returned| UsageRow { returned: Amount(returned), ..asks(number, 0, 0) };
+        assert_eq!(say(0, is_recall(1, 90, 0)), []);
+        assert_eq!(say(0, is_recall(2, 90, 0)), []);
+        assert_eq!(say(1, is_recall(1, 90, 90)), [(true, 0)]);
+        assert_eq!(say(1, is_recall(2, 90, 90)), [], "it was asked before");
+        let gives =
+            |number, returned| CreditReportRow { returned: Amount(returned), ..is_recall(number, 0, 0) };
         assert_eq!(say(0, gives(3, 50)), [(false, 50)]);
         assert_eq!(say(0, gives(4, 75)), [(false, 25)], "the call can be made, and no more is asked for");
         assert_eq!(say(0, gives(5, 75)), []);
-        assert!(recalls.asked.is_empty(), "{recalls:?}");
+        assert!(recalls.active.is_empty(), "{recalls:?}");
     }
 
-    fn asks(number: u64, want: u64, waiting: u64) -> UsageRow {
-        UsageRow {
+    fn is_recall(sequence: u64, want: u64, waiting: u64) -> CreditReportRow {
+        CreditReportRow {
             budget: BudgetId(1),
             window: WindowId(0),
             spent: Amount::ZERO,
             returned: Amount::ZERO,
-            want: Amount(want),
-            waiting: Amount(waiting),
-            number,
-            forgotten: false,
+            demand: Amount(want),
+            shortfall: Amount(waiting),
+            sequence,
+            evicted: false,
         }
     }
 
@@ -117,12 +119,12 @@ mod tests {
         Budget {
             id: BudgetId(1),
             name: "all".parse().unwrap(),
-            scope: Scope::Tenant("acme".parse().unwrap()),
+            scope: BudgetScope::Tenant("acme".parse().unwrap()),
             unit: Unit::Tokens,
             window: Window::Total,
-            zone: Zone::default(),
+            zone: BudgetTimeZone::default(),
             limit: Amount(100),
-            mode: Mode::Strict,
+            mode: BudgetMode::Strict,
             thresholds: Vec::new(),
             horizon_ms: 60_000,
             credit: base::Since::default(),

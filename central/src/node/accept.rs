@@ -3,36 +3,38 @@
 use std::sync::Arc;
 
 use base::{Name, Role};
-use mesh::{Connection, Endpoint, Links, MeshError, Purpose, Receiver, Sender};
-use runtime::{Host, Stop};
+use mesh::{
+    ConnectionPurpose, FrameReceiver, FrameSender, MeshConnection, MeshEndpoint, MeshError, PeerLinks,
+};
+use runtime::{Host, StopToken};
 use tokio::sync::watch;
-use wire::control::Opening;
+use wire::control::StreamPurpose;
 
 use crate::consensus::Consensus;
-use crate::regions::Regions;
-use crate::relay::Relay;
-use crate::sessions::Sessions;
+use crate::regions::RegionScheduler;
+use crate::relay::ProviderRelay;
+use crate::sessions::EdgeSessions;
 use crate::sessions::claims;
-use crate::status::Overview;
-use crate::usage::Usage;
+use crate::status::StatusCollector;
+use crate::usage::UsageService;
 
 /// Calls in progress.
 #[derive(Clone, Debug)]
-pub(super) struct Calls(Arc<watch::Sender<usize>>);
+pub(super) struct RelayedCalls(Arc<watch::Sender<usize>>);
 
-impl Default for Calls {
+impl Default for RelayedCalls {
     fn default() -> Self {
         Self(Arc::new(watch::channel(0).0))
     }
 }
 
 /// One call in progress; dropping it ends it.
-struct Call(Calls);
+struct RelayedCallGuard(RelayedCalls);
 
-impl Calls {
-    fn begin(&self) -> Call {
+impl RelayedCalls {
+    fn begin(&self) -> RelayedCallGuard {
         self.0.send_modify(|calls| *calls += 1);
-        Call(self.clone())
+        RelayedCallGuard(self.clone())
     }
 
     pub(super) fn count(&self) -> usize {
@@ -40,13 +42,13 @@ impl Calls {
     }
 
     /// Waits until none is in progress.
-    pub(super) async fn ended(&self) {
+    pub(super) async fn wait_idle(&self) {
         // The sender lives as long as `self`.
         drop(self.0.subscribe().wait_for(|calls| *calls == 0).await);
     }
 }
 
-impl Drop for Call {
+impl Drop for RelayedCallGuard {
     fn drop(&mut self) {
         self.0.0.send_modify(|calls| *calls = calls.saturating_sub(1));
     }
@@ -54,22 +56,22 @@ impl Drop for Call {
 
 /// Takes connections.
 #[derive(Clone, Debug)]
-pub(super) struct Acceptor {
+pub(super) struct MeshAcceptor {
     pub(super) host: Host,
-    pub(super) endpoint: Endpoint,
-    pub(super) links: Links,
+    pub(super) endpoint: MeshEndpoint,
+    pub(super) links: PeerLinks,
     pub(super) consensus: Consensus,
-    pub(super) sessions: Sessions,
-    pub(super) relay: Relay,
-    pub(super) overview: Overview,
-    pub(super) usage: Usage,
-    pub(super) regions: Arc<Regions>,
-    pub(super) calls: Calls,
+    pub(super) sessions: EdgeSessions,
+    pub(super) relay: ProviderRelay,
+    pub(super) overview: StatusCollector,
+    pub(super) usage: UsageService,
+    pub(super) regions: Arc<RegionScheduler>,
+    pub(super) calls: RelayedCalls,
     /// From here on no new call is relayed.
-    pub(super) draining: Stop,
+    pub(super) draining: StopToken,
 }
 
-impl Acceptor {
+impl MeshAcceptor {
     /// Takes connections until the endpoint closes.
     pub(super) async fn run(self) {
         while let Some(connection) = self.endpoint.accept().await {
@@ -78,13 +80,13 @@ impl Acceptor {
         }
     }
 
-    async fn connection(self, connection: Connection) {
+    async fn connection(self, connection: MeshConnection) {
         match connection.purpose() {
-            Purpose::Consensus if connection.peer().role == Role::Central => {
+            ConnectionPurpose::Consensus if connection.peer().role == Role::Central => {
                 self.consensus.serve(connection).await;
             }
-            Purpose::Consensus => connection.close("only central nodes take part in consensus"),
-            Purpose::Calls => {
+            ConnectionPurpose::Consensus => connection.close("only central nodes take part in consensus"),
+            ConnectionPurpose::Calls => {
                 while let Ok((opening, sender, receiver)) = connection.accept_stream().await {
                     let (acceptor, connection) = (self.clone(), connection.clone());
                     drop(self.host.spawn("mesh-stream", async move {
@@ -95,30 +97,41 @@ impl Acceptor {
         }
     }
 
-    async fn stream(&self, connection: &Connection, opening: Opening, sender: Sender, receiver: Receiver) {
+    async fn stream(
+        &self,
+        connection: &MeshConnection,
+        opening: StreamPurpose,
+        sender: FrameSender,
+        receiver: FrameReceiver,
+    ) {
         let peer = connection.peer();
         if !may_open(peer.role, opening) {
             return tracing::warn!(%peer, ?opening, "a node opened a stream that it may not open here");
         }
         let ended = match opening {
-            Opening::Control => {
+            StreamPurpose::Control => {
                 self.sessions.serve(connection, sender, receiver).await;
                 Ok(())
             }
-            Opening::Call => self.call(connection, sender, receiver).await,
-            Opening::Claims => {
-                claims::answer(&self.consensus, &self.sessions, &peer.node, sender, receiver).await
+            StreamPurpose::Call => self.call(connection, sender, receiver).await,
+            StreamPurpose::Claims => {
+                claims::serve(&self.consensus, &self.sessions, &peer.node, sender, receiver).await
             }
-            Opening::Regions => self.regions.serve(peer, sender, receiver).await,
-            Opening::Credentials(_) => {
-                self.relay.deliver(&self.host, || self.sessions.is_current(), peer, sender).await
+            StreamPurpose::Regions => self.regions.serve(peer, sender, receiver).await,
+            StreamPurpose::Credentials(_) => {
+                self.relay.deliver(&self.host, || self.sessions.has_quorum(), peer, sender).await
             }
-            Opening::Detour(_) => self.detour(connection, sender, receiver).await,
-            Opening::Ping(_) => Connection::pong(sender).await,
-            Opening::Rpc => self.consensus.answer(connection, sender, receiver).await,
-            Opening::Status => self.overview.answer(connection, sender).await,
-            Opening::Usage => self.usage.answer(&self.consensus, connection, sender, receiver).await,
-            Opening::Refusal | Opening::Replay | Opening::Kept | Opening::Vitals => Ok(()),
+            StreamPurpose::Detour(_) => self.detour(connection, sender, receiver).await,
+            StreamPurpose::Ping(_) => MeshConnection::pong(sender).await,
+            StreamPurpose::Rpc => self.consensus.serve_rpc(connection, sender, receiver).await,
+            StreamPurpose::Status => self.overview.serve(connection, sender).await,
+            StreamPurpose::Usage => {
+                self.usage.serve_backfill(&self.consensus, connection, sender, receiver).await
+            }
+            StreamPurpose::Refusal
+            | StreamPurpose::Replay
+            | StreamPurpose::Stored
+            | StreamPurpose::Health => Ok(()),
         };
         if let Err(error) = ended {
             tracing::debug!(%peer, ?opening, %error, "a stream broke off");
@@ -126,14 +139,19 @@ impl Acceptor {
     }
 
     /// Forwards an edge's stream to another edge, or refuses it when the node drains.
-    async fn detour(&self, origin: &Connection, sender: Sender, receiver: Receiver) -> Result<(), MeshError> {
+    async fn detour(
+        &self,
+        origin: &MeshConnection,
+        sender: FrameSender,
+        receiver: FrameReceiver,
+    ) -> Result<(), MeshError> {
         let _call = self.calls.begin();
         let lookup = |name: &Name| {
-            let nodes = self.consensus.read(central_core::State::nodes);
+            let nodes = self.consensus.read(central_core::ReplicatedState::nodes);
             nodes.into_iter().find(|node| node.role == Role::Edge && node.name == *name)
         };
-        match self.draining.is_wanted() {
-            true => egress::decline(sender).await,
+        match self.draining.is_requested() {
+            true => egress::reject_draining(sender).await,
             false => egress::forward_detour(&self.links, lookup, origin, (sender, receiver)).await,
         }
     }
@@ -142,28 +160,30 @@ impl Acceptor {
     /// it did not see.
     async fn call(
         &self,
-        connection: &Connection,
-        sender: Sender,
-        receiver: Receiver,
+        connection: &MeshConnection,
+        sender: FrameSender,
+        receiver: FrameReceiver,
     ) -> Result<(), MeshError> {
         let _call = self.calls.begin();
-        match self.draining.is_wanted() {
-            true => egress::decline(sender).await,
-            false => egress::answer(self.relay.egress(), connection, sender, receiver).await,
+        match self.draining.is_requested() {
+            true => egress::reject_draining(sender).await,
+            false => egress::serve_forwarded(self.relay.egress(), connection, sender, receiver).await,
         }
     }
 }
 
 /// Whether a node of `role` may open this stream at a central node. Streams between members check their sender themselves.
-fn may_open(role: Role, opening: Opening) -> bool {
+fn may_open(role: Role, opening: StreamPurpose) -> bool {
     match opening {
-        Opening::Control
-        | Opening::Call
-        | Opening::Claims
-        | Opening::Regions
-        | Opening::Credentials(_)
-        | Opening::Detour(_) => role == Role::Edge,
-        Opening::Ping(_) | Opening::Rpc | Opening::Status | Opening::Usage => true,
-        Opening::Refusal | Opening::Replay | Opening::Kept | Opening::Vitals => false,
+        StreamPurpose::Control
+        | StreamPurpose::Call
+        | StreamPurpose::Claims
+        | StreamPurpose::Regions
+        | StreamPurpose::Credentials(_)
+        | StreamPurpose::Detour(_) => role == Role::Edge,
+        StreamPurpose::Ping(_) | StreamPurpose::Rpc | StreamPurpose::Status | StreamPurpose::Usage => true,
+        StreamPurpose::Refusal | StreamPurpose::Replay | StreamPurpose::Stored | StreamPurpose::Health => {
+            false
+        }
     }
 }

@@ -4,42 +4,44 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use base::Stamp;
-use mesh::Links;
-use runtime::{Bound, Host, Stop, Stopper, Task};
+use mesh::PeerLinks;
+use runtime::{AbortOnDrop, Host, StopHandle, StopToken, Task};
 use tokio::sync::watch;
 
-use super::accept::{Acceptor, Calls};
-use super::{Node, probes};
-use crate::admin::{self, Door};
-use crate::metrics::Watched;
-use crate::publish::{self, Publisher};
-use crate::regions::Regions;
-use crate::sessions::Sessions;
-use crate::status::Overview;
-use crate::usage::clickhouse::Shipper;
+use super::accept::{MeshAcceptor, RelayedCalls};
+use super::{CentralNode, probes};
+use crate::admin::{self, AdminState};
+use crate::metrics::MetricSources;
+use crate::publish::{self, EffectPublisher};
+use crate::regions::RegionScheduler;
+use crate::sessions::EdgeSessions;
+use crate::status::StatusCollector;
+use crate::usage::clickhouse::ClickHouseExporter;
 
 /// Between two looks whether the links to the other members stand.
-const LINKS: Duration = Duration::from_secs(2);
+const LINK_CHECK_INTERVAL: Duration = Duration::from_secs(2);
 
 /// The tasks of a running node.
-pub(super) struct Parts {
+pub(super) struct NodeTasks {
     admin: Task<Result<(), rustls::Error>>,
-    calls: Calls,
+    calls: RelayedCalls,
     level: watch::Receiver<u16>,
     /// Traces are sent until the last relayed call has ended.
-    sending: Stopper,
-    _others: Vec<Bound<()>>,
+    trace_stopper: StopHandle,
+    _others: Vec<AbortOnDrop<()>>,
 }
 
-impl Parts {
+impl NodeTasks {
     /// Starts them all; most end at `stop`, the rest when this is dropped.
-    pub(super) fn start(node: Node, stop: &Stop) -> Self {
-        let Node { host, endpoint, credentials, consensus, relay, metrics, usage, sending, .. } = node;
-        let links = Links::new(endpoint.clone());
+    pub(super) fn start(node: CentralNode, stop: &StopToken) -> Self {
+        let CentralNode {
+            host, endpoint, credentials, consensus, relay, metrics, usage, trace_stopper, ..
+        } = node;
+        let links = PeerLinks::new(endpoint.clone());
         let egress = relay.egress().clone();
-        let sessions = Sessions::new(&host, &consensus, stop.clone());
-        let regions = Regions::new(&host, &consensus, &sessions, metrics.plan());
-        let overview = Overview {
+        let sessions = EdgeSessions::new(&host, &consensus, stop.clone());
+        let regions = RegionScheduler::new(&host, &consensus, &sessions, metrics.plan());
+        let overview = StatusCollector {
             host: host.clone(),
             consensus: consensus.clone(),
             sessions: sessions.clone(),
@@ -47,16 +49,16 @@ impl Parts {
             relay: relay.clone(),
         };
         let (publisher, published) = watch::channel(Stamp::default());
-        let (raised, level) = watch::channel(consensus.read(central_core::State::level));
-        let carrying = Publisher {
+        let (raised, level) = watch::channel(consensus.read(central_core::ReplicatedState::level));
+        let effect_publisher = EffectPublisher {
             consensus: consensus.clone(),
             sessions: sessions.clone(),
             relay: relay.clone(),
             metrics: Arc::clone(&metrics),
             level: raised,
         };
-        let calls = Calls::default();
-        let acceptor = Acceptor {
+        let calls = RelayedCalls::default();
+        let acceptor = MeshAcceptor {
             host: host.clone(),
             endpoint,
             links: links.clone(),
@@ -69,9 +71,14 @@ impl Parts {
             calls: calls.clone(),
             draining: stop.clone(),
         };
-        let pulse =
-            publish::pulse(host.clone(), consensus.clone(), sessions.clone(), published, stop.clone());
-        let door = Door {
+        let heartbeats = publish::send_heartbeats(
+            host.clone(),
+            consensus.clone(),
+            sessions.clone(),
+            published,
+            stop.clone(),
+        );
+        let admin_state = AdminState {
             host: host.clone(),
             consensus: consensus.clone(),
             overview: overview.clone(),
@@ -82,32 +89,34 @@ impl Parts {
             large_files: tokio::sync::Mutex::default(),
         };
         let mut others = vec![
-            host.spawn("publish", carrying.run(node.events, publisher)).bound(),
-            host.spawn("mesh-accept", acceptor.run()).bound(),
-            host.spawn("pulse", pulse).bound(),
-            host.spawn("links", keep_links(overview, stop.clone())).bound(),
-            node.writing,
+            host.spawn("publish", effect_publisher.run(node.events, publisher)).abort_on_drop(),
+            host.spawn("mesh-accept", acceptor.run()).abort_on_drop(),
+            host.spawn("pulse", heartbeats).abort_on_drop(),
+            host.spawn("links", maintain_links(overview, stop.clone())).abort_on_drop(),
+            node.usage_writer,
         ];
         others.extend(regions.tasks(&node.config.data));
         others.extend(usage.tasks(&consensus, &links));
         if let Some(listener) = node.probes {
             let probing =
                 probes::serve(host.clone(), listener, sessions.clone(), Arc::clone(&metrics), stop.clone());
-            others.push(host.spawn("probes", probing).bound());
+            others.push(host.spawn("probes", probing).abort_on_drop());
         }
-        let shipping = node.sink.map(|sink| Shipper::start(&host, &consensus, &usage, sink, stop));
+        let shipping = node.sink.map(|sink| ClickHouseExporter::start(&host, &consensus, &usage, sink, stop));
         let (shipping, shipped) = shipping.unzip();
         others.extend(shipping);
-        let watched = Watched { consensus, sessions, links, usage, egress, shipped };
-        others.push(host.spawn("metrics", metrics.watch(host.clone(), watched, stop.clone())).bound());
+        let sources = MetricSources { consensus, sessions, links, usage, egress, shipped };
+        others
+            .push(host.spawn("metrics", metrics.watch(host.clone(), sources, stop.clone())).abort_on_drop());
         let (rotating, until, closed) = (credentials.clone(), stop.clone(), stop.clone());
-        others.push(host.spawn("credentials", async move { rotating.watch(until).await }).bound());
-        let serving = async move { admin::serve(Arc::new(door), node.admin, &credentials, closed).await };
-        Self { admin: host.spawn("admin", serving), calls, level, sending, _others: others }
+        others.push(host.spawn("credentials", async move { rotating.watch(until).await }).abort_on_drop());
+        let serving =
+            async move { admin::serve(Arc::new(admin_state), node.admin, &credentials, closed).await };
+        Self { admin: host.spawn("admin", serving), calls, level, trace_stopper, _others: others }
     }
 
     /// Waits until the mesh uses a level that this build, which knows up to `newest`, does not know.
-    pub(super) async fn outgrown(&self, newest: u16) -> String {
+    pub(super) async fn wait_for_unsupported_level(&self, newest: u16) -> String {
         let mut level = self.level.clone();
         let known = level.wait_for(|level| *level > newest).await.map(|level| *level);
         let Ok(level) = known else {
@@ -118,28 +127,28 @@ impl Parts {
     }
 
     /// Waits for operators' requests and relayed calls under way, at most `longest`.
-    pub(super) async fn drain(self, host: &Host, longest: Duration) {
-        let Self { admin, calls, level: _, sending, _others: others } = self;
+    pub(super) async fn drain(self, host: &Host, timeout: Duration) {
+        let Self { admin, calls, level: _, trace_stopper, _others: others } = self;
         let drained = async {
             if let Ok(Err(error)) = admin.await {
                 tracing::error!(%error, "operators could not be served");
             }
-            calls.ended().await;
+            calls.wait_idle().await;
         };
-        if host.timeout(longest, drained).await.is_err() {
+        if host.timeout(timeout, drained).await.is_err() {
             tracing::warn!(calls = calls.count(), "calls were still in progress when the node stopped");
         }
-        drop((others, sending));
+        drop((others, trace_stopper));
     }
 }
 
-async fn keep_links(overview: Overview, stop: Stop) {
-    while !stop.is_wanted() {
-        overview.keep_links().await;
+async fn maintain_links(overview: StatusCollector, stop: StopToken) {
+    while !stop.is_requested() {
+        overview.connect_members().await;
         tokio::select! {
             biased;
-            () = stop.wanted() => {}
-            () = overview.host.sleep(LINKS) => {}
+            () = stop.requested() => {}
+            () = overview.host.sleep(LINK_CHECK_INTERVAL) => {}
         }
     }
 }

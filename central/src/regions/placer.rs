@@ -6,56 +6,59 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use base::{Epoch, RegionName};
-use central_core::regions::{Goal, Move, Regions as Agreed, Rollout, Steer};
-use central_core::{Command, State};
-use runtime::{Gone, Host};
-use scheduler::placement::{self, Change, Problem, Search};
+use central_core::regions::{PlacementGoal, RegionsState as Agreed, Rollout, RolloutMove, SteerCommand};
+use central_core::{Command, ReplicatedState};
+use runtime::{Host, JoinError};
+use scheduler::placement::{self, PlacementProblem, PlacementSearch, ReplicaAction};
 use wire::catalog::Catalog;
-use wire::regions::{Fleet, Stage};
+use wire::regions::{Fleet, ReplicaStage};
 
-use super::survey::Survey;
-use super::{ROUND, Regions};
+use super::observations::MeshObservations;
+use super::{PLAN_INTERVAL, RegionScheduler};
 use crate::api;
 
-const LOOK: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// Between automatic placements: usually, and while a model lacks capacity or what placement rests on has changed.
-const USUALLY: Duration = Duration::from_secs(300);
-const URGENTLY: Duration = Duration::from_secs(10);
+const NORMAL_INTERVAL: Duration = Duration::from_secs(300);
+const URGENT_INTERVAL: Duration = Duration::from_secs(10);
 /// A search ends after this long, or after so many steps for each pair of model and region.
-const BUDGET: Duration = Duration::from_secs(2);
-const STEPS: usize = 500;
+const SEARCH_TIME_LIMIT: Duration = Duration::from_secs(2);
+const STEPS_PER_PAIR: usize = 500;
 
-impl Regions {
-    pub(super) async fn keep_placing(self: Arc<Self>) {
+impl RegionScheduler {
+    pub(super) async fn placement_loop(self: Arc<Self>) {
         let (mut listed, mut solved) = (Epoch(0), None);
-        self.host.sleep(ROUND).await;
+        self.host.sleep(PLAN_INTERVAL).await;
         loop {
-            self.host.sleep(LOOK).await;
+            self.host.sleep(POLL_INTERVAL).await;
             let (catalog, agreed) = self.consensus.read(|state| (state.shared_catalog(), state.regions()));
-            if !self.consensus.leads() {
+            if !self.consensus.is_leader() {
                 listed = catalog.epoch;
                 continue;
             }
-            let commands = self.survey.lock().due(&catalog, &agreed, listed);
+            let commands = self.observations.lock().due_commands(&catalog, &agreed, listed);
             if !commands.is_empty() {
                 for command in commands {
                     self.propose(command).await;
                 }
-                listed = self.consensus.read(State::epoch);
+                listed = self.consensus.read(ReplicatedState::epoch);
                 continue;
             }
-            let (now, grounds) = (self.host.now(), (catalog.epoch, agreed.plan.down, agreed.orders.clone()));
+            let (now, inputs) = (self.host.now(), (catalog.epoch, agreed.plan.down, agreed.orders.clone()));
             let is_short = || {
-                agreed.legend.pools().any(|(model, pool)| {
+                agreed.ids.pools().any(|(model, pool)| {
                     catalog.is_placed(model)
                         && agreed.plan.headroom.get(&pool).is_some_and(|spare| spare.now < 0)
                 })
             };
             let is_due = solved.as_ref().is_none_or(|(at, then)| {
-                now >= *at + if *then != grounds || is_short() { URGENTLY } else { USUALLY }
+                now >= *at + if *then != inputs || is_short() { URGENT_INTERVAL } else { NORMAL_INTERVAL }
             });
-            if agreed.placement.auto && is_due && !self.survey.lock().is_under_way(&catalog, &agreed) {
-                solved = Some((now, grounds));
+            if agreed.placement.auto
+                && is_due
+                && !self.observations.lock().is_rollout_progressing(&catalog, &agreed)
+            {
+                solved = Some((now, inputs));
                 if let Ok(proposal) = self.propose_placement().await
                     && proposal.worthwhile
                 {
@@ -63,37 +66,37 @@ impl Regions {
                         moves = proposal.rollout.waves.iter().flatten().count(),
                         "a placement is applied automatically"
                     );
-                    self.propose(Command::Steer(Steer::Place(proposal.rollout))).await;
+                    self.propose(Command::Steer(SteerCommand::Place(proposal.rollout))).await;
                 }
             }
         }
     }
 
-    /// The best placement that is found in [`BUDGET`], and the way there.
-    pub(crate) async fn propose_placement(&self) -> Result<api::Proposal, Gone> {
+    /// The best placement that is found in [`SEARCH_TIME_LIMIT`], and the way there.
+    pub(crate) async fn propose_placement(&self) -> Result<api::ProposalResponse, JoinError> {
         let (catalog, agreed) = self.consensus.read(|state| (state.shared_catalog(), state.regions()));
         let (problem, from) =
-            self.survey.lock().problem(&catalog, &agreed, self.host.now(), self.consensus.wall());
+            self.observations.lock().problem(&catalog, &agreed, self.host.now(), self.consensus.wall());
         let host = self.host.clone();
         let found = self.host.compute(move || solve(&problem, &host)).await?;
-        let is_homeless = |pool| !found.replicas.keys().any(|(other, _)| *other == pool);
+        let is_unplaced = |pool| !found.replicas.keys().any(|(other, _)| *other == pool);
         let unplaced: Vec<_> = agreed
-            .legend
+            .ids
             .pools()
-            .filter(|(model, pool)| catalog.is_placed(model) && is_homeless(*pool))
+            .filter(|(model, pool)| catalog.is_placed(model) && is_unplaced(*pool))
             .map(|(model, _)| model.clone())
             .collect();
         // A model with nowhere to go stays where it is.
-        let named = |one: &placement::Move| {
-            Some(Move {
-                starts: one.change == Change::Start,
+        let named = |one: &placement::ReplicaMove| {
+            Some(RolloutMove {
+                starts: one.change == ReplicaAction::Start,
                 model: agreed
-                    .legend
+                    .ids
                     .pools()
-                    .find(|(_, pool)| *pool == one.pool && !is_homeless(*pool))?
+                    .find(|(_, pool)| *pool == one.pool && !is_unplaced(*pool))?
                     .0
                     .clone(),
-                region: agreed.legend.regions().find(|(_, site)| *site == one.site)?.0.clone(),
+                region: agreed.ids.regions().find(|(_, site)| *site == one.site)?.0.clone(),
             })
         };
         let waves: Vec<Vec<_>> = found
@@ -103,7 +106,7 @@ impl Regions {
             .filter(|wave| !wave.is_empty())
             .collect();
         let worthwhile = found.is_worthwhile() && !waves.is_empty();
-        Ok(api::Proposal {
+        Ok(api::ProposalResponse {
             rollout: Rollout { base: agreed.placement.revision, from, waves },
             before: found.before,
             after: found.after,
@@ -113,11 +116,12 @@ impl Regions {
     }
 }
 
-fn solve(problem: &Problem, host: &Host) -> placement::Proposal {
-    let (began, steps) = (host.now(), STEPS * problem.models.len() * problem.regions.len());
-    let (mut search, mut random) = (Search::new(problem), fastrand::Rng::with_seed(0));
+fn solve(problem: &PlacementProblem, host: &Host) -> placement::PlacementProposal {
+    let (started, steps) = (host.now(), STEPS_PER_PAIR * problem.models.len() * problem.regions.len());
+    let (mut search, mut random) = (PlacementSearch::new(problem), fastrand::Rng::with_seed(0));
     for step in 0..steps {
-        let progress = host.now().since(began).div_duration_f64(BUDGET).max(step as f64 / steps as f64);
+        let progress =
+            host.now().since(started).div_duration_f64(SEARCH_TIME_LIMIT).max(step as f64 / steps as f64);
         if progress >= 1.0 {
             break;
         }
@@ -126,20 +130,20 @@ fn solve(problem: &Problem, host: &Host) -> placement::Proposal {
     search.finish()
 }
 
-impl Survey {
+impl MeshObservations {
     /// What the log lacks. Replicas were last listed in the epoch `listed`.
-    fn due(&self, catalog: &Catalog, agreed: &Agreed, listed: Epoch) -> Vec<Command> {
+    fn due_commands(&self, catalog: &Catalog, agreed: &Agreed, listed: Epoch) -> Vec<Command> {
         let fleets = self.fleets(agreed);
         let charged = fleets.iter().filter(|(region, (edge, _))| {
             agreed.placement.goals.get(**region).is_some_and(|goal| goal.edge == **edge)
         });
         let mut commands: Vec<_> =
-            charged.filter_map(|(region, (_, fleet))| listing(catalog, region, fleet)).collect();
+            charged.filter_map(|(region, (_, fleet))| catalog_update(catalog, region, fleet)).collect();
         if !agreed.placement.waves.is_empty()
             && self.lagging(catalog, agreed).is_empty()
-            && self.edges.values().all(|heard| heard.digest.epoch >= listed)
+            && self.edges.values().all(|observed| observed.digest.epoch >= listed)
         {
-            commands.push(Command::Steer(Steer::NextWave(agreed.placement.revision)));
+            commands.push(Command::Steer(SteerCommand::NextWave(agreed.placement.revision)));
         }
         commands
     }
@@ -149,7 +153,7 @@ impl Survey {
         let fleets = self.fleets(agreed);
         let is_met = |region, goal| {
             fleets.get(region).is_some_and(|(_, fleet)| {
-                meets(fleet, goal, catalog) && listing(catalog, region, fleet).is_none()
+                meets_goal(fleet, goal, catalog) && catalog_update(catalog, region, fleet).is_none()
             })
         };
         agreed
@@ -162,14 +166,14 @@ impl Survey {
     }
 
     /// Whether a rollout makes headway, and is best left alone.
-    fn is_under_way(&self, catalog: &Catalog, agreed: &Agreed) -> bool {
+    fn is_rollout_progressing(&self, catalog: &Catalog, agreed: &Agreed) -> bool {
         let (fleets, lagging) = (self.fleets(agreed), self.lagging(catalog, agreed));
-        let works = |region| fleets.get(region).is_some_and(|(_, fleet)| fleet.troubles.is_empty());
+        let works = |region| fleets.get(region).is_some_and(|(_, fleet)| fleet.problems.is_empty());
         if lagging.is_empty() { !agreed.placement.waves.is_empty() } else { lagging.iter().all(works) }
     }
 }
 
-fn meets(fleet: &Fleet, goal: &Goal, catalog: &Catalog) -> bool {
+fn meets_goal(fleet: &Fleet, goal: &PlacementGoal, catalog: &Catalog) -> bool {
     let version = |model| Some(&catalog.models.get(model)?.serving.placement.as_ref()?.version);
     let mut running: Vec<_> = fleet.replicas.iter().map(|one| &one.model).collect();
     running.sort_unstable();
@@ -182,13 +186,14 @@ fn meets(fleet: &Fleet, goal: &Goal, catalog: &Catalog) -> bool {
         && fleet
             .replicas
             .iter()
-            .all(|one| one.stage == Stage::Ready && version(&one.model) == Some(&one.version))
+            .all(|one| one.stage == ReplicaStage::Ready && version(&one.model) == Some(&one.version))
 }
 
 /// What makes the catalog list a region's ready replicas, unless it does.
-fn listing(catalog: &Catalog, region: &RegionName, fleet: &Fleet) -> Option<Command> {
-    let ready =
-        || fleet.replicas.iter().filter(|one| one.stage == Stage::Ready && catalog.is_placed(&one.model));
+fn catalog_update(catalog: &Catalog, region: &RegionName, fleet: &Fleet) -> Option<Command> {
+    let ready = || {
+        fleet.replicas.iter().filter(|one| one.stage == ReplicaStage::Ready && catalog.is_placed(&one.model))
+    };
     let listed = catalog
         .models
         .values()
@@ -197,15 +202,18 @@ fn listing(catalog: &Catalog, region: &RegionName, fleet: &Fleet) -> Option<Comm
     let differs = listed.map(|replica| &replica.name).collect::<BTreeSet<_>>()
         != ready().map(|one| &one.name).collect();
     differs.then(|| {
-        Command::Placed(region.clone(), ready().map(|one| (one.model.clone(), one.replica(region))).collect())
+        Command::SetPlacedReplicas(
+            region.clone(),
+            ready().map(|one| (one.model.clone(), one.replica(region))).collect(),
+        )
     })
 }
 
 #[cfg(test)]
 mod tests {
     use base::{Mono, WallMs};
-    use central_core::yaml::{self, Source};
-    use wire::regions::{ClassId, Digest, EdgeReport, PoolDigest, PoolId, Site};
+    use central_core::yaml::{self, SourceFile};
+    use wire::regions::{ClassId, EdgeObservations, EdgeReport, PoolId, PoolObservations, Site};
 
     use super::*;
 
@@ -215,20 +223,20 @@ mod tests {
         let text = "models: [{name: m, serving: {placement: {weights_gb: 1}, speed: {first_token_ms: 1, prefill_tokens_per_s: 1000, decode_tokens_per_s: 100, slots: 9}}}]";
         let (mut catalog, mut agreed) = (Catalog::default(), Agreed::default());
         let read = yaml::read(
-            &[Source { name: String::new(), text: text.to_owned() }],
+            &[SourceFile { name: String::new(), text: text.to_owned() }],
             &catalog,
             &BTreeSet::new(),
             &|_| base::KeyHash([0; 32]),
         );
         catalog.apply(wire::catalog::Change::Put(read.unwrap().objects.remove(0)));
-        let edge = mesh::Identity {
+        let edge = mesh::NodeIdentity {
             mesh: base::Name::mesh(),
             role: base::Role::Edge,
             region: "eu".parse().unwrap(),
             node: base::Name::mesh(),
         };
-        agreed.legend.renew(&catalog, [&edge.region].into_iter());
-        let (mut survey, mut proposed) = (Survey::new(Mono::ZERO), Vec::new());
+        agreed.ids.reassign(&catalog, [&edge.region].into_iter());
+        let (mut survey, mut proposed) = (MeshObservations::new(Mono::ZERO), Vec::new());
         for minutes in (0..5 * 1_440).step_by(10) {
             let (now, at) =
                 (Mono::ZERO + Duration::from_secs(minutes * 60), WallMs::from_millis(minutes * 60_000));
@@ -239,15 +247,15 @@ mod tests {
                 ..EdgeReport::default()
             };
             let fleet = Some(Fleet { nodes: vec![8], gpu_gb: 80, cost_percent: 100, ..Fleet::default() });
-            let digest = Digest {
-                pools: [(PoolId(0), PoolDigest { report, ..PoolDigest::default() })].into(),
+            let digest = EdgeObservations {
+                pools: [(PoolId(0), PoolObservations { report, ..PoolObservations::default() })].into(),
                 rtts_us: [(Site::default(), 0)].into(),
                 fleet,
-                ..Digest::default()
+                ..EdgeObservations::default()
             };
-            survey.look(&catalog, &agreed, now, at);
-            survey.hear(&edge, digest, &agreed.legend, now);
-            survey.learn(at);
+            survey.tick(&catalog, &agreed, now, at);
+            survey.record_digest(&edge, digest, &agreed.ids, now);
+            survey.update_forecasts(at);
             if [4 * 1_440 + 180, 4 * 1_440 + 500].contains(&minutes) {
                 proposed.push(solve(&survey.problem(&catalog, &agreed, now, at).0, &Host::real()).after.gpus);
             }

@@ -6,30 +6,34 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use base::{Mono, Name, RegionName, WallMs};
-use central_core::regions::{Goal, Regions as Agreed};
-use scheduler::Demand;
-use scheduler::placement::{HORIZON, Model, Problem, Region};
-use upstream::Speed;
+use central_core::regions::{PlacementGoal, RegionsState as Agreed};
+use scheduler::ClassDemand;
+use scheduler::placement::{HORIZON, ModelProfile, PlacementProblem, RegionResources};
+use upstream::ModelSpeed;
 use wire::catalog::Catalog;
-use wire::regions::{ClassId, Fleet, Placed, PoolId, Site, Sites, Stage};
+use wire::regions::{ClassId, Fleet, PlacedReplica, PoolId, ReplicaStage, Site, SiteSet};
 
-use super::survey::Survey;
+use super::observations::MeshObservations;
 
 /// A GPU is worth having where it spares as many microseconds to all the work it can do: a tenth of its capacity, 100 ms nearer.
-const GPU_US: u64 = 10_000;
+const GPU_COST_US: u64 = 10_000;
 /// Calls that come at all count as this part of a replica's capacity at least, so that a model is never left without one.
-const LEAST: u32 = 10;
+const MIN_DEMAND_DIVISOR: u32 = 10;
 
-impl Survey {
+impl MeshObservations {
     /// Each region's fleet, and the edge that has it: the one that had it before, should there be several.
     pub(super) fn fleets(&self, agreed: &Agreed) -> BTreeMap<&RegionName, (&Name, &Fleet)> {
         let mut fleets = BTreeMap::new();
-        for (edge, heard) in &self.edges {
-            let had_it = agreed.placement.goals.get(&heard.region).is_some_and(|goal| goal.edge == *edge);
-            if let Some(fleet) =
-                heard.digest.fleet.as_ref().filter(|_| had_it || !fleets.contains_key(&heard.region))
+        for (edge, observed) in &self.edges {
+            let was_manager =
+                agreed.placement.goals.get(&observed.region).is_some_and(|goal| goal.edge == *edge);
+            if let Some(fleet) = observed
+                .digest
+                .fleet
+                .as_ref()
+                .filter(|_| was_manager || !fleets.contains_key(&observed.region))
             {
-                fleets.insert(&heard.region, (edge, fleet));
+                fleets.insert(&observed.region, (edge, fleet));
             }
         }
         fleets
@@ -42,7 +46,7 @@ impl Survey {
         agreed: &Agreed,
         now: Mono,
         at: WallMs,
-    ) -> (Problem, BTreeMap<RegionName, Goal>) {
+    ) -> (PlacementProblem, BTreeMap<RegionName, PlacementGoal>) {
         let orders = agreed.orders.in_force(at);
         let is_open = |site: &Site| {
             !agreed.plan.down.contains(*site) && orders.get(site).is_none_or(|order| at >= order.end())
@@ -51,17 +55,17 @@ impl Survey {
             .fleets(agreed)
             .into_iter()
             .filter_map(|(name, (edge, fleet))| {
-                Some((agreed.legend.region(name).filter(is_open)?, name, edge, fleet))
+                Some((agreed.ids.region(name).filter(is_open)?, name, edge, fleet))
             })
             .collect();
         let mut from: BTreeMap<_, _> = fleets
             .iter()
             .map(|(_, name, edge, _)| {
-                ((*name).clone(), Goal { edge: (*edge).clone(), replicas: BTreeMap::new() })
+                ((*name).clone(), PlacementGoal { edge: (*edge).clone(), replicas: BTreeMap::new() })
             })
             .collect();
         let (mut conditions, mut models) = (self.conditions(now), Vec::new());
-        for (name, pool) in agreed.legend.pools() {
+        for (name, pool) in agreed.ids.pools() {
             let Some((needs, speed)) = catalog
                 .models
                 .get(name)
@@ -69,23 +73,23 @@ impl Survey {
             else {
                 continue;
             };
-            let allowed: Sites = fleets
+            let allowed: SiteSet = fleets
                 .iter()
                 .filter(|(_, region, ..)| needs.regions.allows(*region))
                 .map(|(site, ..)| *site)
                 .collect();
-            let mut model = Model {
+            let mut model = ModelProfile {
                 pool,
                 weights_gb: needs.weights_gb,
                 cache_gb: needs.cache_gb,
-                peak: Speed::peak(speed),
+                peak: ModelSpeed::peak(speed),
                 load_time: Duration::from_secs(needs.load_s.into()),
                 critical: needs.critical,
-                ..Model::default()
+                ..ModelProfile::default()
             };
             for (site, region, _, fleet) in &fleets {
                 // One that replaces another version is no more than the goal has.
-                let most = agreed
+                let goal_count = agreed
                     .placement
                     .goals
                     .get(*region)
@@ -95,8 +99,8 @@ impl Survey {
                 for placed in fleet
                     .replicas
                     .iter()
-                    .filter(|one| one.model == *name && serves(one, catalog))
-                    .take(most.into())
+                    .filter(|one| one.model == *name && is_serving(one, catalog))
+                    .take(goal_count.into())
                 {
                     model.running.entry(*site).or_default().push(if allowed.contains(*site) {
                         at.since(placed.since)
@@ -113,8 +117,11 @@ impl Survey {
         }
 
         (
-            Problem {
-                regions: fleets.iter().map(|(site, .., fleet)| priced(*site, fleet, &models)).collect(),
+            PlacementProblem {
+                regions: fleets
+                    .iter()
+                    .map(|(site, .., fleet)| region_with_cost(*site, fleet, &models))
+                    .collect(),
                 models,
                 rtts: conditions.rtts,
             },
@@ -126,7 +133,7 @@ impl Survey {
     fn rates(
         &self,
         pool: PoolId,
-        seen: &[Demand],
+        seen: &[ClassDemand],
         load_time: Duration,
         at: WallMs,
     ) -> BTreeMap<(Site, ClassId), u32> {
@@ -143,43 +150,55 @@ impl Survey {
         rates
     }
 
-    fn demands(&self, model: &Model, rates: BTreeMap<(Site, ClassId), u32>, allowed: Sites) -> Vec<Demand> {
-        let least = model.peak.div_ceil(LEAST);
+    fn demands(
+        &self,
+        model: &ModelProfile,
+        rates: BTreeMap<(Site, ClassId), u32>,
+        allowed: SiteSet,
+    ) -> Vec<ClassDemand> {
+        let min_rate = model.peak.div_ceil(MIN_DEMAND_DIVISOR);
         let demand = |(&(origin, class), &rate): (&(Site, ClassId), &u32)| {
             let of_class = rates
                 .iter()
                 .filter(|((_, other), _)| *other == class)
                 .fold(0u32, |sum, (_, rate)| sum.saturating_add(*rate));
-            let rate = rate.saturating_mul(least.div_ceil(of_class.max(1)));
-            Some(Demand { origin, class, allowed: self.layout.classes.get(&class)?.1 & allowed, rate })
+            let rate = rate.saturating_mul(min_rate.div_ceil(of_class.max(1)));
+            Some(ClassDemand { origin, class, allowed: self.layout.classes.get(&class)?.1 & allowed, rate })
                 .filter(|_| rate > 0)
         };
         let mut demands: Vec<_> = rates.iter().filter_map(demand).collect();
         if demands.iter().all(|demand| demand.allowed.is_empty()) {
-            demands.extend(model.running.keys().copied().chain(allowed.iter()).next().map(|origin| Demand {
-                origin,
-                class: ClassId::default(),
-                allowed,
-                rate: least,
-            }));
+            demands.extend(
+                model.running.keys().copied().chain(allowed.iter()).next().map(|origin| ClassDemand {
+                    origin,
+                    class: ClassId::default(),
+                    allowed,
+                    rate: min_rate,
+                }),
+            );
         }
         demands
     }
 }
 
-fn priced(site: Site, fleet: &Fleet, models: &[Model]) -> Region {
-    let region =
-        Region { site, nodes: fleet.nodes.clone(), gpu_gb: fleet.gpu_gb, gpu_cost: 0, fetch_cost: 0 };
+fn region_with_cost(site: Site, fleet: &Fleet, models: &[ModelProfile]) -> RegionResources {
+    let region = RegionResources {
+        site,
+        nodes: fleet.nodes.clone(),
+        gpu_gb: fleet.gpu_gb,
+        gpu_cost: 0,
+        fetch_cost: 0,
+    };
     let work = models
         .iter()
-        .filter_map(|model| Some(u64::from(model.peak) * GPU_US / u64::from(model.gpus(&region)?)))
+        .filter_map(|model| Some(u64::from(model.peak) * GPU_COST_US / u64::from(model.gpus(&region)?)))
         .min();
-    Region { gpu_cost: work.unwrap_or(0) * u64::from(fleet.cost_percent) / 100, ..region }
+    RegionResources { gpu_cost: work.unwrap_or(0) * u64::from(fleet.cost_percent) / 100, ..region }
 }
 
 /// One that still starts is planned anew, so that no stop comes before it.
-fn serves(placed: &Placed, catalog: &Catalog) -> bool {
-    placed.stage == Stage::Ready
+fn is_serving(placed: &PlacedReplica, catalog: &Catalog) -> bool {
+    placed.stage == ReplicaStage::Ready
         && catalog
             .models
             .get(&placed.model)

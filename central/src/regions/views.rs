@@ -3,30 +3,30 @@
 use std::collections::BTreeMap;
 
 use base::WallMs;
-use central_core::State;
-use central_core::regions::Regions as Agreed;
-use wire::regions::{PoolId, Site, SiteName, Weights};
+use central_core::ReplicatedState;
+use central_core::regions::RegionsState as Agreed;
+use wire::regions::{PoolId, Site, SiteName, SiteWeights};
 
-use super::Regions;
-use super::survey::{Heard, Survey};
+use super::RegionScheduler;
+use super::observations::{MeshObservations, ObservedEdge};
 use crate::api;
 
-impl Regions {
-    pub(crate) fn overview(&self) -> api::Regions {
-        let (agreed, at) = (self.consensus.read(State::regions), self.consensus.wall());
-        let survey = self.survey.lock();
-        let conditions = survey.conditions(self.host.now());
-        api::Regions {
+impl RegionScheduler {
+    pub(crate) fn overview(&self) -> api::RegionsResponse {
+        let (agreed, at) = (self.consensus.read(ReplicatedState::regions), self.consensus.wall());
+        let observations = self.observations.lock();
+        let conditions = observations.conditions(self.host.now());
+        api::RegionsResponse {
             sites: agreed
-                .legend
+                .ids
                 .sites()
-                .map(|(name, site)| (name.clone(), survey.site_row(&agreed, name, site, at)))
+                .map(|(name, site)| (name.clone(), observations.site_row(&agreed, name, site, at)))
                 .collect(),
             models: agreed
-                .legend
+                .ids
                 .pools()
                 .map(|(model, pool)| {
-                    (model.clone(), survey.pool_row(&agreed, pool, conditions.pools.get(&pool), at))
+                    (model.clone(), observations.pool_row(&agreed, pool, conditions.pools.get(&pool), at))
                 })
                 .collect(),
             latches: agreed
@@ -41,22 +41,22 @@ impl Regions {
         }
     }
 
-    pub(crate) fn traffic(&self) -> api::TrafficPlan {
-        let (agreed, mut rows) = (self.consensus.read(State::regions), Vec::new());
-        let Agreed { legend, plan, .. } = &*agreed;
-        let named = |weights: &Weights| {
-            weights.iter().filter_map(|(site, weight)| Some((legend.name(*site)?.clone(), *weight))).collect()
+    pub(crate) fn traffic(&self) -> api::TrafficPlanResponse {
+        let (agreed, mut rows) = (self.consensus.read(ReplicatedState::regions), Vec::new());
+        let Agreed { ids, plan, .. } = &*agreed;
+        let named = |weights: &SiteWeights| {
+            weights.iter().filter_map(|(site, weight)| Some((ids.name(*site)?.clone(), *weight))).collect()
         };
         for (model, (residency, class)) in
-            legend.pools().flat_map(|(model, pool)| legend.classes(pool).map(move |class| (model, class)))
+            ids.pools().flat_map(|(model, pool)| ids.classes(pool).map(move |class| (model, class)))
         {
             for (from, row) in
-                legend.regions().filter_map(|(from, site)| Some((from, plan.rows.get(&site)?.get(&class)?)))
+                ids.regions().filter_map(|(from, site)| Some((from, plan.rows.get(&site)?.get(&class)?)))
             {
                 let backups = row
                     .backups
                     .iter()
-                    .filter_map(|(lost, weights)| Some((legend.name(*lost)?.clone(), named(weights))))
+                    .filter_map(|(lost, weights)| Some((ids.name(*lost)?.clone(), named(weights))))
                     .collect();
                 rows.push(api::FlowRow {
                     model: model.clone(),
@@ -67,35 +67,35 @@ impl Regions {
                 });
             }
         }
-        api::TrafficPlan {
+        api::TrafficPlanResponse {
             age_s: if rows.is_empty() { 0 } else { self.consensus.wall().since(plan.at).as_secs() },
             rows,
         }
     }
 
-    pub(crate) fn placement(&self) -> api::Placement {
+    pub(crate) fn placement(&self) -> api::PlacementResponse {
         let (catalog, agreed) = self.consensus.read(|state| (state.shared_catalog(), state.regions()));
-        let survey = self.survey.lock();
-        api::Placement {
+        let observations = self.observations.lock();
+        api::PlacementResponse {
             auto: agreed.placement.auto,
-            fleets: survey
+            fleets: observations
                 .fleets(&agreed)
                 .into_iter()
                 .map(|(region, (_, fleet))| (region.clone(), fleet.clone()))
                 .collect(),
             goals: agreed.placement.goals.clone(),
-            lagging: survey.lagging(&catalog, &agreed).into_iter().cloned().collect(),
+            lagging: observations.lagging(&catalog, &agreed).into_iter().cloned().collect(),
             waves: agreed.placement.waves.clone().into(),
         }
     }
 }
 
-impl Survey {
+impl MeshObservations {
     fn site_row(&self, agreed: &Agreed, name: &SiteName, site: Site, at: WallMs) -> api::SiteRow {
         let own: BTreeMap<_, _> = self
             .edges
             .iter()
-            .filter(|(_, heard)| agreed.legend.region(&heard.region) == Some(site))
+            .filter(|(_, observed)| agreed.ids.region(&observed.region) == Some(site))
             .collect();
         let order = agreed.orders.in_force(at).remove(&site);
         let state = match order {
@@ -108,7 +108,7 @@ impl Survey {
         };
         let rtt = |to| {
             own.values()
-                .filter_map(|heard| heard.digest.rtts_us.get(&to).copied())
+                .filter_map(|observed| observed.digest.rtts_us.get(&to).copied())
                 .min()
                 .filter(|_| to != site)
         };
@@ -119,15 +119,15 @@ impl Survey {
             silent_at: self
                 .edges
                 .iter()
-                .filter(|(_, heard)| heard.digest.silent.contains(site))
+                .filter(|(_, observed)| observed.digest.silent.contains(site))
                 .map(|(edge, _)| edge.clone())
                 .collect(),
             rtts_us: agreed
-                .legend
+                .ids
                 .regions()
                 .filter_map(|(region, to)| Some((region.clone(), rtt(to)?)))
                 .collect(),
-            outages: own.values().flat_map(|heard| heard.digest.outages.iter().cloned()).collect(),
+            outages: own.values().flat_map(|observed| observed.digest.outages.iter().cloned()).collect(),
         }
     }
 
@@ -135,19 +135,21 @@ impl Survey {
         &self,
         agreed: &Agreed,
         pool: PoolId,
-        planned: Option<&scheduler::Pool>,
+        planned: Option<&scheduler::PoolConditions>,
         at: WallMs,
     ) -> api::PoolRow {
         let supply = |(region, site): (&base::RegionName, Site)| {
             let own = self
                 .edges
                 .values()
-                .filter(|heard| heard.region == *region)
-                .find_map(|heard| heard.digest.pools.get(&pool));
+                .filter(|observed| observed.region == *region)
+                .find_map(|observed| observed.digest.pools.get(&pool));
             let load = own.and_then(|seen| seen.load);
-            let doubt = |heard: &Heard| heard.digest.pools.get(&pool)?.doubts.get(&site).copied();
+            let reported_status = |observed: &ObservedEdge| {
+                observed.digest.pools.get(&pool)?.unhealthy_sites.get(&site).copied()
+            };
             let row = api::SupplyRow {
-                replicas: self.layout.offers.get(&(pool, site))?.replicas,
+                replicas: self.layout.capacities.get(&(pool, site))?.replicas,
                 ready: load.map(|load| load.replicas),
                 calls: load.map(|load| load.calls),
                 wait_ms: planned.and(load).map(|load| load.waits_ms[0]),
@@ -159,7 +161,7 @@ impl Survey {
                 doubts: self
                     .edges
                     .iter()
-                    .filter_map(|(edge, heard)| Some((edge.clone(), doubt(heard)?)))
+                    .filter_map(|(edge, observed)| Some((edge.clone(), reported_status(observed)?)))
                     .collect(),
             };
             Some((region.clone(), row))
@@ -171,9 +173,9 @@ impl Survey {
             headroom_after_loss: headroom.map(|spare| spare.after_loss),
             worst_loss: headroom
                 .filter(|spare| spare.after_loss < spare.now)
-                .and_then(|spare| agreed.legend.name(spare.worst?))
+                .and_then(|spare| agreed.ids.name(spare.worst?))
                 .cloned(),
-            regions: agreed.legend.regions().filter_map(supply).collect(),
+            regions: agreed.ids.regions().filter_map(supply).collect(),
         }
     }
 }

@@ -6,17 +6,17 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use base::{Name, RegionName, Stamp};
-use central_core::{KeyOf, Sealed};
-use mesh::{Identity, MeshError, Sender};
+use central_core::{CredentialId, SealedSecret};
+use mesh::{FrameSender, MeshError, NodeIdentity};
 use runtime::Host;
 use wire::catalog::{Auth, Catalog, DEFAULT_KEY, Provider};
 use wire::credentials::{CredentialSet, KeySecret, UpstreamCredentials, UpstreamId};
-use wire::frame::Kind;
+use wire::frame::FrameKind;
 
-use super::Relay;
+use super::ProviderRelay;
 
 /// Interval at which a node without a majority checks whether it has one again.
-const RECHECK: Duration = Duration::from_millis(250);
+const QUORUM_RECHECK_INTERVAL: Duration = Duration::from_millis(250);
 
 /// The credentials of every region at one log position.
 #[derive(Debug, Default)]
@@ -30,16 +30,16 @@ impl RegionCredentials {
     pub(super) fn new(
         stamp: Stamp,
         catalog: &Catalog,
-        sealed: &BTreeMap<KeyOf, Sealed>,
-        open: impl Fn(&KeyOf) -> Option<String>,
+        sealed: &BTreeMap<CredentialId, SealedSecret>,
+        open: impl Fn(&CredentialId) -> Option<String>,
     ) -> Self {
-        let secret = |of: KeyOf| {
+        let secret = |of: CredentialId| {
             let secret = KeySecret { version: sealed.get(&of)?.nonce, secret: open(&of) };
             Some((of.key, secret))
         };
         let mut all = Self { stamp, regions: BTreeMap::new() };
         for provider in catalog.providers.values().filter(|provider| !provider.direct.is_empty()) {
-            let keys = key_names(provider).map(|key| KeyOf::of_provider(provider.name.clone(), key));
+            let keys = key_names(provider).map(|key| CredentialId::of_provider(provider.name.clone(), key));
             let issued = UpstreamCredentials {
                 url: provider.base_url.clone(),
                 auth: provider.auth.clone(),
@@ -51,7 +51,8 @@ impl RegionCredentials {
         }
         for model in catalog.models.values() {
             for replica in model.replicas.iter().filter(|replica| *replica.authenticated) {
-                let key = DEFAULT_KEY.parse().ok().zip(secret(KeyOf::of_replica(&model.name, replica)));
+                let key =
+                    DEFAULT_KEY.parse().ok().zip(secret(CredentialId::of_replica(&model.name, replica)));
                 let keys = key.into_iter().map(|(name, (_replica, secret))| (name, secret)).collect();
                 let issued = UpstreamCredentials { url: replica.url.clone(), auth: Auth::Dialect, keys };
                 all.insert(
@@ -73,7 +74,7 @@ impl RegionCredentials {
     }
 }
 
-impl Relay {
+impl ProviderRelay {
     /// Sends an edge its region's credentials, and again after each change, until the edge closes the stream.
     /// Nothing is sent while `is_current` is false, that is, while this node has no contact with a majority.
     ///
@@ -83,18 +84,18 @@ impl Relay {
         &self,
         host: &Host,
         is_current: impl Fn() -> bool,
-        edge: &Identity,
-        mut sender: Sender,
+        edge: &NodeIdentity,
+        mut sender: FrameSender,
     ) -> Result<(), MeshError> {
         let (stopped, mut issued) = (sender.stopped(), self.shared.issued.subscribe());
         let sending = async {
             loop {
                 // A node without a majority may still hold credentials that have been withdrawn.
                 while !is_current() {
-                    host.sleep(RECHECK).await;
+                    host.sleep(QUORUM_RECHECK_INTERVAL).await;
                 }
                 let set = issued.borrow_and_update().of_region(&edge.region);
-                sender.send(Kind::RPC_REPLY, &set).await?;
+                sender.send(FrameKind::RPC_REPLY, &set).await?;
                 if issued.changed().await.is_err() {
                     return Ok(());
                 }

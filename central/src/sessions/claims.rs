@@ -2,40 +2,41 @@
 //! name is that of its certificate.
 
 use base::Name;
-use central_core::{Command, Reply};
-use mesh::{MeshError, Receiver, Sender};
-use wire::frame::Kind;
-use wire::idempotency::{Ask, MAX_CONCLUSIONS, Verdict};
+use central_core::{Command, CommandReply};
+use mesh::{FrameReceiver, FrameSender, MeshError};
+use wire::frame::FrameKind;
+use wire::idempotency::{ClaimRequest, ClaimResponse, MAX_CONCLUSIONS};
 
 use crate::consensus::Consensus;
-use crate::sessions::Sessions;
+use crate::sessions::EdgeSessions;
 
 /// Answers one ask of `edge`. A node without a majority says so at once, so that the edge asks another.
-pub(crate) async fn answer(
+pub(crate) async fn serve(
     consensus: &Consensus,
-    sessions: &Sessions,
+    sessions: &EdgeSessions,
     edge: &Name,
-    mut sender: Sender,
-    mut receiver: Receiver,
+    mut sender: FrameSender,
+    mut receiver: FrameReceiver,
 ) -> Result<(), MeshError> {
-    let ask: Ask = receiver.expect(Kind::RPC_REQUEST).await?;
-    let is_too_long = matches!(&ask, Ask::Conclude(conclusions) if conclusions.len() > MAX_CONCLUSIONS);
-    let verdict = if is_too_long || !sessions.is_current() {
+    let request: ClaimRequest = receiver.expect(FrameKind::RPC_REQUEST).await?;
+    let is_too_long =
+        matches!(&request, ClaimRequest::Conclude(conclusions) if conclusions.len() > MAX_CONCLUSIONS);
+    let verdict = if is_too_long || !sessions.has_quorum() {
         None
     } else {
         tokio::select! {
             biased;
             () = sender.stopped() => return Ok(()),
-            verdict = commit(consensus, edge, ask) => verdict,
+            verdict = commit(consensus, edge, request) => verdict,
         }
     };
-    sender.send(Kind::RPC_REPLY, &verdict).await?;
+    sender.send(FrameKind::RPC_REPLY, &verdict).await?;
     sender.finish()
 }
 
-async fn commit(consensus: &Consensus, edge: &Name, ask: Ask) -> Option<Verdict> {
-    match consensus.propose(Command::Claims { edge: edge.clone(), ask }).await {
-        Ok(Reply::Claims(verdict)) => Some(verdict),
+async fn commit(consensus: &Consensus, edge: &Name, request: ClaimRequest) -> Option<ClaimResponse> {
+    match consensus.propose(Command::Claims { edge: edge.clone(), request }).await {
+        Ok(CommandReply::Claims(verdict)) => Some(verdict),
         other => {
             tracing::debug!(%edge, ?other, "a claim was not taken; the edge asks again");
             None

@@ -7,78 +7,78 @@ use std::time::Duration;
 
 use base::{Amount, Incarnation, Name};
 use central_core::Command;
-use runtime::{Bound, Host, Late, Lock};
+use runtime::{AbortOnDrop, Elapsed, Host, Lock};
 use tokio::sync::{Notify, Semaphore};
-use wire::ledger::Report;
+use wire::ledger::CreditReport;
 
 use crate::consensus::Consensus;
 
 /// How long a first report waits for others when calls wait for its credit. The leader gathers for 10 ms more.
-const GATHER: Duration = Duration::from_millis(5);
+const BATCH_DELAY: Duration = Duration::from_millis(5);
 /// How long it waits when none does: entries cost every member, and edges tell their counters four times a second.
-const GATHER_AT_EASE: Duration = Duration::from_millis(45);
+const IDLE_BATCH_DELAY: Duration = Duration::from_millis(45);
 
 /// Proposals under way at once: with a round trip of 200 ms, one each 25 ms.
-const AT_ONCE: usize = 8;
+const MAX_PROPOSALS_IN_FLIGHT: usize = 8;
 /// Rows in one proposal: about 0.6 MiB, and at most three times that in the grants that answer it.
-const ROWS: usize = 8_192;
+const MAX_ROWS: usize = 8_192;
 
 /// Reports that wait. An edge may report for an incarnation that ended beside its current one.
-type Pending = BTreeMap<(Name, Incarnation), Report>;
+type PendingReports = BTreeMap<(Name, Incarnation), CreditReport>;
 
 /// Collects reports and proposes them.
 #[derive(Debug)]
-pub(super) struct Reports {
-    waiting: Arc<Waiting>,
-    _proposer: Bound<()>,
+pub(super) struct ReportBatcher {
+    queue: Arc<ReportQueue>,
+    _proposer: AbortOnDrop<()>,
 }
 
 #[derive(Debug, Default)]
-struct Waiting {
-    reports: Lock<Pending>,
-    some: Notify,
+struct ReportQueue {
+    reports: Lock<PendingReports>,
+    non_empty: Notify,
     /// One with calls that wait is among them.
-    pressing: Notify,
+    urgent: Notify,
 }
 
-impl Reports {
+impl ReportBatcher {
     pub(super) fn start(host: &Host, consensus: &Consensus) -> Self {
-        let waiting = Arc::<Waiting>::default();
-        let proposing = propose(host.clone(), consensus.clone(), Arc::clone(&waiting));
-        Self { waiting, _proposer: host.spawn("session-reports", proposing).bound() }
+        let queue = Arc::<ReportQueue>::default();
+        let proposing = propose(host.clone(), consensus.clone(), Arc::clone(&queue));
+        Self { queue, _proposer: host.spawn("session-reports", proposing).abort_on_drop() }
     }
 
     /// Takes an edge's counters.
-    pub(super) fn take(&self, edge: &Name, report: Report) {
-        let is_pressing = report.rows.iter().any(|row| row.waiting > Amount::ZERO);
-        let mut reports = self.waiting.reports.lock();
+    pub(super) fn enqueue(&self, edge: &Name, report: CreditReport) {
+        let is_urgent = report.rows.iter().any(|row| row.shortfall > Amount::ZERO);
+        let mut reports = self.queue.reports.lock();
         let key = (edge.clone(), report.incarnation);
         match reports.get_mut(&key) {
             Some(known) => merge(known, report),
             None => drop(reports.insert(key, report)),
         }
         drop(reports);
-        self.waiting.some.notify_one();
-        if is_pressing {
-            self.waiting.pressing.notify_one();
+        self.queue.non_empty.notify_one();
+        if is_urgent {
+            self.queue.urgent.notify_one();
         }
     }
 }
 
-async fn propose(host: Host, consensus: Consensus, waiting: Arc<Waiting>) {
-    let slots = Arc::new(Semaphore::new(AT_ONCE));
+async fn propose(host: Host, consensus: Consensus, queue: Arc<ReportQueue>) {
+    let slots = Arc::new(Semaphore::new(MAX_PROPOSALS_IN_FLIGHT));
     loop {
-        waiting.some.notified().await;
-        let (Ok(()) | Err(Late)) = host.timeout(GATHER_AT_EASE, waiting.pressing.notified()).await;
-        host.sleep(GATHER).await;
+        queue.non_empty.notified().await;
+        let (Ok(()) | Err(Elapsed)) = host.timeout(IDLE_BATCH_DELAY, queue.urgent.notified()).await;
+        host.sleep(BATCH_DELAY).await;
         let Ok(slot) = Arc::clone(&slots).acquire_owned().await else { return };
         let (reports, has_more) = {
-            let mut pending = waiting.reports.lock();
+            let mut pending = queue.reports.lock();
             (take_batch(&mut pending), !pending.is_empty())
         };
         if has_more {
-            waiting.some.notify_one();
-            waiting.pressing.notify_one();
+            queue.non_empty.notify_one();
+            queue.urgent.notify_one();
         }
         if reports.is_empty() {
             continue;
@@ -95,20 +95,20 @@ async fn propose(host: Host, consensus: Consensus, waiting: Arc<Waiting>) {
 }
 
 /// Takes the rows of one proposal: the oldest of each report, in equal shares.
-fn take_batch(pending: &mut Pending) -> Vec<(Name, Report)> {
+fn take_batch(pending: &mut PendingReports) -> Vec<(Name, CreditReport)> {
     let total: usize = pending.values().map(|report| report.rows.len()).sum();
-    let share = if total <= ROWS { ROWS } else { (ROWS / pending.len().max(1)).max(1) };
+    let share = if total <= MAX_ROWS { MAX_ROWS } else { (MAX_ROWS / pending.len().max(1)).max(1) };
     let mut batch = Vec::with_capacity(pending.len());
     pending.retain(|(edge, _incarnation), report| {
         let rows = report.rows.drain(..share.min(report.rows.len())).collect();
-        batch.push((edge.clone(), Report { era: report.era, incarnation: report.incarnation, rows }));
+        batch.push((edge.clone(), CreditReport { era: report.era, incarnation: report.incarnation, rows }));
         !report.rows.is_empty()
     });
     batch
 }
 
 /// Lays a newer report over one that waits.
-fn merge(known: &mut Report, newer: Report) {
+fn merge(known: &mut CreditReport, newer: CreditReport) {
     if known.era != newer.era {
         *known = newer;
         return;
@@ -126,22 +126,26 @@ fn merge(known: &mut Report, newer: Report) {
 #[cfg(test)]
 mod tests {
     use base::{BudgetId, Era, WindowId};
-    use wire::ledger::UsageRow;
+    use wire::ledger::CreditReportRow;
 
     use super::*;
 
-    fn report(incarnation: u32, rows: &[(u64, u64)]) -> Report {
-        let row = |(budget, spent): &(u64, u64)| UsageRow {
+    fn report(incarnation: u32, rows: &[(u64, u64)]) -> CreditReport {
+        let row = |(budget, spent): &(u64, u64)| CreditReportRow {
             budget: BudgetId((*budget).into()),
             window: WindowId(0),
             spent: Amount(*spent),
             returned: Amount(0),
-            want: Amount(0),
-            waiting: Amount(0),
-            number: 0,
-            forgotten: false,
+            demand: Amount(0),
+            shortfall: Amount(0),
+            sequence: 0,
+            evicted: false,
         };
-        Report { era: Era(0), incarnation: Incarnation(incarnation), rows: rows.iter().map(row).collect() }
+        CreditReport {
+            era: Era(0),
+            incarnation: Incarnation(incarnation),
+            rows: rows.iter().map(row).collect(),
+        }
     }
 
     #[test]
@@ -149,7 +153,7 @@ mod tests {
         let mut known = report(1, &[(1, 10), (2, 20)]);
         merge(&mut known, report(1, &[(2, 25), (3, 30)]));
         assert_eq!(known, report(1, &[(1, 10), (2, 25), (3, 30)]));
-        let restored = Report { era: Era(1), ..report(1, &[(1, 1)]) };
+        let restored = CreditReport { era: Era(1), ..report(1, &[(1, 1)]) };
         merge(&mut known, restored.clone());
         assert_eq!(known, restored);
     }
@@ -158,12 +162,12 @@ mod tests {
     fn a_large_report_is_proposed_in_parts_and_delays_no_other_edge() {
         let key = |edge: &str| (edge.parse::<Name>().unwrap(), Incarnation(1));
         let large = report(1, &(0..200_000).map(|budget| (budget, 1)).collect::<Vec<_>>());
-        let mut pending = Pending::from([(key("a"), large.clone()), (key("b"), report(1, &[(1, 1)]))]);
+        let mut pending = PendingReports::from([(key("a"), large.clone()), (key("b"), report(1, &[(1, 1)]))]);
         let mut first = take_batch(&mut pending);
         assert_eq!(first.pop().unwrap().1, report(1, &[(1, 1)]));
         let mut rows = first.pop().unwrap().1.rows;
         while let Some((_edge, part)) = take_batch(&mut pending).pop() {
-            assert!(part.rows.len() <= ROWS);
+            assert!(part.rows.len() <= MAX_ROWS);
             rows.extend(part.rows);
         }
         assert_eq!(rows, large.rows);

@@ -6,54 +6,59 @@ use std::time::Duration;
 
 use base::Name;
 use bytes::Bytes;
-use central_core::{Command, Registration, Reply, State};
-use mesh::{Connection, MeshError, Receiver, Sender};
-use runtime::{Bound, Host, Late};
+use central_core::{Command, CommandReply, Registration, ReplicatedState};
+use mesh::{FrameReceiver, FrameSender, MeshConnection, MeshError};
+use runtime::{AbortOnDrop, Elapsed, Host};
 use tokio::sync::mpsc;
 use wire::control::{Hello, ToCentral};
-use wire::frame::Kind;
+use wire::frame::FrameKind;
 
-use super::table::{Newcomer, Outgoing};
-use super::{HELLO_WITHIN, QUEUE, Sessions, encoded, unavailable};
+use super::table::{NewSession, OutgoingItem};
+use super::{EdgeSessions, HELLO_TIMEOUT, QUEUE_CAPACITY, encoded, unavailable};
 
 /// Batches of receipts and last words of one edge that may wait for the log. More are dropped: the edge keeps what was
 /// not acknowledged and sends it again.
-const SETTLEMENTS: usize = 8;
+const MAX_QUEUED_SETTLEMENTS: usize = 8;
 
 /// How long a session's last message may take to reach the edge.
-const LAST_WORDS: Duration = Duration::from_secs(1);
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Why a node that drains serves no session.
 const STOPPING: &str = "this central node is stopping";
 
 /// Why a session ended, in words for the log.
-type End = String;
+type EndReason = String;
 
 /// What a session needs while it lasts; giving it up detaches the edge.
-struct Live {
-    sessions: Sessions,
+struct ActiveSession {
+    sessions: EdgeSessions,
     edge: Name,
     boot: u64,
     serial: u64,
     settlements: mpsc::Sender<Command>,
-    _settler: Bound<()>,
+    _settler: AbortOnDrop<()>,
 }
 
-impl Drop for Live {
+impl Drop for ActiveSession {
     fn drop(&mut self) {
         self.sessions.shared.table.lock().detach(&self.edge, self.boot, self.serial);
     }
 }
 
-impl Sessions {
+impl EdgeSessions {
     /// Serves the control session that an edge opened, until it ends.
-    pub(crate) async fn serve(&self, connection: &Connection, mut sender: Sender, mut receiver: Receiver) {
+    pub(crate) async fn serve(
+        &self,
+        connection: &MeshConnection,
+        mut sender: FrameSender,
+        mut receiver: FrameReceiver,
+    ) {
         let edge = connection.peer().node.clone();
-        let hello = match self.hello(&mut receiver).await {
+        let hello = match self.read_hello(&mut receiver).await {
             Ok(hello) => hello,
             Err(why) => return tracing::warn!(%edge, %why, "an edge opened a session without a hello"),
         };
-        let elsewhere = match (self.shared.stop.is_wanted(), *self.shared.current.borrow()) {
+        let elsewhere = match (self.shared.stop.is_requested(), *self.shared.has_quorum.borrow()) {
             (true, _current) => Some(STOPPING),
             (false, false) => Some("this central node has no contact with a majority"),
             (false, true) => None,
@@ -63,71 +68,76 @@ impl Sessions {
             return refuse(&mut sender, why).await;
         }
         // Streams between edges negotiate no level, so an older edge is kept out of the mesh altogether.
-        let level = self.shared.consensus.read(State::level);
+        let level = self.shared.consensus.read(ReplicatedState::level);
         if hello.level < level {
             tracing::warn!(%edge, supported = hello.level, level, "refused an edge that is too old for the mesh");
             return refuse(&mut sender, &super::too_old(level)).await;
         }
         sender.set_priority(1);
-        let (live, outgoing) = self.attach(connection, &hello);
+        let (session, outgoing) = self.attach(connection, &hello);
         let writer = self
             .shared
             .host
             .spawn("session-write", write(self.shared.host.clone(), sender, outgoing))
-            .bound();
-        let ended = self.run(&live, connection, hello, receiver, writer).await;
-        tracing::info!(%edge, boot = live.boot, why = %ended, "an edge's session ended");
+            .abort_on_drop();
+        let ended = self.run(&session, connection, hello, receiver, writer).await;
+        tracing::info!(%edge, boot = session.boot, why = %ended, "an edge's session ended");
     }
 
-    async fn hello(&self, receiver: &mut Receiver) -> Result<Hello, String> {
-        let first = receiver.expect::<ToCentral>(Kind::TO_CENTRAL);
-        match self.shared.host.timeout(HELLO_WITHIN, first).await {
+    async fn read_hello(&self, receiver: &mut FrameReceiver) -> Result<Hello, String> {
+        let first = receiver.expect::<ToCentral>(FrameKind::TO_CENTRAL);
+        match self.shared.host.timeout(HELLO_TIMEOUT, first).await {
             Ok(Ok(ToCentral::Hello(hello))) => Ok(hello),
             Ok(Ok(_other)) => Err("its first message is another".to_owned()),
             Ok(Err(error)) => Err(error.to_string()),
-            Err(Late) => Err("nothing came in time".to_owned()),
+            Err(Elapsed) => Err("nothing came in time".to_owned()),
         }
     }
 
-    fn attach(&self, connection: &Connection, hello: &Hello) -> (Live, mpsc::Receiver<Outgoing>) {
+    fn attach(
+        &self,
+        connection: &MeshConnection,
+        hello: &Hello,
+    ) -> (ActiveSession, mpsc::Receiver<OutgoingItem>) {
         let peer = connection.peer();
-        let (queue, outgoing) = mpsc::channel(QUEUE);
-        let who = Newcomer {
+        let (queue, outgoing) = mpsc::channel(QUEUE_CAPACITY);
+        let new_session = NewSession {
             edge: peer.node.clone(),
             region: peer.region.clone(),
             boot: hello.boot,
             supported: hello.level,
             have: hello.have,
         };
-        let serial = self.shared.table.lock().attach(who, queue);
-        let (settlements, queue) = mpsc::channel(SETTLEMENTS);
-        let settler = self.shared.host.spawn("session-settle", settle(self.clone(), queue)).bound();
+        let serial = self.shared.table.lock().attach(new_session, queue);
+        let (settlements, queue) = mpsc::channel(MAX_QUEUED_SETTLEMENTS);
+        let settler = self.shared.host.spawn("session-settle", settle(self.clone(), queue)).abort_on_drop();
         let (edge, boot) = (peer.node.clone(), hello.boot);
-        let live = Live { sessions: self.clone(), edge, boot, serial, settlements, _settler: settler };
-        (live, outgoing)
+        let session =
+            ActiveSession { sessions: self.clone(), edge, boot, serial, settlements, _settler: settler };
+        (session, outgoing)
     }
 
     async fn run(
         &self,
-        live: &Live,
-        connection: &Connection,
+        session: &ActiveSession,
+        connection: &MeshConnection,
         hello: Hello,
-        receiver: Receiver,
-        mut writer: Bound<End>,
-    ) -> End {
+        receiver: FrameReceiver,
+        mut writer: AbortOnDrop<EndReason>,
+    ) -> EndReason {
         let registration =
-            Registration { edge: live.edge.clone(), region: connection.peer().region.clone(), hello };
-        let mut reading = std::pin::pin!(read(live, receiver));
+            Registration { edge: session.edge.clone(), region: connection.peer().region.clone(), hello };
+        let mut reading = std::pin::pin!(read(session, receiver));
         // An edge that goes before it is registered takes the proposal with it: a late one would supersede a successor.
         tokio::select! {
             biased;
             end = &mut reading => return end,
-            () = self.register(live, registration) => {}
+            () = self.register(session, registration) => {}
         }
         tokio::select! {
             biased;
-            () = self.shared.stop.wanted() => {
-                self.give_up(live, STOPPING);
+            () = self.shared.stop.requested() => {
+                self.close(session, STOPPING);
                 ended(writer.await)
             }
             end = &mut writer => ended(end),
@@ -135,47 +145,47 @@ impl Sessions {
         }
     }
 
-    async fn register(&self, live: &Live, registration: Registration) {
+    async fn register(&self, session: &ActiveSession, registration: Registration) {
         match self.shared.consensus.propose(Command::Register(registration)).await {
-            Ok(Reply::Registered(incarnation)) => {
-                tracing::info!(edge = %live.edge, boot = live.boot, %incarnation, "an edge is attached");
+            Ok(CommandReply::Registered(incarnation)) => {
+                tracing::info!(edge = %session.edge, boot = session.boot, %incarnation, "an edge is attached");
             }
             // The effect of the same entry carries the last word.
             Ok(_superseded) => {}
-            Err(error) => self.give_up(live, &error.to_string()),
+            Err(error) => self.close(session, &error.to_string()),
         }
     }
 
     /// Ends a session with a word to its edge.
-    fn give_up(&self, live: &Live, why: &str) {
+    fn close(&self, session: &ActiveSession, why: &str) {
         if let Some(last) = encoded(&unavailable(why)) {
-            self.shared.table.lock().end(&live.edge, live.boot, last);
+            self.shared.table.lock().end(&session.edge, session.boot, last);
         }
     }
 }
 
-fn ended(end: Result<End, runtime::Gone>) -> End {
+fn ended(end: Result<EndReason, runtime::JoinError>) -> EndReason {
     end.unwrap_or_else(|_gone| "its writer broke off".to_owned())
 }
 
-async fn refuse(sender: &mut Sender, why: &str) {
-    let told = sender.send(Kind::TO_EDGE, &unavailable(why)).await.and_then(|()| sender.finish());
-    if told.is_ok() {
+async fn refuse(sender: &mut FrameSender, why: &str) {
+    let sent = sender.send(FrameKind::TO_EDGE, &unavailable(why)).await.and_then(|()| sender.finish());
+    if sent.is_ok() {
         sender.stopped().await;
     }
 }
 
 /// Hands messages to the edge in order.
-async fn write(host: Host, mut sender: Sender, mut outgoing: mpsc::Receiver<Outgoing>) -> End {
+async fn write(host: Host, mut sender: FrameSender, mut outgoing: mpsc::Receiver<OutgoingItem>) -> EndReason {
     while let Some(next) = outgoing.recv().await {
         let sent = match next {
-            Outgoing::Message(payload) => sender.send_frame(Kind::TO_EDGE, payload).await,
-            Outgoing::Update(update) => match update.send(&host, &mut sender).await {
+            OutgoingItem::Message(payload) => sender.send_frame(FrameKind::TO_EDGE, payload).await,
+            OutgoingItem::Update(update) => match update.send(&host, &mut sender).await {
                 Ok(()) => Ok(()),
                 Err(why) => return why,
             },
-            Outgoing::Last(payload) => {
-                return match say_last(&mut sender, payload).await {
+            OutgoingItem::Last(payload) => {
+                return match send_last(&mut sender, payload).await {
                     Ok(()) => "it was told to go".to_owned(),
                     Err(error) => error.to_string(),
                 };
@@ -188,26 +198,26 @@ async fn write(host: Host, mut sender: Sender, mut outgoing: mpsc::Receiver<Outg
     "another session took its place, or it did not read".to_owned()
 }
 
-async fn say_last(sender: &mut Sender, payload: Bytes) -> Result<(), MeshError> {
-    sender.send_frame(Kind::TO_EDGE, payload).await?;
+async fn send_last(sender: &mut FrameSender, payload: Bytes) -> Result<(), MeshError> {
+    sender.send_frame(FrameKind::TO_EDGE, payload).await?;
     sender.finish()?;
     let read = sender.stopped();
     if let Some(host) = runtime::current() {
         // An edge that does not read its last message learns from the stream's end.
-        let _read = host.timeout(LAST_WORDS, read).await;
+        let _read = host.timeout(CLOSE_TIMEOUT, read).await;
     }
     Ok(())
 }
 
 /// Takes what the edge says until it says no more.
-async fn read(live: &Live, mut receiver: Receiver) -> End {
+async fn read(session: &ActiveSession, mut receiver: FrameReceiver) -> EndReason {
     loop {
-        let said = match receiver.recv().await {
-            Ok(Some(frame)) if frame.kind == Kind::TO_CENTRAL => frame.decode::<ToCentral>(),
-            Ok(Some(frame)) if frame.kind == Kind::MISSING_TOKENIZERS => match frame.decode() {
+        let message = match receiver.recv().await {
+            Ok(Some(frame)) if frame.kind == FrameKind::TO_CENTRAL => frame.decode::<ToCentral>(),
+            Ok(Some(frame)) if frame.kind == FrameKind::MISSING_TOKENIZERS => match frame.decode() {
                 Ok(missing) => {
-                    let note = |told: &mut super::Attached| told.missing = missing;
-                    live.sessions.shared.table.lock().told(&live.edge, live.boot, note);
+                    let update = |status: &mut super::AttachedEdge| status.missing = missing;
+                    session.sessions.shared.table.lock().update_status(&session.edge, session.boot, update);
                     continue;
                 }
                 Err(error) => return error.to_string(),
@@ -216,46 +226,50 @@ async fn read(live: &Live, mut receiver: Receiver) -> End {
             Ok(None) => return "the edge closed it".to_owned(),
             Err(error) => return error.to_string(),
         };
-        match said {
-            Ok(ToCentral::Bye) => return bye(live).await,
-            Ok(said) => heard(live, said),
+        match message {
+            Ok(ToCentral::Bye) => return handle_bye(session).await,
+            Ok(message) => handle_message(session, message),
             Err(error) => return error.to_string(),
         }
     }
 }
 
-fn heard(live: &Live, said: ToCentral) {
-    let sessions = &live.sessions.shared;
-    match said {
+fn handle_message(session: &ActiveSession, message: ToCentral) {
+    let sessions = &session.sessions.shared;
+    match message {
         ToCentral::Report(report) => {
             if base::mutant!(GrantBeforeCommit) {
-                mutants::grant_early(live, &report);
+                mutants::grant_early(session, &report);
             }
-            sessions.reports.take(&live.edge, report);
+            sessions.reports.enqueue(&session.edge, report);
         }
-        ToCentral::Receipts(batch) => settlement(live, Command::Receipts { edge: live.edge.clone(), batch }),
-        ToCentral::Final(report) => settlement(live, Command::Final { edge: live.edge.clone(), report }),
+        ToCentral::Receipts(batch) => {
+            queue_settlement(session, Command::Receipts { edge: session.edge.clone(), batch })
+        }
+        ToCentral::FinalReport(report) => {
+            queue_settlement(session, Command::FinalReport { edge: session.edge.clone(), report })
+        }
         ToCentral::Applied { stamp, epoch } => {
-            let note = |told: &mut super::Attached| told.applied = Some((stamp, epoch));
-            sessions.table.lock().told(&live.edge, live.boot, note);
+            let update = |status: &mut super::AttachedEdge| status.applied = Some((stamp, epoch));
+            sessions.table.lock().update_status(&session.edge, session.boot, update);
         }
         ToCentral::Health(health) => {
-            sessions.table.lock().told(&live.edge, live.boot, |told| told.health = health);
+            sessions.table.lock().update_status(&session.edge, session.boot, |status| status.health = health);
         }
-        ToCentral::Hello(_again) => tracing::debug!(edge = %live.edge, "an edge said hello twice"),
+        ToCentral::Hello(_again) => tracing::debug!(edge = %session.edge, "an edge said hello twice"),
         // Its reader ends the session.
         ToCentral::Bye => {}
     }
 }
 
-fn settlement(live: &Live, command: Command) {
-    if live.settlements.try_send(command).is_err() {
-        tracing::debug!(edge = %live.edge, "settlements wait already; the edge sends this one again");
+fn queue_settlement(session: &ActiveSession, command: Command) {
+    if session.settlements.try_send(command).is_err() {
+        tracing::debug!(edge = %session.edge, "settlements wait already; the edge sends this one again");
     }
 }
 
 /// Proposes settlements one after the other. The acknowledgement is an effect of the entry.
-async fn settle(sessions: Sessions, mut queue: mpsc::Receiver<Command>) {
+async fn settle(sessions: EdgeSessions, mut queue: mpsc::Receiver<Command>) {
     while let Some(command) = queue.recv().await {
         if let Err(error) = sessions.shared.consensus.propose(command).await {
             tracing::debug!(%error, "a settlement was not taken; the edge sends it again");
@@ -263,9 +277,9 @@ async fn settle(sessions: Sessions, mut queue: mpsc::Receiver<Command>) {
     }
 }
 
-async fn bye(live: &Live) -> End {
-    let command = Command::Bye { edge: live.edge.clone(), boot: live.boot };
-    match live.sessions.shared.consensus.propose(command).await {
+async fn handle_bye(session: &ActiveSession) -> EndReason {
+    let command = Command::Leave { edge: session.edge.clone(), boot: session.boot };
+    match session.sessions.shared.consensus.propose(command).await {
         Ok(_done) => "it left in good order".to_owned(),
         Err(error) => format!("it left, unnoticed by the log: {error}"),
     }

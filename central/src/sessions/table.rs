@@ -5,33 +5,33 @@ use std::collections::BTreeMap;
 use base::{Epoch, Name, RegionName, Stamp};
 use bytes::Bytes;
 use tokio::sync::mpsc;
-use wire::control::{Health, MissingTokenizer};
+use wire::control::{EdgeHealth, MissingTokenizer};
 
-use super::update::{Delta, Update};
+use super::update::{ConfigDelta, ConfigUpdate};
 
 /// Processes of one edge that may have a session at once: the newest, and one or more that do not know it yet.
-const PROCESSES: usize = 4;
+const MAX_SESSIONS_PER_EDGE: usize = 4;
 
 /// A message on its way to an edge.
 #[derive(Clone, Debug)]
-pub(super) enum Outgoing {
+pub(super) enum OutgoingItem {
     /// More may follow.
     Message(Bytes),
     /// A configuration, which may take several messages.
-    Update(Update),
+    Update(ConfigUpdate),
     /// The session ends behind it.
     Last(Bytes),
 }
 
 /// What an edge has been handed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Given {
+pub(super) struct SentVersions {
     pub(super) catalog: Stamp,
     pub(super) epoch: Epoch,
     pub(super) nodes: Stamp,
 }
 
-impl Given {
+impl SentVersions {
     pub(super) fn newest(&self) -> Stamp {
         self.catalog.max(self.nodes)
     }
@@ -39,7 +39,7 @@ impl Given {
 
 /// An edge attached to this node, and what it last told.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Attached {
+pub(crate) struct AttachedEdge {
     /// Its name.
     pub(crate) edge: Name,
     /// Its region.
@@ -49,31 +49,31 @@ pub(crate) struct Attached {
     /// The configuration in force there.
     pub(crate) applied: Option<(Stamp, Epoch)>,
     /// What it sees of itself.
-    pub(crate) health: Health,
+    pub(crate) health: EdgeHealth,
     /// The tokenizers that it lacks.
     pub(crate) missing: Vec<MissingTokenizer>,
 }
 
 #[derive(Debug)]
-struct Session {
+struct SessionEntry {
     serial: u64,
     have: Option<(Stamp, Epoch)>,
-    queue: mpsc::Sender<Outgoing>,
+    queue: mpsc::Sender<OutgoingItem>,
     /// `None` until its registration committed.
-    given: Option<Given>,
-    told: Attached,
+    sent: Option<SentVersions>,
+    status: AttachedEdge,
 }
 
 #[derive(Debug, Default)]
-pub(super) struct Table {
+pub(super) struct SessionTable {
     serial: u64,
     /// By edge and process: an older process hears that it must stop, and only the newest is live.
-    sessions: BTreeMap<(Name, u64), Session>,
+    sessions: BTreeMap<(Name, u64), SessionEntry>,
 }
 
 /// Who attaches.
 #[derive(Debug)]
-pub(super) struct Newcomer {
+pub(super) struct NewSession {
     pub(super) edge: Name,
     pub(super) region: RegionName,
     pub(super) boot: u64,
@@ -81,32 +81,32 @@ pub(super) struct Newcomer {
     pub(super) have: Option<(Stamp, Epoch)>,
 }
 
-impl Table {
+impl SessionTable {
     /// Takes a session in, in the place of the process's earlier one; the serial tells it from later ones.
-    pub(super) fn attach(&mut self, who: Newcomer, queue: mpsc::Sender<Outgoing>) -> u64 {
+    pub(super) fn attach(&mut self, new: NewSession, queue: mpsc::Sender<OutgoingItem>) -> u64 {
         self.serial += 1;
-        let told = Attached {
-            edge: who.edge.clone(),
-            region: who.region,
-            supported: who.supported,
-            applied: who.have,
-            health: Health::default(),
+        let status = AttachedEdge {
+            edge: new.edge.clone(),
+            region: new.region,
+            supported: new.supported,
+            applied: new.have,
+            health: EdgeHealth::default(),
             missing: Vec::new(),
         };
-        let of_edge = || self.of(&who.edge).map(|(boot, session)| (session.serial, boot));
-        if of_edge().count() >= PROCESSES
+        let of_edge = || self.sessions_of(&new.edge).map(|(boot, session)| (session.serial, boot));
+        if of_edge().count() >= MAX_SESSIONS_PER_EDGE
             && let Some((_serial, boot)) = of_edge().min()
         {
-            self.sessions.remove(&(who.edge.clone(), boot));
+            self.sessions.remove(&(new.edge.clone(), boot));
         }
-        let session = Session { serial: self.serial, have: who.have, queue, given: None, told };
+        let session = SessionEntry { serial: self.serial, have: new.have, queue, sent: None, status };
         // Dropping the earlier session's queue ends it.
-        drop(self.sessions.insert((who.edge, who.boot), session));
+        drop(self.sessions.insert((new.edge, new.boot), session));
         self.serial
     }
 
     /// The sessions of an edge, by process.
-    fn of(&self, edge: &Name) -> impl Iterator<Item = (u64, &Session)> {
+    fn sessions_of(&self, edge: &Name) -> impl Iterator<Item = (u64, &SessionEntry)> {
         let all = (edge.clone(), 0)..=(edge.clone(), u64::MAX);
         self.sessions.range(all).map(|((_edge, boot), session)| (*boot, session))
     }
@@ -120,57 +120,57 @@ impl Table {
 
     /// What the edge has whose session waits for its registration; `None` when no such session is here.
     #[expect(clippy::option_option, reason = "an edge may have nothing, and a session may not be here")]
-    pub(super) fn waiting(&self, edge: &Name, boot: u64) -> Option<Option<(Stamp, Epoch)>> {
+    pub(super) fn initial_version(&self, edge: &Name, boot: u64) -> Option<Option<(Stamp, Epoch)>> {
         self.sessions.get(&(edge.clone(), boot)).map(|session| session.have)
     }
 
     /// Newest format level that the process of a session supports.
     pub(super) fn supported(&self, edge: &Name, boot: u64) -> Option<u16> {
-        self.sessions.get(&(edge.clone(), boot)).map(|session| session.told.supported)
+        self.sessions.get(&(edge.clone(), boot)).map(|session| session.status.supported)
     }
 
     /// Ends sessions of edges below `level` with `refusal`, and sends `announcement` to the live ones that remain.
     pub(super) fn level_raised(&mut self, level: u16, announcement: &Bytes, refusal: &Bytes) {
         self.sessions.retain(|_process, session| {
-            let stays = session.told.supported >= level;
+            let stays = session.status.supported >= level;
             if !stays {
-                drop(session.queue.try_send(Outgoing::Last(refusal.clone())));
+                drop(session.queue.try_send(OutgoingItem::Last(refusal.clone())));
             }
             stays
         });
-        self.each(|_given| Some(Outgoing::Message(announcement.clone())));
+        self.broadcast(|_sent| Some(OutgoingItem::Message(announcement.clone())));
     }
 
     pub(super) fn begin(
         &mut self,
         edge: &Name,
         boot: u64,
-        given: Given,
-        messages: impl Iterator<Item = Outgoing>,
+        sent: SentVersions,
+        messages: impl Iterator<Item = OutgoingItem>,
     ) {
         let process = (edge.clone(), boot);
         let Some(session) = self.sessions.get_mut(&process) else { return };
-        session.given = Some(given);
+        session.sent = Some(sent);
         for message in messages {
-            self.hand(&process, message);
+            self.enqueue(&process, message);
         }
     }
 
     /// Hands a message to the edge's live session, if there is one here.
     pub(super) fn send(&mut self, edge: &Name, message: &Bytes) {
-        let live = self.of(edge).filter(|(_boot, session)| session.given.is_some());
+        let live = self.sessions_of(edge).filter(|(_boot, session)| session.sent.is_some());
         let boots: Vec<u64> = live.map(|(boot, _session)| boot).collect();
         for boot in boots {
-            self.hand(&(edge.clone(), boot), Outgoing::Message(message.clone()));
+            self.enqueue(&(edge.clone(), boot), OutgoingItem::Message(message.clone()));
         }
     }
 
     pub(super) fn is_live(&self, edge: &Name) -> bool {
-        self.of(edge).any(|(_boot, session)| session.given.is_some())
+        self.sessions_of(edge).any(|(_boot, session)| session.sent.is_some())
     }
 
     /// Hands a message to one session; one that cannot take it is given up.
-    fn hand(&mut self, process: &(Name, u64), message: Outgoing) {
+    fn enqueue(&mut self, process: &(Name, u64), message: OutgoingItem) {
         let Some(session) = self.sessions.get(process) else { return };
         if session.queue.try_send(message).is_err() {
             tracing::warn!(edge = %process.0, "an edge does not read its session; it must attach anew");
@@ -182,95 +182,96 @@ impl Table {
     pub(super) fn end(&mut self, edge: &Name, boot: u64, last: Bytes) {
         if let Some(session) = self.sessions.remove(&(edge.clone(), boot)) {
             // A full queue ends the session as well.
-            drop(session.queue.try_send(Outgoing::Last(last)));
+            drop(session.queue.try_send(OutgoingItem::Last(last)));
         }
     }
 
     pub(super) fn end_all(&mut self, last: &Bytes) {
         for (_process, session) in std::mem::take(&mut self.sessions) {
-            drop(session.queue.try_send(Outgoing::Last(last.clone())));
+            drop(session.queue.try_send(OutgoingItem::Last(last.clone())));
         }
     }
 
     /// Ends sessions whose process is no longer the one registered, and those whose welcome may have been missed.
     pub(super) fn end_outdated(&mut self, boots: &BTreeMap<Name, u64>, superseded: &Bytes, again: &Bytes) {
         self.sessions.retain(|(edge, boot), session| {
-            let last = match (boots.get(edge), session.given) {
+            let last = match (boots.get(edge), session.sent) {
                 (Some(registered), Some(_live)) if registered != boot => superseded,
                 (Some(_) | None, None) => again,
                 (Some(_) | None, Some(_live)) => return true,
             };
-            drop(session.queue.try_send(Outgoing::Last(last.clone())));
+            drop(session.queue.try_send(OutgoingItem::Last(last.clone())));
             false
         });
     }
 
     /// Hands a step of the configuration on; an edge for which it does not fit gets the whole.
-    pub(super) fn published(&mut self, delta: &Delta, whole: &Update) {
-        self.each(|given| {
-            if delta.stamp <= given.catalog {
+    pub(super) fn published(&mut self, delta: &ConfigDelta, whole: &ConfigUpdate) {
+        self.broadcast(|sent| {
+            if delta.stamp <= sent.catalog {
                 return None;
             }
-            let update = if given.epoch == delta.from { Update::Delta(delta.clone()) } else { whole.clone() };
-            (given.catalog, given.epoch) = update.version();
-            Some(Outgoing::Update(update))
+            let update =
+                if sent.epoch == delta.from { ConfigUpdate::Delta(delta.clone()) } else { whole.clone() };
+            (sent.catalog, sent.epoch) = update.version();
+            Some(OutgoingItem::Update(update))
         });
     }
 
     /// Hands the whole configuration to edges that have an older one.
-    pub(super) fn whole(&mut self, whole: &Update) {
+    pub(super) fn send_full_config(&mut self, whole: &ConfigUpdate) {
         let (stamp, epoch) = whole.version();
-        self.each(|given| {
-            if stamp <= given.catalog {
+        self.broadcast(|sent| {
+            if stamp <= sent.catalog {
                 return None;
             }
-            (given.catalog, given.epoch) = (stamp, epoch);
-            Some(Outgoing::Update(whole.clone()))
+            (sent.catalog, sent.epoch) = (stamp, epoch);
+            Some(OutgoingItem::Update(whole.clone()))
         });
     }
 
     pub(super) fn nodes_changed(&mut self, stamp: Stamp, message: &Bytes) {
-        self.each(|given| {
-            if stamp <= given.nodes {
+        self.broadcast(|sent| {
+            if stamp <= sent.nodes {
                 return None;
             }
-            given.nodes = stamp;
-            Some(Outgoing::Message(message.clone()))
+            sent.nodes = stamp;
+            Some(OutgoingItem::Message(message.clone()))
         });
     }
 
     /// Only an edge that was handed everything is up to date.
-    pub(super) fn pulse(&mut self, newest: Stamp, message: &Bytes) {
-        self.each(|given| (given.newest() >= newest).then(|| Outgoing::Message(message.clone())));
+    pub(super) fn heartbeat(&mut self, newest: Stamp, message: &Bytes) {
+        self.broadcast(|sent| (sent.newest() >= newest).then(|| OutgoingItem::Message(message.clone())));
     }
 
     /// Asks for each live session's next message.
-    fn each(&mut self, mut message: impl FnMut(&mut Given) -> Option<Outgoing>) {
+    fn broadcast(&mut self, mut message: impl FnMut(&mut SentVersions) -> Option<OutgoingItem>) {
         let mut messages = Vec::new();
         for (process, session) in &mut self.sessions {
-            if let Some(next) = session.given.as_mut().and_then(&mut message) {
+            if let Some(next) = session.sent.as_mut().and_then(&mut message) {
                 messages.push((process.clone(), next));
             }
         }
         for (process, next) in messages {
-            self.hand(&process, next);
+            self.enqueue(&process, next);
         }
     }
 
     /// Notes what an edge told of itself.
-    pub(super) fn told(&mut self, edge: &Name, boot: u64, note: impl FnOnce(&mut Attached)) {
+    pub(super) fn update_status(&mut self, edge: &Name, boot: u64, update: impl FnOnce(&mut AttachedEdge)) {
         if let Some(session) = self.sessions.get_mut(&(edge.clone(), boot)) {
-            note(&mut session.told);
+            update(&mut session.status);
         }
     }
 
-    pub(super) fn attached(&self) -> Vec<Attached> {
-        let live = self.sessions.values().filter(|session| session.given.is_some());
-        live.map(|session| session.told.clone()).collect()
+    pub(super) fn attached(&self) -> Vec<AttachedEdge> {
+        let live = self.sessions.values().filter(|session| session.sent.is_some());
+        live.map(|session| session.status.clone()).collect()
     }
 
     pub(super) fn count(&self) -> usize {
-        self.sessions.values().filter(|session| session.given.is_some()).count()
+        self.sessions.values().filter(|session| session.sent.is_some()).count()
     }
 }
 
@@ -284,26 +285,26 @@ mod tests {
         Stamp { era: Era(0), revision: Revision(revision) }
     }
 
-    fn given(revision: u64, epoch: u64) -> Given {
-        Given { catalog: stamp(revision), epoch: Epoch(epoch), nodes: stamp(0) }
+    fn sent(revision: u64, epoch: u64) -> SentVersions {
+        SentVersions { catalog: stamp(revision), epoch: Epoch(epoch), nodes: stamp(0) }
     }
 
-    fn attach(table: &mut Table, boot: u64) -> (u64, mpsc::Receiver<Outgoing>) {
+    fn attach(table: &mut SessionTable, boot: u64) -> (u64, mpsc::Receiver<OutgoingItem>) {
         let (queue, outgoing) = mpsc::channel(4);
-        let who = Newcomer { edge: name(), region: "eu".parse().unwrap(), boot, supported: 1, have: None };
-        (table.attach(who, queue), outgoing)
+        let new = NewSession { edge: name(), region: "eu".parse().unwrap(), boot, supported: 1, have: None };
+        (table.attach(new, queue), outgoing)
     }
 
     fn name() -> Name {
         "e1".parse().unwrap()
     }
 
-    fn next(outgoing: &mut mpsc::Receiver<Outgoing>) -> String {
+    fn next(outgoing: &mut mpsc::Receiver<OutgoingItem>) -> String {
         match outgoing.try_recv() {
-            Ok(Outgoing::Message(bytes)) => String::from_utf8_lossy(&bytes).into_owned(),
-            Ok(Outgoing::Update(Update::Delta(_))) => "delta".into(),
-            Ok(Outgoing::Update(Update::Whole(..))) => "whole".into(),
-            Ok(Outgoing::Last(bytes)) => format!("last {}", String::from_utf8_lossy(&bytes)),
+            Ok(OutgoingItem::Message(bytes)) => String::from_utf8_lossy(&bytes).into_owned(),
+            Ok(OutgoingItem::Update(ConfigUpdate::Delta(_))) => "delta".into(),
+            Ok(OutgoingItem::Update(ConfigUpdate::Whole(..))) => "whole".into(),
+            Ok(OutgoingItem::Last(bytes)) => format!("last {}", String::from_utf8_lossy(&bytes)),
             Err(mpsc::error::TryRecvError::Empty) => "nothing".into(),
             Err(mpsc::error::TryRecvError::Disconnected) => "ended".into(),
         }
@@ -313,21 +314,21 @@ mod tests {
 
     #[test]
     fn an_edge_hears_each_step_once_and_the_whole_when_a_step_does_not_fit() {
-        let mut table = Table::default();
+        let mut table = SessionTable::default();
         let (_serial, mut edge) = attach(&mut table, 1);
         table.send(&name(), &Bytes::from_static(b"early"));
         assert_eq!(next(&mut edge), "nothing");
         table.begin(
             &name(),
             1,
-            given(5, 2),
-            std::iter::once(Outgoing::Message(Bytes::from_static(b"welcome"))),
+            sent(5, 2),
+            std::iter::once(OutgoingItem::Message(Bytes::from_static(b"welcome"))),
         );
         assert_eq!(next(&mut edge), "welcome");
 
         let catalog = wire::catalog::Catalog { epoch: Epoch(5), ..Default::default() };
-        let whole = Update::Whole(catalog.into(), stamp(9));
-        let delta = |revision, from| Delta {
+        let whole = ConfigUpdate::Whole(catalog.into(), stamp(9));
+        let delta = |revision, from| ConfigDelta {
             stamp: stamp(revision),
             from: Epoch(from),
             epoch: Epoch(from + 1),
@@ -342,17 +343,17 @@ mod tests {
         assert_eq!(next(&mut edge), "whole");
         table.published(&delta(9, 4), &whole);
         assert_eq!(next(&mut edge), "nothing");
-        table.pulse(stamp(9), &Bytes::from_static(b"current"));
+        table.heartbeat(stamp(9), &Bytes::from_static(b"current"));
         assert_eq!(next(&mut edge), "current");
-        table.pulse(stamp(10), &Bytes::from_static(b"current"));
+        table.heartbeat(stamp(10), &Bytes::from_static(b"current"));
         assert_eq!(next(&mut edge), "nothing");
     }
 
     #[test]
     fn an_older_process_hears_that_it_must_stop_and_a_process_has_one_session() {
-        let mut table = Table::default();
+        let mut table = SessionTable::default();
         let (_serial, mut old) = attach(&mut table, 1);
-        table.begin(&name(), 1, given(1, 1), std::iter::empty());
+        table.begin(&name(), 1, sent(1, 1), std::iter::empty());
         let (stale, mut first) = attach(&mut table, 2);
         table.end(&name(), 1, Bytes::from_static(b"superseded"));
         assert_eq!(next(&mut old), "last superseded");
@@ -360,21 +361,21 @@ mod tests {
         let (_serial, mut second) = attach(&mut table, 2);
         assert_eq!(next(&mut first), "ended");
         table.detach(&name(), 2, stale);
-        table.begin(&name(), 2, given(1, 1), std::iter::empty());
+        table.begin(&name(), 2, sent(1, 1), std::iter::empty());
         table.send(&name(), &DELTA);
         assert_eq!(next(&mut second), "delta");
         let _others: Vec<_> = (3..9).map(|boot| attach(&mut table, boot)).collect();
-        assert_eq!(table.sessions.len(), PROCESSES);
+        assert_eq!(table.sessions.len(), MAX_SESSIONS_PER_EDGE);
     }
 
     #[test]
     fn a_raised_level_is_announced_to_edges_that_support_it_and_ends_other_sessions() {
-        let mut table = Table::default();
+        let mut table = SessionTable::default();
         let (_serial, mut old) = attach(&mut table, 1);
         let (_serial, mut new) = attach(&mut table, 2);
-        table.told(&name(), 2, |edge| edge.supported = 2);
-        table.begin(&name(), 1, given(1, 1), std::iter::empty());
-        table.begin(&name(), 2, given(1, 1), std::iter::empty());
+        table.update_status(&name(), 2, |edge| edge.supported = 2);
+        table.begin(&name(), 1, sent(1, 1), std::iter::empty());
+        table.begin(&name(), 2, sent(1, 1), std::iter::empty());
         table.level_raised(2, &Bytes::from_static(b"level"), &Bytes::from_static(b"upgrade"));
         assert_eq!([next(&mut old), next(&mut new)], ["last upgrade", "level"]);
         assert_eq!(table.count(), 1);
@@ -382,9 +383,9 @@ mod tests {
 
     #[test]
     fn an_edge_that_does_not_read_is_given_up() {
-        let mut table = Table::default();
+        let mut table = SessionTable::default();
         let (_serial, mut edge) = attach(&mut table, 1);
-        table.begin(&name(), 1, given(1, 1), std::iter::empty());
+        table.begin(&name(), 1, sent(1, 1), std::iter::empty());
         for _ in 0..5 {
             table.send(&name(), &DELTA);
         }

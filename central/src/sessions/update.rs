@@ -8,29 +8,29 @@ use std::sync::Arc;
 use base::level::FIRST_LEVEL;
 use base::{Epoch, Only, Stamp};
 use central_core::catalog::limits::MAX_SIZE_AT_LEVEL_1;
-use mesh::Sender;
+use mesh::FrameSender;
 use runtime::Host;
 use wire::catalog::{Catalog, Change, take_part};
 use wire::codec;
 use wire::control::{CatalogPart, ToEdge};
-use wire::frame::Kind;
+use wire::frame::FrameKind;
 
 /// Size of a part in bytes. An edge ends its session after 800 ms without a message, so a link of 1 Mbit/s must carry one in
 /// that time.
-const PART: usize = 64 * 1024;
+const PART_BYTES: usize = 64 * 1024;
 
 /// A configuration for an edge.
 #[derive(Clone, Debug)]
-pub(super) enum Update {
+pub(super) enum ConfigUpdate {
     /// The whole configuration.
     Whole(Arc<Catalog>, Stamp),
     /// The changes since the edge's epoch.
-    Delta(Delta),
+    Delta(ConfigDelta),
 }
 
 /// The changes between two epochs.
 #[derive(Clone, Debug)]
-pub(super) struct Delta {
+pub(super) struct ConfigDelta {
     pub(super) stamp: Stamp,
     pub(super) from: Epoch,
     pub(super) epoch: Epoch,
@@ -40,7 +40,7 @@ pub(super) struct Delta {
     pub(super) result: Option<Arc<Catalog>>,
 }
 
-impl Update {
+impl ConfigUpdate {
     /// The stamp and epoch that the edge has after this update.
     pub(super) fn version(&self) -> (Stamp, Epoch) {
         match self {
@@ -53,15 +53,18 @@ impl Update {
     ///
     /// # Errors
     /// Why the session must end.
-    pub(super) async fn send(self, host: &Host, sender: &mut Sender) -> Result<(), String> {
+    pub(super) async fn send(self, host: &Host, sender: &mut FrameSender) -> Result<(), String> {
         if host.formats().in_force() == FIRST_LEVEL {
             let encoded = host.compute(move || self.single_message()).await;
             let payload =
                 encoded.map_err(|_gone| "encoding the configuration was interrupted".to_owned())??;
-            return sender.send_frame(Kind::TO_EDGE, payload.into()).await.map_err(|error| error.to_string());
+            return sender
+                .send_frame(FrameKind::TO_EDGE, payload.into())
+                .await
+                .map_err(|error| error.to_string());
         }
         for message in self.messages() {
-            sender.send(Kind::TO_EDGE, &message).await.map_err(|error| error.to_string())?;
+            sender.send(FrameKind::TO_EDGE, &message).await.map_err(|error| error.to_string())?;
             if matches!(message, ToEdge::Part(_)) {
                 tokio::task::yield_now().await;
             }
@@ -76,18 +79,21 @@ impl Update {
             if is_concluded {
                 return None;
             }
-            let part = take_part(&mut changes, PART);
+            let part = take_part(&mut changes, PART_BYTES);
             is_concluded = changes.peek().is_none();
             Some(if is_concluded {
-                self.concluding(part)
+                self.final_message(part)
             } else {
-                ToEdge::Part(Only(CatalogPart { is_whole: matches!(self, Self::Whole(..)), changes: part }))
+                ToEdge::Part(Only(CatalogPart {
+                    is_snapshot: matches!(self, Self::Whole(..)),
+                    changes: part,
+                }))
             })
         })
     }
 
     fn single_message(&self) -> Result<Vec<u8>, String> {
-        let message = self.concluding(self.changes().collect());
+        let message = self.final_message(self.changes().collect());
         if let Self::Delta(delta) = self
             && codec::decoded_size(&message) > MAX_SIZE_AT_LEVEL_1
         {
@@ -108,7 +114,7 @@ impl Update {
         }
     }
 
-    fn concluding(&self, changes: Vec<Change>) -> ToEdge {
+    fn final_message(&self, changes: Vec<Change>) -> ToEdge {
         let (stamp, epoch) = self.version();
         let object = |change| match change {
             Change::Put(object) => Some(object),

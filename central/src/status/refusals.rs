@@ -4,65 +4,69 @@ use std::pin::pin;
 use std::time::Duration;
 
 use base::{Name, RequestId, Role};
-use central_core::State;
+use central_core::ReplicatedState;
 use futures_util::{StreamExt as _, stream};
 use mesh::MeshError;
-use wire::control::{NodeAddr, Opening};
-use wire::frame::Kind;
-use wire::refusal::Refusal;
+use wire::control::{NodeAddr, StreamPurpose};
+use wire::frame::FrameKind;
+use wire::refusal::RefusalRecord;
 
-use crate::status::Overview;
+use crate::status::StatusCollector;
 
 /// How long an edge may take to answer.
-const ANSWER_WITHIN: Duration = Duration::from_secs(2);
+const QUERY_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Edges asked at once.
-const AT_ONCE: usize = 32;
+const MAX_CONCURRENT_QUERIES: usize = 32;
 
 /// What the edges said of one call.
 #[derive(Debug)]
-pub(crate) struct Searched {
+pub(crate) struct RefusalSearch {
     /// Who refused it, and why.
-    pub(crate) found: Option<(NodeAddr, Refusal)>,
+    pub(crate) found: Option<(NodeAddr, RefusalRecord)>,
     /// Edges that were asked and did not answer.
-    pub(crate) silent: Vec<Name>,
+    pub(crate) unresponsive: Vec<Name>,
     /// How many edges answered.
-    pub(crate) answered: usize,
+    pub(crate) responded: usize,
 }
 
-impl Overview {
+impl StatusCollector {
     /// Asks the edges whether they refused a call, until one did.
-    pub(crate) async fn refusal(&self, request: RequestId) -> Searched {
-        let nodes = self.consensus.read(|state: &State| state.registry().nodes());
+    pub(crate) async fn find_refusal(&self, request: RequestId) -> RefusalSearch {
+        let nodes = self.consensus.read(|state: &ReplicatedState| state.registry().nodes());
         let edges = nodes.into_iter().filter(|node| node.role == Role::Edge);
-        let asked = stream::iter(edges).map(|edge| async move {
-            let answer = self.host.timeout(ANSWER_WITHIN, self.ask_refusal(&edge, request)).await;
-            (edge, answer)
+        let queries = stream::iter(edges).map(|edge| async move {
+            let response = self.host.timeout(QUERY_TIMEOUT, self.query_refusal(&edge, request)).await;
+            (edge, response)
         });
-        let mut answers = pin!(asked.buffer_unordered(AT_ONCE));
-        let mut searched = Searched { found: None, silent: Vec::new(), answered: 0 };
-        while let Some((edge, answer)) = answers.next().await {
-            match answer {
+        let mut responses = pin!(queries.buffer_unordered(MAX_CONCURRENT_QUERIES));
+        let mut search = RefusalSearch { found: None, unresponsive: Vec::new(), responded: 0 };
+        while let Some((edge, response)) = responses.next().await {
+            match response {
                 Ok(Ok(Some(refusal))) => {
-                    searched.found = Some((edge, refusal));
+                    search.found = Some((edge, refusal));
                     break;
                 }
-                Ok(Ok(None)) => searched.answered += 1,
+                Ok(Ok(None)) => search.responded += 1,
                 Ok(Err(error)) => {
                     tracing::debug!(edge = %edge.name, %error, "an edge does not tell its refusals");
-                    searched.silent.push(edge.name);
+                    search.unresponsive.push(edge.name);
                 }
-                Err(runtime::Late) => searched.silent.push(edge.name),
+                Err(runtime::Elapsed) => search.unresponsive.push(edge.name),
             }
         }
-        searched
+        search
     }
 
-    async fn ask_refusal(&self, edge: &NodeAddr, request: RequestId) -> Result<Option<Refusal>, MeshError> {
+    async fn query_refusal(
+        &self,
+        edge: &NodeAddr,
+        request: RequestId,
+    ) -> Result<Option<RefusalRecord>, MeshError> {
         let connection = self.links.connect(edge).await?;
-        let (mut sender, mut receiver) = connection.open(Opening::Refusal).await?;
-        sender.send(Kind::RPC_REQUEST, &request).await?;
+        let (mut sender, mut receiver) = connection.open(StreamPurpose::Refusal).await?;
+        sender.send(FrameKind::RPC_REQUEST, &request).await?;
         sender.finish()?;
-        receiver.expect(Kind::RPC_REPLY).await
+        receiver.expect(FrameKind::RPC_REPLY).await
     }
 }

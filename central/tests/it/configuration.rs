@@ -8,11 +8,11 @@ use wire::catalog::{Catalog, Change};
 use wire::control::ToEdge;
 
 use crate::files;
-use crate::world::{EdgeSession, World};
+use crate::world::{EdgeSession, TestMesh};
 
 #[tokio::test]
 async fn a_large_change_is_one_epoch_reaches_edges_in_parts_and_can_be_applied_as_printed() {
-    let world = World::start().await;
+    let world = TestMesh::start().await;
     let mut attached = world.edge("e1", 1, None).await;
     assert_eq!(receive(&mut attached).await.0.epoch, Epoch(0));
     // Long names make more than one log entry of few objects.
@@ -26,22 +26,24 @@ async fn a_large_change_is_one_epoch_reaches_edges_in_parts_and_can_be_applied_a
     let world = world.restart().await;
     let (by_snapshot, parts) = receive(&mut world.edge("e2", 1, None).await).await;
     assert!(parts > 1 && by_snapshot == by_delta, "{parts} parts");
-    let printed: api::Catalog = world.ask(Method::GET, "/v1/catalog", json!(null)).await.unwrap();
+    let printed: api::CatalogResponse =
+        world.admin_request(Method::GET, "/v1/catalog", json!(null)).await.unwrap();
     assert!(!apply(&world, &printed.catalog.to_string()).await.unwrap().changed);
     world.stop().await;
 }
 
 #[tokio::test]
 async fn a_sealed_credential_reaches_no_other_origin() {
-    let world = World::start().await;
+    let world = TestMesh::start().await;
     let provider = |url: &str, more: &str| format!("providers: [{{name: p, base_url: '{url}'{more}}}]");
     let (first, second) = ("http://127.0.0.1:9", "http://127.0.0.1:19");
     let needs_credential = async |text: &str| {
         let refusal = apply(&world, text).await.unwrap_err();
         assert!(refusal.contains("credential"), "{refusal}");
     };
-    let roll_back =
-        async |to: u64| world.ask::<api::Changed>(Method::POST, "/v1/rollback", json!({ "to": to })).await;
+    let roll_back = async |to: u64| {
+        world.admin_request::<api::ChangeResponse>(Method::POST, "/v1/rollback", json!({ "to": to })).await
+    };
 
     apply(&world, &provider(first, ", credential: one")).await.unwrap();
     needs_credential(&provider(second, "")).await;
@@ -63,7 +65,7 @@ async fn a_sealed_credential_reaches_no_other_origin() {
 #[tokio::test]
 async fn a_mistyped_secret_is_not_repeated() {
     const SECRET: &str = "sk-only-for-this-test";
-    let world = World::start().await;
+    let world = TestMesh::start().await;
     for text in [
         format!("providers: [{{name: p, base_url: 'http://p', credential {SECRET}}}]"),
         format!("providers: [{{name: p, base_url: 'http://p', dialect: {SECRET}}}]"),
@@ -74,24 +76,24 @@ async fn a_mistyped_secret_is_not_repeated() {
         assert!(refusal.contains("***") && !refusal.contains(SECRET), "{refusal}");
     }
     let (status, problem) =
-        world.refused(Method::POST, &format!("/v1/keys/{SECRET}/revoke"), json!(null)).await;
+        world.rejected_request(Method::POST, &format!("/v1/keys/{SECRET}/revoke"), json!(null)).await;
     assert_eq!((status, problem.message.as_str()), (StatusCode::NOT_FOUND, "no key ***"));
     world.stop().await;
 }
 
 #[tokio::test]
 async fn files_may_be_larger_than_other_requests_and_a_refusal_names_the_limits() {
-    let (world, large) = (World::start().await, json!("x".repeat(17 << 20)));
-    let (status, _problem) = world.refused(Method::POST, "/v1/plan", large.clone()).await;
+    let (world, large) = (TestMesh::start().await, json!("x".repeat(17 << 20)));
+    let (status, _problem) = world.rejected_request(Method::POST, "/v1/plan", large.clone()).await;
     assert_eq!(status, StatusCode::BAD_REQUEST, "it is read, and is no list of files");
-    let (status, problem) = world.refused(Method::POST, "/v1/rollback", large).await;
+    let (status, problem) = world.rejected_request(Method::POST, "/v1/rollback", large).await;
     assert_eq!(status, StatusCode::PAYLOAD_TOO_LARGE);
     assert!(problem.message.contains("256 MiB") && problem.message.contains("split"), "{}", problem.message);
     world.stop().await;
 }
 
-async fn apply(world: &World, text: &str) -> Result<api::Changed, String> {
-    world.ask(Method::POST, "/v1/apply", files(text)).await
+async fn apply(world: &TestMesh, text: &str) -> Result<api::ChangeResponse, String> {
+    world.admin_request(Method::POST, "/v1/apply", files(text)).await
 }
 
 /// The next snapshot or delta, applied to an empty configuration, and the number of parts before it.

@@ -6,31 +6,31 @@ use http::{Method, StatusCode};
 use serde_json::{Value, json};
 use wire::control::{ToCentral, ToEdge};
 
-use crate::world::World;
+use crate::world::TestMesh;
 
 #[tokio::test]
 async fn a_new_mesh_starts_at_the_newest_level_and_refuses_an_older_edge() {
-    let world = World::start().await;
+    let world = TestMesh::start().await;
     let ToEdge::Welcome(welcome) = world.edge("new", 1, None).await.next().await else { panic!() };
     assert_eq!(welcome.level, wire::LEVEL);
 
     let mut old = world.open("old", 2, None, 1).await;
-    let ToEdge::Unavailable { why } = old.next().await else { panic!() };
-    assert!(why.contains("format level 2") && why.contains("upgrade the edge"), "{why}");
+    let ToEdge::Unavailable { reason } = old.next().await else { panic!() };
+    assert!(reason.contains("format level 2") && reason.contains("upgrade the edge"), "{reason}");
     assert!(old.ended().await);
     world.stop().await;
 }
 
 #[tokio::test]
 async fn the_level_is_not_raised_while_an_older_edge_is_attached_and_then_reaches_the_others() {
-    let world = World::upgraded_from_level_1().await;
+    let world = TestMesh::upgraded_from_level_1().await;
     let mut new = world.edge("new", 1, None).await;
     let ToEdge::Welcome(welcome) = new.next().await else { panic!() };
     assert_eq!(welcome.level, 1, "an upgrade alone raises nothing");
     let mut old = world.open("old", 2, None, 1).await;
     assert!(matches!(old.next().await, ToEdge::Welcome(_)));
 
-    let (status, problem) = world.refused(Method::POST, "/v1/level", json!({"to": 2})).await;
+    let (status, problem) = world.rejected_request(Method::POST, "/v1/level", json!({"to": 2})).await;
     assert_eq!(status, StatusCode::CONFLICT);
     assert!(format!("{problem:?}").contains("old knows only level 1"), "{problem:?}");
 
@@ -38,27 +38,33 @@ async fn the_level_is_not_raised_while_an_older_edge_is_attached_and_then_reache
     new.until(|message| matches!(message, ToEdge::Nodes { nodes, .. } if nodes.len() == 3)).await;
     new.until(|message| matches!(message, ToEdge::Nodes { nodes, .. } if nodes.len() == 2)).await;
     drop(old);
-    while world.ask::<api::Changed>(Method::POST, "/v1/level", json!({"to": 2})).await.is_err() {
+    while world
+        .admin_request::<api::ChangeResponse>(Method::POST, "/v1/level", json!({"to": 2}))
+        .await
+        .is_err()
+    {
         new.next().await;
     }
     assert_eq!(new.until(|message| matches!(message, ToEdge::Level(_))).await, ToEdge::Level(Only(2)));
-    let status: api::Status = world.ask(Method::GET, "/v1/status", Value::Null).await.unwrap();
+    let status: api::StatusResponse =
+        world.admin_request(Method::GET, "/v1/status", Value::Null).await.unwrap();
     assert_eq!(status.level, 2);
     world.stop().await;
 }
 
 #[tokio::test]
 async fn a_change_that_needs_a_higher_level_is_refused_until_the_level_is_raised() {
-    let world = World::upgraded_from_level_1().await;
+    let world = TestMesh::upgraded_from_level_1().await;
     drop(world.edge("new", 1, None).await);
     let file = "tenants: [{name: acme}]
 budgets: [{name: b, tenant: acme, unit: usd, window: day, limit: 5, when_short: queue}]";
 
-    let (_status, problem) = world.refused(Method::POST, "/v1/apply", crate::files(file)).await;
+    let (_status, problem) = world.rejected_request(Method::POST, "/v1/apply", crate::files(file)).await;
     assert!(format!("{problem:?}").contains("portolan level 2"), "{problem:?}");
 
-    world.ask::<api::Changed>(Method::POST, "/v1/level", json!({"to": 2})).await.unwrap();
-    let applied: api::Changed = world.ask(Method::POST, "/v1/apply", crate::files(file)).await.unwrap();
+    world.admin_request::<api::ChangeResponse>(Method::POST, "/v1/level", json!({"to": 2})).await.unwrap();
+    let applied: api::ChangeResponse =
+        world.admin_request(Method::POST, "/v1/apply", crate::files(file)).await.unwrap();
     assert_eq!((applied.epoch, applied.changed), (base::Epoch(1), true));
     world.stop().await;
 }

@@ -6,50 +6,53 @@ use std::time::Duration;
 
 use base::{Epoch, NodeId, Role, Stamp};
 use bytes::Bytes;
-use central::api::Problem;
-use central::config::{Config, Member, Mesh};
-use central::node::{Node, NodeError};
+use central::api::ErrorResponse;
+use central::config::{CentralConfig, CentralMeshConfig, InitialMember};
+use central::node::{CentralNode, CentralNodeError};
 use http::{Method, Request, StatusCode};
 use http_body_util::{BodyExt as _, Full};
 use hyper::client::conn::http1;
 use hyper_util::rt::TokioIo;
-use mesh::pki::{self, Issued};
-use mesh::{Connection, Credentials, Endpoint, Expect, Identity, Purpose, Receiver, Sender, tls};
-use runtime::{ByteStream, Host, Stopper, Task};
+use mesh::pki::{self, IssuedCertificate};
+use mesh::{
+    ConnectionPurpose, ExpectedPeer, FrameReceiver, FrameSender, MeshConnection, MeshEndpoint,
+    NodeCredentials, NodeIdentity, tls,
+};
+use runtime::{ByteStream, Host, StopHandle, Task};
 use rustls_pki_types::ServerName;
 use serde::de::DeserializeOwned;
 use tempfile::TempDir;
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
-use wire::control::{Hello, NodeAddr, Opening, ToCentral, ToEdge};
-use wire::frame::Kind;
+use wire::control::{Hello, NodeAddr, StreamPurpose, ToCentral, ToEdge};
+use wire::frame::FrameKind;
 
 const DAY: Duration = Duration::from_secs(24 * 3600);
 const LOOPBACK: SocketAddr = SocketAddr::V4(std::net::SocketAddrV4::new(std::net::Ipv4Addr::LOCALHOST, 0));
 
 /// Longer than anything here takes, and shorter than patience with a hanging test.
-const SOON: Duration = Duration::from_secs(20);
+const TEST_TIMEOUT: Duration = Duration::from_secs(20);
 
-pub(crate) struct World {
+pub(crate) struct TestMesh {
     pub(crate) host: Host,
     dir: TempDir,
-    authority: Issued,
+    authority: IssuedCertificate,
     mesh: SocketAddr,
     admin: SocketAddr,
-    stopper: Stopper,
-    running: Task<Result<(), NodeError>>,
+    stopper: StopHandle,
+    running: Task<Result<(), CentralNodeError>>,
 }
 
 pub(crate) struct EdgeSession {
     host: Host,
-    sender: Sender,
-    receiver: Receiver,
+    sender: FrameSender,
+    receiver: FrameReceiver,
     first: Option<ToEdge>,
-    _connection: Connection,
-    _endpoint: Endpoint,
+    _connection: MeshConnection,
+    _endpoint: MeshEndpoint,
 }
 
-impl World {
+impl TestMesh {
     pub(crate) async fn start() -> Self {
         Self::start_on(Host::real()).await
     }
@@ -81,20 +84,20 @@ impl World {
         Self::run(host, dir, authority).await
     }
 
-    async fn run(host: Host, dir: TempDir, authority: Issued) -> Self {
+    async fn run(host: Host, dir: TempDir, authority: IssuedCertificate) -> Self {
         let starting = Box::pin(async {
             loop {
-                match Node::start(&host, config(&dir)).await {
+                match CentralNode::start(&host, config(&dir)).await {
                     // Tasks of the node before let go of its log one after the other.
-                    Err(NodeError::Log(_)) => host.sleep(Duration::from_millis(10)).await,
+                    Err(CentralNodeError::Log(_)) => host.sleep(Duration::from_millis(10)).await,
                     started => return started.unwrap(),
                 }
             }
         });
-        let node = host.timeout(SOON, starting).await.unwrap();
+        let node = host.timeout(TEST_TIMEOUT, starting).await.unwrap();
         let (mesh, admin) = (node.mesh_addr().unwrap(), node.admin_addr().unwrap());
-        let (stopper, stop) = Stopper::new();
-        let running = host.spawn("node", Box::pin(node.until(stop)));
+        let (stopper, stop) = StopHandle::new();
+        let running = host.spawn("node", Box::pin(node.run_until(stop)));
         Self { host, dir, authority, mesh, admin, stopper, running }
     }
 
@@ -124,7 +127,7 @@ impl World {
                 }
             }
         };
-        self.host.timeout(SOON, attempt).await.unwrap()
+        self.host.timeout(TEST_TIMEOUT, attempt).await.unwrap()
     }
 
     /// Opens a control session once, as an edge that supports formats up to `level`.
@@ -136,10 +139,10 @@ impl World {
         level: u16,
     ) -> EdgeSession {
         let credentials = self.credentials(&format!("edge/eu/{name}"));
-        let endpoint = Endpoint::bind(&self.host, LOOPBACK, credentials).unwrap();
-        let expect = Expect::role(Role::Central);
-        let connection = endpoint.connect(self.mesh, &expect, Purpose::Calls).await.unwrap();
-        let (mut sender, receiver) = connection.open(Opening::Control).await.unwrap();
+        let endpoint = MeshEndpoint::bind(&self.host, LOOPBACK, credentials).unwrap();
+        let expect = ExpectedPeer::role(Role::Central);
+        let connection = endpoint.connect(self.mesh, &expect, ConnectionPurpose::Calls).await.unwrap();
+        let (mut sender, receiver) = connection.open(StreamPurpose::Control).await.unwrap();
         let hello = Hello {
             level,
             build: "test".into(),
@@ -149,13 +152,13 @@ impl World {
             mesh: endpoint.local_addr().unwrap(),
             have,
         };
-        sender.send(Kind::TO_CENTRAL, &ToCentral::Hello(hello)).await.unwrap();
+        sender.send(FrameKind::TO_CENTRAL, &ToCentral::Hello(hello)).await.unwrap();
         let host = self.host.clone();
         EdgeSession { host, sender, receiver, first: None, _connection: connection, _endpoint: endpoint }
     }
 
     /// Asks as an operator.
-    pub(crate) async fn ask<T: DeserializeOwned>(
+    pub(crate) async fn admin_request<T: DeserializeOwned>(
         &self,
         method: Method,
         path: &str,
@@ -169,12 +172,12 @@ impl World {
     }
 
     /// Asks as an operator what must be refused.
-    pub(crate) async fn refused(
+    pub(crate) async fn rejected_request(
         &self,
         method: Method,
         path: &str,
         body: serde_json::Value,
-    ) -> (StatusCode, Problem) {
+    ) -> (StatusCode, ErrorResponse) {
         let (status, answer) = self.exchange(method, path, body).await;
         (status, serde_json::from_slice(&answer).unwrap())
     }
@@ -182,17 +185,17 @@ impl World {
     async fn exchange(&self, method: Method, path: &str, body: serde_json::Value) -> (StatusCode, Bytes) {
         let stream = self.connect_admin("operator/eu/op").await.unwrap();
         let (mut sender, connection) = http1::handshake(TokioIo::new(stream)).await.unwrap();
-        let _connection = self.host.spawn("client", async move { drop(connection.await) }).bound();
+        let _connection = self.host.spawn("client", async move { drop(connection.await) }).abort_on_drop();
         let body = Full::new(Bytes::from(body.to_string()));
         let request = Request::builder().method(method).uri(path).header("host", "admin").body(body).unwrap();
         let asking = sender.send_request(request);
-        let (head, body) = self.host.timeout(SOON, asking).await.unwrap().unwrap().into_parts();
+        let (head, body) = self.host.timeout(TEST_TIMEOUT, asking).await.unwrap().unwrap().into_parts();
         (head.status, body.collect().await.unwrap().to_bytes())
     }
 
     /// A TLS connection to the operators' door, whose server has answered.
     pub(crate) async fn connect_admin(&self, who: &str) -> Result<TlsStream<ByteStream>, String> {
-        let expect = Expect::role(Role::Central);
+        let expect = ExpectedPeer::role(Role::Central);
         let config = tls::client_config(&self.credentials(who), &expect, &[b"http/1.1"]).unwrap();
         let stream = self.host.connect("127.0.0.1", self.admin.port()).await.unwrap();
         let name = ServerName::try_from(tls::SERVER_NAME).unwrap();
@@ -200,10 +203,10 @@ impl World {
         connector.connect(name, stream).await.map_err(|error| error.to_string())
     }
 
-    fn credentials(&self, who: &str) -> Credentials {
+    fn credentials(&self, who: &str) -> NodeCredentials {
         let issued = issue(&self.host, &self.authority, who);
         let authorities = &self.authority.certificate;
-        Credentials::from_pem(&self.host, &issued.certificate, &issued.key, authorities).unwrap()
+        NodeCredentials::from_pem(&self.host, &issued.certificate, &issued.key, authorities).unwrap()
     }
 }
 
@@ -212,7 +215,7 @@ impl EdgeSession {
         if let Some(first) = self.first.take() {
             return first;
         }
-        self.host.timeout(SOON, self.receiver.expect(Kind::TO_EDGE)).await.unwrap().unwrap()
+        self.host.timeout(TEST_TIMEOUT, self.receiver.expect(FrameKind::TO_EDGE)).await.unwrap().unwrap()
     }
 
     /// The next message that is `wanted`.
@@ -226,38 +229,38 @@ impl EdgeSession {
     }
 
     pub(crate) async fn ended(&mut self) -> bool {
-        matches!(self.host.timeout(SOON, self.receiver.recv()).await, Ok(Ok(None)))
+        matches!(self.host.timeout(TEST_TIMEOUT, self.receiver.recv()).await, Ok(Ok(None)))
     }
 
     pub(crate) async fn say(&mut self, message: &ToCentral) {
-        self.sender.send(Kind::TO_CENTRAL, message).await.unwrap();
+        self.sender.send(FrameKind::TO_CENTRAL, message).await.unwrap();
     }
 }
 
-fn issue(host: &Host, authority: &Issued, who: &str) -> Issued {
-    let identity: Identity = format!("portolan://test/{who}").parse().unwrap();
+fn issue(host: &Host, authority: &IssuedCertificate, who: &str) -> IssuedCertificate {
+    let identity: NodeIdentity = format!("portolan://test/{who}").parse().unwrap();
     pki::issue(host, authority, &identity, DAY).unwrap()
 }
 
-fn config(dir: &TempDir) -> Config {
+fn config(dir: &TempDir) -> CentralConfig {
     let addr = NodeAddr {
         name: "c1".parse().unwrap(),
         role: Role::Central,
         region: "eu".parse().unwrap(),
         mesh: "127.0.0.1:1".parse().unwrap(),
     };
-    Config {
-        keep: central::usage::Kept::default(),
+    CentralConfig {
+        retention: central::usage::UsageRetention::default(),
         clickhouse: None,
         data: dir.path().join("data"),
         id: NodeId(1),
-        mesh: Mesh { listen: LOOPBACK, credentials: dir.path().to_owned() },
+        mesh: CentralMeshConfig { listen: LOOPBACK, credentials: dir.path().to_owned() },
         admin: LOOPBACK,
         metrics: None,
         seal_keys: Some(dir.path().join("seal.keys")),
         upstream_authorities: None,
         traces: None,
-        members: vec![Member { id: NodeId(1), addr }],
+        members: vec![InitialMember { id: NodeId(1), addr }],
         round_trip: Duration::from_millis(10),
         drain: Duration::from_secs(5),
     }

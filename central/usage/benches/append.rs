@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use base::{Amount, BudgetId, NanoUsd, RequestId, Revision, Tokens, WallMs, WindowId};
 use criterion::{BatchSize, Criterion, Throughput, criterion_group, criterion_main};
-use usage_store::{Batch, Place, Span, Store};
+use usage_store::{EntryReceipts, RevisionRange, StoreLocation, UsageStore};
 use wire::catalog::Operation;
 use wire::ledger::{Charge, Outcome, Receipt, ReceiptKind, Usage};
 
@@ -52,7 +52,7 @@ fn receipt(n: u64) -> Receipt {
 
 fn append(criterion: &mut Criterion) {
     let dir = tempfile::tempdir().unwrap();
-    let mut store = Store::open(&Place::File(dir.path().join("usage.db"))).unwrap();
+    let mut store = UsageStore::open(&StoreLocation::File(dir.path().join("usage.db"))).unwrap();
     let mut next = 0;
     let mut group = criterion.benchmark_group("append");
     group.throughput(Throughput::Elements(ENTRIES * OF_ONE)).sample_size(50);
@@ -60,7 +60,7 @@ fn append(criterion: &mut Criterion) {
         let setup = || {
             let first = next;
             next += ENTRIES;
-            let batch = |entry| Batch {
+            let batch = |entry| EntryReceipts {
                 revision: Revision(entry + 1),
                 taken: WallMs::from_millis(0),
                 receipts: Arc::new(
@@ -69,7 +69,10 @@ fn append(criterion: &mut Criterion) {
                         .collect(),
                 ),
             };
-            (Span::new(Revision(first), Revision(next)), (first..next).map(batch).collect::<Vec<_>>())
+            (
+                RevisionRange::new(Revision(first), Revision(next)),
+                (first..next).map(batch).collect::<Vec<_>>(),
+            )
         };
         bencher.iter_batched(
             setup,

@@ -5,14 +5,14 @@ use serde::{Deserialize, Serialize};
 
 /// Entries after `after`, up to and with `upto`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub struct Span {
+pub struct RevisionRange {
     /// The entry before the first.
     pub after: Revision,
     /// The last.
     pub upto: Revision,
 }
 
-impl Span {
+impl RevisionRange {
     /// The entries after `after`, up to `upto`.
     #[must_use]
     pub const fn new(after: Revision, upto: Revision) -> Self {
@@ -21,7 +21,7 @@ impl Span {
 
     /// Whether the entry is one of them.
     #[must_use]
-    pub fn holds(&self, revision: Revision) -> bool {
+    pub fn contains(&self, revision: Revision) -> bool {
         self.after < revision && revision <= self.upto
     }
 
@@ -29,9 +29,9 @@ impl Span {
         self.upto <= self.after
     }
 
-    fn common(&self, other: &Self) -> Option<Self> {
-        let common = Self { after: self.after.max(other.after), upto: self.upto.min(other.upto) };
-        (!common.is_empty()).then_some(common)
+    fn intersection(&self, other: &Self) -> Option<Self> {
+        let intersection = Self { after: self.after.max(other.after), upto: self.upto.min(other.upto) };
+        (!intersection.is_empty()).then_some(intersection)
     }
 
     /// What is left of it before and behind `taken`.
@@ -47,23 +47,23 @@ impl Span {
 pub(crate) struct Coverage {
     pub(crate) head: Revision,
     /// In order, none touching another.
-    pub(crate) missing: Vec<Span>,
+    pub(crate) missing: Vec<RevisionRange>,
 }
 
 impl Coverage {
     /// The parts of `span` that are not covered.
-    pub(crate) fn lacking(&self, span: &Span) -> Vec<Span> {
-        let ahead = Span { after: self.head, upto: Revision(u64::MAX) };
-        self.missing.iter().chain([&ahead]).filter_map(|lacked| lacked.common(span)).collect()
+    pub(crate) fn lacking(&self, span: &RevisionRange) -> Vec<RevisionRange> {
+        let ahead = RevisionRange { after: self.head, upto: Revision(u64::MAX) };
+        self.missing.iter().chain([&ahead]).filter_map(|lacked| lacked.intersection(span)).collect()
     }
 
     /// With `span` too; entries between the head and a span beyond it are missing from now on.
-    pub(crate) fn with(&self, span: &Span) -> Self {
+    pub(crate) fn with(&self, span: &RevisionRange) -> Self {
         let mut missing = self.missing.clone();
         if !span.is_empty() {
             missing = self.missing.iter().flat_map(|lacked| lacked.without(span)).collect();
         }
-        let skipped = Span { after: self.head, upto: span.after };
+        let skipped = RevisionRange { after: self.head, upto: span.after };
         if !skipped.is_empty() {
             match missing.last_mut().filter(|last| last.upto == skipped.after) {
                 Some(last) => last.upto = skipped.upto,
@@ -74,7 +74,7 @@ impl Coverage {
     }
 
     /// How far everything is there, without a gap.
-    pub(crate) fn whole(&self) -> Revision {
+    pub(crate) fn contiguous_head(&self) -> Revision {
         self.missing.first().map_or(self.head, |first| first.after)
     }
 }
@@ -87,8 +87,8 @@ mod tests {
 
     use super::*;
 
-    fn span(after: u64, upto: u64) -> Span {
-        Span::new(Revision(after), Revision(upto))
+    fn span(after: u64, upto: u64) -> RevisionRange {
+        RevisionRange::new(Revision(after), Revision(upto))
     }
 
     proptest! {

@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use wire::catalog::Operation;
 use wire::ledger::{Outcome, Receipt, ReceiptKind};
 
-use crate::StoreError;
+use crate::UsageStoreError;
 
 /// A way to take totals apart.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -181,10 +181,10 @@ impl Dimensions {
     }
 
     /// From columns, the first of which is `first`.
-    pub(crate) fn read(row: &Row<'_>, first: usize) -> Result<Self, StoreError> {
-        let text = |at: usize| -> Result<String, StoreError> { Ok(row.get(first + at)?) };
+    pub(crate) fn read(row: &Row<'_>, first: usize) -> Result<Self, UsageStoreError> {
+        let text = |at: usize| -> Result<String, UsageStoreError> { Ok(row.get(first + at)?) };
         Ok(Self {
-            kind: word(&text(0)?, &KINDS, kind)?,
+            kind: parse_variant(&text(0)?, &KINDS, kind)?,
             tenant: parsed(&text(1)?)?,
             app: parsed(&text(2)?)?,
             key: parsed(&text(3)?)?,
@@ -194,9 +194,9 @@ impl Dimensions {
             provider_key: optional(&text(11)?, parsed)?,
             region: parsed(&text(6)?)?,
             served_by: optional(&text(7)?, |text| Ok(text.to_owned()))?,
-            operation: optional(&text(8)?, |text| word(text, &Operation::ALL, Operation::as_str))?,
-            outcome: word(&text(9)?, &OUTCOMES, outcome)?,
-            code: optional(&text(10)?, |text| word(text, Code::ALL, Code::as_str))?,
+            operation: optional(&text(8)?, |text| parse_variant(text, &Operation::ALL, Operation::as_str))?,
+            outcome: parse_variant(&text(9)?, &OUTCOMES, outcome)?,
+            code: optional(&text(10)?, |text| parse_variant(text, Code::ALL, Code::as_str))?,
             requested_model: Since(optional(&text(13)?, parsed)?),
         })
     }
@@ -247,18 +247,25 @@ const fn outcome(outcome: Outcome) -> &'static str {
     }
 }
 
-fn parsed<T: FromStr>(text: &str) -> Result<T, StoreError> {
+fn parsed<T: FromStr>(text: &str) -> Result<T, UsageStoreError> {
     text.parse().map_err(|_unreadable| unknown(text))
 }
 
-fn optional<T>(text: &str, read: impl Fn(&str) -> Result<T, StoreError>) -> Result<Option<T>, StoreError> {
+fn optional<T>(
+    text: &str,
+    read: impl Fn(&str) -> Result<T, UsageStoreError>,
+) -> Result<Option<T>, UsageStoreError> {
     if text.is_empty() { Ok(None) } else { read(text).map(Some) }
 }
 
-fn word<T: Copy>(text: &str, all: &[T], name: impl Fn(T) -> &'static str) -> Result<T, StoreError> {
+fn parse_variant<T: Copy>(
+    text: &str,
+    all: &[T],
+    name: impl Fn(T) -> &'static str,
+) -> Result<T, UsageStoreError> {
     all.iter().copied().find(|one| name(*one) == text).ok_or_else(|| unknown(text))
 }
 
-fn unknown(text: &str) -> StoreError {
-    StoreError::Damaged(format!("{text:?} is not known here"))
+fn unknown(text: &str) -> UsageStoreError {
+    UsageStoreError::Damaged(format!("{text:?} is not known here"))
 }

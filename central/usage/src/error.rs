@@ -4,7 +4,7 @@ use rusqlite::ErrorCode;
 
 /// Why a store could not do what was asked.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum StoreError {
+pub enum UsageStoreError {
     /// The disk has no room; it can be tried again.
     #[error("no space left for the usage store")]
     Full,
@@ -21,10 +21,10 @@ pub enum StoreError {
     },
     /// The store lacks what another asks of it.
     #[error("the usage store lacks the receipts after entry {0} itself")]
-    Lacks(u64),
+    Missing(u64),
     /// The question covers too much.
     #[error("the question covers more than {most} {what}; narrow it")]
-    TooMuch {
+    QueryTooLarge {
         /// What there is too much of.
         what: &'static str,
         /// How much may be.
@@ -35,7 +35,7 @@ pub enum StoreError {
     Failed(String),
 }
 
-impl From<rusqlite::Error> for StoreError {
+impl From<rusqlite::Error> for UsageStoreError {
     fn from(error: rusqlite::Error) -> Self {
         match error.sqlite_error_code() {
             Some(ErrorCode::DiskFull) => Self::Full,

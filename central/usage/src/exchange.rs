@@ -13,8 +13,8 @@ use wire::ledger::{Charge, Receipt, Usage};
 
 use crate::dimensions::{self, Dimensions};
 use crate::store::{coverage, entry_of, first_place, save};
-use crate::sums::{self, Sums, number};
-use crate::{Batch, Span, Store, StoreError, Total, View};
+use crate::sums::{self, HourlySums, to_sql_int};
+use crate::{EntryReceipts, ReceiptTotal, RevisionRange, UsageReader, UsageStore, UsageStoreError};
 
 /// Receipts on a page; one entry's are never torn apart.
 const MAX_RECEIPTS: usize = 2_000;
@@ -23,13 +23,13 @@ const MAX_HOURS: usize = 4_000;
 
 /// Part of what was asked for; never empty-handed.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Page {
+pub enum BackfillPage {
     /// All receipts of some entries.
     Receipts {
         /// Of which.
-        span: Span,
+        span: RevisionRange,
         /// Entries with receipts, in order.
-        batches: Vec<Batch>,
+        batches: Vec<EntryReceipts>,
     },
     /// Sums of the receipts of all entries up to `pruned`, which are forgotten.
     Hours {
@@ -40,7 +40,7 @@ pub enum Page {
         /// Sums.
         rows: Vec<HourRow>,
         /// From where to go on; `None`: these were the last.
-        next: Option<Progress>,
+        next: Option<BackfillCursor>,
     },
 }
 
@@ -54,23 +54,27 @@ pub struct HourRow {
     /// Of what.
     pub dimensions: Dimensions,
     /// The sums.
-    pub total: Total,
+    pub total: ReceiptTotal,
 }
 
 /// How far a copy of sums is; it means something to the store that gave it, until that store forgets more.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Progress {
+pub struct BackfillCursor {
     pruned: Revision,
     hour: i64,
     dims: i64,
 }
 
-impl View {
+impl UsageReader {
     /// What another store needs to have the receipts of the entries in `span`, or the first part of it.
     ///
     /// # Errors
-    /// [`StoreError::Lacks`] when this store lacks the first of them itself.
-    pub fn export(&self, span: Span, after: Option<Progress>) -> Result<Page, StoreError> {
+    /// [`UsageStoreError::Missing`] when this store lacks the first of them itself.
+    pub fn export(
+        &self,
+        span: RevisionRange,
+        after: Option<BackfillCursor>,
+    ) -> Result<BackfillPage, UsageStoreError> {
         let transaction = self.0.unchecked_transaction()?;
         let (coverage, pruned) = coverage(&transaction)?;
         if pruned > span.after {
@@ -79,48 +83,48 @@ impl View {
         let gap = coverage.missing.iter().find(|gap| gap.upto > span.after);
         let upto = gap.map_or(coverage.head, |gap| gap.after).min(span.upto);
         if upto <= span.after {
-            return Err(StoreError::Lacks(span.after.0));
+            return Err(UsageStoreError::Missing(span.after.0));
         }
-        receipts(&transaction, Span::new(span.after, upto))
+        receipts(&transaction, RevisionRange::new(span.after, upto))
     }
 }
 
-impl Store {
+impl UsageStore {
     /// Takes a page of another store. Gives back how to ask for the rest of the sums; `None` when the page stands for
     /// itself.
     ///
     /// # Errors
-    /// [`StoreError`]: the store is as it was.
-    pub fn import(&mut self, page: &Page) -> Result<Option<Progress>, StoreError> {
+    /// [`UsageStoreError`]: the store is as it was.
+    pub fn import(&mut self, page: &BackfillPage) -> Result<Option<BackfillCursor>, UsageStoreError> {
         match page {
-            Page::Receipts { span, batches } => {
+            BackfillPage::Receipts { span, batches } => {
                 self.append(*span, batches)?;
                 Ok(None)
             }
-            Page::Hours { pruned, first: _, rows: _, next: _ } if *pruned <= self.pruned => Ok(None),
-            Page::Hours { pruned, first, rows, next } => {
+            BackfillPage::Hours { pruned, first: _, rows: _, next: _ } if *pruned <= self.pruned => Ok(None),
+            BackfillPage::Hours { pruned, first, rows, next } => {
                 let staged = self.stage(*first, rows);
                 let adopted = staged.and_then(|()| match next {
                     Some(_more) => Ok(()),
                     None => self.adopt(*pruned),
                 });
                 if adopted.is_err() {
-                    self.known = crate::store::Known::default();
+                    self.ids = crate::store::IdCache::default();
                 }
                 adopted.map(|()| *next)
             }
         }
     }
 
-    fn stage(&mut self, first: bool, rows: &[HourRow]) -> Result<(), StoreError> {
+    fn stage(&mut self, first: bool, rows: &[HourRow]) -> Result<(), UsageStoreError> {
         let transaction = self.connection.0.transaction()?;
         if first {
             transaction.execute("DELETE FROM incoming", ())?;
         }
-        let mut staged = Sums::default();
+        let mut staged = HourlySums::default();
         for row in rows {
-            let dims = self.known.dims(&transaction, row.dimensions.clone())?;
-            staged.add_cell((row.hour, dims), &row.total, number(row.last.as_millis()));
+            let dims = self.ids.dims(&transaction, row.dimensions.clone())?;
+            staged.add_cell((row.hour, dims), &row.total, to_sql_int(row.last.as_millis()));
         }
         staged.write(&transaction, "incoming")?;
         transaction.commit()?;
@@ -128,8 +132,8 @@ impl Store {
     }
 
     /// Puts the staged sums in the place of everything up to `pruned`.
-    fn adopt(&mut self, pruned: Revision) -> Result<(), StoreError> {
-        let covered = self.coverage.with(&Span::new(Revision(0), pruned));
+    fn adopt(&mut self, pruned: Revision) -> Result<(), UsageStoreError> {
+        let covered = self.coverage.with(&RevisionRange::new(Revision(0), pruned));
         let transaction = self.connection.0.transaction()?;
         transaction.execute_batch(
             "DELETE FROM hours; DELETE FROM base;
@@ -147,20 +151,24 @@ impl Store {
 }
 
 /// The sums of all receipts before the place `until`.
-pub(crate) fn sums_of(connection: &Connection, until: i64) -> Result<Sums, StoreError> {
+pub(crate) fn sums_of(connection: &Connection, until: i64) -> Result<HourlySums, UsageStoreError> {
     let mut select = connection.prepare(&format!(
         "SELECT at, dims, taken, {} FROM receipts JOIN dims ON dims.id = receipts.dims WHERE place < ?",
         sums::OF_RECEIPT
     ))?;
-    let (mut sums, mut rows) = (Sums::default(), select.query([until])?);
+    let (mut sums, mut rows) = (HourlySums::default(), select.query([until])?);
     while let Some(row) = rows.next()? {
         let at: i64 = row.get(0)?;
-        sums.add(at.unsigned_abs(), row.get(1)?, &Total::read(row, 3)?, row.get(2)?);
+        sums.add(at.unsigned_abs(), row.get(1)?, &ReceiptTotal::read(row, 3)?, row.get(2)?);
     }
     Ok(sums)
 }
 
-fn hours(connection: &Connection, pruned: Revision, after: Option<Progress>) -> Result<Page, StoreError> {
+fn hours(
+    connection: &Connection,
+    pruned: Revision,
+    after: Option<BackfillCursor>,
+) -> Result<BackfillPage, UsageStoreError> {
     let after = after.filter(|after| after.pruned == pruned);
     let (hour, dims) = after.map_or((i64::MIN, 0), |after| (after.hour, after.dims));
     let mut select = connection.prepare(&format!(
@@ -169,50 +177,53 @@ fn hours(connection: &Connection, pruned: Revision, after: Option<Progress>) -> 
         sums::COLUMNS,
         dimensions::COLUMNS
     ))?;
-    let mut rows = select.query((hour, dims, number(MAX_HOURS as u64)))?;
+    let mut rows = select.query((hour, dims, to_sql_int(MAX_HOURS as u64)))?;
     let (mut found, mut last) = (Vec::new(), None);
     while let Some(row) = rows.next()? {
         let (hour, dims, taken): (i64, i64, i64) = (row.get(0)?, row.get(1)?, row.get(2)?);
-        last = Some(Progress { pruned, hour, dims });
-        let (total, dimensions) = (Total::read(row, 3)?, Dimensions::read(row, 10)?);
+        last = Some(BackfillCursor { pruned, hour, dims });
+        let (total, dimensions) = (ReceiptTotal::read(row, 3)?, Dimensions::read(row, 10)?);
         found.push(HourRow { hour, last: WallMs::from_millis(taken.unsigned_abs()), dimensions, total });
     }
     let next = last.filter(|_more| found.len() >= MAX_HOURS);
-    Ok(Page::Hours { pruned, first: after.is_none(), rows: found, next })
+    Ok(BackfillPage::Hours { pruned, first: after.is_none(), rows: found, next })
 }
 
-fn receipts(connection: &Connection, span: Span) -> Result<Page, StoreError> {
+fn receipts(connection: &Connection, span: RevisionRange) -> Result<BackfillPage, UsageStoreError> {
     let mut select =
         connection.prepare(&format!("{} WHERE place >= ? AND place < ? ORDER BY place", select()))?;
     let behind = |revision: Revision| first_place(Revision(revision.0.saturating_add(1)));
     let mut rows = select.query([behind(span.after), behind(span.upto)])?;
-    let mut entries = Entries::default();
+    let mut entries = BatchBuilder::default();
     while let Some(row) = rows.next()? {
-        let found = Found::read(row)?;
+        let found = StoredReceipt::read(row)?;
         let of = entry_of(found.place);
         if entries.count >= MAX_RECEIPTS && entries.last != Some(of) {
             entries.close();
             let upto = Revision(of.0.saturating_sub(1));
-            return Ok(Page::Receipts { span: Span::new(span.after, upto), batches: entries.batches });
+            return Ok(BackfillPage::Receipts {
+                span: RevisionRange::new(span.after, upto),
+                batches: entries.batches,
+            });
         }
         entries.push(of, found);
     }
     entries.close();
-    Ok(Page::Receipts { span, batches: entries.batches })
+    Ok(BackfillPage::Receipts { span, batches: entries.batches })
 }
 
 /// Receipts in the order of the log, on their way to become batches.
 #[derive(Default)]
-struct Entries {
-    batches: Vec<Batch>,
+struct BatchBuilder {
+    batches: Vec<EntryReceipts>,
     last: Option<Revision>,
     taken: WallMs,
     receipts: Vec<(Name, Receipt)>,
     count: usize,
 }
 
-impl Entries {
-    fn push(&mut self, of: Revision, found: Found) {
+impl BatchBuilder {
+    fn push(&mut self, of: Revision, found: StoredReceipt) {
         if self.last != Some(of) {
             self.close();
             (self.last, self.taken) = (Some(of), found.taken);
@@ -224,19 +235,19 @@ impl Entries {
     fn close(&mut self) {
         let Some(revision) = self.last.take() else { return };
         let receipts = Arc::new(std::mem::take(&mut self.receipts));
-        self.batches.push(Batch { revision, taken: self.taken, receipts });
+        self.batches.push(EntryReceipts { revision, taken: self.taken, receipts });
     }
 }
 
 /// A receipt as it was found.
-pub(crate) struct Found {
+pub(crate) struct StoredReceipt {
     pub(crate) place: i64,
     pub(crate) taken: WallMs,
     pub(crate) edge: Name,
     pub(crate) receipt: Receipt,
 }
 
-/// The beginning of a statement whose rows [`Found::read`] understands.
+/// The beginning of a statement whose rows [`StoredReceipt::read`] understands.
 pub(crate) fn select() -> String {
     format!(
         "SELECT place, taken, at, request, edges.name, attempts, estimated, input, cached_input, output, cost, charges,
@@ -247,33 +258,37 @@ pub(crate) fn select() -> String {
     )
 }
 
-impl Found {
-    pub(crate) fn read(row: &Row<'_>) -> Result<Self, StoreError> {
-        let whole = |at: usize| -> Result<u64, StoreError> { Ok(row.get::<_, i64>(at)?.unsigned_abs()) };
+impl StoredReceipt {
+    pub(crate) fn read(row: &Row<'_>) -> Result<Self, UsageStoreError> {
+        let unsigned =
+            |at: usize| -> Result<u64, UsageStoreError> { Ok(row.get::<_, i64>(at)?.unsigned_abs()) };
         let edge: String = row.get(4)?;
-        let edge = edge.parse().map_err(|_bad| StoreError::Damaged(format!("{edge:?} is no edge's name")))?;
+        let edge =
+            edge.parse().map_err(|_bad| UsageStoreError::Damaged(format!("{edge:?} is no edge's name")))?;
         let dims = Dimensions::read(row, 24)?;
         let charges: String = row.get(11)?;
         let usage = Usage {
-            input: Tokens(whole(7)?),
-            cached_input: Tokens(whole(8)?),
-            cache_write: Tokens(whole(12)?),
-            audio_input: Tokens(whole(13)?),
-            output: Tokens(whole(9)?),
-            reasoning: Tokens(whole(14)?),
-            audio_output: Tokens(whole(15)?),
+            input: Tokens(unsigned(7)?),
+            cached_input: Tokens(unsigned(8)?),
+            cache_write: Tokens(unsigned(12)?),
+            audio_input: Tokens(unsigned(13)?),
+            output: Tokens(unsigned(9)?),
+            reasoning: Tokens(unsigned(14)?),
+            audio_output: Tokens(unsigned(15)?),
             images: row.get(16)?,
             busy_ms: row.get(17)?,
-            cache_write_1h: Since(Tokens(whole(20)?)),
-            image_output: Since(Tokens(whole(21)?)),
+            cache_write_1h: Since(Tokens(unsigned(20)?)),
+            image_output: Since(Tokens(unsigned(21)?)),
             web_searches: Since(row.get(22)?),
-            service_tier: Since(row.get::<_, Option<String>>(23)?.as_deref().and_then(ServiceTier::named)),
+            service_tier: Since(
+                row.get::<_, Option<String>>(23)?.as_deref().and_then(ServiceTier::from_name),
+            ),
         };
         let (price_from, user): (Option<i64>, Option<i64>) = (row.get(18)?, row.get(19)?);
         let receipt = Receipt {
             request: RequestId(u128::from_be_bytes(row.get(3)?)),
             kind: dims.kind,
-            at: WallMs::from_millis(whole(2)?),
+            at: WallMs::from_millis(unsigned(2)?),
             tenant: dims.tenant,
             app: dims.app,
             key: dims.key,
@@ -289,19 +304,19 @@ impl Found {
             usage,
             estimated: row.get(6)?,
             price_from: price_from.map(|from| WallMs::from_millis(from.unsigned_abs())),
-            cost: NanoUsd(whole(10)?),
+            cost: NanoUsd(unsigned(10)?),
             outcome: dims.outcome,
             code: dims.code,
             charges: charges_of(&charges)?,
             requested_model: dims.requested_model,
         };
-        Ok(Self { place: row.get(0)?, taken: WallMs::from_millis(whole(1)?), edge, receipt })
+        Ok(Self { place: row.get(0)?, taken: WallMs::from_millis(unsigned(1)?), edge, receipt })
     }
 }
 
-fn charges_of(text: &str) -> Result<Vec<Charge>, StoreError> {
+fn charges_of(text: &str) -> Result<Vec<Charge>, UsageStoreError> {
     let read: Result<Vec<(u128, u64, u64, u64)>, _> = serde_json::from_str(text);
-    let read = read.map_err(|error| StoreError::Damaged(format!("charges cannot be read: {error}")))?;
+    let read = read.map_err(|error| UsageStoreError::Damaged(format!("charges cannot be read: {error}")))?;
     let charge = |(budget, window, amount, overrun)| Charge {
         budget: BudgetId(budget),
         window: WindowId(window),

@@ -1,7 +1,7 @@
 //! The usage store: every receipt that central applied, and hourly totals of them, in an embedded database.
 //!
 //! Decided here: which receipts are new to this store, what they add to which hour, what it lacks, what it forgets.
-//! Receipts are told apart by their place in the log ([`Batch::revision`] and their order in it), which is the same on
+//! Receipts are told apart by their place in the log ([`EntryReceipts::revision`] and their order in it), which is the same on
 //! every central node; a store remembers up to where it has them and which ranges it lacks, in the transaction that
 //! writes them. The same range may therefore come twice, late, or from another node's store: it counts once.
 //!
@@ -12,26 +12,26 @@ mod coverage;
 mod dimensions;
 mod error;
 mod exchange;
+mod export;
 mod listing;
-mod parcel;
 mod prune;
-mod question;
+mod query;
 mod schema;
 mod store;
 mod sums;
 #[cfg(test)]
 mod tests;
 
-pub use coverage::Span;
+pub use coverage::RevisionRange;
 pub use dimensions::{Dimension, Dimensions};
-pub use error::StoreError;
-pub use exchange::{HourRow, Page, Progress};
-pub use listing::{Listed, Listing, Mark};
-pub use parcel::{Bounds, Parcel, Placed, entry};
-pub use prune::{Held, Keep};
-pub use question::{Filter, Group, Question, Totals};
-pub use store::{Place, Store, View};
-pub use sums::Total;
+pub use error::UsageStoreError;
+pub use exchange::{BackfillCursor, BackfillPage, HourRow};
+pub use export::{ExportBatch, ExportLimits, PositionedReceipt, entry};
+pub use listing::{ListingCursor, ReceiptPage, ReceiptQuery};
+pub use prune::{PrunePolicy, UnexportedReceipts};
+pub use query::{GroupTotal, TotalsPage, UsageFilter, UsageQuery};
+pub use store::{StoreLocation, UsageReader, UsageStore};
+pub use sums::ReceiptTotal;
 
 use std::sync::Arc;
 
@@ -44,7 +44,7 @@ pub const HOUR_MS: u64 = 3_600_000;
 
 /// The receipts that one entry of the log made count, with the edges that wrote them.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Batch {
+pub struct EntryReceipts {
     /// The entry's index.
     pub revision: Revision,
     /// When the entry was proposed.

@@ -6,109 +6,114 @@
 use base::{Revision, WallMs};
 
 use crate::exchange::sums_of;
-use crate::parcel::first_held;
-use crate::store::{Known, entry_of, first_place, save};
-use crate::sums::number;
-use crate::{HOUR_MS, Store, StoreError};
+use crate::export::first_unexported;
+use crate::store::{IdCache, entry_of, first_place, save};
+use crate::sums::to_sql_int;
+use crate::{HOUR_MS, UsageStore, UsageStoreError};
 
 /// Receipts, or sums, that one step forgets; one entry's receipts are never torn apart.
-const STEP: i64 = 2_000;
+const ROWS_PER_STEP: i64 = 2_000;
 
 /// What is kept.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Keep {
+pub struct PrunePolicy {
     /// Receipts whose entry was proposed at this time or later.
     pub receipts_from: WallMs,
     /// Hours that began at this time or later, and hours that a receipt came into since. Sums are kept at least as long
     /// as receipts, whatever stands here.
     pub hours_from: WallMs,
     /// Receipts that are kept longer.
-    pub held: Option<Held>,
+    pub unexported: Option<UnexportedReceipts>,
 }
 
 /// Receipts that somebody has not taken yet.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Held {
+pub struct UnexportedReceipts {
     /// Those behind this place.
     pub after: u64,
     /// Of them those whose entry was proposed at this time or later.
     pub from: WallMs,
 }
 
-impl Store {
+impl UsageStore {
     /// Forgets one step of what need not be kept. Gives back whether there may be more.
     ///
     /// # Errors
-    /// [`StoreError`]: the store is as it was.
-    pub fn prune(&mut self, keep: &Keep) -> Result<bool, StoreError> {
-        let receipts = self.prune_receipts(number(keep.receipts_from.as_millis()), keep.held)?;
-        let hours = self.prune_hours(keep.hours_from.min(keep.receipts_from))?;
+    /// [`UsageStoreError`]: the store is as it was.
+    pub fn prune(&mut self, policy: &PrunePolicy) -> Result<bool, UsageStoreError> {
+        let receipts =
+            self.prune_receipts(to_sql_int(policy.receipts_from.as_millis()), policy.unexported)?;
+        let hours = self.prune_hours(policy.hours_from.min(policy.receipts_from))?;
         Ok(receipts || hours)
     }
 
-    fn prune_receipts(&mut self, from: i64, held: Option<Held>) -> Result<bool, StoreError> {
+    fn prune_receipts(
+        &mut self,
+        from: i64,
+        unexported: Option<UnexportedReceipts>,
+    ) -> Result<bool, UsageStoreError> {
         let transaction = self.connection.0.transaction()?;
-        let place = |sql: &str, parameter: i64| -> Result<Option<i64>, StoreError> {
+        let place = |sql: &str, parameter: i64| -> Result<Option<i64>, UsageStoreError> {
             Ok(transaction.query_row(sql, [parameter], |row| row.get(0))?)
         };
         let step = "SELECT max(place) FROM (SELECT place FROM receipts ORDER BY place LIMIT ?)";
-        let Some(last) = place(step, STEP)? else { return Ok(false) };
-        let mut upto = entry_of(last).min(self.coverage.whole());
-        let behind = first_place(Revision(upto.0.saturating_add(1)));
+        let Some(last) = place(step, ROWS_PER_STEP)? else { return Ok(false) };
+        let mut upto = entry_of(last).min(self.coverage.contiguous_head());
+        let end = first_place(Revision(upto.0.saturating_add(1)));
         let kept = transaction.query_row(
             "SELECT min(place) FROM receipts WHERE place < ? AND taken >= ?",
-            [behind, from],
+            [end, from],
             |row| row.get::<_, Option<i64>>(0),
         )?;
-        let held = match held {
-            Some(Held { after, from }) => {
-                first_held(&transaction, number(after), behind, number(from.as_millis()))?
+        let unexported = match unexported {
+            Some(UnexportedReceipts { after, from }) => {
+                first_unexported(&transaction, to_sql_int(after), end, to_sql_int(from.as_millis()))?
             }
             None => None,
         };
-        for kept in [kept, held].into_iter().flatten() {
+        for kept in [kept, unexported].into_iter().flatten() {
             upto = upto.min(Revision(entry_of(kept).0.saturating_sub(1)));
         }
-        let behind = first_place(Revision(upto.0.saturating_add(1)));
+        let end = first_place(Revision(upto.0.saturating_add(1)));
         // No further than receipts go: who took all of them has lost nothing.
-        let Some(last) = place("SELECT max(place) FROM receipts WHERE place < ?", behind)? else {
+        let Some(last) = place("SELECT max(place) FROM receipts WHERE place < ?", end)? else {
             return Ok(false);
         };
         upto = entry_of(last);
         if upto <= self.pruned {
             return Ok(false);
         }
-        sums_of(&transaction, behind)?.write(&transaction, "base")?;
-        let gone = transaction.execute("DELETE FROM receipts WHERE place < ?", [behind])?;
+        sums_of(&transaction, end)?.write(&transaction, "base")?;
+        let deleted = transaction.execute("DELETE FROM receipts WHERE place < ?", [end])?;
         save(&transaction, &self.coverage, upto)?;
         transaction.commit()?;
         self.pruned = upto;
-        Ok(gone > 0)
+        Ok(deleted > 0)
     }
 
-    fn prune_hours(&mut self, from: WallMs) -> Result<bool, StoreError> {
-        let (hour, last) = (number(from.as_millis() / HOUR_MS), number(from.as_millis()));
+    fn prune_hours(&mut self, from: WallMs) -> Result<bool, UsageStoreError> {
+        let (hour, last) = (to_sql_int(from.as_millis() / HOUR_MS), to_sql_int(from.as_millis()));
         let transaction = self.connection.0.transaction()?;
-        let mut gone = 0;
+        let mut deleted = 0;
         for table in ["hours", "base"] {
             let delete = format!(
                 "DELETE FROM {table} WHERE (hour, dims) IN
                  (SELECT hour, dims FROM {table} WHERE hour < ? AND last < ? LIMIT ?)"
             );
-            gone += transaction.execute(&delete, (hour, last, STEP))?;
+            deleted += transaction.execute(&delete, (hour, last, ROWS_PER_STEP))?;
         }
-        if gone > 0 {
+        if deleted > 0 {
             transaction.execute(
                 "DELETE FROM dims WHERE id IN (SELECT id FROM dims WHERE NOT EXISTS
                  (SELECT 1 FROM hours WHERE hours.dims = dims.id) AND NOT EXISTS
                  (SELECT 1 FROM incoming WHERE incoming.dims = dims.id) LIMIT ?)",
-                [STEP],
+                [ROWS_PER_STEP],
             )?;
         }
         transaction.commit()?;
-        if gone > 0 {
-            self.known = Known::default();
+        if deleted > 0 {
+            self.ids = IdCache::default();
         }
-        Ok(gone > 0)
+        Ok(deleted > 0)
     }
 }

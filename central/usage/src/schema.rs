@@ -5,7 +5,7 @@
 
 use rusqlite::Connection;
 
-use crate::StoreError;
+use crate::UsageStoreError;
 
 /// The format that this build writes.
 pub(crate) const FORMAT: i64 = 5;
@@ -106,23 +106,23 @@ ALTER TABLE receipts ADD COLUMN service_tier TEXT;
 ";
 
 /// What brings a database from each format to the next.
-const STEPS: [&str; 4] = [KINDS, PROVIDER_KEYS, SCENARIOS, REQUESTED_MODELS];
+const MIGRATIONS: [&str; 4] = [KINDS, PROVIDER_KEYS, SCENARIOS, REQUESTED_MODELS];
 
 const SUMS: [&str; 3] = ["hours", "base", "incoming"];
 
 /// Makes the tables of a new database, or brings an older one's to this format; refuses a newer build's.
-pub(crate) fn prepare(connection: &mut Connection) -> Result<(), StoreError> {
+pub(crate) fn prepare(connection: &mut Connection) -> Result<(), UsageStoreError> {
     let found: i64 = connection.query_row("PRAGMA user_version", (), |row| row.get(0))?;
     if found == FORMAT {
         return Ok(());
     }
-    let passed = usize::try_from(found.max(1) - 1).ok().filter(|_known| found < FORMAT);
-    let passed = passed.ok_or(StoreError::Newer { found, known: FORMAT })?;
+    let applied = usize::try_from(found.max(1) - 1).ok().filter(|_known| found < FORMAT);
+    let applied = applied.ok_or(UsageStoreError::Newer { found, known: FORMAT })?;
     let transaction = connection.transaction()?;
     if found == 0 {
-        first(&transaction)?;
+        create_tables(&transaction)?;
     }
-    for step in STEPS.iter().skip(passed) {
+    for step in MIGRATIONS.iter().skip(applied) {
         transaction.execute_batch(step)?;
     }
     transaction.pragma_update(None, "user_version", FORMAT)?;
@@ -131,7 +131,7 @@ pub(crate) fn prepare(connection: &mut Connection) -> Result<(), StoreError> {
 }
 
 /// The tables of format 1.
-fn first(connection: &Connection) -> Result<(), StoreError> {
+fn create_tables(connection: &Connection) -> Result<(), UsageStoreError> {
     connection.execute_batch(TABLES)?;
     for table in SUMS {
         connection.execute_batch(&format!(
@@ -148,7 +148,7 @@ fn first(connection: &Connection) -> Result<(), StoreError> {
 }
 
 /// Sets up a connection that writes: each transaction is on the disk once it is committed.
-pub(crate) fn for_writing(connection: &Connection) -> Result<(), StoreError> {
+pub(crate) fn for_writing(connection: &Connection) -> Result<(), UsageStoreError> {
     connection.busy_timeout(std::time::Duration::from_millis(BUSY_MS))?;
     connection.execute_batch(
         "PRAGMA journal_mode = WAL; PRAGMA synchronous = FULL; PRAGMA cache_size = -4096;
@@ -158,7 +158,7 @@ pub(crate) fn for_writing(connection: &Connection) -> Result<(), StoreError> {
 }
 
 /// Sets up a connection that only reads.
-pub(crate) fn for_reading(connection: &Connection) -> Result<(), StoreError> {
+pub(crate) fn for_reading(connection: &Connection) -> Result<(), UsageStoreError> {
     connection.busy_timeout(std::time::Duration::from_millis(BUSY_MS))?;
     connection
         .execute_batch("PRAGMA query_only = ON; PRAGMA cache_size = -8192; PRAGMA temp_store = MEMORY;")?;
@@ -172,8 +172,8 @@ mod tests {
     #[test]
     fn a_stores_totals_and_receipts_of_the_format_before_stay_what_they_were() {
         let mut connection = Connection::open_in_memory().unwrap();
-        first(&connection).unwrap();
-        STEPS.iter().take(2).for_each(|step| connection.execute_batch(step).unwrap());
+        create_tables(&connection).unwrap();
+        MIGRATIONS.iter().take(2).for_each(|step| connection.execute_batch(step).unwrap());
         connection
             .execute_batch(
                 "INSERT INTO dims VALUES (7, 'call', 't', 'a', 'k', 'm', 'p', 'r', 's', 'chat', 'complete', '', 'one');
@@ -184,24 +184,25 @@ mod tests {
             )
             .unwrap();
         prepare(&mut connection).unwrap();
-        let view = crate::View(connection);
+        let view = crate::UsageReader(connection);
         let (edge, receipt) = view.receipts_of(base::RequestId(0), 9).unwrap().remove(0);
         assert_eq!((edge.as_str(), receipt.scenario, receipt.user), ("e", None, None));
         assert_eq!(receipt.provider_key, Some("one".parse().unwrap()));
         let by = vec![crate::Dimension::Tenant, crate::Dimension::ProviderKey, crate::Dimension::Scenario];
-        let totals = view.totals(&crate::Question { by, limit: 9, ..crate::Question::default() }).unwrap();
+        let totals =
+            view.totals(&crate::UsageQuery { by, limit: 9, ..crate::UsageQuery::default() }).unwrap();
         assert_eq!(totals.groups[0].values, ["t", "one", ""]);
         assert_eq!((totals.groups[0].total.calls, totals.groups[0].total.cost), (1, 6));
         let newer = Connection::open_in_memory().unwrap();
         newer.pragma_update(None, "user_version", FORMAT + 1).unwrap();
-        assert_eq!(prepare(&mut { newer }), Err(StoreError::Newer { found: FORMAT + 1, known: FORMAT }));
+        assert_eq!(prepare(&mut { newer }), Err(UsageStoreError::Newer { found: FORMAT + 1, known: FORMAT }));
     }
 
     #[test]
     fn a_store_of_format_4_keeps_its_rows_which_have_no_requested_model() {
         let mut connection = Connection::open_in_memory().unwrap();
-        first(&connection).unwrap();
-        STEPS.iter().take(3).for_each(|step| connection.execute_batch(step).unwrap());
+        create_tables(&connection).unwrap();
+        MIGRATIONS.iter().take(3).for_each(|step| connection.execute_batch(step).unwrap());
         connection
             .execute_batch(
                 "INSERT INTO dims VALUES (7, 'call', 't', 'a', 'k', 'm', 'p', 'r', 's', 'chat', 'complete', '', 'one', 'two');
@@ -212,12 +213,13 @@ mod tests {
             )
             .unwrap();
         prepare(&mut connection).unwrap();
-        let view = crate::View(connection);
+        let view = crate::UsageReader(connection);
         let (_edge, receipt) = view.receipts_of(base::RequestId(0), 9).unwrap().remove(0);
         assert_eq!(receipt.usage, base::Usage::of_text(base::Tokens(9), base::Tokens(5)));
         assert_eq!((receipt.requested_model.0, receipt.user), (None, Some(base::UserHash(8))));
         let by = vec![crate::Dimension::Scenario, crate::Dimension::Model, crate::Dimension::RequestedModel];
-        let totals = view.totals(&crate::Question { by, limit: 9, ..crate::Question::default() }).unwrap();
+        let totals =
+            view.totals(&crate::UsageQuery { by, limit: 9, ..crate::UsageQuery::default() }).unwrap();
         assert_eq!(totals.groups[0].values, ["two", "m", ""]);
         assert_eq!(totals.groups[0].total.cost, 6);
     }
@@ -225,7 +227,7 @@ mod tests {
     #[test]
     fn an_older_stores_receipts_are_kept_and_know_nothing_of_what_is_new() {
         let mut connection = Connection::open_in_memory().unwrap();
-        first(&connection).unwrap();
+        create_tables(&connection).unwrap();
         connection
             .execute_batch(
                 "INSERT INTO dims VALUES (1, 'call', 't', 'a', 'k', 'm', 'p', 'r', 's', 'chat', 'complete', '');

@@ -11,15 +11,15 @@ use wire::ledger::{Charge, Receipt};
 use crate::coverage::Coverage;
 use crate::dimensions::{self, Dimensions};
 use crate::schema::{self, PLACE_BITS};
-use crate::sums::{Sums, number};
-use crate::{Batch, Span, StoreError, Total};
+use crate::sums::{HourlySums, to_sql_int};
+use crate::{EntryReceipts, ReceiptTotal, RevisionRange, UsageStoreError};
 
 /// Numbers of dimensions and edges that are kept in memory.
-const MAX_KNOWN: usize = 65_536;
+const MAX_CACHED_IDS: usize = 65_536;
 
 /// Where a store is.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Place {
+pub enum StoreLocation {
     /// In a file, and in two beside it.
     File(PathBuf),
     /// In memory, gone with the process.
@@ -28,39 +28,39 @@ pub enum Place {
 
 /// The store of one node; there is one writer of a file at a time.
 #[derive(Debug)]
-pub struct Store {
-    pub(crate) connection: View,
+pub struct UsageStore {
+    pub(crate) connection: UsageReader,
     pub(crate) coverage: Coverage,
     /// Receipts of entries up to here are forgotten; `base` holds their sums.
     pub(crate) pruned: Revision,
-    pub(crate) known: Known,
+    pub(crate) ids: IdCache,
 }
 
 /// Numbers given to dimensions and edges.
 #[derive(Debug, Default)]
-pub(crate) struct Known {
+pub(crate) struct IdCache {
     dims: BTreeMap<Dimensions, i64>,
     edges: BTreeMap<Name, i64>,
 }
 
 /// A connection to a store, for questions.
 #[derive(Debug)]
-pub struct View(pub(crate) Connection);
+pub struct UsageReader(pub(crate) Connection);
 
-impl Store {
+impl UsageStore {
     /// Opens the store at `place`, or makes a new one.
     ///
     /// # Errors
-    /// [`StoreError`]; a damaged file or a newer build's is never written to.
-    pub fn open(place: &Place) -> Result<Self, StoreError> {
-        let mut connection = match place {
-            Place::File(path) => Connection::open(path)?,
-            Place::Memory => Connection::open_in_memory()?,
+    /// [`UsageStoreError`]; a damaged file or a newer build's is never written to.
+    pub fn open(location: &StoreLocation) -> Result<Self, UsageStoreError> {
+        let mut connection = match location {
+            StoreLocation::File(path) => Connection::open(path)?,
+            StoreLocation::Memory => Connection::open_in_memory()?,
         };
         schema::for_writing(&connection)?;
         schema::prepare(&mut connection)?;
         let (coverage, pruned) = coverage(&connection)?;
-        Ok(Self { connection: View(connection), coverage, pruned, known: Known::default() })
+        Ok(Self { connection: UsageReader(connection), coverage, pruned, ids: IdCache::default() })
     }
 
     /// The last entry of the log that this store knows of.
@@ -71,7 +71,7 @@ impl Store {
 
     /// Entries up to the head whose receipts this store lacks, in order.
     #[must_use]
-    pub fn missing(&self) -> &[Span] {
+    pub fn missing(&self) -> &[RevisionRange] {
         &self.coverage.missing
     }
 
@@ -86,36 +86,40 @@ impl Store {
     /// nothing is. Gives back how many receipts were new.
     ///
     /// # Errors
-    /// [`StoreError`]: the store is as it was.
-    pub fn append(&mut self, span: Span, batches: &[Batch]) -> Result<usize, StoreError> {
+    /// [`UsageStoreError`]: the store is as it was.
+    pub fn append(
+        &mut self,
+        span: RevisionRange,
+        batches: &[EntryReceipts],
+    ) -> Result<usize, UsageStoreError> {
         let lacking = self.coverage.lacking(&span);
         let coverage = self.coverage.with(&span);
         if coverage == self.coverage {
             return Ok(0);
         }
-        let fresh: Vec<&Batch> =
-            batches.iter().filter(|batch| lacking.iter().any(|part| part.holds(batch.revision))).collect();
+        let fresh: Vec<&EntryReceipts> =
+            batches.iter().filter(|batch| lacking.iter().any(|part| part.contains(batch.revision))).collect();
         let written = self.write(&fresh, &coverage);
         if written.is_err() {
             // Numbers given in a transaction that was undone stand for nothing.
-            self.known = Known::default();
+            self.ids = IdCache::default();
         }
         let count = written?;
         self.coverage = coverage;
         Ok(count)
     }
 
-    fn write(&mut self, batches: &[&Batch], coverage: &Coverage) -> Result<usize, StoreError> {
+    fn write(&mut self, batches: &[&EntryReceipts], coverage: &Coverage) -> Result<usize, UsageStoreError> {
         let transaction = self.connection.0.transaction()?;
-        let mut sums = Sums::default();
+        let mut sums = HourlySums::default();
         let mut count = 0;
         if !batches.is_empty() {
-            let mut insert = Insert::new(&transaction, &mut self.known)?;
+            let mut insert = ReceiptInserter::new(&transaction, &mut self.ids)?;
             for batch in batches {
                 for (place, (edge, receipt)) in (first_place(batch.revision)..).zip(&*batch.receipts) {
-                    let taken = number(batch.taken.as_millis());
+                    let taken = to_sql_int(batch.taken.as_millis());
                     let dims = insert.receipt(place, taken, edge, receipt)?;
-                    sums.add(receipt.at.as_millis(), dims, &Total::of(receipt), taken);
+                    sums.add(receipt.at.as_millis(), dims, &ReceiptTotal::of(receipt), taken);
                     count += 1;
                 }
             }
@@ -128,17 +132,17 @@ impl Store {
 
     /// The store's own connection, for questions.
     #[must_use]
-    pub const fn view(&self) -> &View {
+    pub const fn view(&self) -> &UsageReader {
         &self.connection
     }
 }
 
-impl View {
+impl UsageReader {
     /// A connection to the store in the file `path`, to ask while the store is written.
     ///
     /// # Errors
-    /// [`StoreError`].
-    pub fn open(path: &Path) -> Result<Self, StoreError> {
+    /// [`UsageStoreError`].
+    pub fn open(path: &Path) -> Result<Self, UsageStoreError> {
         let flags = OpenFlags::SQLITE_OPEN_READ_WRITE | OpenFlags::SQLITE_OPEN_NO_MUTEX;
         let connection = Connection::open_with_flags(path, flags)?;
         schema::for_reading(&connection)?;
@@ -146,9 +150,9 @@ impl View {
     }
 }
 
-impl Known {
+impl IdCache {
     /// The number of `dims`, given now if it has none.
-    pub(crate) fn dims(&mut self, connection: &Connection, dims: Dimensions) -> Result<i64, StoreError> {
+    pub(crate) fn dims(&mut self, connection: &Connection, dims: Dimensions) -> Result<i64, UsageStoreError> {
         if let Some(known) = self.dims.get(&dims) {
             return Ok(*known);
         }
@@ -168,21 +172,21 @@ impl Known {
                 connection.last_insert_rowid()
             }
         };
-        if self.dims.len() >= MAX_KNOWN {
+        if self.dims.len() >= MAX_CACHED_IDS {
             self.dims.clear();
         }
         self.dims.insert(dims, id);
         Ok(id)
     }
 
-    fn edge(&mut self, connection: &Connection, edge: &Name) -> Result<i64, StoreError> {
+    fn edge(&mut self, connection: &Connection, edge: &Name) -> Result<i64, UsageStoreError> {
         if let Some(known) = self.edges.get(edge) {
             return Ok(*known);
         }
         connection.execute("INSERT INTO edges (name) VALUES (?) ON CONFLICT DO NOTHING", [edge.as_str()])?;
         let find = "SELECT id FROM edges WHERE name = ?";
         let id = connection.query_row(find, [edge.as_str()], |row| row.get(0))?;
-        if self.edges.len() >= MAX_KNOWN {
+        if self.edges.len() >= MAX_CACHED_IDS {
             self.edges.clear();
         }
         self.edges.insert(edge.clone(), id);
@@ -191,54 +195,60 @@ impl Known {
 }
 
 /// Writes receipts in one transaction.
-struct Insert<'a> {
+struct ReceiptInserter<'a> {
     connection: &'a Connection,
     statement: rusqlite::CachedStatement<'a>,
-    known: &'a mut Known,
+    ids: &'a mut IdCache,
     charges: String,
 }
 
-impl<'a> Insert<'a> {
-    fn new(connection: &'a Connection, known: &'a mut Known) -> Result<Self, StoreError> {
+impl<'a> ReceiptInserter<'a> {
+    fn new(connection: &'a Connection, ids: &'a mut IdCache) -> Result<Self, UsageStoreError> {
         let statement = connection.prepare_cached(
             "INSERT INTO receipts (place, taken, at, request, edge, dims, attempts, estimated, input, cached_input,
              output, cost, charges, cache_write, audio_input, reasoning, audio_output, images, busy_ms, price_from, user,
              cache_write_1h, image_output, web_searches, service_tier)
              VALUES (?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?)",
         )?;
-        Ok(Self { connection, statement, known, charges: String::new() })
+        Ok(Self { connection, statement, ids, charges: String::new() })
     }
 
     /// Gives back the number of the receipt's dimensions.
-    fn receipt(&mut self, place: i64, taken: i64, edge: &Name, receipt: &Receipt) -> Result<i64, StoreError> {
-        let dims = self.known.dims(self.connection, Dimensions::of(receipt))?;
-        let edge = self.known.edge(self.connection, edge)?;
-        spell(&receipt.charges, &mut self.charges);
+    fn receipt(
+        &mut self,
+        place: i64,
+        taken: i64,
+        edge: &Name,
+        receipt: &Receipt,
+    ) -> Result<i64, UsageStoreError> {
+        let dims = self.ids.dims(self.connection, Dimensions::of(receipt))?;
+        let edge = self.ids.edge(self.connection, edge)?;
+        encode_charges(&receipt.charges, &mut self.charges);
         let usage = &receipt.usage;
         self.statement.execute(params![
             place,
             taken,
-            number(receipt.at.as_millis()),
+            to_sql_int(receipt.at.as_millis()),
             receipt.request.0.to_be_bytes(),
             edge,
             dims,
             receipt.attempts,
             receipt.estimated,
-            number(usage.input.0),
-            number(usage.cached_input.0),
-            number(usage.output.0),
-            number(receipt.cost.0),
+            to_sql_int(usage.input.0),
+            to_sql_int(usage.cached_input.0),
+            to_sql_int(usage.output.0),
+            to_sql_int(receipt.cost.0),
             &self.charges,
-            number(usage.cache_write.0),
-            number(usage.audio_input.0),
-            number(usage.reasoning.0),
-            number(usage.audio_output.0),
+            to_sql_int(usage.cache_write.0),
+            to_sql_int(usage.audio_input.0),
+            to_sql_int(usage.reasoning.0),
+            to_sql_int(usage.audio_output.0),
             usage.images,
             usage.busy_ms,
-            receipt.price_from.map(|from| number(from.as_millis())),
+            receipt.price_from.map(|from| to_sql_int(from.as_millis())),
             receipt.user.map(user_number),
-            number(usage.cache_write_1h.0.0),
-            number(usage.image_output.0.0),
+            to_sql_int(usage.cache_write_1h.0.0),
+            to_sql_int(usage.image_output.0.0),
             usage.web_searches.0,
             usage.service_tier.0.map(ServiceTier::as_str),
         ])?;
@@ -252,7 +262,7 @@ pub(crate) const fn user_number(user: UserHash) -> i64 {
 }
 
 /// Charges as JSON: budget, window, amount and overrun of each.
-fn spell(charges: &[Charge], out: &mut String) {
+fn encode_charges(charges: &[Charge], out: &mut String) {
     out.clear();
     out.push('[');
     for (at, charge) in charges.iter().enumerate() {
@@ -266,7 +276,7 @@ fn spell(charges: &[Charge], out: &mut String) {
 
 /// The place of an entry's first receipt.
 pub(crate) fn first_place(of: Revision) -> i64 {
-    number(of.0).saturating_mul(1 << PLACE_BITS)
+    to_sql_int(of.0).saturating_mul(1 << PLACE_BITS)
 }
 
 /// The entry of a place.
@@ -274,28 +284,33 @@ pub(crate) fn entry_of(place: i64) -> Revision {
     Revision((place >> PLACE_BITS).unsigned_abs())
 }
 
-pub(crate) fn coverage(connection: &Connection) -> Result<(Coverage, Revision), StoreError> {
+pub(crate) fn coverage(connection: &Connection) -> Result<(Coverage, Revision), UsageStoreError> {
     let (head, pruned): (i64, i64) =
         connection.query_row("SELECT head, pruned FROM meta", (), |row| Ok((row.get(0)?, row.get(1)?)))?;
     Ok((Coverage { head: revision(head), missing: missing(connection)? }, revision(pruned)))
 }
 
-pub(crate) fn save(connection: &Connection, coverage: &Coverage, pruned: Revision) -> Result<(), StoreError> {
+pub(crate) fn save(
+    connection: &Connection,
+    coverage: &Coverage,
+    pruned: Revision,
+) -> Result<(), UsageStoreError> {
     let mut update = connection.prepare_cached("UPDATE meta SET head = ?, pruned = ?")?;
-    update.execute([number(coverage.head.0), number(pruned.0)])?;
+    update.execute([to_sql_int(coverage.head.0), to_sql_int(pruned.0)])?;
     if missing(connection)? != coverage.missing {
         connection.execute("DELETE FROM missing", ())?;
         let mut insert = connection.prepare("INSERT INTO missing VALUES (?, ?)")?;
         for span in &coverage.missing {
-            insert.execute([number(span.after.0), number(span.upto.0)])?;
+            insert.execute([to_sql_int(span.after.0), to_sql_int(span.upto.0)])?;
         }
     }
     Ok(())
 }
 
-fn missing(connection: &Connection) -> Result<Vec<Span>, StoreError> {
+fn missing(connection: &Connection) -> Result<Vec<RevisionRange>, UsageStoreError> {
     let mut select = connection.prepare_cached("SELECT after, upto FROM missing ORDER BY after")?;
-    let spans = select.query_map((), |row| Ok(Span::new(revision(row.get(0)?), revision(row.get(1)?))))?;
+    let spans =
+        select.query_map((), |row| Ok(RevisionRange::new(revision(row.get(0)?), revision(row.get(1)?))))?;
     Ok(spans.collect::<Result<_, _>>()?)
 }
 

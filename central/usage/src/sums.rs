@@ -6,11 +6,11 @@ use rusqlite::{Connection, Row};
 use serde::{Deserialize, Serialize};
 use wire::ledger::{Receipt, ReceiptKind};
 
-use crate::{HOUR_MS, StoreError};
+use crate::{HOUR_MS, UsageStoreError};
 
 /// What receipts sum up to. Sums stop at the largest number that the database can hold, 2⁶³ − 1.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Total {
+pub struct ReceiptTotal {
     /// Calls settled.
     pub calls: u64,
     /// Attempts made for them.
@@ -27,29 +27,29 @@ pub struct Total {
     pub cost: u64,
 }
 
-/// The columns of [`Total`], in the order in which they are written and read.
+/// The columns of [`ReceiptTotal`], in the order in which they are written and read.
 pub(crate) const COLUMNS: &str = "calls, attempts, estimated, input, cached_input, output, cost";
 
 /// The same of one receipt that is joined with its dimensions.
 pub(crate) const OF_RECEIPT: &str = "kind = 'call', attempts, estimated, input, cached_input, output, cost";
 
-const MOST: u64 = i64::MAX.unsigned_abs();
+const MAX_SUM: u64 = i64::MAX.unsigned_abs();
 
-impl Total {
+impl ReceiptTotal {
     pub(crate) fn of(receipt: &Receipt) -> Self {
         Self {
             calls: u64::from(receipt.kind == ReceiptKind::Call),
             attempts: receipt.attempts.into(),
             estimated: receipt.estimated.into(),
-            input: receipt.usage.input.0.min(MOST),
-            cached_input: receipt.usage.cached_input.0.min(MOST),
-            output: receipt.usage.output.0.min(MOST),
-            cost: receipt.cost.0.min(MOST),
+            input: receipt.usage.input.0.min(MAX_SUM),
+            cached_input: receipt.usage.cached_input.0.min(MAX_SUM),
+            output: receipt.usage.output.0.min(MAX_SUM),
+            cost: receipt.cost.0.min(MAX_SUM),
         }
     }
 
     pub(crate) fn add(&mut self, more: &Self) {
-        let sum = |one: u64, other: u64| one.saturating_add(other).min(MOST);
+        let sum = |one: u64, other: u64| one.saturating_add(other).min(MAX_SUM);
         self.calls = sum(self.calls, more.calls);
         self.attempts = sum(self.attempts, more.attempts);
         self.estimated = sum(self.estimated, more.estimated);
@@ -61,11 +61,11 @@ impl Total {
 
     fn columns(&self) -> [i64; 7] {
         [self.calls, self.attempts, self.estimated, self.input, self.cached_input, self.output, self.cost]
-            .map(number)
+            .map(to_sql_int)
     }
 
-    pub(crate) fn read(row: &Row<'_>, first: usize) -> Result<Self, StoreError> {
-        let at = |column: usize| -> Result<u64, StoreError> {
+    pub(crate) fn read(row: &Row<'_>, first: usize) -> Result<Self, UsageStoreError> {
+        let at = |column: usize| -> Result<u64, UsageStoreError> {
             Ok(row.get::<_, i64>(first + column)?.unsigned_abs())
         };
         Ok(Self {
@@ -81,37 +81,37 @@ impl Total {
 }
 
 /// A number as the database holds it: the largest it can when it does not fit.
-pub(crate) fn number(value: u64) -> i64 {
+pub(crate) fn to_sql_int(value: u64) -> i64 {
     i64::try_from(value).unwrap_or(i64::MAX)
 }
 
 /// A sum's hour and the number of its dimensions.
-type Cell = (i64, i64);
+type SumKey = (i64, i64);
 
 /// Sums that wait to be written.
 #[derive(Debug, Default)]
-pub(crate) struct Sums(BTreeMap<Cell, (Total, i64)>);
+pub(crate) struct HourlySums(BTreeMap<SumKey, (ReceiptTotal, i64)>);
 
-impl Sums {
+impl HourlySums {
     /// Adds what ended at `at` and was applied at `taken`, both in milliseconds.
-    pub(crate) fn add(&mut self, at: u64, dims: i64, total: &Total, taken: i64) {
-        self.add_cell((number(at / HOUR_MS), dims), total, taken);
+    pub(crate) fn add(&mut self, at: u64, dims: i64, total: &ReceiptTotal, taken: i64) {
+        self.add_cell((to_sql_int(at / HOUR_MS), dims), total, taken);
     }
 
-    pub(crate) fn add_cell(&mut self, cell: Cell, total: &Total, taken: i64) {
+    pub(crate) fn add_cell(&mut self, cell: SumKey, total: &ReceiptTotal, taken: i64) {
         let (sum, last) = self.0.entry(cell).or_default();
         sum.add(total);
         *last = (*last).max(taken);
     }
 
     /// Adds them to what `table` holds.
-    pub(crate) fn write(&self, connection: &Connection, table: &str) -> Result<(), StoreError> {
+    pub(crate) fn write(&self, connection: &Connection, table: &str) -> Result<(), UsageStoreError> {
         if self.0.is_empty() {
             return Ok(());
         }
         let add = |column: &str| {
             format!(
-                "{column} = CASE WHEN {column} > {MOST} - excluded.{column} THEN {MOST} ELSE {column} + excluded.{column} END"
+                "{column} = CASE WHEN {column} > {MAX_SUM} - excluded.{column} THEN {MAX_SUM} ELSE {column} + excluded.{column} END"
             )
         };
         let adding: Vec<String> = COLUMNS.split(", ").map(add).collect();

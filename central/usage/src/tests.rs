@@ -3,9 +3,9 @@
 #![expect(clippy::disallowed_methods, reason = "these tests tear a database's files")]
 
 mod crash;
+mod export;
 mod model;
-mod parcels;
-mod questions;
+mod queries;
 
 use base::{Amount, BudgetId, ModelName, NanoUsd, RequestId, Tokens, UserHash, WindowId};
 use wire::catalog::Operation;
@@ -72,34 +72,34 @@ fn receipt(seed: u64) -> Receipt {
 }
 
 /// The receipts that entry `revision` made count; every third entry has none.
-fn batch(revision: u64) -> Batch {
+fn batch(revision: u64) -> EntryReceipts {
     let count = revision % 3;
     let receipts =
         (0..count).map(|n| (word(&format!("edge-{}", n % 2)), receipt(revision * 31 + n))).collect();
     let taken = WallMs::from_millis(START + revision * HOUR_MS / 2);
-    Batch { revision: Revision(revision), taken, receipts: Arc::new(receipts) }
+    EntryReceipts { revision: Revision(revision), taken, receipts: Arc::new(receipts) }
 }
 
-fn batches(span: Span) -> Vec<Batch> {
+fn batches(span: RevisionRange) -> Vec<EntryReceipts> {
     (span.after.0 + 1..=span.upto.0).map(batch).filter(|batch| !batch.receipts.is_empty()).collect()
 }
 
-fn span(after: u64, upto: u64) -> Span {
-    Span::new(Revision(after), Revision(upto))
+fn span(after: u64, upto: u64) -> RevisionRange {
+    RevisionRange::new(Revision(after), Revision(upto))
 }
 
 /// Every hour and dimension.
-fn everything() -> Question {
+fn everything() -> UsageQuery {
     let by = Dimension::ALL.to_vec();
-    Question { by, filter: Filter::default(), after: None, limit: usize::MAX }
+    UsageQuery { by, filter: UsageFilter::default(), after: None, limit: usize::MAX }
 }
 
-fn all_totals(store: &Store) -> Vec<Group> {
+fn all_totals(store: &UsageStore) -> Vec<GroupTotal> {
     store.view().totals(&everything()).unwrap().groups
 }
 
-fn sum(totals: &[Group]) -> Total {
-    let mut sum = Total::default();
+fn sum(totals: &[GroupTotal]) -> ReceiptTotal {
+    let mut sum = ReceiptTotal::default();
     totals.iter().for_each(|group| sum.add(&group.total));
     sum
 }

@@ -11,14 +11,14 @@ use std::path::PathBuf;
 use base::{ModelName, Name, RegionName, RequestId, Role};
 use clap::{Args, Parser, Subcommand};
 
-pub(crate) use bills::{Bills, BillsCheck};
-pub(crate) use ledger::{Ledger, RefundCrash};
-pub(crate) use models::Models;
+pub(crate) use bills::{BillsCheckArgs, BillsCommand};
+pub(crate) use ledger::{LedgerCommand, RefundCrashArgs};
+pub(crate) use models::ModelsCommand;
 
 /// A multi-region AI gateway.
 #[derive(Debug, Parser)]
 #[command(name = "portolan", version, about, propagate_version = true, after_help = EXIT_CODES)]
-pub(crate) struct Arguments {
+pub(crate) struct CliArgs {
     #[command(subcommand)]
     pub(crate) command: Command,
 }
@@ -48,22 +48,22 @@ pub(crate) enum Command {
         #[arg(long)]
         all: bool,
         #[command(flatten)]
-        report: Report,
+        report: ReportArgs,
     },
     /// Show where central plans calls to go; with -f, what files would change and why they cannot be applied
     #[command(mut_arg("files", |files| files.required(false)), mut_arg("json", |json| json.conflicts_with("files")))]
     Plan {
         #[command(flatten)]
-        files: Files,
+        files: FileArgs,
         #[command(flatten)]
-        report: Report,
+        report: ReportArgs,
     },
     #[command(flatten)]
-    Regions(regions::Command),
+    Regions(regions::RegionsCommand),
     /// Make the configuration say what files say, all or nothing, as a new epoch
     Apply {
         #[command(flatten)]
-        files: Files,
+        files: FileArgs,
         /// Why; kept with the epoch
         #[arg(long, default_value = "")]
         note: String,
@@ -71,7 +71,7 @@ pub(crate) enum Command {
         #[arg(long)]
         base: Option<u64>,
         #[command(flatten)]
-        reach: Reach,
+        reach: AdminArgs,
     },
     /// Write the configuration in force, in the form that `apply` reads
     Get {
@@ -81,16 +81,16 @@ pub(crate) enum Command {
         #[arg(requires = "kind")]
         name: Option<String>,
         #[command(flatten)]
-        report: Report,
+        report: ReportArgs,
     },
     /// List epochs, newest first
-    Epochs(Report),
+    Epochs(ReportArgs),
     /// Put an earlier epoch's content in force again, as a new epoch
     Rollback {
         /// The earlier epoch
         epoch: u64,
         #[command(flatten)]
-        reach: Reach,
+        reach: AdminArgs,
     },
     /// API keys of callers
     Keys {
@@ -100,7 +100,7 @@ pub(crate) enum Command {
     /// The ledger of budgets
     Ledger {
         #[command(subcommand)]
-        command: Ledger,
+        command: LedgerCommand,
     },
     /// Show each budget: limit, spent, held at edges, remaining, debt, when its window ends
     Budgets(Budgets),
@@ -113,21 +113,21 @@ pub(crate) enum Command {
     /// Providers' bills
     Bills {
         #[command(subcommand)]
-        command: Bills,
+        command: BillsCommand,
     },
     /// Tell why a call was refused: which edge, which limit or budget, how its budgets stood there and are now
     ExplainRefusal {
         /// The request, as its answer's x-request-id names it
         request: RequestId,
         #[command(flatten)]
-        report: Report,
+        report: ReportArgs,
     },
     /// Raise the format level of messages and stored data, after an upgrade of every node
     Level {
         /// The new level; `portolan status` shows the level in use
         to: u16,
         #[command(flatten)]
-        reach: Reach,
+        reach: AdminArgs,
     },
     /// Central's members
     Members {
@@ -139,7 +139,7 @@ pub(crate) enum Command {
     /// Presets and mappings of models; needs no mesh
     Models {
         #[command(subcommand)]
-        command: Models,
+        command: ModelsCommand,
     },
     /// Nodes' configuration files
     Config {
@@ -150,7 +150,7 @@ pub(crate) enum Command {
 
 /// How to reach the admin API.
 #[derive(Debug, Args)]
-pub(crate) struct Reach {
+pub(crate) struct AdminArgs {
     /// A mesh of `portolan up`: its directory
     #[arg(long, value_name = "DIR", conflicts_with_all = ["admin", "credentials"])]
     pub(crate) mesh: Option<PathBuf>,
@@ -172,18 +172,18 @@ pub(crate) struct Budgets {
     #[arg(long)]
     pub(crate) budget: Option<Name>,
     #[command(flatten)]
-    pub(crate) report: Report,
+    pub(crate) report: ReportArgs,
 }
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum BudgetsCommand {
     /// Charge or credit a budget beside its receipts, as after a look at a provider's bill
-    Correct(Correct),
+    Correct(CorrectArgs),
 }
 
 #[derive(Debug, Args)]
 #[command(group = clap::ArgGroup::new("change").required(true).args(["charge", "credit"]))]
-pub(crate) struct Correct {
+pub(crate) struct CorrectArgs {
     /// The budget
     pub(crate) budget: Name,
     /// So much more was spent: dollars, tokens or calls
@@ -205,7 +205,7 @@ pub(crate) struct Correct {
     #[arg(long)]
     pub(crate) id: Option<String>,
     #[command(flatten)]
-    pub(crate) reach: Reach,
+    pub(crate) reach: AdminArgs,
 }
 
 #[derive(Debug, Subcommand)]
@@ -227,7 +227,7 @@ pub(crate) enum LeasesCommand {
         #[arg(long)]
         id: Option<String>,
         #[command(flatten)]
-        reach: Reach,
+        reach: AdminArgs,
     },
 }
 
@@ -247,12 +247,12 @@ pub(crate) struct Leases {
     #[arg(long)]
     pub(crate) all: bool,
     #[command(flatten)]
-    pub(crate) report: Report,
+    pub(crate) report: ReportArgs,
 }
 
 /// How results are written.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, clap::ValueEnum)]
-pub(crate) enum Format {
+pub(crate) enum OutputFormat {
     /// For people
     #[default]
     Table,
@@ -262,10 +262,10 @@ pub(crate) enum Format {
     Json,
 }
 
-impl Chosen {
+impl UsageFilterArgs {
     /// As asked for by `--format` or `--json`.
-    pub(crate) const fn format(&self) -> Format {
-        if self.report.json { Format::Json } else { self.format }
+    pub(crate) const fn format(&self) -> OutputFormat {
+        if self.report.json { OutputFormat::Json } else { self.format }
     }
 }
 
@@ -276,7 +276,7 @@ pub(crate) struct Usage {
     #[arg(long, value_name = "DIMENSION", value_delimiter = ',')]
     pub(crate) by: Vec<String>,
     #[command(flatten)]
-    pub(crate) chosen: Chosen,
+    pub(crate) chosen: UsageFilterArgs,
 }
 
 #[derive(Debug, Args)]
@@ -284,12 +284,12 @@ pub(crate) struct Receipts {
     /// The request, as its answer's x-request-id names it
     pub(crate) request: Option<String>,
     #[command(flatten)]
-    pub(crate) chosen: Chosen,
+    pub(crate) chosen: UsageFilterArgs,
 }
 
 /// Which calls count, and how they are shown.
 #[derive(Debug, Args)]
-pub(crate) struct Chosen {
+pub(crate) struct UsageFilterArgs {
     /// Calls that ended since: an instant such as 2026-01-31T12:00:00Z, or how long ago (30m, 24h, 7d)
     #[arg(long, value_name = "TIME")]
     pub(crate) since: Option<String>,
@@ -340,22 +340,22 @@ pub(crate) struct Chosen {
     pub(crate) partial: bool,
     /// How to write the result
     #[arg(long, value_enum, default_value_t)]
-    pub(crate) format: Format,
+    pub(crate) format: OutputFormat,
     #[command(flatten)]
-    pub(crate) report: Report,
+    pub(crate) report: ReportArgs,
 }
 
 #[derive(Debug, Args)]
-pub(crate) struct Report {
+pub(crate) struct ReportArgs {
     /// For programs
     #[arg(long)]
     pub(crate) json: bool,
     #[command(flatten)]
-    pub(crate) reach: Reach,
+    pub(crate) reach: AdminArgs,
 }
 
 #[derive(Debug, Args)]
-pub(crate) struct Files {
+pub(crate) struct FileArgs {
     /// A YAML file, or - for standard input; repeat for more
     #[arg(short = 'f', long = "file", required = true)]
     pub(crate) files: Vec<PathBuf>,
@@ -371,14 +371,14 @@ pub(crate) enum Keys {
         /// The key's name
         name: Name,
         #[command(flatten)]
-        reach: Reach,
+        reach: AdminArgs,
     },
 }
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Members {
     /// List the members
-    List(Report),
+    List(ReportArgs),
     /// Add a node: it learns first and votes once it has caught up
     Add {
         /// A number that no member ever had
@@ -397,21 +397,21 @@ pub(crate) enum Members {
         #[arg(long)]
         replaces: Option<u64>,
         #[command(flatten)]
-        reach: Reach,
+        reach: AdminArgs,
     },
     /// Remove a node for good
     Remove {
         /// Its number
         id: u64,
         #[command(flatten)]
-        reach: Reach,
+        reach: AdminArgs,
     },
     /// Let another voter lead
     Transfer {
         /// Its number
         to: u64,
         #[command(flatten)]
-        reach: Reach,
+        reach: AdminArgs,
     },
 }
 

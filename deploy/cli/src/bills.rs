@@ -11,6 +11,6 @@ mod sheet;
 #[cfg(test)]
 mod tests;
 
-pub(crate) use bill::{Bill, Columns, Figure, Grain, Subject};
-pub(crate) use names::Names;
-pub(crate) use reconcile::{Counted, Difference, Line, State, Tolerance, reconcile};
+pub(crate) use bill::{Bill, ColumnMapping, Granularity, LineKey, Quantity};
+pub(crate) use names::ModelNameMap;
+pub(crate) use reconcile::{AmountComparison, ComparedLine, MatchState, RecordedUsage, Tolerance, reconcile};

@@ -18,165 +18,168 @@ use std::future::Future;
 use std::path::Path;
 
 use base::RequestId;
-use mesh::Credentials;
+use mesh::NodeCredentials;
 use runtime::Host;
 use serde::{Deserialize, Serialize};
 
-use crate::args::{self, Bills, Keys, Ledger, Reach, Report};
-use crate::client::Admin;
-use crate::failure::{Exit, Failure, Outcome};
-use crate::files::FACTS;
+use crate::args::{self, AdminArgs, BillsCommand, Keys, LedgerCommand, ReportArgs};
+use crate::client::AdminClient;
+use crate::failure::{CliError, CliResult, ExitReason};
+use crate::files::MESH_INFO_FILE;
 use crate::{files, node, out};
 
 /// Of a mesh's facts, what operators need.
 #[derive(Deserialize)]
-struct Facts {
+struct MeshInfo {
     admin: Vec<String>,
     operator: std::path::PathBuf,
 }
 
-pub(crate) fn status(report: &Report, all: bool) -> Outcome {
-    with(&report.reach, |admin| async move { status::show(&admin, report.json, all).await })
+pub(crate) fn status(report: &ReportArgs, all: bool) -> CliResult {
+    with_admin(&report.reach, |admin| async move { status::show(&admin, report.json, all).await })
 }
 
-pub(crate) fn plan(files: &args::Files, reach: &Reach) -> Outcome {
-    with(reach, |admin| async move { catalog::plan(&admin, files).await })
+pub(crate) fn plan(files: &args::FileArgs, reach: &AdminArgs) -> CliResult {
+    with_admin(reach, |admin| async move { catalog::plan(&admin, files).await })
 }
 
-pub(crate) fn apply(files: &args::Files, note: &str, base: Option<u64>, reach: &Reach) -> Outcome {
-    with(reach, |admin| async move { catalog::apply(&admin, files, note, base).await })
+pub(crate) fn apply(files: &args::FileArgs, note: &str, base: Option<u64>, reach: &AdminArgs) -> CliResult {
+    with_admin(reach, |admin| async move { catalog::apply(&admin, files, note, base).await })
 }
 
-pub(crate) fn get(kind: Option<&str>, name: Option<&str>, report: &Report) -> Outcome {
-    with(&report.reach, |admin| async move { catalog::get(&admin, kind, name, report.json).await })
+pub(crate) fn get(kind: Option<&str>, name: Option<&str>, report: &ReportArgs) -> CliResult {
+    with_admin(&report.reach, |admin| async move { catalog::get(&admin, kind, name, report.json).await })
 }
 
-pub(crate) fn epochs(report: &Report) -> Outcome {
-    with(&report.reach, |admin| async move { catalog::epochs(&admin, report.json).await })
+pub(crate) fn epochs(report: &ReportArgs) -> CliResult {
+    with_admin(&report.reach, |admin| async move { catalog::epochs(&admin, report.json).await })
 }
 
-pub(crate) fn rollback(epoch: u64, reach: &Reach) -> Outcome {
-    with(reach, |admin| async move { catalog::rollback(&admin, epoch).await })
+pub(crate) fn rollback(epoch: u64, reach: &AdminArgs) -> CliResult {
+    with_admin(reach, |admin| async move { catalog::rollback(&admin, epoch).await })
 }
 
-pub(crate) fn keys(command: &Keys) -> Outcome {
+pub(crate) fn keys(command: &Keys) -> CliResult {
     let Keys::Revoke { name, reach } = command;
-    with(reach, |admin| async move { catalog::revoke(&admin, name).await })
+    with_admin(reach, |admin| async move { catalog::revoke(&admin, name).await })
 }
 
-pub(crate) fn ledger(command: &Ledger) -> Outcome {
+pub(crate) fn ledger(command: &LedgerCommand) -> CliResult {
     match command {
-        Ledger::Check(report) => {
-            with(&report.reach, |admin| async move { ledger::check(&admin, report.json).await })
+        LedgerCommand::Check(report) => {
+            with_admin(&report.reach, |admin| async move { ledger::check(&admin, report.json).await })
         }
-        Ledger::Crashes(report) => {
-            with(&report.reach, |admin| async move { decisions::crashes(&admin, report.json).await })
+        LedgerCommand::Crashes(report) => {
+            with_admin(&report.reach, |admin| async move { decisions::crashes(&admin, report.json).await })
         }
-        Ledger::Refund(asked) => {
-            with(&asked.reach, |admin| async move { decisions::refund(&admin, asked).await })
+        LedgerCommand::Refund(options) => {
+            with_admin(&options.reach, |admin| async move { decisions::refund(&admin, options).await })
         }
-        Ledger::Decisions(report) => {
-            with(&report.reach, |admin| async move { decisions::list(&admin, report.json).await })
+        LedgerCommand::Decisions(report) => {
+            with_admin(&report.reach, |admin| async move { decisions::list(&admin, report.json).await })
         }
     }
 }
 
-pub(crate) fn leases(asked: &args::Leases) -> Outcome {
-    if let Some(args::LeasesCommand::Lost { edge, refund, life, reason, id, reach }) = &asked.command {
-        let lost = decisions::asked(reason, *refund, *life, id.clone());
-        return with(reach, |admin| async move { decisions::lost(&admin, edge, &lost).await });
+pub(crate) fn leases(options: &args::Leases) -> CliResult {
+    if let Some(args::LeasesCommand::Lost { edge, refund, life, reason, id, reach }) = &options.command {
+        let lost = decisions::request(reason, *refund, *life, id.clone());
+        return with_admin(reach, |admin| async move { decisions::lost(&admin, edge, &lost).await });
     }
-    with(&asked.report.reach, |admin| async move { leases::leases(&admin, asked).await })
+    with_admin(&options.report.reach, |admin| async move { leases::leases(&admin, options).await })
 }
 
-pub(crate) fn budgets(asked: &args::Budgets) -> Outcome {
-    if let Some(args::BudgetsCommand::Correct(correct)) = &asked.command {
-        return with(&correct.reach, |admin| async move { budgets::correct(&admin, correct).await });
+pub(crate) fn budgets(options: &args::Budgets) -> CliResult {
+    if let Some(args::BudgetsCommand::Correct(correct)) = &options.command {
+        return with_admin(&correct.reach, |admin| async move { budgets::correct(&admin, correct).await });
     }
-    let (only, report) = (asked.budget.as_ref(), &asked.report);
-    with(&report.reach, |admin| async move { budgets::show(&admin, only, report.json).await })
+    let (only, report) = (options.budget.as_ref(), &options.report);
+    with_admin(&report.reach, |admin| async move { budgets::show(&admin, only, report.json).await })
 }
 
-pub(crate) fn usage(asked: &args::Usage) -> Outcome {
-    with(&asked.chosen.report.reach, |admin| async move { usage::show(&admin, asked).await })
+pub(crate) fn usage(options: &args::Usage) -> CliResult {
+    with_admin(&options.chosen.report.reach, |admin| async move { usage::show(&admin, options).await })
 }
 
-pub(crate) fn receipts(asked: &args::Receipts) -> Outcome {
-    with(&asked.chosen.report.reach, |admin| async move { receipts::show(&admin, asked).await })
+pub(crate) fn receipts(options: &args::Receipts) -> CliResult {
+    with_admin(&options.chosen.report.reach, |admin| async move { receipts::show(&admin, options).await })
 }
 
-pub(crate) fn bills(command: &Bills) -> Outcome {
-    let Bills::Check(asked) = command;
-    with(&asked.report.reach, |admin| async move { bills::check(&admin, asked).await })
+pub(crate) fn bills(command: &BillsCommand) -> CliResult {
+    let BillsCommand::Check(options) = command;
+    with_admin(&options.report.reach, |admin| async move { bills::check(&admin, options).await })
 }
 
-pub(crate) fn explain_refusal(request: RequestId, report: &Report) -> Outcome {
-    with(&report.reach, |admin| async move { refusal::explain(&admin, request, report.json).await })
+pub(crate) fn explain_refusal(request: RequestId, report: &ReportArgs) -> CliResult {
+    with_admin(&report.reach, |admin| async move { refusal::explain(&admin, request, report.json).await })
 }
 
-pub(crate) fn level(to: u16, reach: &Reach) -> Outcome {
-    with(reach, |admin| async move { catalog::raise_level(&admin, to).await })
+pub(crate) fn level(to: u16, reach: &AdminArgs) -> CliResult {
+    with_admin(reach, |admin| async move { catalog::raise_level(&admin, to).await })
 }
 
-pub(crate) fn members(command: args::Members) -> Outcome {
+pub(crate) fn members(command: args::Members) -> CliResult {
     match command {
         args::Members::List(report) => {
-            with(&report.reach, |admin| async move { members::list(&admin, report.json).await })
+            with_admin(&report.reach, |admin| async move { members::list(&admin, report.json).await })
         }
         args::Members::Add { id, name, region, mesh_address, replaces, reach } => {
-            let new = members::added(id, name, region, mesh_address, replaces);
-            with(&reach, |admin| async move { members::add(&admin, &new).await })
+            let new = members::add_request(id, name, region, mesh_address, replaces);
+            with_admin(&reach, |admin| async move { members::add(&admin, &new).await })
         }
         args::Members::Remove { id, reach } => {
-            with(&reach, |admin| async move { members::remove(&admin, id).await })
+            with_admin(&reach, |admin| async move { members::remove(&admin, id).await })
         }
         args::Members::Transfer { to, reach } => {
-            with(&reach, |admin| async move { members::transfer(&admin, to).await })
+            with_admin(&reach, |admin| async move { members::transfer(&admin, to).await })
         }
     }
 }
 
 /// Runs `work` with a client of the mesh that `reach` names.
-fn with<F: Future<Output = Outcome>>(reach: &Reach, work: impl FnOnce(Admin) -> F) -> Outcome {
+fn with_admin<F: Future<Output = CliResult>>(
+    reach: &AdminArgs,
+    work: impl FnOnce(AdminClient) -> F,
+) -> CliResult {
     node::block_on(async {
         let host = Host::real();
         let (nodes, credentials) = resolve(reach)?;
-        let credentials = load(&host, &credentials).await?;
-        work(Admin::new(&host, &nodes, &credentials)?).await
+        let credentials = load_credentials(&host, &credentials).await?;
+        work(AdminClient::new(&host, &nodes, &credentials)?).await
     })
 }
 
-fn resolve(reach: &Reach) -> Result<(Vec<String>, std::path::PathBuf), Failure> {
+fn resolve(reach: &AdminArgs) -> Result<(Vec<String>, std::path::PathBuf), CliError> {
     if let Some(dir) = &reach.mesh {
-        let path = dir.join(FACTS);
+        let path = dir.join(MESH_INFO_FILE);
         let text = files::read(&path)
-            .map_err(|failure| failure.mend("name the directory of a running `portolan up` with --mesh"))?;
-        let facts: Facts = serde_json::from_str(&text)
-            .map_err(|error| Failure::new(Exit::Invalid, format!("{}: {error}", path.display())))?;
-        return Ok((facts.admin, facts.operator));
+            .map_err(|failure| failure.hint("name the directory of a running `portolan up` with --mesh"))?;
+        let info: MeshInfo = serde_json::from_str(&text)
+            .map_err(|error| CliError::new(ExitReason::Invalid, format!("{}: {error}", path.display())))?;
+        return Ok((info.admin, info.operator));
     }
     match &reach.credentials {
         Some(credentials) if !reach.admin.is_empty() => Ok((reach.admin.clone(), credentials.clone())),
-        Some(_) | None => Err(Failure::failed("which mesh?").mend(
+        Some(_) | None => Err(CliError::local("which mesh?").hint(
             "add --mesh DIR for a mesh of `portolan up`, or --admin HOST:PORT,… and --credentials DIR",
         )),
     }
 }
 
-async fn load(host: &Host, dir: &Path) -> Result<Credentials, Failure> {
-    const MEND: &str = "make credentials with `portolan pki issue --role operator`";
+async fn load_credentials(host: &Host, dir: &Path) -> Result<NodeCredentials, CliError> {
+    const HINT: &str = "make credentials with `portolan pki issue --role operator`";
     let credentials =
-        Credentials::load(host, dir).await.map_err(|error| Failure::failed(error).mend(MEND))?;
+        NodeCredentials::load(host, dir).await.map_err(|error| CliError::local(error).hint(HINT))?;
     let identity = credentials.identity();
     if identity.role != base::Role::Operator {
-        let what = format!("{} holds the certificate of {identity}, who is no operator", dir.display());
-        return Err(Failure::new(Exit::Refused, what).mend(MEND));
+        let message = format!("{} holds the certificate of {identity}, who is no operator", dir.display());
+        return Err(CliError::new(ExitReason::Refused, message).hint(HINT));
     }
     Ok(credentials)
 }
 
 /// Writes an answer for programs.
-fn json(answer: &impl Serialize) -> Outcome {
-    out::line(serde_json::to_string_pretty(answer).map_err(Failure::failed)?);
+fn print_json(response: &impl Serialize) -> CliResult {
+    out::line(serde_json::to_string_pretty(response).map_err(CliError::local)?);
     Ok(())
 }

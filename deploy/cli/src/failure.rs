@@ -5,7 +5,7 @@ use std::process::ExitCode;
 
 /// Exit codes. Stable: scripts rest on them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Exit {
+pub(crate) enum ExitReason {
     /// Something failed on this machine.
     Failed = 1,
     /// The command line is wrong; what the argument parser finds ends so, too.
@@ -17,52 +17,52 @@ pub(crate) enum Exit {
     /// The mesh refused.
     Refused = 5,
     /// A check found something wrong, such as a ledger that does not balance.
-    Unsound = 6,
+    CheckFailed = 6,
 }
 
 /// A failed command.
 #[derive(Debug)]
-pub(crate) struct Failure {
-    exit: Exit,
-    what: String,
-    mend: Option<String>,
+pub(crate) struct CliError {
+    exit: ExitReason,
+    message: String,
+    hint: Option<String>,
     /// Whether it was said already.
-    told: bool,
+    reported: bool,
 }
 
-impl Failure {
-    pub(crate) fn new(exit: Exit, what: impl Display) -> Self {
-        Self { exit, what: what.to_string(), mend: None, told: false }
+impl CliError {
+    pub(crate) fn new(exit: ExitReason, message: impl Display) -> Self {
+        Self { exit, message: message.to_string(), hint: None, reported: false }
     }
 
     /// Something failed on this machine.
-    pub(crate) fn failed(what: impl Display) -> Self {
-        Self::new(Exit::Failed, what)
+    pub(crate) fn local(message: impl Display) -> Self {
+        Self::new(ExitReason::Failed, message)
     }
 
     /// With what to do about it.
-    pub(crate) fn mend(mut self, mend: impl Display) -> Self {
-        self.mend = Some(mend.to_string());
+    pub(crate) fn hint(mut self, hint: impl Display) -> Self {
+        self.hint = Some(hint.to_string());
         self
     }
 
-    pub(crate) fn is(&self, exit: Exit) -> bool {
+    pub(crate) fn has_reason(&self, exit: ExitReason) -> bool {
         self.exit == exit
     }
 
     /// What is wrong, without the mend.
-    pub(crate) fn what(&self) -> &str {
-        &self.what
+    pub(crate) fn message(&self) -> &str {
+        &self.message
     }
 
     /// It was said already; only the exit code is left.
-    pub(crate) fn told(mut self) -> Self {
-        self.told = true;
+    pub(crate) fn reported(mut self) -> Self {
+        self.reported = true;
         self
     }
 
-    pub(crate) fn is_told(&self) -> bool {
-        self.told
+    pub(crate) fn is_reported(&self) -> bool {
+        self.reported
     }
 
     pub(crate) fn exit_code(&self) -> ExitCode {
@@ -70,15 +70,15 @@ impl Failure {
     }
 }
 
-impl Display for Failure {
+impl Display for CliError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "error: {}", self.what)?;
-        match &self.mend {
-            Some(mend) => write!(f, "\nto mend it: {mend}"),
+        write!(f, "error: {}", self.message)?;
+        match &self.hint {
+            Some(hint) => write!(f, "\nto mend it: {hint}"),
             None => Ok(()),
         }
     }
 }
 
 /// What a command gives.
-pub(crate) type Outcome = Result<(), Failure>;
+pub(crate) type CliResult = Result<(), CliError>;

@@ -7,14 +7,14 @@ use std::io::{self, Read as _, Write as _};
 use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
 
-use crate::failure::{Exit, Failure};
+use crate::failure::{CliError, ExitReason};
 
 /// Where programs read the mesh's facts.
-pub(crate) const FACTS: &str = "mesh.json";
+pub(crate) const MESH_INFO_FILE: &str = "mesh.json";
 
 /// Who may read a file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Readers {
+pub(crate) enum ReadAccess {
     /// Everyone.
     All,
     /// Its owner: it holds a secret.
@@ -22,17 +22,17 @@ pub(crate) enum Readers {
 }
 
 /// Writes a file, so that its name holds either the old contents or the new.
-pub(crate) fn write(path: &Path, text: &str, readers: Readers) -> Result<(), Failure> {
+pub(crate) fn write(path: &Path, text: &str, access: ReadAccess) -> Result<(), CliError> {
     let failed = |error: io::Error| {
-        let mend = "check that the directory exists, is yours to write and has space";
-        Failure::failed(format!("cannot write {}: {error}", path.display())).mend(mend)
+        let hint = "check that the directory exists, is yours to write and has space";
+        CliError::local(format!("cannot write {}: {error}", path.display())).hint(hint)
     };
-    let beside = beside(path);
+    let beside = temp_path(path);
     // One left by an earlier run that broke off.
     drop(fs::remove_file(&beside));
-    let mode = match readers {
-        Readers::All => 0o644,
-        Readers::Owner => 0o600,
+    let mode = match access {
+        ReadAccess::All => 0o644,
+        ReadAccess::Owner => 0o600,
     };
     let mut file =
         OpenOptions::new().write(true).create_new(true).mode(mode).open(&beside).map_err(failed)?;
@@ -58,53 +58,53 @@ pub(crate) fn mode(path: &Path) -> u32 {
 }
 
 /// Reads a text file.
-pub(crate) fn read(path: &Path) -> Result<String, Failure> {
+pub(crate) fn read(path: &Path) -> Result<String, CliError> {
     fs::read_to_string(path)
-        .map_err(|error| Failure::failed(format!("cannot read {}: {error}", path.display())))
+        .map_err(|error| CliError::local(format!("cannot read {}: {error}", path.display())))
 }
 
 /// Reads a text file that has at most so many bytes.
-pub(crate) fn read_within(path: &Path, most: u64) -> Result<String, Failure> {
-    let failed = |error: io::Error| Failure::failed(format!("cannot read {}: {error}", path.display()));
+pub(crate) fn read_limited(path: &Path, max_bytes: u64) -> Result<String, CliError> {
+    let failed = |error: io::Error| CliError::local(format!("cannot read {}: {error}", path.display()));
     let mut text = String::new();
     fs::File::open(path)
-        .and_then(|file| file.take(most.saturating_add(1)).read_to_string(&mut text))
+        .and_then(|file| file.take(max_bytes.saturating_add(1)).read_to_string(&mut text))
         .map_err(failed)?;
-    if text.len() as u64 > most {
-        let what = format!("{} has more than {most} bytes", path.display());
-        return Err(Failure::new(Exit::Invalid, what).mend("split it"));
+    if text.len() as u64 > max_bytes {
+        let message = format!("{} has more than {max_bytes} bytes", path.display());
+        return Err(CliError::new(ExitReason::Invalid, message).hint("split it"));
     }
     Ok(text)
 }
 
 /// Removes a file; one that is not there is fine.
-pub(crate) fn remove(path: &Path) -> Result<(), Failure> {
+pub(crate) fn remove(path: &Path) -> Result<(), CliError> {
     match fs::remove_file(path) {
         Err(error) if error.kind() != io::ErrorKind::NotFound => {
-            Err(Failure::failed(format!("cannot remove {}: {error}", path.display())))
+            Err(CliError::local(format!("cannot remove {}: {error}", path.display())))
         }
         Ok(()) | Err(_) => Ok(()),
     }
 }
 
 /// Makes a directory and its parents.
-pub(crate) fn make_dir(path: &Path) -> Result<(), Failure> {
+pub(crate) fn make_dir(path: &Path) -> Result<(), CliError> {
     fs::create_dir_all(path)
-        .map_err(|error| Failure::failed(format!("cannot make the directory {}: {error}", path.display())))
+        .map_err(|error| CliError::local(format!("cannot make the directory {}: {error}", path.display())))
 }
 
 /// Makes a directory and its parents for their owner only.
-pub(crate) fn make_private_dir(path: &Path) -> Result<(), Failure> {
+pub(crate) fn make_private_dir(path: &Path) -> Result<(), CliError> {
     fs::DirBuilder::new()
         .recursive(true)
         .mode(0o700)
         .create(path)
-        .map_err(|error| Failure::failed(format!("cannot make the directory {}: {error}", path.display())))
+        .map_err(|error| CliError::local(format!("cannot make the directory {}: {error}", path.display())))
 }
 
 /// Names in a directory; none when it does not exist.
-pub(crate) fn list(dir: &Path) -> Result<Vec<String>, Failure> {
-    let failed = |error: io::Error| Failure::failed(format!("cannot list {}: {error}", dir.display()));
+pub(crate) fn list(dir: &Path) -> Result<Vec<String>, CliError> {
+    let failed = |error: io::Error| CliError::local(format!("cannot list {}: {error}", dir.display()));
     match fs::read_dir(dir) {
         Ok(entries) => entries
             .map(|entry| Ok(entry.map_err(failed)?.file_name().to_string_lossy().into_owned()))
@@ -115,16 +115,16 @@ pub(crate) fn list(dir: &Path) -> Result<Vec<String>, Failure> {
 }
 
 /// Opens a log to append to.
-pub(crate) fn append(path: &Path) -> Result<fs::File, Failure> {
+pub(crate) fn append(path: &Path) -> Result<fs::File, CliError> {
     OpenOptions::new()
         .append(true)
         .create(true)
         .mode(0o600)
         .open(path)
-        .map_err(|error| Failure::failed(format!("cannot open {}: {error}", path.display())))
+        .map_err(|error| CliError::local(format!("cannot open {}: {error}", path.display())))
 }
 
-fn beside(path: &Path) -> PathBuf {
+fn temp_path(path: &Path) -> PathBuf {
     let mut name = path.file_name().unwrap_or_default().to_owned();
     name.push(".new");
     path.with_file_name(name)
@@ -140,8 +140,8 @@ mod tests {
     fn a_secret_is_its_owners_alone_even_when_it_replaces_an_open_file() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("node.key");
-        write(&path, "old", Readers::All).unwrap();
-        write(&path, "secret", Readers::Owner).unwrap();
+        write(&path, "old", ReadAccess::All).unwrap();
+        write(&path, "secret", ReadAccess::Owner).unwrap();
         assert_eq!(fs::metadata(&path).unwrap().permissions().mode() & 0o777, 0o600);
         assert_eq!(read(&path).unwrap(), "secret");
         assert_eq!(list(dir.path()).unwrap(), ["node.key"]);

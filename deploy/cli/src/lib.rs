@@ -20,24 +20,24 @@ use std::process::ExitCode;
 
 use clap::Parser as _;
 
-use args::{Arguments, Command, Config};
-use failure::Outcome;
+use args::{CliArgs, Command, Config};
+use failure::CliResult;
 
 /// Runs the executable with this process's arguments.
 #[must_use]
 pub fn main() -> ExitCode {
-    match run(Arguments::parse()) {
+    match run(CliArgs::parse()) {
         Ok(()) => ExitCode::SUCCESS,
         Err(failure) => {
-            if !failure.is_told() {
-                out::remark(&failure);
+            if !failure.is_reported() {
+                out::stderr_line(&failure);
             }
             failure.exit_code()
         }
     }
 }
 
-fn run(arguments: Arguments) -> Outcome {
+fn run(arguments: CliArgs) -> CliResult {
     match arguments.command {
         Command::Pki { command } => pki::run(command),
         Command::Edge(arguments) => node::edge(&arguments),
@@ -54,17 +54,17 @@ fn run(arguments: Arguments) -> Outcome {
         Command::Rollback { epoch, reach } => commands::rollback(epoch, &reach),
         Command::Keys { command } => commands::keys(&command),
         Command::Ledger { command } => commands::ledger(&command),
-        Command::Budgets(asked) => commands::budgets(&asked),
-        Command::Leases(asked) => commands::leases(&asked),
-        Command::Usage(asked) => commands::usage(&asked),
+        Command::Budgets(options) => commands::budgets(&options),
+        Command::Leases(options) => commands::leases(&options),
+        Command::Usage(options) => commands::usage(&options),
         Command::Bills { command } => commands::bills(&command),
-        Command::Receipts(asked) => commands::receipts(&asked),
+        Command::Receipts(options) => commands::receipts(&options),
         Command::ExplainRefusal { request, report } => commands::explain_refusal(request, &report),
         Command::Level { to, reach } => commands::level(to, &reach),
         Command::Members { command } => commands::members(command),
         Command::Models { command } => models::run(&command),
         Command::Dialects => {
-            out::raw(&dialect::fidelity_table());
+            out::raw(&dialect::support_table());
             Ok(())
         }
         Command::Config { command: Config::Check { role, file } } => node::check(role, &file),

@@ -6,26 +6,26 @@ use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
 use base::KeyHash;
-use central_core::yaml::{self as config, Source};
-use settings::{Fault, Fields, Node};
+use central_core::yaml::{self as config, SourceFile};
+use settings::{FieldReader, SettingError, SettingNode};
 use wire::catalog::{Catalog, Change};
 
-use crate::args::Models;
-use crate::failure::{Exit, Failure, Outcome};
+use crate::args::ModelsCommand;
+use crate::failure::{CliError, CliResult, ExitReason};
 use crate::{files, out};
-use fixture::Fixture;
+use fixture::MappingFixture;
 
-pub(crate) fn run(command: &Models) -> Outcome {
+pub(crate) fn run(command: &ModelsCommand) -> CliResult {
     match command {
-        Models::Presets => {
+        ModelsCommand::Presets => {
             out::raw(config::PRESETS);
             Ok(())
         }
-        Models::Test { files, fixtures: file } => test(&fixtures(file, &catalog(files)?)?),
+        ModelsCommand::Test { files, fixtures: file } => test(&fixtures(file, &catalog(files)?)?),
     }
 }
 
-fn test(fixtures: &[Fixture]) -> Outcome {
+fn test(fixtures: &[MappingFixture]) -> CliResult {
     let mut failed = 0;
     for fixture in fixtures {
         let differences = fixture.differences();
@@ -36,13 +36,14 @@ fn test(fixtures: &[Fixture]) -> Outcome {
     if failed == 0 {
         Ok(())
     } else {
-        Err(Failure::new(Exit::Unsound, format!("{failed} of {} fixtures failed", fixtures.len())))
+        Err(CliError::new(ExitReason::CheckFailed, format!("{failed} of {} fixtures failed", fixtures.len())))
     }
 }
 
-fn catalog(paths: &[PathBuf]) -> Result<Catalog, Failure> {
-    let source = |path: &PathBuf| Ok(Source { name: path.display().to_string(), text: files::read(path)? });
-    let sources: Vec<_> = paths.iter().map(source).collect::<Result<_, Failure>>()?;
+fn catalog(paths: &[PathBuf]) -> Result<Catalog, CliError> {
+    let source =
+        |path: &PathBuf| Ok(SourceFile { name: path.display().to_string(), text: files::read(path)? });
+    let sources: Vec<_> = paths.iter().map(source).collect::<Result<_, CliError>>()?;
     let mut catalog = Catalog::default();
     // Callers' keys play no part.
     let parsed = config::read(&sources, &catalog, &BTreeSet::new(), &|_secret| KeyHash([0; 32]))
@@ -51,27 +52,28 @@ fn catalog(paths: &[PathBuf]) -> Result<Catalog, Failure> {
     Ok(catalog)
 }
 
-fn fixtures(path: &Path, catalog: &Catalog) -> Result<Vec<Fixture>, Failure> {
+fn fixtures(path: &Path, catalog: &Catalog) -> Result<Vec<MappingFixture>, CliError> {
     let file = path.display().to_string();
     let value = settings::yaml(&files::read(path)?).map_err(|broken| {
-        Failure::new(
-            Exit::Invalid,
-            format!("{file}:{}:{}: {}", broken.at.line, broken.at.column, broken.what),
+        CliError::new(
+            ExitReason::Invalid,
+            format!("{file}:{}:{}: {}", broken.at.line, broken.at.column, broken.message),
         )
     })?;
     let mut faults = Vec::new();
-    let fixtures = Fields::open(&Node { file: &file, path: String::new(), value: &value }, &mut faults)
-        .and_then(|mut fields| {
-            let fixtures = fields.mappings("fixtures", |fixture| Fixture::read(fixture, catalog));
-            if fixtures.as_ref().is_some_and(Vec::is_empty) {
-                fields.missing("fixtures", "must list at least one");
-            }
-            fields.finish();
-            fixtures
-        });
+    let fixtures =
+        FieldReader::open(&SettingNode { file: &file, path: String::new(), value: &value }, &mut faults)
+            .and_then(|mut fields| {
+                let fixtures = fields.mappings("fixtures", |fixture| MappingFixture::read(fixture, catalog));
+                if fixtures.as_ref().is_some_and(Vec::is_empty) {
+                    fields.missing("fixtures", "must list at least one");
+                }
+                fields.finish();
+                fixtures
+            });
     fixtures.filter(|_all| faults.is_empty()).ok_or_else(|| invalid(&faults))
 }
 
-fn invalid(faults: &[Fault]) -> Failure {
-    Failure::new(Exit::Invalid, settings::list_faults(faults))
+fn invalid(faults: &[SettingError]) -> CliError {
+    CliError::new(ExitReason::Invalid, settings::list_faults(faults))
 }

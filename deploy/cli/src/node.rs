@@ -7,76 +7,76 @@ use std::path::Path;
 use std::time::Duration;
 
 use base::Role;
-use demo::Options;
-use mesh::Credentials;
-use runtime::{Host, Stop, Stopper};
+use demo::DemoOptions;
+use mesh::NodeCredentials;
+use runtime::{Host, StopHandle, StopToken};
 use telemetry::logs::Format;
 use tokio::signal::unix::{SignalKind, signal};
 
 use crate::args::{Demo, Node};
-use crate::failure::{Exit, Failure, Outcome};
+use crate::failure::{CliError, CliResult, ExitReason};
 use crate::{files, out};
 
 /// Runs `work` on this process's runtime. Reads of standard input that still wait are left behind.
-pub(crate) fn block_on<T>(work: impl Future<Output = Result<T, Failure>>) -> Result<T, Failure> {
+pub(crate) fn block_on<T>(work: impl Future<Output = Result<T, CliError>>) -> Result<T, CliError> {
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .enable_all()
         .build()
-        .map_err(|error| Failure::failed(format!("cannot start the runtime: {error}")))?;
+        .map_err(|error| CliError::local(format!("cannot start the runtime: {error}")))?;
     let result = runtime.block_on(work);
     runtime.shutdown_timeout(Duration::from_millis(100));
     result
 }
 
 /// Runs an edge until it is told to stop.
-pub(crate) fn edge(arguments: &Node) -> Outcome {
-    logged(arguments, || {
+pub(crate) fn edge(arguments: &Node) -> CliResult {
+    with_logging(arguments, || {
         let config = edge_config(&arguments.config)?;
         block_on(async {
             let host = Host::real();
             let stop = signals(&host, arguments.until_eof)?.stop;
-            edge::node::run(host, config, stop).await.map_err(|error| failed(&error, error.mend()))
+            edge::node::run(host, config, stop).await.map_err(|error| failed(&error, error.hint()))
         })
     })
 }
 
 /// Runs a central node until it is told to stop.
-pub(crate) fn central(arguments: &Node) -> Outcome {
-    logged(arguments, || {
+pub(crate) fn central(arguments: &Node) -> CliResult {
+    with_logging(arguments, || {
         let config = central_config(&arguments.config)?;
         block_on(async {
             let host = Host::real();
             let stop = signals(&host, arguments.until_eof)?.stop;
-            central::node::run(host, config, stop).await.map_err(|error| failed(&error, error.mend()))
+            central::node::run(host, config, stop).await.map_err(|error| failed(&error, error.hint()))
         })
     })
 }
 
 /// Reads a node's configuration file, and the files that it names, and tells every mistake.
-pub(crate) fn check(role: Role, file: &Path) -> Outcome {
-    let (credentials, named) = match role {
+pub(crate) fn check(role: Role, file: &Path) -> CliResult {
+    let (credentials, referenced) = match role {
         Role::Edge => {
             let config = edge_config(file)?;
             let tls = config.ingress.into_iter().filter_map(|ingress| ingress.tls);
             let tls = tls.flat_map(|tls| [tls.certificate, tls.key]);
-            (config.mesh.credentials, tls.chain(config.upstream_authorities).collect::<Vec<_>>())
+            (config.mesh.credentials, tls.chain(config.upstream_ca_file).collect::<Vec<_>>())
         }
         Role::Central => {
             let config = central_config(file)?;
-            let named = config.seal_keys.into_iter().chain(config.upstream_authorities);
-            (config.mesh.credentials, named.collect())
+            let referenced = config.seal_keys.into_iter().chain(config.upstream_authorities);
+            (config.mesh.credentials, referenced.collect())
         }
         Role::Operator => {
-            return Err(Failure::new(
-                Exit::Invalid,
+            return Err(CliError::new(
+                ExitReason::Invalid,
                 "operators have no configuration file; use edge or central",
             ));
         }
     };
     let mut faults: Vec<String> =
-        named.iter().filter_map(|path| Some(files::read(path).err()?.what().to_owned())).collect();
+        referenced.iter().filter_map(|path| Some(files::read(path).err()?.message().to_owned())).collect();
     let loaded = block_on(async {
-        Credentials::load(&Host::real(), &credentials).await.map_err(|error| failed(&error, None))
+        NodeCredentials::load(&Host::real(), &credentials).await.map_err(|error| failed(&error, None))
     });
     match loaded.map(|credentials| credentials.identity()) {
         Ok(identity) if identity.role != role => {
@@ -86,59 +86,60 @@ pub(crate) fn check(role: Role, file: &Path) -> Outcome {
             ));
         }
         Ok(_identity) => {}
-        Err(failure) => faults.push(failure.what().to_owned()),
+        Err(failure) => faults.push(failure.message().to_owned()),
     }
     if !faults.is_empty() {
-        let what = format!("{} names files that cannot be used\n  {}", file.display(), faults.join("\n  "));
-        let mend = "make certificates with `portolan pki issue` and `portolan pki listener`, seal keys with `portolan pki seal-key`";
-        return Err(Failure::new(Exit::Invalid, what).mend(mend));
+        let message =
+            format!("{} names files that cannot be used\n  {}", file.display(), faults.join("\n  "));
+        let hint = "make certificates with `portolan pki issue` and `portolan pki listener`, seal keys with `portolan pki seal-key`";
+        return Err(CliError::new(ExitReason::Invalid, message).hint(hint));
     }
     out::line(format_args!("{} and the files that it names can be used", file.display()));
     Ok(())
 }
 
-fn edge_config(file: &Path) -> Result<edge::config::Config, Failure> {
+fn edge_config(file: &Path) -> Result<edge::config::Config, CliError> {
     edge::config::Config::parse(&file.display().to_string(), &files::read(file)?)
-        .map_err(|error| Failure::new(Exit::Invalid, error))
+        .map_err(|error| CliError::new(ExitReason::Invalid, error))
 }
 
-fn central_config(file: &Path) -> Result<central::config::Config, Failure> {
-    central::config::Config::parse(&file.display().to_string(), &files::read(file)?)
-        .map_err(|error| Failure::new(Exit::Invalid, error))
+fn central_config(file: &Path) -> Result<central::config::CentralConfig, CliError> {
+    central::config::CentralConfig::parse(&file.display().to_string(), &files::read(file)?)
+        .map_err(|error| CliError::new(ExitReason::Invalid, error))
 }
 
 /// A node's error with its causes, and what to do about it.
-fn failed(error: &dyn Error, mend: Option<&str>) -> Failure {
-    let mut told = error.to_string();
+fn failed(error: &dyn Error, hint: Option<&str>) -> CliError {
+    let mut message = error.to_string();
     let mut cause = error.source();
-    while let Some(under) = cause {
-        let text = under.to_string();
+    while let Some(inner) = cause {
+        let text = inner.to_string();
         // Some errors say already what their cause says.
-        if !told.contains(&text) {
-            told.push_str(&format!(": {text}"));
+        if !message.contains(&text) {
+            message.push_str(&format!(": {text}"));
         }
-        cause = under.source();
+        cause = inner.source();
     }
-    let failure = Failure::failed(told);
-    match mend {
-        Some(mend) => failure.mend(mend),
+    let failure = CliError::local(message);
+    match hint {
+        Some(hint) => failure.hint(hint),
         None => failure,
     }
 }
 
 /// Runs a node with logs. Its failure is their last line.
-fn logged(arguments: &Node, run: impl FnOnce() -> Outcome) -> Outcome {
+fn with_logging(arguments: &Node, run: impl FnOnce() -> CliResult) -> CliResult {
     let format = if arguments.log_json { Format::Json } else { Format::Text };
-    let logs = telemetry::logs::init(format, &arguments.log).map_err(Failure::failed)?;
+    let logs = telemetry::logs::init(format, &arguments.log).map_err(CliError::local)?;
     run().map_err(|failure| {
         logs.end_with(&failure.to_string());
-        failure.told()
+        failure.reported()
     })
 }
 
 /// Runs a demo model server until it is told to stop.
-pub(crate) fn demo(arguments: Demo) -> Outcome {
-    let options = Options {
+pub(crate) fn demo(arguments: Demo) -> CliResult {
+    let options = DemoOptions {
         listen: arguments.listen,
         name: arguments.name,
         region: arguments.region,
@@ -150,9 +151,9 @@ pub(crate) fn demo(arguments: Demo) -> Outcome {
         let host = Host::real();
         let stop = signals(&host, arguments.until_eof)?.stop;
         let listen = options.listen;
-        let server = demo::Server::bind(&host, options)
+        let server = demo::DemoServer::bind(&host, options)
             .await
-            .map_err(|error| Failure::failed(format!("cannot listen at {listen}: {error}")))?;
+            .map_err(|error| CliError::local(format!("cannot listen at {listen}: {error}")))?;
         out::line(format_args!("http://{}", server.addr()));
         server.run(stop).await;
         Ok(())
@@ -160,19 +161,19 @@ pub(crate) fn demo(arguments: Demo) -> Outcome {
 }
 
 /// What SIGTERM and SIGINT ask for.
-pub(crate) struct Signals {
+pub(crate) struct ShutdownSignals {
     /// The first: stop in good order.
-    pub(crate) stop: Stop,
+    pub(crate) stop: StopToken,
     /// The second: stop now.
-    pub(crate) now: Stop,
+    pub(crate) force: StopToken,
 }
 
 /// Listens for SIGTERM and SIGINT, and with `until_eof` for the end of standard input.
-pub(crate) fn signals(host: &Host, until_eof: bool) -> Result<Signals, Failure> {
-    let failed = |error: io::Error| Failure::failed(format!("cannot listen for signals: {error}"));
+pub(crate) fn signals(host: &Host, until_eof: bool) -> Result<ShutdownSignals, CliError> {
+    let failed = |error: io::Error| CliError::local(format!("cannot listen for signals: {error}"));
     let mut terminate = signal(SignalKind::terminate()).map_err(failed)?;
     let mut interrupt = signal(SignalKind::interrupt()).map_err(failed)?;
-    let ((first, stop), (second, now)) = (Stopper::new(), Stopper::new());
+    let ((first, stop), (second, force)) = (StopHandle::new(), StopHandle::new());
     let of = host.clone();
     drop(host.spawn("signals", async move {
         tokio::select! {
@@ -189,16 +190,16 @@ pub(crate) fn signals(host: &Host, until_eof: bool) -> Result<Signals, Failure> 
         }
         second.stop();
     }));
-    Ok(Signals { stop, now })
+    Ok(ShutdownSignals { stop, force })
 }
 
 async fn end_of_input(host: &Host) {
     let read = || {
-        let mut scrap = [0; 64];
+        let mut buffer = [0; 64];
         // An error ends the input too.
-        while let Ok(1..) = io::stdin().read(&mut scrap) {}
+        while let Ok(1..) = io::stdin().read(&mut buffer) {}
     };
-    if let Err(runtime::Gone) = host.compute(read).await {
+    if let Err(runtime::JoinError) = host.compute(read).await {
         tracing::debug!("reading standard input broke off");
     }
 }

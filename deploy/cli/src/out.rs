@@ -20,7 +20,7 @@ pub(crate) fn raw(text: &str) {
 }
 
 /// Writes a remark, and ends the line.
-pub(crate) fn remark(text: impl Display) {
+pub(crate) fn stderr_line(text: impl Display) {
     drop(writeln!(io::stderr().lock(), "{text}"));
 }
 

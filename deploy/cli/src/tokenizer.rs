@@ -3,22 +3,23 @@
 use std::fmt::Write as _;
 use std::path::Path;
 
-use base::tokenizer::Reference;
-use tokens::{Digest, Vocabulary};
+use base::tokenizer::TokenizerRef;
+use tokens::{ContentDigest, FileTokenizer};
 
-use crate::failure::{Exit, Failure, Outcome};
+use crate::failure::{CliError, CliResult, ExitReason};
 use crate::{files, out};
 
-pub(crate) fn check(file: &Path, count: Option<&Path>) -> Outcome {
-    let invalid = |what: String| Failure::new(Exit::Invalid, format!("{}: {what}", file.display()));
+pub(crate) fn check(file: &Path, count: Option<&Path>) -> CliResult {
+    let invalid =
+        |message: String| CliError::new(ExitReason::Invalid, format!("{}: {message}", file.display()));
     let json = files::read(file)?;
     let digest = ring::digest::digest(&ring::digest::SHA256, json.as_bytes());
-    let digest = Digest::try_from(digest.as_ref()).map_err(Failure::failed)?;
-    let name = named(file, &digest).ok_or_else(|| {
-        let mend = "call it NAME.json: up to 128 letters, digits, `.`, `_` and `-`, and no `.` first";
-        invalid("no model can name it".to_owned()).mend(mend)
+    let digest = ContentDigest::try_from(digest.as_ref()).map_err(CliError::local)?;
+    let name = file_reference(file, &digest).ok_or_else(|| {
+        let hint = "call it NAME.json: up to 128 letters, digits, `.`, `_` and `-`, and no `.` first";
+        invalid("no model can name it".to_owned()).hint(hint)
     })?;
-    let vocabulary = Vocabulary::read(json.as_bytes(), digest).map_err(|why| invalid(why.to_string()))?;
+    let vocabulary = FileTokenizer::read(json.as_bytes(), digest).map_err(|why| invalid(why.to_string()))?;
     out::line(format_args!("tokenizer: {name}"));
     let Some(text) = count else { return Ok(()) };
     let counted = vocabulary.count(&files::read(text)?);
@@ -28,14 +29,14 @@ pub(crate) fn check(file: &Path, count: Option<&Path>) -> Outcome {
 }
 
 /// What models name the file by, if they can.
-fn named(file: &Path, digest: &Digest) -> Option<String> {
+fn file_reference(file: &Path, digest: &ContentDigest) -> Option<String> {
     let mut name = file.file_name()?.to_str()?.strip_suffix(".json")?.to_owned();
     name.push_str("@sha256:");
     for byte in digest {
         // Writing to a string cannot fail.
         let _infallible = write!(name, "{byte:02x}");
     }
-    let is_file = matches!(name.parse(), Ok(Reference::File { .. }));
+    let is_file = matches!(name.parse(), Ok(TokenizerRef::File { .. }));
     is_file.then_some(name)
 }
 
@@ -45,7 +46,7 @@ mod tests {
 
     #[test]
     fn a_file_is_named_by_its_name_and_digest() {
-        let named = |file: &str| named(Path::new(file), &[0x0a; 32]);
+        let named = |file: &str| file_reference(Path::new(file), &[0x0a; 32]);
         assert_eq!(named("some/qwen3.json"), Some(format!("qwen3@sha256:{}", "0a".repeat(32))));
         for other in ["qwen3.txt", ".json", "o200k_base.json", "a b.json"] {
             assert_eq!(named(other), None, "{other}");

@@ -3,8 +3,8 @@
 
 use serde_json::{Map, Value, json};
 
-use super::CONTEXT;
-use super::problem::Problem;
+use super::CONTEXT_TOKENS;
+use super::problem::DemoError;
 
 /// Most words of the last user message that the reply says back; long prompts so give long replies.
 const ECHO_WORDS: usize = 1_000;
@@ -17,7 +17,7 @@ const FINGERPRINT: &str = "fp_portolan_demo";
 
 /// A chat request, as far as the demo model reads it.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Ask {
+pub(super) struct DemoChatRequest {
     /// The model name, as asked.
     pub(super) model: String,
     /// Whether the reply is to be streamed.
@@ -26,12 +26,12 @@ pub(super) struct Ask {
     pub(super) include_usage: bool,
     max_tokens: u64,
     prompt_tokens: u64,
-    said: String,
+    last_user_message: String,
 }
 
 /// Who answers, for the parts that every reply repeats.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Voice<'a> {
+pub(super) struct ServerIdentity<'a> {
     /// The server's name.
     pub(super) name: &'a str,
     /// The server's region.
@@ -40,35 +40,37 @@ pub(super) struct Voice<'a> {
 
 /// A reply, decided as a whole before its first token is due.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Script {
+pub(super) struct DemoReply {
     id: String,
     created_s: u64,
     model: String,
     include_usage: bool,
     tokens: Vec<String>,
-    cut: bool,
+    truncated: bool,
     prompt_tokens: u64,
 }
 
-impl Ask {
+impl DemoChatRequest {
     /// Reads a chat request.
-    pub(super) fn read(request: &Map<String, Value>) -> Result<Self, Problem> {
+    pub(super) fn parse(request: &Map<String, Value>) -> Result<Self, DemoError> {
         let model = request.get("model").and_then(Value::as_str);
-        let model = model.ok_or_else(|| Problem::shape("model", "You must provide a model parameter."))?;
+        let model =
+            model.ok_or_else(|| DemoError::invalid_param("model", "You must provide a model parameter."))?;
         let messages = request.get("messages").and_then(Value::as_array).filter(|list| !list.is_empty());
-        let messages =
-            messages.ok_or_else(|| Problem::shape("messages", "'messages' must be a list of messages."))?;
+        let messages = messages
+            .ok_or_else(|| DemoError::invalid_param("messages", "'messages' must be a list of messages."))?;
         let mut prompt_tokens = 0u64;
-        let mut said = String::new();
+        let mut last_user_message = String::new();
         for message in messages {
             let text = text(message)?;
-            prompt_tokens = prompt_tokens.saturating_add(MESSAGE_TOKENS).saturating_add(tokens_of(&text));
+            prompt_tokens =
+                prompt_tokens.saturating_add(MESSAGE_TOKENS).saturating_add(estimate_tokens(&text));
             if message.get("role").and_then(Value::as_str) == Some("user") {
-                said = text;
+                last_user_message = text;
             }
         }
-        if prompt_tokens > CONTEXT {
-            return Err(Problem::context(prompt_tokens));
+        if prompt_tokens > CONTEXT_TOKENS {
+            return Err(DemoError::context_too_long(prompt_tokens));
         }
         let options = request.get("stream_options").and_then(|options| options.get("include_usage"));
         Ok(Self {
@@ -77,28 +79,32 @@ impl Ask {
             include_usage: flag(options, "stream_options")?,
             max_tokens: max_tokens(request)?,
             prompt_tokens,
-            said,
+            last_user_message,
         })
     }
 }
 
-fn flag(value: Option<&Value>, param: &'static str) -> Result<bool, Problem> {
+fn flag(value: Option<&Value>, param: &'static str) -> Result<bool, DemoError> {
     match value {
         None | Some(Value::Null) => Ok(false),
         Some(Value::Bool(flag)) => Ok(*flag),
-        Some(_) => Err(Problem::shape(param, format!("Invalid type for '{param}': expected a boolean."))),
+        Some(_) => {
+            Err(DemoError::invalid_param(param, format!("Invalid type for '{param}': expected a boolean.")))
+        }
     }
 }
 
-fn max_tokens(request: &Map<String, Value>) -> Result<u64, Problem> {
+fn max_tokens(request: &Map<String, Value>) -> Result<u64, DemoError> {
     let mut least = u64::MAX;
     for param in ["max_tokens", "max_completion_tokens"] {
         match request.get(param) {
             None | Some(Value::Null) => {}
             Some(value) => {
-                let asked = value.as_u64().filter(|count| *count > 0);
-                let wrong = || Problem::shape(param, format!("'{param}' must be an integer of at least 1."));
-                least = least.min(asked.ok_or_else(wrong)?);
+                let requested = value.as_u64().filter(|count| *count > 0);
+                let invalid = || {
+                    DemoError::invalid_param(param, format!("'{param}' must be an integer of at least 1."))
+                };
+                least = least.min(requested.ok_or_else(invalid)?);
             }
         }
     }
@@ -106,7 +112,7 @@ fn max_tokens(request: &Map<String, Value>) -> Result<u64, Problem> {
 }
 
 /// The text of a message: its content, or the text parts of it.
-fn text(message: &Value) -> Result<String, Problem> {
+fn text(message: &Value) -> Result<String, DemoError> {
     match message.get("content") {
         Some(Value::String(text)) => Ok(text.clone()),
         Some(Value::Array(parts)) => {
@@ -114,26 +120,34 @@ fn text(message: &Value) -> Result<String, Problem> {
             Ok(texts.collect::<Vec<_>>().join(" "))
         }
         None | Some(Value::Null) if message.is_object() => Ok(String::new()),
-        _ => Err(Problem::shape("messages", "Each message must be an object with text or parts as content.")),
+        _ => Err(DemoError::invalid_param(
+            "messages",
+            "Each message must be an object with text or parts as content.",
+        )),
     }
 }
 
 /// One token for each four bytes, as English text gives on average.
-fn tokens_of(text: &str) -> u64 {
+fn estimate_tokens(text: &str) -> u64 {
     u64::try_from(text.len().div_ceil(4)).unwrap_or(u64::MAX)
 }
 
-impl Script {
+impl DemoReply {
     /// What `voice` says to `ask`; `id` is a drawn number, `created_s` the wall time in seconds.
-    pub(super) fn new(ask: &Ask, voice: Voice<'_>, id: u64, created_s: u64) -> Self {
+    pub(super) fn new(
+        request: &DemoChatRequest,
+        server: ServerIdentity<'_>,
+        id: u64,
+        created_s: u64,
+    ) -> Self {
         let greeting = format!(
             "I am {}, a demo model server in region {}, answering as {}.",
-            voice.name, voice.region, ask.model
+            server.name, server.region, request.model
         );
-        let echo = if ask.said.is_empty() { "" } else { " You said:" };
+        let echo = if request.last_user_message.is_empty() { "" } else { " You said:" };
         let words = greeting.split_whitespace().chain(echo.split_whitespace());
-        let mut words = words.chain(ask.said.split_whitespace().take(ECHO_WORDS));
-        let limit = usize::try_from(ask.max_tokens).unwrap_or(usize::MAX);
+        let mut words = words.chain(request.last_user_message.split_whitespace().take(ECHO_WORDS));
+        let limit = usize::try_from(request.max_tokens).unwrap_or(usize::MAX);
         let mut tokens: Vec<String> = words.by_ref().take(limit).map(|word| format!(" {word}")).collect();
         if let Some(first) = tokens.first_mut() {
             first.remove(0);
@@ -141,11 +155,11 @@ impl Script {
         Self {
             id: format!("chatcmpl-{id:016x}"),
             created_s,
-            model: ask.model.clone(),
-            include_usage: ask.include_usage,
-            cut: words.next().is_some(),
+            model: request.model.clone(),
+            include_usage: request.include_usage,
+            truncated: words.next().is_some(),
             tokens,
-            prompt_tokens: ask.prompt_tokens,
+            prompt_tokens: request.prompt_tokens,
         }
     }
 
@@ -155,7 +169,7 @@ impl Script {
     }
 
     /// The reply as one object.
-    pub(super) fn whole(&self) -> Value {
+    pub(super) fn completion(&self) -> Value {
         json!({
             "id": self.id,
             "object": "chat.completion",
@@ -223,7 +237,7 @@ impl Script {
     }
 
     const fn finish_reason(&self) -> &'static str {
-        if self.cut { "length" } else { "stop" }
+        if self.truncated { "length" } else { "stop" }
     }
 }
 
@@ -231,10 +245,10 @@ impl Script {
 mod tests {
     use super::*;
 
-    const VOICE: Voice<'static> = Voice { name: "alder", region: "north" };
+    const VOICE: ServerIdentity<'static> = ServerIdentity { name: "alder", region: "north" };
 
-    fn read(request: &Value) -> Result<Ask, Problem> {
-        Ask::read(request.as_object().unwrap())
+    fn read(request: &Value) -> Result<DemoChatRequest, DemoError> {
+        DemoChatRequest::parse(request.as_object().unwrap())
     }
 
     #[test]
@@ -249,7 +263,7 @@ mod tests {
     fn a_reply_names_the_server_and_stops_at_the_cap() {
         let mut request =
             json!({"model": "m", "messages": [{"role": "user", "content": "Bonjour tout le monde"}]});
-        let whole = Script::new(&read(&request).unwrap(), VOICE, 7, 1).whole();
+        let whole = DemoReply::new(&read(&request).unwrap(), VOICE, 7, 1).completion();
         let text = whole["choices"][0]["message"]["content"].as_str().unwrap();
         assert!(text.starts_with("I am alder, a demo model server in region north"), "{text}");
         assert!(text.ends_with("You said: Bonjour tout le monde"), "{text}");
@@ -257,10 +271,10 @@ mod tests {
         assert_eq!(whole["usage"]["prompt_tokens"], 4 + 6);
 
         request["max_tokens"] = json!(3);
-        let cut = Script::new(&read(&request).unwrap(), VOICE, 7, 1).whole();
-        assert_eq!(cut["choices"][0]["message"]["content"], "I am alder,");
-        assert_eq!(cut["choices"][0]["finish_reason"], "length");
-        assert_eq!(cut["usage"]["completion_tokens"], 3);
+        let truncated = DemoReply::new(&read(&request).unwrap(), VOICE, 7, 1).completion();
+        assert_eq!(truncated["choices"][0]["message"]["content"], "I am alder,");
+        assert_eq!(truncated["choices"][0]["finish_reason"], "length");
+        assert_eq!(truncated["usage"]["completion_tokens"], 3);
     }
 
     #[test]

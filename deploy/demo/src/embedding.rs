@@ -5,10 +5,10 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use serde_json::{Map, Value, json};
 
-use super::problem::Problem;
+use super::problem::DemoError;
 
 /// Components of a vector when the caller does not say.
-const DIMENSIONS: u64 = 256;
+const DEFAULT_DIMENSIONS: u64 = 256;
 
 /// Most components a caller may ask for: that of the largest public models.
 const MAX_DIMENSIONS: u64 = 4096;
@@ -17,9 +17,10 @@ const MAX_DIMENSIONS: u64 = 4096;
 const MAX_INPUTS: usize = 2048;
 
 /// The reply to an embeddings request.
-pub(super) fn reply(request: &Map<String, Value>) -> Result<Value, Problem> {
+pub(super) fn reply(request: &Map<String, Value>) -> Result<Value, DemoError> {
     let model = request.get("model").and_then(Value::as_str);
-    let model = model.ok_or_else(|| Problem::shape("model", "You must provide a model parameter."))?;
+    let model =
+        model.ok_or_else(|| DemoError::invalid_param("model", "You must provide a model parameter."))?;
     let dimensions = dimensions(request.get("dimensions"))?;
     let encode = encoding(request.get("encoding_format"))?;
     let inputs = inputs(request.get("input"))?;
@@ -39,21 +40,26 @@ pub(super) fn reply(request: &Map<String, Value>) -> Result<Value, Problem> {
     }))
 }
 
-fn dimensions(asked: Option<&Value>) -> Result<u64, Problem> {
-    match asked {
-        None | Some(Value::Null) => Ok(DIMENSIONS),
+fn dimensions(requested: Option<&Value>) -> Result<u64, DemoError> {
+    match requested {
+        None | Some(Value::Null) => Ok(DEFAULT_DIMENSIONS),
         Some(value) => value.as_u64().filter(|count| (1..=MAX_DIMENSIONS).contains(count)).ok_or_else(|| {
-            Problem::shape("dimensions", format!("'dimensions' must be from 1 to {MAX_DIMENSIONS}."))
+            DemoError::invalid_param(
+                "dimensions",
+                format!("'dimensions' must be from 1 to {MAX_DIMENSIONS}."),
+            )
         }),
     }
 }
 
-fn encoding(asked: Option<&Value>) -> Result<fn(&[f32]) -> Value, Problem> {
-    match asked {
+fn encoding(requested: Option<&Value>) -> Result<fn(&[f32]) -> Value, DemoError> {
+    match requested {
         None | Some(Value::Null) => Ok(as_floats),
         Some(Value::String(name)) if name == "float" => Ok(as_floats),
         Some(Value::String(name)) if name == "base64" => Ok(as_base64),
-        Some(_) => Err(Problem::shape("encoding_format", "'encoding_format' must be 'float' or 'base64'.")),
+        Some(_) => {
+            Err(DemoError::invalid_param("encoding_format", "'encoding_format' must be 'float' or 'base64'."))
+        }
     }
 }
 
@@ -67,8 +73,10 @@ fn as_base64(vector: &[f32]) -> Value {
 }
 
 /// The inputs, each as the hashes of its words or its token numbers.
-fn inputs(input: Option<&Value>) -> Result<Vec<Vec<u64>>, Problem> {
-    let wrong = || Problem::shape("input", "'input' must be text, texts, or lists of tokens, and not empty.");
+fn inputs(input: Option<&Value>) -> Result<Vec<Vec<u64>>, DemoError> {
+    let invalid = || {
+        DemoError::invalid_param("input", "'input' must be text, texts, or lists of tokens, and not empty.")
+    };
     let inputs = match input {
         Some(Value::String(text)) => vec![words(text)],
         Some(Value::Array(items)) if items.iter().all(Value::is_u64) => vec![token_numbers(items)],
@@ -80,11 +88,11 @@ fn inputs(input: Option<&Value>) -> Result<Vec<Vec<u64>>, Problem> {
                 _ => None,
             })
             .collect::<Option<_>>()
-            .ok_or_else(wrong)?,
-        _ => return Err(wrong()),
+            .ok_or_else(invalid)?,
+        _ => return Err(invalid()),
     };
     if inputs.len() > MAX_INPUTS || inputs.iter().any(Vec::is_empty) {
-        return Err(wrong());
+        return Err(invalid());
     }
     Ok(inputs)
 }

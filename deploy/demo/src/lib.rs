@@ -5,9 +5,9 @@
 //! server, its region and what was asked, and tokens come at the configured pace. It runs on a [`Host`], so that the
 //! simulator runs the same server.
 
-mod answer;
 mod chat;
 mod embedding;
+mod handler;
 mod problem;
 
 use std::io;
@@ -18,23 +18,23 @@ use std::time::Duration;
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::TokioIo;
-use runtime::{ByteStream, Host, Listener, Stop};
+use runtime::{ByteStream, Host, StopToken, StreamListener};
 use tokio::sync::mpsc;
 
-use answer::Answerer;
+use handler::DemoHandler;
 
 /// Tokens that its models read; longer prompts are refused.
-pub const CONTEXT: u64 = 8192;
+pub const CONTEXT_TOKENS: u64 = 8192;
 
 /// How long replies under way may go on after a stop.
-const DRAIN: Duration = Duration::from_secs(5);
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The pause after a failed accept, such as one without a free descriptor.
-const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
+const ACCEPT_BACKOFF: Duration = Duration::from_millis(50);
 
 /// What a demo model server is.
 #[derive(Clone, Debug)]
-pub struct Options {
+pub struct DemoOptions {
     /// Where it listens; port 0 takes a free one.
     pub listen: SocketAddr,
     /// Its name, which its answers say and its list of models holds.
@@ -51,32 +51,32 @@ pub struct Options {
 
 /// A demo model server that holds its port.
 #[derive(Debug)]
-pub struct Server {
+pub struct DemoServer {
     host: Host,
-    listener: Box<dyn Listener>,
+    listener: Box<dyn StreamListener>,
     addr: SocketAddr,
-    answerer: Arc<Answerer>,
+    handler: Arc<DemoHandler>,
 }
 
 /// Binds and serves until `stop`.
 ///
 /// # Errors
 /// What the network said to the address.
-pub async fn run(host: &Host, options: Options, stop: Stop) -> io::Result<()> {
-    Server::bind(host, options).await?.run(stop).await;
+pub async fn run(host: &Host, options: DemoOptions, stop: StopToken) -> io::Result<()> {
+    DemoServer::bind(host, options).await?.run(stop).await;
     Ok(())
 }
 
-impl Server {
-    /// Takes the port; calls wait until [`Server::run`].
+impl DemoServer {
+    /// Takes the port; calls wait until [`DemoServer::run`].
     ///
     /// # Errors
     /// What the network said to the address.
-    pub async fn bind(host: &Host, options: Options) -> io::Result<Self> {
+    pub async fn bind(host: &Host, options: DemoOptions) -> io::Result<Self> {
         let listener = host.listen(options.listen).await?;
         let addr = listener.local_addr()?;
-        let answerer = Arc::new(Answerer::new(host.clone(), options));
-        Ok(Self { host: host.clone(), listener, addr, answerer })
+        let handler = Arc::new(DemoHandler::new(host.clone(), options));
+        Ok(Self { host: host.clone(), listener, addr, handler })
     }
 
     /// The address bound.
@@ -86,17 +86,17 @@ impl Server {
     }
 
     /// Serves until `stop`, then lets replies under way end for at most five seconds.
-    pub async fn run(self, stop: Stop) {
+    pub async fn run(self, stop: StopToken) {
         let (alive, mut ended) = mpsc::channel::<()>(1);
         loop {
             tokio::select! {
                 biased;
-                () = stop.wanted() => break,
+                () = stop.requested() => break,
                 accepted = self.listener.accept() => match accepted {
                     Ok((stream, _peer)) => self.serve(stream, stop.clone(), alive.clone()),
                     Err(error) => {
                         tracing::warn!(%error, "the demo model server could not accept a connection");
-                        self.host.sleep(ACCEPT_PAUSE).await;
+                        self.host.sleep(ACCEPT_BACKOFF).await;
                     }
                 },
             }
@@ -106,20 +106,20 @@ impl Server {
         ended.recv().await;
     }
 
-    fn serve(&self, stream: ByteStream, stop: Stop, alive: mpsc::Sender<()>) {
+    fn serve(&self, stream: ByteStream, stop: StopToken, alive: mpsc::Sender<()>) {
         let host = self.host.clone();
-        let answerer = Arc::clone(&self.answerer);
+        let handler = Arc::clone(&self.handler);
         drop(self.host.spawn("demo connection", async move {
-            serve_connection(&host, answerer, stream, stop).await;
+            serve_connection(&host, handler, stream, stop).await;
             drop(alive);
         }));
     }
 }
 
-async fn serve_connection(host: &Host, answerer: Arc<Answerer>, stream: ByteStream, stop: Stop) {
+async fn serve_connection(host: &Host, handler: Arc<DemoHandler>, stream: ByteStream, stop: StopToken) {
     let service = service_fn(move |request| {
-        let answerer = Arc::clone(&answerer);
-        async move { answerer.answer(request).await }
+        let handler = Arc::clone(&handler);
+        async move { handler.handle(request).await }
     });
     let connection = http1::Builder::new()
         // The date would come from the operating system's clock.
@@ -129,9 +129,9 @@ async fn serve_connection(host: &Host, answerer: Arc<Answerer>, stream: ByteStre
     let result = tokio::select! {
         biased;
         result = connection.as_mut() => result,
-        () = stop.wanted() => {
+        () = stop.requested() => {
             connection.as_mut().graceful_shutdown();
-            host.timeout(DRAIN, connection).await.unwrap_or(Ok(()))
+            host.timeout(DRAIN_TIMEOUT, connection).await.unwrap_or(Ok(()))
         }
     };
     if let Err(error) = result {

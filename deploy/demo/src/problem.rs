@@ -3,59 +3,63 @@
 use http::StatusCode;
 use serde_json::{Value, json};
 
-use super::CONTEXT;
+use super::CONTEXT_TOKENS;
 
 /// Why a request was not answered.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Problem {
+pub(super) struct DemoError {
     pub(super) status: StatusCode,
     message: String,
     param: Option<&'static str>,
     code: Option<&'static str>,
 }
 
-impl Problem {
+impl DemoError {
     /// The body has the wrong shape at `param`.
-    pub(super) fn shape(param: &'static str, message: impl Into<String>) -> Self {
-        Self { param: Some(param), ..Self::of(StatusCode::BAD_REQUEST, message) }
+    pub(super) fn invalid_param(param: &'static str, message: impl Into<String>) -> Self {
+        Self { param: Some(param), ..Self::new(StatusCode::BAD_REQUEST, message) }
     }
 
     /// The prompt is longer than the model reads.
-    pub(super) fn context(tokens: u64) -> Self {
-        let message =
-            format!("This model's maximum context length is {CONTEXT} tokens; the messages have {tokens}.");
-        Self { code: Some("context_length_exceeded"), ..Self::shape("messages", message) }
+    pub(super) fn context_too_long(tokens: u64) -> Self {
+        let message = format!(
+            "This model's maximum context length is {CONTEXT_TOKENS} tokens; the messages have {tokens}."
+        );
+        Self { code: Some("context_length_exceeded"), ..Self::invalid_param("messages", message) }
     }
 
     /// The body is not JSON.
     pub(super) fn not_json(error: &serde_json::Error) -> Self {
-        Self::of(StatusCode::BAD_REQUEST, format!("The body could not be parsed as a JSON object: {error}."))
+        Self::new(StatusCode::BAD_REQUEST, format!("The body could not be parsed as a JSON object: {error}."))
     }
 
     /// The body is over the limit of `bytes`, or ended early.
-    pub(super) fn body(bytes: usize) -> Self {
-        Self::of(
+    pub(super) fn body_too_large(bytes: usize) -> Self {
+        Self::new(
             StatusCode::PAYLOAD_TOO_LARGE,
             format!("The body is incomplete or larger than {bytes} bytes."),
         )
     }
 
     /// The key is missing or wrong.
-    pub(super) fn key() -> Self {
+    pub(super) fn invalid_key() -> Self {
         Self {
             code: Some("invalid_api_key"),
-            ..Self::of(StatusCode::UNAUTHORIZED, "Incorrect API key provided.")
+            ..Self::new(StatusCode::UNAUTHORIZED, "Incorrect API key provided.")
         }
     }
 
     /// There is nothing at this path.
-    pub(super) fn path(path: &str) -> Self {
-        Self { code: Some("unknown_url"), ..Self::of(StatusCode::NOT_FOUND, format!("Unknown URL: {path}.")) }
+    pub(super) fn not_found(path: &str) -> Self {
+        Self {
+            code: Some("unknown_url"),
+            ..Self::new(StatusCode::NOT_FOUND, format!("Unknown URL: {path}."))
+        }
     }
 
     /// The path takes other methods.
-    pub(super) fn method() -> Self {
-        Self::of(StatusCode::METHOD_NOT_ALLOWED, "This URL takes another method.")
+    pub(super) fn method_not_allowed() -> Self {
+        Self::new(StatusCode::METHOD_NOT_ALLOWED, "This URL takes another method.")
     }
 
     /// The body of the answer.
@@ -68,7 +72,7 @@ impl Problem {
         }})
     }
 
-    fn of(status: StatusCode, message: impl Into<String>) -> Self {
+    fn new(status: StatusCode, message: impl Into<String>) -> Self {
         Self { status, message: message.into(), param: None, code: None }
     }
 }

@@ -4,21 +4,21 @@ use http::Request;
 use http_body_util::{BodyExt as _, Full};
 use hyper::body::Bytes;
 use hyper::client::conn::http1;
-use runtime::Stopper;
+use runtime::StopHandle;
 use serde_json::{Value, json};
 
 use super::*;
 
-struct Running {
+struct TestServer {
     host: Host,
     addr: SocketAddr,
-    stopper: Stopper,
+    stopper: StopHandle,
     ended: runtime::Task<()>,
 }
 
-async fn start(key: Option<&str>) -> Running {
+async fn start(key: Option<&str>) -> TestServer {
     let host = Host::real();
-    let options = Options {
+    let options = DemoOptions {
         listen: ([127, 0, 0, 1], 0).into(),
         name: "alder".to_owned(),
         region: "north".to_owned(),
@@ -26,19 +26,19 @@ async fn start(key: Option<&str>) -> Running {
         first_token: Duration::ZERO,
         tokens_per_s: 0,
     };
-    let server = Server::bind(&host, options).await.unwrap();
-    let (stopper, stop) = Stopper::new();
+    let server = DemoServer::bind(&host, options).await.unwrap();
+    let (stopper, stop) = StopHandle::new();
     let addr = server.addr();
     let ended = host.spawn("server", server.run(stop));
-    Running { host, addr, stopper, ended }
+    TestServer { host, addr, stopper, ended }
 }
 
-impl Running {
+impl TestServer {
     /// Sends requests over one connection.
     async fn exchange(&self, requests: &[(&str, &str, &str)]) -> Vec<(u16, String)> {
         let stream = self.host.connect("127.0.0.1", self.addr.port()).await.unwrap();
         let (mut sender, connection) = http1::handshake(TokioIo::new(stream)).await.unwrap();
-        let _connection = self.host.spawn("client", connection).bound();
+        let _connection = self.host.spawn("client", connection).abort_on_drop();
         let mut answers = Vec::new();
         for (path, key, body) in requests {
             let method = if body.is_empty() { "GET" } else { "POST" };

@@ -19,13 +19,13 @@ use std::time::Instant;
 
 use base::{Amount, BudgetId, Era, Mono, Name, Unit, WallMs};
 use central_core::LogMs;
-use central_core::ledger::{Ledger, Registered};
+use central_core::ledger::{Ledger, RegisterOutcome};
 use criterion::{Criterion, Throughput, criterion_group, criterion_main};
-use edge_core::limits::{Ask, Entered, Gate};
-use edge_core::wallet::{FastPath, Held, Recovered, Taken, Wallet};
+use edge_core::limits::{Cost, Limiter, LimiterPermit};
+use edge_core::wallet::{FastPath, FastPathResult, RecoveredJournal, Wallet, WalletHold};
 use hdrhistogram::Histogram;
-use wire::calendar::Zone;
-use wire::catalog::{Budget, Limits, Mode, Scope, Window};
+use wire::calendar::BudgetTimeZone;
+use wire::catalog::{Budget, BudgetMode, BudgetScope, Limits, Window};
 use wire::control::Welcome;
 
 const BUDGETS: u128 = 5;
@@ -45,12 +45,12 @@ fn funded() -> Wallet {
         let budget = Budget {
             id: BudgetId(id),
             name: format!("budget-{id}").parse().unwrap(),
-            scope: Scope::Key("key".parse().unwrap()),
+            scope: BudgetScope::Key("key".parse().unwrap()),
             unit: Unit::NanoUsd,
             window: Window::Total,
-            zone: Zone::default(),
+            zone: BudgetTimeZone::default(),
             limit: Amount(1 << 60),
-            mode: Mode::Strict,
+            mode: BudgetMode::Strict,
             thresholds: Vec::new(),
             horizon_ms: 60_000,
             credit: base::Since::default(),
@@ -58,20 +58,20 @@ fn funded() -> Wallet {
         ledger.set_budget(&budget);
         budgets.insert(budget.name.clone(), budget);
     }
-    let Registered::Welcome { incarnation, .. } = ledger.register(&edge, 1, None, None) else {
-        return Wallet::new(Recovered::default());
+    let RegisterOutcome::Welcome { incarnation, .. } = ledger.register(&edge, 1, None, None) else {
+        return Wallet::new(RecoveredJournal::default());
     };
-    let mut wallet = Wallet::new(Recovered::default());
+    let mut wallet = Wallet::new(RecoveredJournal::default());
     wallet.install(&budgets);
     wallet.welcome(&Welcome { level: 1, era: Era(0), incarnation });
     flush(&mut wallet);
-    drop(wallet.ask(&asks(Amount(1 << 50)), NOW));
+    drop(wallet.request_hold(&asks(Amount(1 << 50)), NOW));
     while let Some(report) = wallet.report(NOW) {
         let at = (WallMs::from_millis(1_000), LogMs(1));
         let answers = ledger.report(at, &[(edge.clone(), report)]);
-        answers.iter().for_each(|(_edge, grants)| wallet.granted(grants, NOW));
+        answers.iter().for_each(|(_edge, grants)| wallet.apply_grants(grants, NOW));
         flush(&mut wallet);
-        let decided = wallet.decided();
+        let decided = wallet.take_decided();
         if !decided.is_empty() {
             decided.into_iter().for_each(|(_id, held)| drop(wallet.settle(held.unwrap(), &[])));
             break;
@@ -83,7 +83,7 @@ fn funded() -> Wallet {
 
 fn flush(wallet: &mut Wallet) {
     while wallet.has_records() {
-        wallet.records().iter().for_each(|record| wallet.written(record));
+        wallet.take_records().iter().for_each(|record| wallet.written(record));
     }
 }
 
@@ -92,10 +92,10 @@ fn asks(amount: Amount) -> Vec<(BudgetId, Amount)> {
 }
 
 /// The gates of one call, each locked for itself, as those of an edge are.
-type Gates = [Mutex<Gate>; 5];
+type Limiters = [Mutex<Limiter>; 5];
 
 /// Gates with limits of every kind that no call of the benchmark comes to.
-fn gates() -> Gates {
+fn limiters() -> Limiters {
     let (calls, tokens) = (Some(1 << 30), Some(1 << 50));
     let limits = Limits {
         requests_per_s: calls,
@@ -105,40 +105,40 @@ fn gates() -> Gates {
         tokens_per_min: tokens,
         tokens_per_day: tokens,
     };
-    std::array::from_fn(|_gate| Mutex::new(Gate::new(limits)))
+    std::array::from_fn(|_gate| Mutex::new(Limiter::new(limits)))
 }
 
 /// Passes all gates, or none, and looks how their rates stand.
-fn pass(gates: &Gates) -> [Entered; 5] {
-    let ask = Ask { enters: true, stream: true, tokens: 1_000 };
-    let mut gates = gates.each_ref().map(|gate| gate.lock().unwrap());
-    assert!(gates.iter().all(|gate| gate.check(NOW, &ask).is_ok()), "no gate is full");
-    let entered = gates.each_mut().map(|gate| gate.enter(NOW, ask));
-    gates.iter().flat_map(|gate| gate.standings(NOW)).for_each(|standing| {
+fn acquire_all(limiters: &Limiters) -> [LimiterPermit; 5] {
+    let ask = Cost { is_new_call: true, stream: true, tokens: 1_000 };
+    let mut limiters = limiters.each_ref().map(|gate| gate.lock().unwrap());
+    assert!(limiters.iter().all(|gate| gate.check(NOW, &ask).is_ok()), "no gate is full");
+    let entered = limiters.each_mut().map(|gate| gate.acquire(NOW, ask));
+    limiters.iter().flat_map(|gate| gate.rate_statuses(NOW)).for_each(|standing| {
         black_box(standing);
     });
     entered
 }
 
-fn leave(gates: &Gates, entered: &[Entered; 5]) {
-    gates.iter().zip(entered).for_each(|(gate, entered)| gate.lock().unwrap().leave(entered, 900));
+fn leave(limiters: &Limiters, entered: &[LimiterPermit; 5]) {
+    limiters.iter().zip(entered).for_each(|(gate, entered)| gate.lock().unwrap().release(entered, 900));
 }
 
 /// Takes a hold as an edge's purse does.
-fn hold(fast: &FastPath, wallet: &Mutex<Wallet>, asks: &[(BudgetId, Amount)]) -> Held {
-    match fast.take(asks, NOW) {
-        Taken::All(held) => held,
-        Taken::Low(held) => {
+fn hold(fast: &FastPath, wallet: &Mutex<Wallet>, amounts: &[(BudgetId, Amount)]) -> WalletHold {
+    match fast.take(amounts, NOW) {
+        FastPathResult::All(held) => held,
+        FastPathResult::Low(held) => {
             if let Ok(mut wallet) = wallet.try_lock() {
                 wallet.raise_ceilings(&held);
             }
             held
         }
-        Taken::Short(partial) => panic!("a call left the fast path: {partial:?}"),
+        FastPathResult::Short(partial) => panic!("a call left the fast path: {partial:?}"),
     }
 }
 
-fn settle(wallet: &Mutex<Wallet>, held: Held, cost: &[(BudgetId, Amount)]) {
+fn settle(wallet: &Mutex<Wallet>, held: WalletHold, cost: &[(BudgetId, Amount)]) {
     let mut wallet = wallet.lock().unwrap();
     black_box(wallet.settle(held, cost));
     flush(&mut wallet);
@@ -146,9 +146,9 @@ fn settle(wallet: &Mutex<Wallet>, held: Held, cost: &[(BudgetId, Amount)]) {
 
 fn admission(criterion: &mut Criterion) {
     for threads in [1, 2] {
-        tell_percentiles(threads);
+        print_percentiles(threads);
     }
-    let (wallet, gates) = (Mutex::new(funded()), gates());
+    let (wallet, gates) = (Mutex::new(funded()), limiters());
     let fast = wallet.lock().unwrap().fast_path();
     let (asked, cost) = (asks(HELD), asks(COST));
     let mut group = criterion.benchmark_group("five budgets");
@@ -161,7 +161,7 @@ fn admission(criterion: &mut Criterion) {
     });
     group.bench_function("five gates, hold, settle and leave", |bencher| {
         bencher.iter(|| {
-            let entered = pass(&gates);
+            let entered = acquire_all(&gates);
             let held = hold(&fast, &wallet, black_box(&asked));
             settle(&wallet, held, &cost);
             leave(&gates, &entered);
@@ -171,21 +171,21 @@ fn admission(criterion: &mut Criterion) {
 }
 
 /// Times what admits a call, locks included, of threads that share gates and a wallet: the whole, and the hold alone.
-fn tell_percentiles(threads: usize) {
-    let shared = Arc::new((gates(), Mutex::new(funded())));
+fn print_percentiles(threads: usize) {
+    let shared = Arc::new((limiters(), Mutex::new(funded())));
     let start = Arc::new(Barrier::new(threads));
     let timing: Vec<_> = (0..threads)
         .map(|_thread| {
             let (shared, start) = (Arc::clone(&shared), Arc::clone(&start));
             std::thread::spawn(move || {
-                let (gates, wallet) = &*shared;
+                let (limiters, wallet) = &*shared;
                 let fast = wallet.lock().unwrap().fast_path();
                 let (asked, cost) = (asks(HELD), asks(COST));
                 let mut times = [(); 2].map(|()| Histogram::<u64>::new(3).unwrap());
                 start.wait();
                 for _call in 0..CALLS {
                     let before = Instant::now();
-                    let entered = pass(gates);
+                    let entered = acquire_all(limiters);
                     let passed = Instant::now();
                     let held = hold(&fast, wallet, black_box(&asked));
                     let ended = Instant::now();
@@ -193,7 +193,7 @@ fn tell_percentiles(threads: usize) {
                         times.record(u64::try_from((ended - began).as_nanos()).unwrap()).unwrap();
                     }
                     settle(wallet, held, &cost);
-                    leave(gates, &entered);
+                    leave(limiters, &entered);
                 }
                 times
             })

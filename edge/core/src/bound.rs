@@ -6,14 +6,14 @@
 //! no bound is `None`, never zero.
 //!
 //! Money: at the price in force when the call is admitted, every token at the dearest rate of its side, in the dearest
-//! tier that the input may reach, for as long as the model's whole time. [`Extras`] add fees, dearer rates and further passes.
+//! tier that the input may reach, for as long as the model's whole time. [`ChargeableExtras`] add fees, dearer rates and further passes.
 
-use base::{Amount, Extras, NanoUsd, PriceVersion, Tokens, Unit, Usage, WallMs};
+use base::{Amount, ChargeableExtras, NanoUsd, PriceVersion, Tokens, Unit, Usage, WallMs};
 use wire::catalog::{Model, Operation};
 
 /// What is known of a call's size before it is made.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Size {
+pub struct CallSize {
     /// The most input tokens that the body can hold, as counted or as its bytes bound them; `None` when nothing does.
     pub input: Option<Tokens>,
     /// The part of it that has no bound then, such as sound of unknown length.
@@ -21,20 +21,20 @@ pub struct Size {
     /// Input tokens that the body likely has, counted or estimated. Bounds nothing.
     pub likely: Tokens,
     /// Whether that covers all of it: no sound, no file, no picture of unknown size.
-    pub likely_is_whole: bool,
+    pub likely_is_complete: bool,
     /// Most output tokens of one answer, as the caller gave it.
     pub cap: Option<Tokens>,
     /// Answers wanted; at least 1.
-    pub answers: u32,
+    pub choices: u32,
     /// Images in the call.
     pub images: u32,
     /// Chargeable extras that it asks for, with or without a price.
-    pub extras: Extras,
+    pub extras: ChargeableExtras,
 }
 
 /// The most that a call of this size can be and cost at one model.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Bound {
+pub struct CostBound {
     /// Input tokens of all passes.
     pub input: Option<Tokens>,
     /// The part of the call that has no bound, when `input` has none.
@@ -42,7 +42,7 @@ pub struct Bound {
     /// Input tokens that it likely has; within `input`, and no bound.
     pub likely: Tokens,
     /// Whether that covers all of its input.
-    pub likely_is_whole: bool,
+    pub likely_is_complete: bool,
     /// Output tokens of all answers.
     pub output: Option<Tokens>,
     /// Images in the call.
@@ -56,12 +56,12 @@ pub struct Bound {
     /// The cap to put on the wire, when the caller gave none or a larger one.
     pub wire_cap: Option<Tokens>,
     /// Chargeable extras that are held.
-    pub extras: Extras,
+    pub extras: ChargeableExtras,
 }
 
 /// What keeps a call from having an amount.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Lacks {
+pub struct MissingBounds {
     /// The model has no price, or none that has begun.
     pub price: bool,
     /// Neither the model nor its context bounds this part of the input.
@@ -70,18 +70,18 @@ pub struct Lacks {
     pub output: bool,
 }
 
-impl Bound {
+impl CostBound {
     /// The bound of a call at a model, at the price in force at `at`. `strict` says whether a budget relies on it: only
     /// then is a cap derived from the context put on the wire.
     #[must_use]
-    pub fn of(size: &Size, operation: Operation, model: &Model, strict: bool, at: WallMs) -> Self {
+    pub fn of(size: &CallSize, operation: Operation, model: &Model, strict: bool, at: WallMs) -> Self {
         let input = input(size, operation, model);
         let price = model.price.as_ref().and_then(|price| price.at(at));
         let (each, wire_cap) = match operation {
             Operation::Embeddings | Operation::Moderations | Operation::Rerank | Operation::Infer => {
                 (Some(Tokens(0)), None)
             }
-            Operation::Chat | Operation::Completions => answer(size, model, input, strict),
+            Operation::Chat | Operation::Completions => output_per_choice(size, model, input, strict),
             // These APIs take no cap: the model's own limit is the bound.
             Operation::Realtime => (model.output_cap, None),
             Operation::Images
@@ -89,26 +89,27 @@ impl Bound {
             | Operation::Transcriptions
             | Operation::Translations
             | Operation::Speech => {
-                let untolled = price.is_none_or(PriceVersion::is_free_by_output).then_some(Tokens(0));
-                (model.output_cap.or(untolled), None)
+                let free_output = price.is_none_or(PriceVersion::is_free_by_output).then_some(Tokens(0));
+                (model.output_cap.or(free_output), None)
             }
         };
-        let output = each.map(|each| Tokens(each.0.saturating_mul(u64::from(size.answers.max(1)))));
-        let pieces = Usage { images: size.images, busy_ms: model.timeouts.total_ms, ..Usage::default() };
+        let output = each.map(|each| Tokens(each.0.saturating_mul(u64::from(size.choices.max(1)))));
+        let non_token_usage =
+            Usage { images: size.images, busy_ms: model.timeouts.total_ms, ..Usage::default() };
         let likely = input.map_or(size.likely, |most| size.likely.min(most));
         let extras = size.extras.at(price);
-        let likely_usage = Usage { input: likely, output: output.unwrap_or_default(), ..pieces };
+        let likely_usage = Usage { input: likely, output: output.unwrap_or_default(), ..non_token_usage };
         let (input, output) = all_passes(&extras, input, output, model.context);
-        let cost = price.and_then(|price| most(price, &extras, input, output, pieces));
+        let cost = price.and_then(|price| most(price, &extras, input, output, non_token_usage));
         let likely_cost = cost.zip(price).map(|(_bounded, price)| price.cost(&extras.complete(likely_usage)));
         let price_from = price.map(|price| price.from);
-        let likely_is_whole = size.likely_is_whole;
+        let likely_is_complete = size.likely_is_complete;
         let unbounded = size.unbounded.filter(|_| input.is_none());
         Self {
             input,
             unbounded,
             likely,
-            likely_is_whole,
+            likely_is_complete,
             output,
             images: size.images,
             cost,
@@ -143,13 +144,13 @@ impl Bound {
         }
     }
 
-    /// What keeps [`Bound::amount`] from having a value.
+    /// What keeps [`CostBound::amount`] from having a value.
     #[must_use]
-    pub fn lacks(&self, unit: Unit) -> Lacks {
+    pub fn missing_bounds(&self, unit: Unit) -> MissingBounds {
         if self.amount(unit).is_some() {
-            return Lacks::default();
+            return MissingBounds::default();
         }
-        Lacks {
+        MissingBounds {
             price: unit == Unit::NanoUsd && self.price_from.is_none(),
             input: self.input.is_none().then(|| self.unbounded.unwrap_or("input")),
             output: self.output.is_none(),
@@ -160,19 +161,19 @@ impl Bound {
 /// The most that a call can cost; tokens without a bound cost nothing where no token does.
 fn most(
     price: &PriceVersion,
-    extras: &Extras,
+    extras: &ChargeableExtras,
     input: Option<Tokens>,
     output: Option<Tokens>,
-    pieces: Usage,
+    non_token_usage: Usage,
 ) -> Option<NanoUsd> {
     let free = price.is_free_by_token().then_some(Tokens(u64::MAX));
-    let tokens = Usage { input: input.or(free)?, output: output.or(free)?, ..pieces };
+    let tokens = Usage { input: input.or(free)?, output: output.or(free)?, ..non_token_usage };
     extras.worst_cases(tokens).map(|most| price.upper_bound(&most)).max()
 }
 
 /// The input and output of all passes, from those of the first. A later pass may also read what an earlier one wrote.
 fn all_passes(
-    extras: &Extras,
+    extras: &ChargeableExtras,
     input: Option<Tokens>,
     output: Option<Tokens>,
     context: Option<Tokens>,
@@ -189,7 +190,7 @@ fn all_passes(
     (all_input, output.map(|output| times(output, extras.output_passes(input))))
 }
 
-fn input(size: &Size, operation: Operation, model: &Model) -> Option<Tokens> {
+fn input(size: &CallSize, operation: Operation, model: &Model) -> Option<Tokens> {
     match (size.input, model.context) {
         // Other calls may have many inputs, each as long as the context.
         (Some(counted), Some(_)) if operation != Operation::Chat => Some(counted),
@@ -200,8 +201,8 @@ fn input(size: &Size, operation: Operation, model: &Model) -> Option<Tokens> {
 }
 
 /// The most tokens of one answer, and the cap to put on the wire.
-fn answer(
-    size: &Size,
+fn output_per_choice(
+    size: &CallSize,
     model: &Model,
     input: Option<Tokens>,
     strict: bool,
@@ -219,7 +220,7 @@ fn answer(
 
 #[cfg(test)]
 mod tests {
-    use base::{Price, Rates, ServiceTier, Tier};
+    use base::{LongInputTier, Price, Rates, ServiceTier};
     use proptest::prelude::*;
     use wire::catalog::{Dialect, Limits, Timeouts};
 
@@ -227,8 +228,8 @@ mod tests {
 
     #[test]
     fn the_callers_cap_counts_for_each_answer_and_is_not_touched() {
-        let size = Size { cap: Some(Tokens(50)), answers: 3, ..text(1_096) };
-        let bound = Bound::of(&size, Operation::Chat, &model(), true, NOW);
+        let size = CallSize { cap: Some(Tokens(50)), choices: 3, ..text(1_096) };
+        let bound = CostBound::of(&size, Operation::Chat, &model(), true, NOW);
         assert_eq!((bound.output, bound.wire_cap), (Some(Tokens(150)), None));
         assert_eq!(bound.cost, Some(NanoUsd(1_096 + 300)));
         assert_eq!(bound.amount(Unit::Tokens), Some(Amount(1_246)));
@@ -239,8 +240,8 @@ mod tests {
     fn a_cap_beyond_the_models_is_lowered_to_it_and_a_smaller_one_stays() {
         let capped = Model { output_cap: Some(Tokens(200)), ..model() };
         let of = |cap| {
-            let size = Size { cap: Some(Tokens(cap)), answers: 2, ..text(10) };
-            let bound = Bound::of(&size, Operation::Chat, &capped, true, NOW);
+            let size = CallSize { cap: Some(Tokens(cap)), choices: 2, ..text(10) };
+            let bound = CostBound::of(&size, Operation::Chat, &capped, true, NOW);
             (bound.output, bound.wire_cap)
         };
         assert_eq!(of(5_000), (Some(Tokens(400)), Some(Tokens(200))));
@@ -251,59 +252,68 @@ mod tests {
     #[test]
     fn without_a_cap_the_models_goes_on_the_wire_else_what_the_context_leaves() {
         let capped = Model { output_cap: Some(Tokens(200)), ..model() };
-        assert_eq!(Bound::of(&text(1_000), Operation::Chat, &capped, false, NOW).wire_cap, Some(Tokens(200)));
+        assert_eq!(
+            CostBound::of(&text(1_000), Operation::Chat, &capped, false, NOW).wire_cap,
+            Some(Tokens(200))
+        );
         let roomy = Model { context: Some(Tokens(4_000)), ..model() };
-        assert_eq!(Bound::of(&text(1_000), Operation::Chat, &roomy, true, NOW).wire_cap, Some(Tokens(3_000)));
-        assert_eq!(Bound::of(&text(1_000), Operation::Chat, &roomy, false, NOW).wire_cap, None);
+        assert_eq!(
+            CostBound::of(&text(1_000), Operation::Chat, &roomy, true, NOW).wire_cap,
+            Some(Tokens(3_000))
+        );
+        assert_eq!(CostBound::of(&text(1_000), Operation::Chat, &roomy, false, NOW).wire_cap, None);
     }
 
     #[test]
     fn what_nothing_bounds_has_no_amount() {
-        let open = Bound::of(&text(10), Operation::Chat, &model(), true, NOW);
+        let open = CostBound::of(&text(10), Operation::Chat, &model(), true, NOW);
         assert_eq!((open.amount(Unit::Tokens), open.amount(Unit::NanoUsd)), (None, None));
-        let output = Lacks { output: true, ..Lacks::default() };
-        assert_eq!(open.lacks(Unit::NanoUsd), output);
-        assert_eq!(open.lacks(Unit::Requests), Lacks::default());
-        let picture = Size { input: None, unbounded: Some("image_url"), cap: Some(Tokens(5)), ..text(0) };
-        let bound = Bound::of(&picture, Operation::Chat, &model(), true, NOW);
-        let lacks = Lacks { input: Some("image_url"), ..Lacks::default() };
-        assert_eq!((bound.input, bound.lacks(Unit::NanoUsd)), (None, lacks));
+        let output = MissingBounds { output: true, ..MissingBounds::default() };
+        assert_eq!(open.missing_bounds(Unit::NanoUsd), output);
+        assert_eq!(open.missing_bounds(Unit::Requests), MissingBounds::default());
+        let picture = CallSize { input: None, unbounded: Some("image_url"), cap: Some(Tokens(5)), ..text(0) };
+        let bound = CostBound::of(&picture, Operation::Chat, &model(), true, NOW);
+        let missing_bounds = MissingBounds { input: Some("image_url"), ..MissingBounds::default() };
+        assert_eq!((bound.input, bound.missing_bounds(Unit::NanoUsd)), (None, missing_bounds));
         let known = Model { context: Some(Tokens(4_000)), ..model() };
-        assert_eq!(Bound::of(&picture, Operation::Chat, &known, true, NOW).input, Some(Tokens(4_000)));
+        assert_eq!(CostBound::of(&picture, Operation::Chat, &known, true, NOW).input, Some(Tokens(4_000)));
         let unpriced = Model { price: None, output_cap: Some(Tokens(5)), ..model() };
-        let bound = Bound::of(&text(10), Operation::Chat, &unpriced, true, NOW);
+        let bound = CostBound::of(&text(10), Operation::Chat, &unpriced, true, NOW);
         assert_eq!(bound.cost, None);
-        assert_eq!(bound.lacks(Unit::NanoUsd), Lacks { price: true, ..Lacks::default() });
+        assert_eq!(
+            bound.missing_bounds(Unit::NanoUsd),
+            MissingBounds { price: true, ..MissingBounds::default() }
+        );
     }
 
     #[test]
     fn a_model_priced_by_the_call_needs_no_token_bound() {
         let per_call = Rates { call: NanoUsd(7), ..Rates::default() };
-        let cost = |rates, size: &Size| Bound::of(size, Operation::Chat, &at(rates), true, NOW).cost;
+        let cost = |rates, size: &CallSize| CostBound::of(size, Operation::Chat, &at(rates), true, NOW).cost;
         assert_eq!(cost(per_call, &text(10)), Some(NanoUsd(7)));
         let reread = Rates { cached_input: Some(NanoUsd(1)), ..per_call };
-        let small = Size { cap: Some(Tokens(5)), ..text(10) };
+        let small = CallSize { cap: Some(Tokens(5)), ..text(10) };
         assert_eq!(cost(reread, &small), Some(NanoUsd(8)), "input that is free only when it is fresh");
-        let picture = Size { input: None, cap: Some(Tokens(5)), ..text(0) };
+        let picture = CallSize { input: None, cap: Some(Tokens(5)), ..text(0) };
         assert_eq!(cost(reread, &picture), None, "nothing bounds what is read again");
     }
 
     #[test]
     fn what_is_likely_never_lowers_what_is_held() {
-        let size = Size { cap: Some(Tokens(10)), ..text(1_000) };
-        let bound = Bound::of(&size, Operation::Chat, &model(), true, NOW);
+        let size = CallSize { cap: Some(Tokens(10)), ..text(1_000) };
+        let bound = CostBound::of(&size, Operation::Chat, &model(), true, NOW);
         assert_eq!((bound.input, bound.cost), (Some(Tokens(1_000)), Some(NanoUsd(1_020))));
         assert_eq!((bound.likely_tokens(), bound.likely_cost), (260, Some(NanoUsd(270))));
         let small = Model { context: Some(Tokens(100)), ..model() };
-        let bound = Bound::of(&size, Operation::Chat, &small, true, NOW);
+        let bound = CostBound::of(&size, Operation::Chat, &small, true, NOW);
         assert_eq!(bound.likely, Tokens(100), "no more fits");
     }
 
     #[test]
     fn pictures_and_the_whole_time_are_held_where_they_cost() {
         let timed = Rates { image: NanoUsd(30), second: NanoUsd(2_000), ..Rates::default() };
-        let pictures = Size { images: 2, ..text(10) };
-        let bound = Bound::of(&pictures, Operation::Chat, &at(timed), true, NOW);
+        let pictures = CallSize { images: 2, ..text(10) };
+        let bound = CostBound::of(&pictures, Operation::Chat, &at(timed), true, NOW);
         assert_eq!(bound.cost, Some(NanoUsd(60 + 600 * 2_000)));
     }
 
@@ -311,12 +321,13 @@ mod tests {
     fn the_dearest_kind_and_the_dearest_tier_within_reach_are_held() {
         let written = Rates { cache_write: Some(NanoUsd(1_250_000)), ..rates() };
         let thinking = Rates { reasoning: Some(NanoUsd(4_000_000)), ..written };
-        let tier = Tier { above: Tokens(1_000), rates: Rates { input: NanoUsd(3_000_000), ..rates() } };
+        let tier =
+            LongInputTier { above: Tokens(1_000), rates: Rates { input: NanoUsd(3_000_000), ..rates() } };
         let price = PriceVersion { rates: thinking, tiers: vec![tier], ..PriceVersion::default() };
         let model = Model { price: Some(Price { versions: vec![price] }), ..model() };
         let cost = |input| {
-            let size = Size { cap: Some(Tokens(10)), ..text(input) };
-            Bound::of(&size, Operation::Chat, &model, true, NOW).cost
+            let size = CallSize { cap: Some(Tokens(10)), ..text(input) };
+            CostBound::of(&size, Operation::Chat, &model, true, NOW).cost
         };
         assert_eq!(cost(1_000), Some(NanoUsd(1_250 + 40)));
         assert_eq!(cost(2_000), Some(NanoUsd(6_000 + 20)));
@@ -331,11 +342,11 @@ mod tests {
         };
         let price = Price { versions: vec![version(100, 7), version(200, 5)] };
         let model = Model { price: Some(price), ..model() };
-        let bound = |ms| Bound::of(&text(1), Operation::Chat, &model, true, WallMs::from_millis(ms));
+        let bound = |ms| CostBound::of(&text(1), Operation::Chat, &model, true, WallMs::from_millis(ms));
         assert_eq!((bound(150).cost, bound(200).cost), (Some(NanoUsd(7)), Some(NanoUsd(5))));
         assert_eq!(bound(150).price(&model).map(|price| price.from), Some(WallMs::from_millis(100)));
         let early = bound(99);
-        assert_eq!((early.cost, early.lacks(Unit::NanoUsd).price), (None, true));
+        assert_eq!((early.cost, early.missing_bounds(Unit::NanoUsd).price), (None, true));
     }
 
     #[test]
@@ -345,19 +356,19 @@ mod tests {
         price.default_web_search(NanoUsd(10_000));
         let plain = Model { context: Some(Tokens(1_000)), ..model() };
         let priced = Model { price: Some(Price { versions: vec![price] }), ..plain.clone() };
-        let none = Extras::default();
+        let none = ChargeableExtras::default();
         for (extras, input, expected) in [
             (none, 100, [120, 120]),
-            (Extras { service_tier: Some(ServiceTier::Priority), ..none }, 100, [120, 360]),
-            (Extras { implicit_tier: Some(ServiceTier::Priority), ..none }, 100, [120, 360]),
-            (Extras { long_cache: true, ..none }, 100, [220, 220]),
-            (Extras { web_searches: 2, ..none }, 1_000, [1_020, 23_020]),
-            (Extras { compaction_from: Some(Tokens(101)), ..none }, 100, [120, 120]),
-            (Extras { compaction_from: Some(Tokens(100)), ..none }, 100, [250, 250]),
+            (ChargeableExtras { service_tier: Some(ServiceTier::Priority), ..none }, 100, [120, 360]),
+            (ChargeableExtras { implicit_tier: Some(ServiceTier::Priority), ..none }, 100, [120, 360]),
+            (ChargeableExtras { long_cache: true, ..none }, 100, [220, 220]),
+            (ChargeableExtras { web_searches: 2, ..none }, 1_000, [1_020, 23_020]),
+            (ChargeableExtras { compaction_from: Some(Tokens(101)), ..none }, 100, [120, 120]),
+            (ChargeableExtras { compaction_from: Some(Tokens(100)), ..none }, 100, [250, 250]),
         ] {
-            let size = Size { cap: Some(Tokens(10)), extras, ..text(input) };
+            let size = CallSize { cap: Some(Tokens(10)), extras, ..text(input) };
             let held =
-                [&plain, &priced].map(|model| Bound::of(&size, Operation::Chat, model, true, NOW).cost);
+                [&plain, &priced].map(|model| CostBound::of(&size, Operation::Chat, model, true, NOW).cost);
             assert_eq!(held, expected.map(|cost| Some(NanoUsd(cost))), "{extras:?}");
         }
     }
@@ -367,25 +378,25 @@ mod tests {
         #[test]
         fn the_wire_never_allows_more_than_the_bound_counts(
             given in proptest::option::of(0u64..1_000), most in proptest::option::of(0u64..1_000),
-            context in proptest::option::of(1u64..4_000), answers in 1u32..8, strict: bool,
+            context in proptest::option::of(1u64..4_000), choices in 1u32..8, strict: bool,
         ) {
             let model = Model { output_cap: most.map(Tokens), context: context.map(Tokens), ..model() };
-            let size = Size { cap: given.map(Tokens), answers, ..text(10) };
-            let bound = Bound::of(&size, Operation::Chat, &model, strict, NOW);
+            let size = CallSize { cap: given.map(Tokens), choices, ..text(10) };
+            let bound = CostBound::of(&size, Operation::Chat, &model, strict, NOW);
             let wire = bound.wire_cap.map_or(given, |cap| Some(given.map_or(cap.0, |given| given.min(cap.0))));
             let counted = bound.output.map(|output| output.0);
-            prop_assert_eq!(counted, wire.map(|wire| wire * u64::from(answers)));
+            prop_assert_eq!(counted, wire.map(|wire| wire * u64::from(choices)));
             prop_assert!(most.is_none() || wire <= most);
         }
 
         #[test]
         fn a_larger_call_never_has_a_smaller_bound(
-            input in 0u64..1 << 30, answers in 1u32..8, more_input in 0u64..1_000, more_answers in 0u32..4,
+            input in 0u64..1 << 30, choices in 1u32..8, more_input in 0u64..1_000, more_answers in 0u32..4,
         ) {
             let capped = Model { output_cap: Some(Tokens(100)), ..model() };
-            let size = Size { answers, ..text(input) };
-            let larger = Size { answers: answers + more_answers, ..text(input + more_input) };
-            let bound = |size| Bound::of(size, Operation::Chat, &capped, true, NOW);
+            let size = CallSize { choices, ..text(input) };
+            let larger = CallSize { choices: choices + more_answers, ..text(input + more_input) };
+            let bound = |size| CostBound::of(size, Operation::Chat, &capped, true, NOW);
             let (small, large) = (bound(&size), bound(&larger));
             prop_assert!(small.input <= large.input && small.output <= large.output && small.cost <= large.cost);
         }
@@ -401,16 +412,16 @@ mod tests {
         Model { price: Some(Price::flat(rates)), ..model() }
     }
 
-    fn text(tokens: u64) -> Size {
-        Size {
+    fn text(tokens: u64) -> CallSize {
+        CallSize {
             input: Some(Tokens(tokens)),
             unbounded: None,
             likely: Tokens(tokens / 4),
-            likely_is_whole: true,
+            likely_is_complete: true,
             cap: None,
-            answers: 1,
+            choices: 1,
             images: 0,
-            extras: Extras::default(),
+            extras: ChargeableExtras::default(),
         }
     }
 

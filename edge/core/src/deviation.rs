@@ -1,7 +1,7 @@
 //! Whether a model bills the input tokens that its calls were thought to have.
 //!
 //! Decided from the sums of one span after another: a mean over tokens, in which a call counts by its size, so that a template's
-//! few tokens around short calls are no alarm. A mean says nothing before [`ENOUGH`] calls.
+//! few tokens around short calls are no alarm. A mean says nothing before [`MIN_CALLS`] calls.
 
 use std::time::Duration;
 
@@ -11,52 +11,53 @@ use base::{Mono, Tokens};
 pub const ALARM_PER_MILLE: u64 = 150;
 
 /// Calls before a mean says anything.
-pub const ENOUGH: u32 = 20;
+pub const MIN_CALLS: u32 = 20;
 
 /// How long sums are kept, and how long an alarm that was told is not told again.
-pub const SPAN: Duration = Duration::from_secs(3_600);
+pub const WINDOW: Duration = Duration::from_secs(3_600);
 
 /// One model's.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Deviation {
-    begun: Option<Mono>,
+pub struct DeviationTracker {
+    window_start: Option<Mono>,
     calls: u32,
     likely: Tokens,
     billed: Tokens,
-    told: Option<Mono>,
+    last_alert: Option<Mono>,
 }
 
 /// How a model stands after a call.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Standing {
+pub struct DeviationStatus {
     /// Tokens thought of per thousand billed, over the span; `None`: too few calls.
     pub per_mille: Option<u64>,
     /// Whether that is too far from a thousand.
     pub deviates: bool,
     /// Whether to tell an operator now.
-    pub tell: bool,
+    pub should_alert: bool,
 }
 
-impl Deviation {
+impl DeviationTracker {
     /// A call that was thought to have `likely` input tokens was billed `billed`.
-    pub fn billed(&mut self, likely: Tokens, billed: Tokens, now: Mono) -> Standing {
-        if self.begun.is_none_or(|begun| now.since(begun) >= SPAN) {
-            *self = Self { begun: Some(now), told: self.told, ..Self::default() };
+    pub fn billed(&mut self, likely: Tokens, billed: Tokens, now: Mono) -> DeviationStatus {
+        if self.window_start.is_none_or(|window_start| now.since(window_start) >= WINDOW) {
+            *self = Self { window_start: Some(now), last_alert: self.last_alert, ..Self::default() };
         }
         self.calls = self.calls.saturating_add(1);
         self.likely = self.likely.saturating_add(likely);
         self.billed = self.billed.saturating_add(billed);
         let per_mille = (u128::from(self.likely.0) * 1_000).checked_div(self.billed.0.into());
-        let Some(per_mille) = per_mille.filter(|_mean| self.calls >= ENOUGH) else {
-            return Standing::default();
+        let Some(per_mille) = per_mille.filter(|_mean| self.calls >= MIN_CALLS) else {
+            return DeviationStatus::default();
         };
         let per_mille = u64::try_from(per_mille).unwrap_or(u64::MAX);
         let deviates = per_mille.abs_diff(1_000) > ALARM_PER_MILLE;
-        let tell = deviates && self.told.is_none_or(|told| now.since(told) >= SPAN);
-        if tell {
-            self.told = Some(now);
+        let should_alert =
+            deviates && self.last_alert.is_none_or(|last_alert| now.since(last_alert) >= WINDOW);
+        if should_alert {
+            self.last_alert = Some(now);
         }
-        Standing { per_mille: Some(per_mille), deviates, tell }
+        DeviationStatus { per_mille: Some(per_mille), deviates, should_alert }
     }
 }
 
@@ -66,24 +67,24 @@ mod tests {
 
     #[test]
     fn an_alarm_needs_enough_calls_and_is_told_once_in_a_span() {
-        let (mut model, mut now) = (Deviation::default(), Mono::ZERO);
-        let mut told = Vec::new();
+        let (mut model, mut now) = (DeviationTracker::default(), Mono::ZERO);
+        let mut last_alert = Vec::new();
         for call in 1..=500_u32 {
             now = now + Duration::from_secs(20);
             let standing = model.billed(Tokens(80), Tokens(100), now);
-            if standing.tell {
-                told.push(call);
+            if standing.should_alert {
+                last_alert.push(call);
             }
         }
-        assert_eq!(told, [20, 200, 380], "at first with the twentieth call, then each hour");
+        assert_eq!(last_alert, [20, 200, 380], "at first with the twentieth call, then each hour");
     }
 
     #[test]
     fn means_within_what_estimates_are_held_to_are_no_alarm() {
         for (likely, deviates) in [(850, false), (849, true), (1_150, false), (1_151, true)] {
-            let mut model = Deviation::default();
-            let mut last = Standing::default();
-            for _call in 0..ENOUGH {
+            let mut model = DeviationTracker::default();
+            let mut last = DeviationStatus::default();
+            for _call in 0..MIN_CALLS {
                 last = model.billed(Tokens(likely), Tokens(1_000), Mono::ZERO);
             }
             assert_eq!((last.per_mille, last.deviates), (Some(likely), deviates));
@@ -92,15 +93,15 @@ mod tests {
 
     #[test]
     fn a_long_call_outweighs_short_ones_and_old_calls_are_forgotten() {
-        let mut model = Deviation::default();
-        for _call in 0..ENOUGH {
+        let mut model = DeviationTracker::default();
+        for _call in 0..MIN_CALLS {
             model.billed(Tokens(1), Tokens(9), Mono::ZERO);
         }
         let standing = model.billed(Tokens(10_000), Tokens(10_000), Mono::ZERO);
         assert!(!standing.deviates, "{standing:?}");
-        let later = model.billed(Tokens(1), Tokens(9), Mono::ZERO + SPAN);
-        assert_eq!(later, Standing::default(), "a new span says nothing yet");
-        let nothing = Deviation::default().billed(Tokens(5), Tokens(0), Mono::ZERO);
-        assert_eq!(nothing, Standing::default());
+        let later = model.billed(Tokens(1), Tokens(9), Mono::ZERO + WINDOW);
+        assert_eq!(later, DeviationStatus::default(), "a new span says nothing yet");
+        let nothing = DeviationTracker::default().billed(Tokens(5), Tokens(0), Mono::ZERO);
+        assert_eq!(nothing, DeviationStatus::default());
     }
 }

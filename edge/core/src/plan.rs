@@ -8,37 +8,37 @@
 //! The plan walks them in that order and skips what failed. It is
 //! asked again after each failure, with the links as they are then. Whether to ask again is [`crate::retry`]'s.
 //!
-//! Where [`ENOUGH`] nodes of one place could not be reached, the place itself is cut off as far as this call can tell:
+//! Where [`PARTITION_THRESHOLD`] nodes of one place could not be reached, the place itself is cut off as far as this call can tell:
 //! its other nodes come after everything else, so that they do not use up the tries.
 
 mod links;
-mod offers;
+mod routes;
 
 use std::sync::Arc;
 
 use base::{Name, RegionName, Role};
 use wire::catalog::{Operation, Residency};
 
-pub use links::{Detour, Detours, Link, Links};
-pub use offers::{Candidate, Offer, Offers};
+pub use links::{Detour, Detours, NodeLink, NodeLinks};
+pub use routes::{ModelCandidate, ResolvedRoute, RouteTable};
 
 /// Nodes of one region, or of central, that could not be reached before the others are left for last.
-const ENOUGH: usize = 2;
+const PARTITION_THRESHOLD: usize = 2;
 
 /// How a call reaches what serves it.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Path {
+pub enum UpstreamPath {
     /// A replica of this region, called by this node.
     Local,
     /// A replica of a peer region, called by that region's edge.
-    Peer(Arc<Link>),
+    Peer(Arc<NodeLink>),
     /// The model's provider, called by a central node.
-    Central(Arc<Link>),
+    Central(Arc<NodeLink>),
     /// The model's provider, called by this node.
     Direct,
 }
 
-impl Path {
+impl UpstreamPath {
     /// Whether the path ends at the model's provider.
     #[must_use]
     pub const fn is_provider(&self) -> bool {
@@ -47,7 +47,7 @@ impl Path {
 
     /// The node that calls the upstream; `None` is this one.
     #[must_use]
-    pub fn node(&self) -> Option<&Link> {
+    pub fn node(&self) -> Option<&NodeLink> {
         match self {
             Self::Local | Self::Direct => None,
             Self::Peer(link) | Self::Central(link) => Some(link),
@@ -68,16 +68,16 @@ impl Path {
 
 /// One try: a model and how to reach it.
 #[derive(Clone, Debug)]
-pub struct Attempt {
+pub struct TargetAttempt {
     /// What is called.
-    pub candidate: Arc<Candidate>,
+    pub candidate: Arc<ModelCandidate>,
     /// How.
-    pub path: Path,
+    pub path: UpstreamPath,
 }
 
 /// What an attempt's failure says about other attempts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Culprit {
+pub enum FailureCause {
     /// The node could not be reached: no path through it serves this call.
     Node,
     /// What serves the model there failed: other nodes would reach the same.
@@ -88,7 +88,7 @@ pub enum Culprit {
 
 /// Something that failed for this call.
 #[derive(Clone, Debug, PartialEq, Eq)]
-enum Avoided {
+enum Exclusion {
     Node(Name),
     Detour(Detour),
     Direct(usize),
@@ -100,19 +100,19 @@ enum Avoided {
 
 /// The walk of one call over what its name stands for.
 #[derive(Clone, Debug)]
-pub struct Plan {
-    offer: Arc<Offer>,
+pub struct FailoverPlan {
+    route: Arc<ResolvedRoute>,
     operation: Operation,
-    drawn: u64,
-    avoided: Vec<Avoided>,
+    random: u64,
+    excluded: Vec<Exclusion>,
     residency: Residency,
 }
 
-impl Plan {
+impl FailoverPlan {
     /// A plan for one call. `drawn` is a random number: it alone decides among weighted targets.
     #[must_use]
-    pub fn new(offer: Arc<Offer>, operation: Operation, drawn: u64) -> Self {
-        Self { offer, operation, drawn, avoided: Vec::new(), residency: Residency::default() }
+    pub fn new(route: Arc<ResolvedRoute>, operation: Operation, random: u64) -> Self {
+        Self { route, operation, random, excluded: Vec::new(), residency: Residency::default() }
     }
 
     /// The same for a call that is bound: no path leads out of `residency`, whatever fails.
@@ -124,64 +124,72 @@ impl Plan {
     /// The best attempt that has not failed; `None` when there is no other. `usable` says which models the call may
     /// use at all (those whose cost has a bound, under a strict budget).
     #[must_use]
-    pub fn next(&self, links: &Links, usable: impl Fn(&Candidate) -> bool) -> Option<Attempt> {
+    pub fn next(&self, links: &NodeLinks, usable: impl Fn(&ModelCandidate) -> bool) -> Option<TargetAttempt> {
         self.choose(links, usable, |candidate, paths, _last_resort| {
-            Some(Attempt { candidate: Arc::clone(candidate), path: paths.into_iter().next()? })
+            Some(TargetAttempt { candidate: Arc::clone(candidate), path: paths.into_iter().next()? })
         })
     }
 
     /// Offers `pick` each model in turn with its paths, nearest first, until it takes one; then all again as a last resort.
     pub fn choose<T>(
         &self,
-        links: &Links,
-        usable: impl Fn(&Candidate) -> bool,
-        mut pick: impl FnMut(&Arc<Candidate>, Vec<Path>, bool) -> Option<T>,
+        links: &NodeLinks,
+        usable: impl Fn(&ModelCandidate) -> bool,
+        mut pick: impl FnMut(&Arc<ModelCandidate>, Vec<UpstreamPath>, bool) -> Option<T>,
     ) -> Option<T> {
-        [false, true].into_iter().find_map(|doubtful| {
-            self.offer
-                .in_order(self.drawn)
+        [false, true].into_iter().find_map(|last_resort| {
+            self.route
+                .in_order(self.random)
                 .filter(|candidate| candidate.model.operations.contains(&self.operation) && usable(candidate))
-                .find_map(|candidate| pick(candidate, self.paths(candidate, links, doubtful), doubtful))
+                .find_map(|candidate| pick(candidate, self.paths(candidate, links, last_resort), last_resort))
         })
     }
 
-    /// Takes note that an attempt failed, so that [`Plan::next`] skips what would fail the same way.
-    pub fn failed(&mut self, attempt: &Attempt, culprit: Culprit) {
+    /// Takes note that an attempt failed, so that [`FailoverPlan::next`] skips what would fail the same way.
+    pub fn record_failure(&mut self, attempt: &TargetAttempt, cause: FailureCause) {
         let model = attempt.candidate.index;
-        self.avoided.push(match (&attempt.path, culprit) {
-            (Path::Local, Culprit::Node | Culprit::Upstream | Culprit::Configuration) => {
-                Avoided::Local(model)
-            }
-            (Path::Peer(link) | Path::Central(link), Culprit::Node) => match &link.via {
-                Some(via) => Avoided::Detour(Detour { to: link.node.clone(), via: via.name.clone() }),
-                None => Avoided::Node(link.node.clone()),
+        self.excluded.push(match (&attempt.path, cause) {
+            (
+                UpstreamPath::Local,
+                FailureCause::Node | FailureCause::Upstream | FailureCause::Configuration,
+            ) => Exclusion::Local(model),
+            (UpstreamPath::Peer(link) | UpstreamPath::Central(link), FailureCause::Node) => match &link.via {
+                Some(via) => Exclusion::Detour(Detour { to: link.node.clone(), via: via.name.clone() }),
+                None => Exclusion::Node(link.node.clone()),
             },
-            (Path::Direct, Culprit::Node | Culprit::Configuration) => Avoided::Direct(model),
-            (Path::Peer(link) | Path::Central(link), Culprit::Configuration) => {
-                Avoided::ModelAt(model, link.node.clone())
+            (UpstreamPath::Direct, FailureCause::Node | FailureCause::Configuration) => {
+                Exclusion::Direct(model)
             }
-            (Path::Peer(link), Culprit::Upstream) => Avoided::Region(model, link.region.clone()),
-            (Path::Central(_) | Path::Direct, Culprit::Upstream) => Avoided::Provider(model),
+            (UpstreamPath::Peer(link) | UpstreamPath::Central(link), FailureCause::Configuration) => {
+                Exclusion::ModelAt(model, link.node.clone())
+            }
+            (UpstreamPath::Peer(link), FailureCause::Upstream) => {
+                Exclusion::Region(model, link.region.clone())
+            }
+            (UpstreamPath::Central(_) | UpstreamPath::Direct, FailureCause::Upstream) => {
+                Exclusion::Provider(model)
+            }
         });
     }
 
     /// How to reach a candidate; nodes of places that seem cut off count only when `doubtful`.
-    fn paths(&self, candidate: &Candidate, links: &Links, doubtful: bool) -> Vec<Path> {
-        let local =
-            (candidate.local && !self.avoids(&Avoided::Local(candidate.index))).then_some(Path::Local);
-        let cut_off = |link: &Link| {
+    fn paths(&self, candidate: &ModelCandidate, links: &NodeLinks, last_resort: bool) -> Vec<UpstreamPath> {
+        let local = (candidate.local && !self.is_excluded(&Exclusion::Local(candidate.index)))
+            .then_some(UpstreamPath::Local);
+        let partitioned = |link: &NodeLink| {
             link.via.is_none()
-                && self.is_cut_off(links.edges().iter().filter(|other| other.region == link.region))
+                && self.is_partitioned(links.edges().iter().filter(|other| other.region == link.region))
         };
         let peers = links.routes(Role::Edge).filter(|link| {
-            self.may_ask(candidate, link) && (doubtful || self.avoided.is_empty() || !cut_off(link))
+            self.is_eligible_peer(candidate, link)
+                && (last_resort || self.excluded.is_empty() || !partitioned(link))
         });
-        let mut paths: Vec<_> = local.into_iter().chain(peers.cloned().map(Path::Peer)).collect();
+        let mut paths: Vec<_> = local.into_iter().chain(peers.cloned().map(UpstreamPath::Peer)).collect();
         if candidate.relayed
             && self.residency.allows(&candidate.provider_region)
-            && !self.avoids(&Avoided::Provider(candidate.index))
+            && !self.is_excluded(&Exclusion::Provider(candidate.index))
         {
-            paths.extend(self.provider_paths(candidate, links, doubtful));
+            paths.extend(self.provider_paths(candidate, links, last_resort));
         }
         paths.retain(|path| path.node().is_none_or(|link| self.is_resident(link)));
         paths
@@ -189,58 +197,59 @@ impl Plan {
 
     fn provider_paths(
         &self,
-        candidate: &Candidate,
-        links: &Links,
-        doubtful: bool,
-    ) -> impl Iterator<Item = Path> {
+        candidate: &ModelCandidate,
+        links: &NodeLinks,
+        last_resort: bool,
+    ) -> impl Iterator<Item = UpstreamPath> {
         let is_direct = candidate.model.provider.as_ref().is_some_and(|provider| links.is_direct(provider));
-        let direct = (is_direct && !self.avoids(&Avoided::Direct(candidate.index))).then_some(Path::Direct);
-        let cut_off = !doubtful && self.is_cut_off(links.central().iter());
+        let direct = (is_direct && !self.is_excluded(&Exclusion::Direct(candidate.index)))
+            .then_some(UpstreamPath::Direct);
+        let partitioned = !last_resort && self.is_partitioned(links.central().iter());
         let relays = links.routes(Role::Central).filter(move |link| {
             // While central is down, dialling it would only use up the retries of a direct call.
             (!is_direct || link.rtt.is_some())
-                && (!cut_off || link.via.is_some())
+                && (!partitioned || link.via.is_some())
                 && self.may_use(link)
-                && self.may_know(candidate, link)
+                && self.may_know_model(candidate, link)
         });
-        direct.into_iter().chain(relays.cloned().map(Path::Central))
+        direct.into_iter().chain(relays.cloned().map(UpstreamPath::Central))
     }
 
     /// Whether every node that sees the call on this link is within its residency.
-    fn is_resident(&self, link: &Link) -> bool {
+    fn is_resident(&self, link: &NodeLink) -> bool {
         self.residency.allows(&link.region)
             && link.via.as_ref().is_none_or(|via| self.residency.allows(&via.region))
     }
 
-    fn is_cut_off<'a>(&self, place: impl Iterator<Item = &'a Arc<Link>>) -> bool {
-        place.filter(|link| !self.may_use(link)).count() >= ENOUGH
+    fn is_partitioned<'a>(&self, group: impl Iterator<Item = &'a Arc<NodeLink>>) -> bool {
+        group.filter(|link| !self.may_use(link)).count() >= PARTITION_THRESHOLD
     }
 
-    fn may_ask(&self, candidate: &Candidate, link: &Link) -> bool {
+    fn is_eligible_peer(&self, candidate: &ModelCandidate, link: &NodeLink) -> bool {
         candidate.regions.contains(&link.region)
             && self.may_use(link)
-            && self.may_know(candidate, link)
-            && !self.avoids(&Avoided::Region(candidate.index, link.region.clone()))
+            && self.may_know_model(candidate, link)
+            && !self.is_excluded(&Exclusion::Region(candidate.index, link.region.clone()))
     }
 
-    fn may_know(&self, candidate: &Candidate, link: &Link) -> bool {
-        !self.avoids(&Avoided::ModelAt(candidate.index, link.node.clone()))
+    fn may_know_model(&self, candidate: &ModelCandidate, link: &NodeLink) -> bool {
+        !self.is_excluded(&Exclusion::ModelAt(candidate.index, link.node.clone()))
     }
 
-    fn may_use(&self, link: &Link) -> bool {
-        !self.avoided.iter().any(|avoided| match avoided {
-            Avoided::Node(node) => node == link.first_hop(),
-            Avoided::Detour(detour) => detour.to == link.node && detour.via == *link.first_hop(),
-            Avoided::ModelAt(..)
-            | Avoided::Direct(_)
-            | Avoided::Local(_)
-            | Avoided::Region(..)
-            | Avoided::Provider(_) => false,
+    fn may_use(&self, link: &NodeLink) -> bool {
+        !self.excluded.iter().any(|excluded| match excluded {
+            Exclusion::Node(node) => node == link.first_hop(),
+            Exclusion::Detour(detour) => detour.to == link.node && detour.via == *link.first_hop(),
+            Exclusion::ModelAt(..)
+            | Exclusion::Direct(_)
+            | Exclusion::Local(_)
+            | Exclusion::Region(..)
+            | Exclusion::Provider(_) => false,
         })
     }
 
-    fn avoids(&self, what: &Avoided) -> bool {
-        self.avoided.contains(what)
+    fn is_excluded(&self, exclusion: &Exclusion) -> bool {
+        self.excluded.contains(exclusion)
     }
 }
 

@@ -7,12 +7,12 @@ use base::{Amount, BudgetId, PriceVersion, Unit, Usage};
 
 /// What strict budgets hold for one call.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Spending {
+pub struct HoldLimits {
     price: Option<PriceVersion>,
     held: Vec<(BudgetId, Unit, Amount)>,
 }
 
-impl Spending {
+impl HoldLimits {
     /// A call at this price, and what is held for it.
     #[must_use]
     pub const fn new(price: Option<PriceVersion>, held: Vec<(BudgetId, Unit, Amount)>) -> Self {
@@ -21,9 +21,9 @@ impl Spending {
 
     /// The first budget that holds less than a call comes to that used this.
     #[must_use]
-    pub fn passed(&self, usage: &Usage) -> Option<BudgetId> {
-        let passed = self.held.iter().find(|(_budget, unit, held)| self.amount(*unit, usage) > *held);
-        passed.map(|(budget, _unit, _held)| *budget)
+    pub fn exceeded(&self, usage: &Usage) -> Option<BudgetId> {
+        let exceeded = self.held.iter().find(|(_budget, unit, held)| self.amount(*unit, usage) > *held);
+        exceeded.map(|(budget, _unit, _held)| *budget)
     }
 
     fn amount(&self, unit: Unit, usage: &Usage) -> Amount {
@@ -39,7 +39,7 @@ impl Spending {
 
 #[cfg(test)]
 mod tests {
-    use base::{NanoUsd, Rates, Tier, Tokens};
+    use base::{LongInputTier, NanoUsd, Rates, Tokens};
     use proptest::prelude::*;
 
     use super::*;
@@ -55,10 +55,10 @@ mod tests {
         };
         let held =
             vec![(BudgetId(1), Unit::OutputTokens, Amount(60)), (BudgetId(2), Unit::NanoUsd, Amount(110))];
-        let spending = Spending::new(Some(price), held);
-        let passed = |output| spending.passed(&Usage::of_text(Tokens(10), Tokens(output)));
-        assert_eq!([passed(50), passed(51), passed(61)], [None, Some(BudgetId(2)), Some(BudgetId(1))]);
-        assert_eq!(Spending::default().passed(&Usage::of_text(Tokens(10), Tokens(10))), None);
+        let spending = HoldLimits::new(Some(price), held);
+        let exceeded = |output| spending.exceeded(&Usage::of_text(Tokens(10), Tokens(output)));
+        assert_eq!([exceeded(50), exceeded(51), exceeded(61)], [None, Some(BudgetId(2)), Some(BudgetId(1))]);
+        assert_eq!(HoldLimits::default().exceeded(&Usage::of_text(Tokens(10), Tokens(10))), None);
     }
 
     proptest! {
@@ -69,17 +69,17 @@ mod tests {
             most in (0u64..2_000, 0u64..2_000), used in (0u64..2_000, 0u64..2_000),
         ) {
             let of = |more| Rates { input: NanoUsd(rates.0 + more), output: NanoUsd(rates.1), ..Rates::default() };
-            let tiers = vec![Tier { above: Tokens(above), rates: of(rates.2) }];
+            let tiers = vec![LongInputTier { above: Tokens(above), rates: of(rates.2) }];
             let price = PriceVersion { rates: of(0), tiers, ..PriceVersion::default() };
             let most = Usage::of_text(Tokens(most.0), Tokens(most.1));
             let used = Usage::of_text(Tokens(used.0).min(most.input), Tokens(used.1).min(most.output));
             let bound = price.upper_bound(&most);
-            let amounts = Spending::new(Some(price.clone()), Vec::new());
+            let amounts = HoldLimits::new(Some(price.clone()), Vec::new());
             let held = UNITS.map(|unit| {
                 let held = if unit == Unit::NanoUsd { Amount(bound.0) } else { amounts.amount(unit, &most) };
                 (BudgetId(0), unit, held)
             });
-            prop_assert_eq!(Spending::new(Some(price), held.into()).passed(&used), None);
+            prop_assert_eq!(HoldLimits::new(Some(price), held.into()).exceeded(&used), None);
         }
     }
 }

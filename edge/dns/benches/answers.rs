@@ -8,14 +8,16 @@ use std::net::{Ipv4Addr, SocketAddr, UdpSocket};
 use std::path::PathBuf;
 use std::time::Duration;
 
-use geo::Atlas;
+use geo::GeoDatabase;
 use geo::testing::{city, database};
-use geodns::Service;
-use runtime::{Host, Stopper};
+use geodns::GeoService;
+use runtime::{Host, StopHandle};
 use telemetry::metrics::GeoMetrics;
-use zone::config::Config;
+use zone::config::DnsConfig;
 use zone::testing::{self, query};
-use zone::{Asker, Chart, Outcome, RoundTrips, Standing, State, Transport, Zone};
+use zone::{
+    DnsTransport, DnsZone, EdgeDnsState, EdgeDnsStatus, ProximityMap, QueryOutcome, QuerySource, RttModel,
+};
 
 /// Queries under way at once.
 const WINDOW: usize = 128;
@@ -30,28 +32,31 @@ async fn main() {
         runtime::write_atomic(&**host.disk(), &files[0], made_up().into()).await.unwrap();
     }
     let config =
-        Config { answers_per_s: 10_000_000, ..testing::config(&(4..=12).map(region).collect::<String>()) };
+        DnsConfig { answers_per_s: 10_000_000, ..testing::config(&(4..=12).map(region).collect::<String>()) };
     let client = |n: u32| Ipv4Addr::from_bits(n.wrapping_mul(0x9e37_79b9)).to_string();
     let queries: Vec<_> =
         (0..500_000).map(|n| query("api.mesh.test", [1, 28, 65][n as usize % 3], &client(n))).collect();
     let begun = host.now();
-    let service = Service::bind(&host, &files, Some(&config), &"sa".parse().unwrap()).await.unwrap();
+    let service = GeoService::bind(&host, &files, Some(&config), &"sa".parse().unwrap()).await.unwrap();
     println!("files read in {:.2?}", host.now().since(begun));
     handler(&host, &config, &host.disk().read(&files[0]).await.unwrap(), &queries);
-    let (at, metrics, (_stopper, stop)) = (service.addresses()[0], GeoMetrics::default(), Stopper::new());
+    let (at, metrics, (_stopper, stop)) = (service.addresses()[0], GeoMetrics::default(), StopHandle::new());
     drop(host.spawn("dns", service.run(metrics.clone(), stop)));
     loopback(&host, at, &queries);
     assert_eq!(metrics.queries("answered").get(), queries.len() as u64);
 }
 
-fn handler(host: &Host, config: &Config, file: &[u8], queries: &[Vec<u8>]) {
-    let chart = Chart::new(&Atlas::read(file).unwrap(), &RoundTrips::parse("", "", &config.regions).unwrap());
-    let edges = [Standing { state: State::Up, shed_per_mille: 200, is_settled: true }; 12];
-    let asker = Asker { address: Ipv4Addr::LOCALHOST.into(), transport: Transport::Datagram };
-    let (zone, mut out) = (Zone::new(config), Vec::new());
+fn handler(host: &Host, config: &DnsConfig, file: &[u8], queries: &[Vec<u8>]) {
+    let chart = ProximityMap::new(
+        &GeoDatabase::read(file).unwrap(),
+        &RttModel::parse("", "", &config.regions).unwrap(),
+    );
+    let edges = [EdgeDnsStatus { state: EdgeDnsState::Up, shed_per_mille: 200, is_stable: true }; 12];
+    let source = QuerySource { address: Ipv4Addr::LOCALHOST.into(), transport: DnsTransport::Datagram };
+    let (zone, mut out) = (DnsZone::new(config), Vec::new());
     let time = |query: &Vec<u8>| {
         let begun = host.now();
-        assert_eq!(zone.answer(query, asker, &chart, &edges, &mut out), Outcome::Answered);
+        assert_eq!(zone.answer(query, source, &chart, &edges, &mut out), QueryOutcome::Answered);
         host.now().since(begun)
     };
     let mut times: Vec<_> = queries.iter().map(time).collect();

@@ -1,20 +1,20 @@
 //! An edge as a name server, and what it knows of where addresses are: sockets, files and time around [`zone`].
 //!
-//! [`Service`] reads the files and binds the addresses; it then answers, and follows the files, until it is stopped.
-//! All that it learns of edges and regions comes through the [`Board`]. No answer waits for another node or a disk.
+//! [`GeoService`] reads the files and binds the addresses; it then answers, and follows the files, until it is stopped.
+//! All that it learns of edges and regions comes through the [`HealthBoard`]. No answer waits for another node or a disk.
 
-mod board;
-mod datagrams;
 mod files;
+mod health_board;
 mod maps;
 mod responder;
 mod service;
-mod streams;
+mod tcp;
+mod udp;
 
-pub use board::Board;
-pub use files::FileError;
-pub use maps::Places;
-pub use service::{Service, StartError};
+pub use files::GeoFileError;
+pub use health_board::HealthBoard;
+pub use maps::GeoLocator;
+pub use service::{GeoService, GeoStartError};
 
 #[cfg(test)]
 mod tests;

@@ -6,78 +6,79 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
-use geo::{Atlas, Place};
-use runtime::{Gone, Host};
+use geo::{GeoDatabase, GeoLocation};
+use runtime::{Host, JoinError};
 use telemetry::metrics::GeoMetrics;
-use zone::config::Region;
-use zone::{Chart, RoundTrips};
+use zone::config::DnsRegion;
+use zone::{ProximityMap, RttModel};
 
-use crate::files::{self, DATABASE, FileError, Mark, ROUND_TRIPS};
+use crate::files::{self, DATABASE, Fingerprint, GeoFileError, ROUND_TRIPS};
 
 /// Between two looks at the files.
-const LOOK: Duration = Duration::from_secs(2);
+const POLL_INTERVAL: Duration = Duration::from_secs(2);
 
 /// Where addresses are, by the databases in force. Cheap to clone.
 #[derive(Clone, Debug)]
-pub struct Places(pub(crate) Arc<ArcSwap<Maps>>);
+pub struct GeoLocator(pub(crate) Arc<ArcSwap<GeoMaps>>);
 
-impl Places {
+impl GeoLocator {
     /// Where an address is.
     #[must_use]
-    pub fn of(&self, address: IpAddr) -> Place {
-        self.0.load().atlas.place(address)
+    pub fn locate(&self, address: IpAddr) -> GeoLocation {
+        self.0.load().atlas.locate(address)
     }
 }
 
 #[derive(Debug)]
-pub(crate) struct Maps {
-    atlas: Atlas,
-    pub(crate) chart: Chart,
+pub(crate) struct GeoMaps {
+    atlas: GeoDatabase,
+    pub(crate) proximity: ProximityMap,
 }
 
 /// What maps are made from.
 #[derive(Debug)]
-pub(crate) struct Sources {
+pub(crate) struct GeoSources {
     pub(crate) host: Host,
     pub(crate) databases: Vec<PathBuf>,
     pub(crate) round_trips: Option<PathBuf>,
-    pub(crate) regions: Vec<Region>,
+    pub(crate) regions: Vec<DnsRegion>,
 }
 
-impl Sources {
+impl GeoSources {
     /// Taken before the files are read, so that a change meanwhile is seen at the next look.
-    pub(crate) async fn marks(&self) -> Vec<Mark> {
-        let mut marks = Vec::new();
+    pub(crate) async fn fingerprints(&self) -> Vec<Fingerprint> {
+        let mut fingerprints = Vec::new();
         for path in &self.databases {
-            marks.push(files::mark(&self.host, path, DATABASE).await);
+            fingerprints.push(files::fingerprint(&self.host, path, DATABASE).await);
         }
         if let Some(path) = &self.round_trips {
-            marks.push(files::mark(&self.host, path, ROUND_TRIPS).await);
+            fingerprints.push(files::fingerprint(&self.host, path, ROUND_TRIPS).await);
         }
-        marks
+        fingerprints
     }
 
-    pub(crate) async fn load(&self) -> Result<Maps, FileError> {
+    pub(crate) async fn load(&self) -> Result<GeoMaps, GeoFileError> {
         let round_trips = self.round_trips().await?;
-        let mut atlas = Atlas::default();
+        let mut atlas = GeoDatabase::default();
         for path in &self.databases {
             let file = files::read(&self.host, path, DATABASE).await?;
-            let both = self.compute(move || Atlas::read(&file).map(|next| atlas.over(&next))).await?;
-            atlas = both.map_err(|source| FileError::Database(path.clone(), source))?;
+            let both =
+                self.compute(move || GeoDatabase::read(&file).map(|next| atlas.with_fallback(&next))).await?;
+            atlas = both.map_err(|source| GeoFileError::Database(path.clone(), source))?;
         }
-        self.compute(move || Maps { chart: Chart::new(&atlas, &round_trips), atlas }).await
+        self.compute(move || GeoMaps { proximity: ProximityMap::new(&atlas, &round_trips), atlas }).await
     }
 
     /// Makes new maps whenever the files differ from those `tried` last.
-    pub(crate) async fn follow(self, mut tried: Vec<Mark>, places: Places, metrics: GeoMetrics) {
+    pub(crate) async fn watch(self, mut tried: Vec<Fingerprint>, locator: GeoLocator, metrics: GeoMetrics) {
         loop {
-            self.host.sleep(LOOK).await;
-            let marks = self.marks().await;
-            if marks == tried {
+            self.host.sleep(POLL_INTERVAL).await;
+            let fingerprints = self.fingerprints().await;
+            if fingerprints == tried {
                 continue;
             }
-            tried = marks;
-            let loaded = self.load().await.map(|maps| places.0.store(Arc::new(maps)));
+            tried = fingerprints;
+            let loaded = self.load().await.map(|maps| locator.0.store(Arc::new(maps)));
             metrics.refused.set(loaded.is_err().into());
             match loaded {
                 Ok(()) => tracing::info!("new places of addresses are in force"),
@@ -91,20 +92,20 @@ impl Sources {
         }
     }
 
-    async fn round_trips(&self) -> Result<RoundTrips, FileError> {
+    async fn round_trips(&self) -> Result<RttModel, GeoFileError> {
         let (name, file) = match &self.round_trips {
             Some(path) => (path.display().to_string(), files::read(&self.host, path, ROUND_TRIPS).await?),
             None => Default::default(),
         };
         let regions = self.regions.clone();
-        let parse = move || RoundTrips::parse(&name, &String::from_utf8_lossy(&file), &regions);
-        self.compute(parse).await?.map_err(FileError::RoundTrips)
+        let parse = move || RttModel::parse(&name, &String::from_utf8_lossy(&file), &regions);
+        self.compute(parse).await?.map_err(GeoFileError::RoundTrips)
     }
 
     async fn compute<T: Send + 'static>(
         &self,
         work: impl FnOnce() -> T + Send + 'static,
-    ) -> Result<T, FileError> {
-        self.host.compute(work).await.map_err(|Gone| FileError::BrokenOff)
+    ) -> Result<T, GeoFileError> {
+        self.host.compute(work).await.map_err(|JoinError| GeoFileError::Aborted)
     }
 }

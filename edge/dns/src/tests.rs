@@ -8,13 +8,13 @@ use std::time::Duration;
 use geo::Country;
 use geo::testing::{country, database};
 use quinn::udp::{RecvMeta, Transmit};
-use runtime::{ByteStream, Host, Stopper};
+use runtime::{ByteStream, Host, StopHandle};
 use telemetry::metrics::GeoMetrics;
 use tempfile::TempDir;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
-use zone::State;
-use zone::config::Config;
-use zone::testing::{self, Told, query};
+use zone::EdgeDnsState;
+use zone::config::DnsConfig;
+use zone::testing::{self, ParsedDnsResponse, query};
 
 use super::*;
 
@@ -32,7 +32,7 @@ async fn datagrams_beyond_the_rate_are_sent_to_tcp_which_answers() {
         let (mut room, mut arrival) = ([0; 512], [RecvMeta::default()]);
         poll_fn(|cx| socket.poll_recv(cx, &mut [IoSliceMut::new(&mut room)], &mut arrival)).await.unwrap();
         assert_eq!(arrival[0].addr, destination, "the address that was asked answers");
-        Told::read(&room[..arrival[0].len]).unwrap()
+        ParsedDnsResponse::read(&room[..arrival[0].len]).unwrap()
     };
     assert_eq!(ask().await.addresses[0], "192.0.2.3");
     server.until(async || ask().await.flags == 0x8600).await;
@@ -46,12 +46,12 @@ async fn new_files_come_into_force_and_a_broken_one_changes_nothing() {
     put(server.dir.path(), "places", b"half a download".to_vec()).await;
     server.until(async || server.metrics.refused.get() == 1).await;
     assert_eq!(server.nearest().await, "192.0.2.3");
-    assert!(matches!(bind(server.dir.path()).await, Err(StartError::File(FileError::Database(..)))));
+    assert!(matches!(bind(server.dir.path()).await, Err(GeoStartError::File(GeoFileError::Database(..)))));
 
     put(server.dir.path(), "places", database(&[("11.0.0.0/8", country("US"))])).await;
     server.until(async || server.metrics.refused.get() == 0).await;
     assert_eq!(server.nearest().await, "192.0.2.2");
-    assert_eq!(server.places.of([11, 0, 0, 1].into()).country, Country::new("US"));
+    assert_eq!(server.places.locate([11, 0, 0, 1].into()).country, Country::new("US"));
 
     put(server.dir.path(), "trips", b"from = [{ country = 'US', ms = { eu = 1 } }]".to_vec()).await;
     server.until(async || server.nearest().await == "192.0.2.1").await;
@@ -60,12 +60,12 @@ async fn new_files_come_into_force_and_a_broken_one_changes_nothing() {
 #[tokio::test(start_paused = true)]
 async fn a_verdict_is_in_force_within_a_tenth_of_a_second() {
     let host = Host::real();
-    let board = Arc::new(Board::new(&host, &testing::config(""), "eu".parse().unwrap()));
-    let _keeping = host.spawn("board", Arc::clone(&board).keep(GeoMetrics::default())).bound();
+    let board = Arc::new(HealthBoard::new(&host, &testing::config(""), "eu".parse().unwrap()));
+    let _keeping = host.spawn("board", Arc::clone(&board).run(GeoMetrics::default())).abort_on_drop();
     host.sleep(Duration::from_millis(2)).await;
-    board.rule_out(["ap".parse().unwrap()].into());
+    board.set_excluded_regions(["ap".parse().unwrap()].into());
     host.sleep(Duration::from_millis(100)).await;
-    assert_eq!(board.standings.load()[2].state, State::Down);
+    assert_eq!(board.statuses.load()[2].state, EdgeDnsState::Down);
 }
 
 #[tokio::test]
@@ -73,7 +73,7 @@ async fn a_connection_takes_many_queries_until_it_gives_way_to_newer_ones() {
     let server = Server::start().await;
     let mut oldest = server.connect().await;
     assert!(exchange(&mut oldest).await.is_some() && exchange(&mut oldest).await.is_some());
-    for _ in 0..streams::CONNECTIONS {
+    for _ in 0..tcp::MAX_CONNECTIONS {
         server.nearest().await;
     }
     assert!(exchange(&mut oldest).await.is_none());
@@ -83,9 +83,9 @@ struct Server {
     host: Host,
     dir: TempDir,
     at: SocketAddr,
-    places: Places,
+    places: GeoLocator,
     metrics: GeoMetrics,
-    _stopper: Stopper,
+    _stopper: StopHandle,
 }
 
 impl Server {
@@ -94,8 +94,8 @@ impl Server {
         let (host, dir, metrics) = (Host::real(), TempDir::new().unwrap(), GeoMetrics::default());
         put(dir.path(), "places", database(&[("11.0.0.0/8", country("JP"))])).await;
         put(dir.path(), "trips", Vec::new()).await;
-        let (service, (_stopper, stop)) = (bind(dir.path()).await.unwrap(), Stopper::new());
-        let (at, places) = (service.addresses()[0], service.places());
+        let (service, (_stopper, stop)) = (bind(dir.path()).await.unwrap(), StopHandle::new());
+        let (at, places) = (service.addresses()[0], service.locator());
         drop(host.spawn("dns", service.run(metrics.clone(), stop)));
         Self { host, dir, at, places, metrics, _stopper }
     }
@@ -118,22 +118,22 @@ impl Server {
     }
 }
 
-async fn bind(dir: &Path) -> Result<Service, StartError> {
+async fn bind(dir: &Path) -> Result<GeoService, GeoStartError> {
     let listen = vec![([0; 4], 0).into()];
     let config =
-        Config { listen, answers_per_s: 1, round_trips: Some(dir.join("trips")), ..testing::config("") };
-    Service::bind(&Host::real(), &[dir.join("places")], Some(&config), &"sa".parse().unwrap()).await
+        DnsConfig { listen, answers_per_s: 1, round_trips: Some(dir.join("trips")), ..testing::config("") };
+    GeoService::bind(&Host::real(), &[dir.join("places")], Some(&config), &"sa".parse().unwrap()).await
 }
 
 async fn put(dir: &Path, name: &str, bytes: Vec<u8>) {
     runtime::write_atomic(&**Host::real().disk(), &dir.join(name), bytes.into()).await.unwrap();
 }
 
-async fn exchange(stream: &mut ByteStream) -> Option<Told> {
+async fn exchange(stream: &mut ByteStream) -> Option<ParsedDnsResponse> {
     let query = query("api.mesh.test", 1, "11.0.0.0");
     stream.write_u16(query.len().try_into().ok()?).await.ok()?;
     stream.write_all(&query).await.ok()?;
     let mut answer = vec![0; stream.read_u16().await.ok()?.into()];
     stream.read_exact(&mut answer).await.ok()?;
-    Told::read(&answer)
+    ParsedDnsResponse::read(&answer)
 }

@@ -9,42 +9,42 @@ use base::{Code, RequestId};
 use bytes::Bytes;
 use dialect::framing::sse;
 use dialect::openai::realtime::error;
-use egress::transport::websocket::{Message, Socket, text};
+use egress::transport::websocket::{Message, UpgradedSocket, text};
 use futures_util::stream::{SplitSink, SplitStream};
 use futures_util::{SinkExt as _, StreamExt as _};
 use serde_json::{Map, Value, json};
-use wire::catalog::Overrides;
+use wire::catalog::RequestOverrides;
 
-use super::Door;
-use crate::ingress::{Asks, BodyError, Broken, headers};
-use crate::pipeline::{Handled, websocket};
+use super::EndpointRequest;
+use crate::ingress::{BodyAbortedError, BodyError, CallTarget, headers};
+use crate::pipeline::{HandlerResult, websocket};
 use crate::rejection::Rejection;
 
 /// A socket without a call for so long is closed.
-const REST: Duration = Duration::from_secs(300);
+const IDLE_TIMEOUT: Duration = Duration::from_secs(300);
 
 /// Calls that may wait for their turn.
-const WAITING: usize = 8;
+const MAX_QUEUED_CALLS: usize = 8;
 
-type Sink = SplitSink<Socket, Message>;
+type MessageSink = SplitSink<UpgradedSocket, Message>;
 
-struct Listener<'a> {
-    door: &'a Door,
-    messages: &'a mut SplitStream<Socket>,
-    waiting: VecDeque<Bytes>,
+struct MessageReader<'a> {
+    endpoint: &'a EndpointRequest,
+    messages: &'a mut SplitStream<UpgradedSocket>,
+    queued: VecDeque<Bytes>,
 }
 
 /// Why a socket is closed; `None`: by its caller, or for want of calls.
-type Closed = Option<Rejection>;
+type CloseReason = Option<Rejection>;
 
-pub(super) fn enter(door: Door) -> Handled {
-    door.caller()?;
-    let headers = websocket::handshake(&door.head)?;
-    let mut response = websocket::switch(&Arc::clone(&door.edge), |socket| async move {
+pub(super) fn handle(endpoint: EndpointRequest) -> HandlerResult {
+    endpoint.caller()?;
+    let headers = websocket::handshake(&endpoint.head)?;
+    let mut response = websocket::upgrade(&Arc::clone(&endpoint.edge), |socket| async move {
         let (mut sink, mut messages) = socket.split();
-        let Err(why) = serve(&door, &mut sink, &mut messages).await;
+        let Err(why) = serve(&endpoint, &mut sink, &mut messages).await;
         if let Ok(socket) = sink.reunite(messages) {
-            websocket::close(&door.edge, socket, why).await;
+            websocket::close(&endpoint.edge, socket, why).await;
         }
     });
     response.headers_mut().extend(headers);
@@ -52,28 +52,30 @@ pub(super) fn enter(door: Door) -> Handled {
 }
 
 async fn serve(
-    door: &Door,
-    sink: &mut Sink,
-    messages: &mut SplitStream<Socket>,
-) -> Result<std::convert::Infallible, Closed> {
-    let mut listener = Listener { door, messages, waiting: VecDeque::new() };
+    endpoint: &EndpointRequest,
+    sink: &mut MessageSink,
+    messages: &mut SplitStream<UpgradedSocket>,
+) -> Result<std::convert::Infallible, CloseReason> {
+    let mut reader = MessageReader { endpoint, messages, queued: VecDeque::new() };
     loop {
         let body = tokio::select! {
             biased;
-            () = door.edge.draining.wanted() => return Err(Some(websocket::draining())),
-            body = listener.next_call() => body?,
-            () = door.edge.host.sleep(REST) => return Err(None),
+            () = endpoint.edge.draining.requested() => return Err(Some(websocket::draining())),
+            body = reader.next_call() => body?,
+            () = endpoint.edge.host.sleep(IDLE_TIMEOUT) => return Err(None),
         };
-        let (request, mut last) = (door.next_request(), Map::new());
+        let (request, mut last) = (endpoint.next_request_id(), Map::new());
         let kind = tokio::select! {
             biased;
-            cancelled = listener.cancelled() => cancelled.map(|()| Ok("cancelled"))?,
-            answered = answer(door, request, body, sink, &mut last) => answered,
+            cancelled = reader.cancelled() => cancelled.map(|()| Ok("cancelled"))?,
+            answered = run_call(endpoint, request, body, sink, &mut last) => answered,
         };
         let kind = kind.unwrap_or_else(|rejection| {
-            let rejection = door.counted(rejection);
-            last.extend(members(&error(rejection.code(), rejection.message())));
-            last.extend(rejection.wait().map(|wait| ("retry_after_ms".to_owned(), json!(wait.as_millis()))));
+            let rejection = endpoint.count_rejection(rejection);
+            last.extend(json_fields(&error(rejection.code(), rejection.message())));
+            last.extend(
+                rejection.retry_delay().map(|wait| ("retry_after_ms".to_owned(), json!(wait.as_millis()))),
+            );
             "error"
         });
         last.extend([
@@ -85,74 +87,78 @@ async fn serve(
 }
 
 /// Sends a call's chunks, and gives the type of its `last` message.
-async fn answer(
-    door: &Door,
+async fn run_call(
+    endpoint: &EndpointRequest,
     request: RequestId,
     body: Bytes,
-    sink: &mut Sink,
+    sink: &mut MessageSink,
     last: &mut Map<String, Value>,
 ) -> Result<&'static str, Rejection> {
-    let streamed =
-        Overrides { set: [("stream".to_owned(), "true".to_owned())].into(), ..Overrides::default() };
-    let (head, mut events) =
-        door.call(request, Asks::default(), dialect::overridden(&body, &streamed)).await?.into_parts();
+    let streamed = RequestOverrides {
+        set: [("stream".to_owned(), "true".to_owned())].into(),
+        ..RequestOverrides::default()
+    };
+    let (head, mut events) = endpoint
+        .call(request, CallTarget::default(), dialect::apply_overrides(&body, &streamed))
+        .await?
+        .into_parts();
     last.extend(head.headers.get(headers::LOST).map(|lost| ("lost".to_owned(), json!(lost.to_str().ok()))));
-    let mut kind = Err(Broken);
-    while let Some(piece) = events.piece().await? {
-        let payloads = sse::payloads(&piece);
+    let mut kind = Err(BodyAbortedError);
+    while let Some(chunk) = events.next_chunk().await? {
+        let payloads = sse::payloads(&chunk);
         if payloads.is_empty() {
-            sink.send(Message::Ping(Bytes::new())).await.map_err(|_gone| Broken)?;
+            sink.send(Message::Ping(Bytes::new())).await.map_err(|_gone| BodyAbortedError)?;
         }
         for payload in payloads {
             if payload.trim_ascii() == b"[DONE]" {
                 kind = Ok("done");
             } else if payload.starts_with(b"{\"error\":{") {
-                last.extend(members(&payload));
+                last.extend(json_fields(&payload));
                 kind = Ok("error");
             } else {
-                sink.send(text(payload.into())).await.map_err(|_gone| Broken)?;
+                sink.send(text(payload.into())).await.map_err(|_gone| BodyAbortedError)?;
             }
         }
     }
     Ok(kind?)
 }
 
-impl Listener<'_> {
-    async fn next_call(&mut self) -> Result<Bytes, Closed> {
+impl MessageReader<'_> {
+    async fn next_call(&mut self) -> Result<Bytes, CloseReason> {
         loop {
-            if let Some(call) = self.waiting.pop_front() {
+            if let Some(call) = self.queued.pop_front() {
                 return Ok(call);
             }
-            self.hear().await?;
+            self.receive().await?;
         }
     }
 
-    async fn cancelled(&mut self) -> Result<(), Closed> {
-        while !self.hear().await? {}
+    async fn cancelled(&mut self) -> Result<(), CloseReason> {
+        while !self.receive().await? {}
         Ok(())
     }
 
     /// Takes one message, and says whether it cancels.
-    async fn hear(&mut self) -> Result<bool, Closed> {
-        let message = websocket::said(self.messages).await?.ok_or(None)?;
-        if message.len() < 256 && members(&message).get("type").is_some_and(|kind| kind == "cancel") {
+    async fn receive(&mut self) -> Result<bool, CloseReason> {
+        let message = websocket::receive(self.messages).await?.ok_or(None)?;
+        if message.len() < 256 && json_fields(&message).get("type").is_some_and(|kind| kind == "cancel") {
             return Ok(true);
         }
-        if self.waiting.len() >= WAITING {
+        if self.queued.len() >= MAX_QUEUED_CALLS {
             return Err(Some(Rejection::new(
                 Code::QueueFull,
                 format!(
-                    "More than {WAITING} calls wait on this socket. Await their answers, or open more sockets."
+                    "More than {MAX_QUEUED_CALLS} calls wait on this socket. Await their answers, or open more sockets."
                 ),
             )));
         }
-        let mut held = self.door.bodies().gather();
-        held.push(message).map_err(|full| Rejection::from(BodyError::NoRoom(full)))?;
-        self.waiting.push_back(held.finish());
+        let mut held = self.endpoint.body_memory().buffer();
+        held.push(message).map_err(|full| Rejection::from(BodyError::MemoryExhausted(full)))?;
+        self.queued.push_back(held.finish());
         Ok(false)
     }
 }
 
-fn members(json: &[u8]) -> Map<String, Value> {
+fn json_fields(json: &[u8]) -> Map<String, Value> {
     serde_json::from_slice(json).unwrap_or_default()
 }

@@ -5,18 +5,18 @@
 
 use std::sync::Arc;
 
-use dialect::Api;
+use dialect::ClientApi;
 use http::header::CONTENT_TYPE;
 use http::{HeaderValue, Response};
 use wire::catalog::Operation;
 
 use crate::identity::Caller;
-use crate::ingress::{Answer, Upload, headers};
+use crate::ingress::{RequestBody, ResponseBody, headers};
 use crate::pipeline::admission;
 use crate::pipeline::arrival::Arrival;
-use crate::pipeline::convert::Call;
-use crate::pipeline::observe::{Known, refusals};
-use crate::pipeline::routing::NoRoute;
+use crate::pipeline::convert::ParsedCall;
+use crate::pipeline::observe::{RequestDetails, refusals};
+use crate::pipeline::routing::RouteError;
 use crate::pipeline::services::Edge;
 use crate::pipeline::upload::body;
 use crate::rejection::Rejection;
@@ -25,58 +25,61 @@ use crate::rejection::Rejection;
 ///
 /// # Errors
 /// [`Rejection`]: it is recorded as one of a call.
-pub(crate) async fn answer(
+pub(crate) async fn handle(
     edge: &Arc<Edge>,
     arrival: Arrival,
-    body: Upload,
-) -> Result<Response<Answer>, Rejection> {
-    let mut known = Known::default();
-    let caller = match edge.caller(arrival.key, &arrival.via) {
+    body: RequestBody,
+) -> Result<Response<ResponseBody>, Rejection> {
+    let mut details = RequestDetails::default();
+    let caller = match edge.authenticate(arrival.key, &arrival.connection) {
         Ok(caller) => caller,
-        Err(unknown) => return Err(refusals::refused(edge, &arrival, None, &known, unknown.into())),
+        Err(unknown) => {
+            return Err(refusals::record_rejection(edge, &arrival, None, &details, unknown.into()));
+        }
     };
-    known.identified = Some(edge.host.now());
-    let counted = count(edge, &arrival, &caller, body, &mut known).await;
-    counted.map_err(|rejection| refusals::refused(edge, &arrival, Some(&caller), &known, rejection))
+    details.identified = Some(edge.host.now());
+    let counted = count(edge, &arrival, &caller, body, &mut details).await;
+    counted
+        .map_err(|rejection| refusals::record_rejection(edge, &arrival, Some(&caller), &details, rejection))
 }
 
 async fn count(
     edge: &Arc<Edge>,
     arrival: &Arrival,
     caller: &Caller,
-    body: Upload,
-    known: &mut Known,
-) -> Result<Response<Answer>, Rejection> {
-    let (host, api) = (&edge.host, arrival.asks.form.api);
-    let _share = arrival.via.count_call(caller)?;
-    let (_passes, allowance) = admission::look(edge, caller).map_err(|denied| {
+    body: RequestBody,
+    details: &mut RequestDetails,
+) -> Result<Response<ResponseBody>, Rejection> {
+    let (host, api) = (&edge.host, arrival.target.form.api);
+    let _share = arrival.connection.count_call(caller)?;
+    let (_permits, allowance) = admission::check_caller_limits(edge, caller).map_err(|denied| {
         edge.metrics.denied(&denied);
-        known.limit = denied.limit();
-        denied.told(host.now(), host.wall(), api)
+        details.limit = denied.limit();
+        denied.into_rejection(host.now(), host.wall(), api)
     })?;
-    let mut call = body::read(edge, arrival, caller, body, known).await?;
-    let offer = caller.snapshot().offer(call.model()).cloned().ok_or(NoRoute::Unknown)?;
-    if !caller.principal().may_ask(call.model()) {
-        return Err(NoRoute::Forbidden.into());
+    let mut call = body::read_call(edge, arrival, caller, body, details).await?;
+    let offer = caller.snapshot().offer(call.model()).cloned().ok_or(RouteError::ModelNotFound)?;
+    if !caller.principal().may_use_model(call.model()) {
+        return Err(RouteError::Forbidden.into());
     }
-    call.count(&edge.counting, host, &offer).await;
+    call.count_tokens(&edge.token_counter, host, &offer).await;
     let mut models = offer.candidates().map(|candidate| &candidate.model);
     let model = models.find(|model| model.operations.contains(&Operation::Chat));
-    let model = model.ok_or(NoRoute::Unsupported(Operation::Chat))?;
-    let exact = edge.counting.tokenizer(model).is_some() && is_text(&call, model);
-    let mut response = told(api, call.size(model).likely.0, exact);
+    let model = model.ok_or(RouteError::Unsupported(Operation::Chat))?;
+    let exact = edge.token_counter.tokenizer(model).is_some() && is_text(&call, model);
+    let mut response = count_response(api, call.size(model).likely.0, exact);
     response.headers_mut().extend(allowance.headers(api, host.wall()));
     Ok(response)
 }
 
 /// Whether all of it is text.
-fn is_text(call: &Call, model: &wire::catalog::Model) -> bool {
+fn is_text(call: &ParsedCall, model: &wire::catalog::Model) -> bool {
     let size = call.size(model);
-    size.likely_is_whole && size.images == 0
+    size.likely_is_complete && size.images == 0
 }
 
-fn told(api: Api, tokens: u64, exact: bool) -> Response<Answer> {
-    let mut response = Response::new(Answer::whole(api.write_counted(tokens).into()));
+fn count_response(api: ClientApi, tokens: u64, exact: bool) -> Response<ResponseBody> {
+    let mut response = Response::new(ResponseBody::buffered(api.write_token_count(tokens).into()));
     let headers = response.headers_mut();
     headers.insert(CONTENT_TYPE, HeaderValue::from_static("application/json"));
     headers.insert(headers::COUNT, HeaderValue::from_static(if exact { "counted" } else { "estimated" }));

@@ -1,91 +1,108 @@
 //! The paths of OpenAI's Files and Batch APIs. Each request counts as one under its caller's limits, and goes to the edge that its id
 //! names; a list is of all edges.
 
-use dialect::Api;
-use dialect::canon::Unfit;
+use dialect::ClientApi;
+use dialect::canon::ConversionError;
 use futures_util::future::join_all;
 use http::header::CONTENT_TYPE;
 use http::{HeaderValue, Response};
 use serde_json::{Value, json};
-use wire::stored::Ask;
+use wire::stored::StoredOperation;
 
-use super::Door;
+use super::EndpointRequest;
 use crate::api::info;
-use crate::api::stored::{self, Order};
+use crate::api::stored::{self, BatchRequest};
 use crate::identity::Caller;
-use crate::ingress::{self, NoCall, Upload, headers};
-use crate::limits::Passes;
-use crate::pipeline::upload::{Multipart, body};
-use crate::pipeline::{Handled, admission, convert};
+use crate::ingress::{self, PathError, RequestBody, headers};
+use crate::limits::LimitPermits;
+use crate::pipeline::upload::{MultipartForm, body};
+use crate::pipeline::{HandlerResult, admission, convert};
 use crate::rejection::Rejection;
 
-pub(super) async fn files(door: &Door, body: Upload) -> Handled {
-    let (caller, _passes) = admit(door)?;
-    match (door.head.method.as_str(), segments(door).as_slice()) {
+pub(super) async fn files(endpoint: &EndpointRequest, body: RequestBody) -> HandlerResult {
+    let (caller, _permits) = admit(endpoint)?;
+    match (endpoint.head.method.as_str(), segments(endpoint).as_slice()) {
         ("POST", []) => {
-            let form = Multipart::read(&door.edge, &caller, &door.head.headers, body).await?;
-            Ok(info::json(stored::upload(&door.kept, &caller, form).await?.to_string().into()))
+            let form = MultipartForm::read(&endpoint.edge, &caller, &endpoint.head.headers, body).await?;
+            Ok(info::json(stored::upload(&endpoint.kept, &caller, form).await?.to_string().into()))
         }
-        ("GET", []) => list(door, Ask::Files, 10_000).await,
-        ("GET", [id]) => ask(door, id, Ask::File).await,
-        ("DELETE", [id]) => ask(door, id, Ask::Delete).await,
-        ("GET", [id, "content"]) => ask(door, id, Ask::Content).await,
-        (_, []) => Err(NoCall::Method("GET, POST").into()),
-        _other => Err(NoCall::Path.into()),
+        ("GET", []) => list(endpoint, StoredOperation::Files, 10_000).await,
+        ("GET", [id]) => query(endpoint, id, StoredOperation::File).await,
+        ("DELETE", [id]) => query(endpoint, id, StoredOperation::Delete).await,
+        ("GET", [id, "content"]) => query(endpoint, id, StoredOperation::Content).await,
+        (_, []) => Err(PathError::MethodNotAllowed("GET, POST").into()),
+        _other => Err(PathError::NotFound.into()),
     }
 }
 
-pub(super) async fn batches(door: &Door, body: Upload) -> Handled {
-    let (caller, _passes) = admit(door)?;
-    match (door.head.method.as_str(), segments(door).as_slice()) {
+pub(super) async fn batches(endpoint: &EndpointRequest, body: RequestBody) -> HandlerResult {
+    let (caller, _permits) = admit(endpoint)?;
+    match (endpoint.head.method.as_str(), segments(endpoint).as_slice()) {
         ("POST", []) => {
-            convert::readable(&door.head.headers)?;
-            headers::behalf(&door.head.headers)?;
+            convert::check_json_headers(&endpoint.head.headers)?;
+            headers::parse_attribution(&endpoint.head.headers)?;
             let given =
-                |name: &str| Some((name.to_owned(), door.head.headers.get(name)?.as_bytes().to_vec()));
-            let behalf = [headers::USER, headers::SCENARIO].into_iter().filter_map(given).collect();
-            let body = body::whole(&door.edge, &caller, &door.head.headers, body).await?;
-            ask(door, &Order::read(&body)?.input_file_id, |_file| Ask::Submit(body, behalf)).await
+                |name: &str| Some((name.to_owned(), endpoint.head.headers.get(name)?.as_bytes().to_vec()));
+            let attribution = [headers::USER, headers::SCENARIO].into_iter().filter_map(given).collect();
+            let body = body::read_body(&endpoint.edge, &caller, &endpoint.head.headers, body).await?;
+            query(endpoint, &BatchRequest::read(&body)?.input_file_id, |_file| {
+                StoredOperation::Submit(body, attribution)
+            })
+            .await
         }
-        ("GET", []) => list(door, Ask::Batches, 20).await,
-        ("GET", [id]) => ask(door, id, Ask::Batch).await,
-        ("POST", [id, "cancel"]) => ask(door, id, Ask::Cancel).await,
-        (_, []) => Err(NoCall::Method("GET, POST").into()),
-        _other => Err(NoCall::Path.into()),
+        ("GET", []) => list(endpoint, StoredOperation::Batches, 20).await,
+        ("GET", [id]) => query(endpoint, id, StoredOperation::Batch).await,
+        ("POST", [id, "cancel"]) => query(endpoint, id, StoredOperation::Cancel).await,
+        (_, []) => Err(PathError::MethodNotAllowed("GET, POST").into()),
+        _other => Err(PathError::NotFound.into()),
     }
 }
 
-fn admit(door: &Door) -> Result<(Caller, Passes), Rejection> {
-    let (edge, caller) = (&door.edge, door.caller()?);
-    let looked = admission::look(edge, &caller).inspect_err(|denied| edge.metrics.denied(denied));
-    Ok((caller, looked.map_err(|denied| denied.told(edge.host.now(), edge.host.wall(), Api::Openai))?.0))
+fn admit(endpoint: &EndpointRequest) -> Result<(Caller, LimitPermits), Rejection> {
+    let (edge, caller) = (&endpoint.edge, endpoint.caller()?);
+    let checked =
+        admission::check_caller_limits(edge, &caller).inspect_err(|denied| edge.metrics.denied(denied));
+    Ok((
+        caller,
+        checked
+            .map_err(|denied| denied.into_rejection(edge.host.now(), edge.host.wall(), ClientApi::Openai))?
+            .0,
+    ))
 }
 
 /// Of the path, below the collection.
-fn segments(door: &Door) -> Vec<&str> {
-    door.head.uri.path().split('/').skip(3).filter(|segment| !segment.is_empty()).collect()
+fn segments(endpoint: &EndpointRequest) -> Vec<&str> {
+    endpoint.head.uri.path().split('/').skip(3).filter(|segment| !segment.is_empty()).collect()
 }
 
-async fn ask(door: &Door, id: &str, ask: impl FnOnce(String) -> Ask) -> Handled {
-    let ask = ask(id.to_owned());
-    let kind = if matches!(ask, Ask::Content(_)) { "application/octet-stream" } else { "application/json" };
-    let mut response = Response::new(stored::ask(door, stored::keeper(id), ask).await?);
+async fn query(
+    endpoint: &EndpointRequest,
+    id: &str,
+    query: impl FnOnce(String) -> StoredOperation,
+) -> HandlerResult {
+    let query = query(id.to_owned());
+    let kind = if matches!(query, StoredOperation::Content(_)) {
+        "application/octet-stream"
+    } else {
+        "application/json"
+    };
+    let mut response = Response::new(stored::query(endpoint, stored::owning_edge(id), query).await?);
     response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static(kind));
     Ok(response)
 }
 
 /// One page. Ids sort by their time.
-async fn list(door: &Door, ask: Ask, usual_limit: usize) -> Handled {
+async fn list(endpoint: &EndpointRequest, query: StoredOperation, default_limit: usize) -> HandlerResult {
     let [limit, after, order, purpose] =
-        ["limit", "after", "order", "purpose"].map(|name| ingress::parameter(&door.head.uri, name));
+        ["limit", "after", "order", "purpose"].map(|name| ingress::parameter(&endpoint.head.uri, name));
     let limit = limit
-        .map_or(Some(usual_limit), |given| given.parse().ok())
+        .map_or(Some(default_limit), |given| given.parse().ok())
         .filter(|limit| (1..=10_000).contains(limit));
-    let limit = limit.ok_or_else(|| Unfit::new("limit", "must be from 1 to 10000"))?;
+    let limit = limit.ok_or_else(|| ConversionError::new("limit", "must be from 1 to 10000"))?;
     let lists = join_all(
-        stored::edges(&door.edge, &door.caller()?)
+        stored::allowed_edges(&endpoint.edge, &endpoint.caller()?)
             .iter()
-            .map(|edge| listed(door, edge.as_str(), ask.clone())),
+            .map(|edge| list_at_edge(endpoint, edge.as_str(), query.clone())),
     )
     .await;
     let unreached = lists.iter().filter(|list| list.is_none()).count();
@@ -105,14 +122,19 @@ async fn list(door: &Door, ask: Ask, usual_limit: usize) -> Handled {
         json!({"object": "list", "data": all, "first_id": first, "last_id": last, "has_more": has_more});
     let mut response = info::json(page.to_string().into());
     if unreached > 0 {
-        response.headers_mut().insert(headers::UNREACHED, unreached.into());
+        response.headers_mut().insert(headers::UNREACHED_HEADER, unreached.into());
     }
     Ok(response)
 }
 
-async fn listed(door: &Door, edge: &str, ask: Ask) -> Option<Vec<Value>> {
+async fn list_at_edge(endpoint: &EndpointRequest, edge: &str, query: StoredOperation) -> Option<Vec<Value>> {
     serde_json::from_slice(
-        &stored::ask(door, edge, ask).await.ok()?.gathered(door.edge.dispatcher.answers()).await.ok()?,
+        &stored::query(endpoint, edge, query)
+            .await
+            .ok()?
+            .read_to_end(endpoint.edge.dispatcher.response_memory())
+            .await
+            .ok()?,
     )
     .ok()
 }

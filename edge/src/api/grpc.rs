@@ -6,8 +6,8 @@ mod streaming;
 
 use base::Code;
 use bytes::Bytes;
-use dialect::kserve::proto::{Envelope, Flag};
-use dialect::kserve::{Side, grpc, rest};
+use dialect::kserve::proto::{HealthResponse, InferHeader};
+use dialect::kserve::{InferDirection, grpc, rest};
 use futures_util::future::BoxFuture;
 use futures_util::stream::{self, BoxStream};
 use futures_util::{FutureExt as _, StreamExt as _};
@@ -16,71 +16,78 @@ use tonic::metadata::MetadataMap;
 use tonic::server::{Grpc, StreamingService};
 use tonic::{Status, Streaming};
 
-use super::{Door, kserve};
+use super::{EndpointRequest, kserve};
 use crate::api::info;
-use crate::ingress::{Answer, Asks, BodyError, Upload, Verb};
-use crate::pipeline::Handled;
+use crate::ingress::{BodyError, CallKind, CallTarget, RequestBody, ResponseBody};
+use crate::pipeline::HandlerResult;
 use crate::rejection::Rejection;
 
-type Messages = BoxStream<'static, Result<Bytes, Status>>;
+type MessageStream = BoxStream<'static, Result<Bytes, Status>>;
 
 /// Serves one call. On the wire, a unary method is a stream of one message each way.
-struct Service(Option<Door>);
+struct GrpcService(Option<EndpointRequest>);
 
-pub(super) async fn enter(door: Door, body: Upload) -> Handled {
-    door.only(&Method::POST)?;
-    if door.head.version != Version::HTTP_2 {
+pub(super) async fn handle(endpoint: EndpointRequest, body: RequestBody) -> HandlerResult {
+    endpoint.require_method(&Method::POST)?;
+    if endpoint.head.version != Version::HTTP_2 {
         return Err(Rejection::new(
             Code::InvalidRequest,
             "gRPC is served over HTTP/2 only. The same models have REST paths below /v2.",
         ));
     }
-    let (codec, body) = codec::open(&door.bodies(), body);
-    let (limit, request) = (door.edge.guard.body_bytes, Request::from_parts(door.head.clone(), body));
+    let (codec, body) = codec::open(&endpoint.body_memory(), body);
+    let (limit, request) =
+        (endpoint.edge.node_limits.body_bytes, Request::from_parts(endpoint.head.clone(), body));
     Ok(Grpc::new(codec)
         .max_decoding_message_size(limit)
-        .streaming(Service(Some(door)), request)
+        .streaming(GrpcService(Some(endpoint)), request)
         .await
-        .map(Answer::grpc))
+        .map(ResponseBody::grpc))
 }
 
-impl StreamingService<Bytes> for Service {
+impl StreamingService<Bytes> for GrpcService {
     type Response = Bytes;
-    type ResponseStream = Messages;
-    type Future = BoxFuture<'static, Result<tonic::Response<Messages>, Status>>;
+    type ResponseStream = MessageStream;
+    type Future = BoxFuture<'static, Result<tonic::Response<MessageStream>, Status>>;
 
     fn call(&mut self, request: tonic::Request<Streaming<Bytes>>) -> Self::Future {
-        let door = self.0.take();
+        let endpoint = self.0.take();
         async {
-            serve(door.ok_or_else(|| Status::internal("the call was served"))?, request.into_inner()).await
+            serve(endpoint.ok_or_else(|| Status::internal("the call was served"))?, request.into_inner())
+                .await
         }
         .boxed()
     }
 }
 
-async fn serve(door: Door, mut requests: Streaming<Bytes>) -> Result<tonic::Response<Messages>, Status> {
+async fn serve(
+    endpoint: EndpointRequest,
+    mut requests: Streaming<Bytes>,
+) -> Result<tonic::Response<MessageStream>, Status> {
     let (method, refused) =
-        (door.head.uri.path().strip_prefix(grpc::SERVICE).unwrap_or_default(), |rejection| {
-            door.counted(rejection).grpc()
+        (endpoint.head.uri.path().strip_prefix(grpc::SERVICE_PREFIX).unwrap_or_default(), |rejection| {
+            endpoint.count_rejection(rejection).into_grpc()
         });
     let (headers, message) = match method {
-        "ServerLive" => page(&Flag { value: true }),
-        "ServerReady" => page(&Flag { value: info::ready(&door.edge).status().is_success() }),
-        "ServerMetadata" => page(&kserve::server(&door).map_err(refused)?),
+        "ServerLive" => encode_reply(&HealthResponse { value: true }),
+        "ServerReady" => {
+            encode_reply(&HealthResponse { value: info::ready(&endpoint.edge).status().is_success() })
+        }
+        "ServerMetadata" => encode_reply(&kserve::server_metadata(&endpoint).map_err(refused)?),
         "ModelStreamInfer" => {
-            door.caller().map_err(refused)?;
-            return Ok(streaming::serve(door.of_many(), requests).into());
+            endpoint.caller().map_err(refused)?;
+            return Ok(streaming::serve(endpoint.without_idempotency_key(), requests).into());
         }
         "ModelReady" | "ModelMetadata" | "ModelInfer" => {
-            door.caller().map_err(refused)?;
-            let within = door.edge.guard.body_time;
-            let request = door
+            endpoint.caller().map_err(refused)?;
+            let within = endpoint.edge.node_limits.body_timeout;
+            let request = endpoint
                 .edge
                 .host
                 .timeout(within, requests.message())
                 .await
-                .map_err(|_late| refused(BodyError::Slow(within).into()))??;
-            unary(&door, method, request.unwrap_or_default()).await.map_err(refused)?
+                .map_err(|_late| refused(BodyError::Timeout(within).into()))??;
+            unary(&endpoint, method, request.unwrap_or_default()).await.map_err(refused)?
         }
         _other => {
             return Err(Status::unimplemented(
@@ -95,29 +102,44 @@ async fn serve(door: Door, mut requests: Streaming<Bytes>) -> Result<tonic::Resp
     ))
 }
 
-async fn unary(door: &Door, method: &str, request: Bytes) -> Result<(HeaderMap, Bytes), Rejection> {
+async fn unary(
+    endpoint: &EndpointRequest,
+    method: &str,
+    request: Bytes,
+) -> Result<(HeaderMap, Bytes), Rejection> {
     if method == "ModelInfer" {
-        return whole(
-            door,
-            door.call(door.request, Asks { verb: Verb::Grpc, ..Asks::default() }, request).await?,
+        return buffer_response(
+            endpoint,
+            endpoint
+                .call(endpoint.request, CallTarget { verb: CallKind::Grpc, ..CallTarget::default() }, request)
+                .await?,
         )
         .await;
     }
-    let metadata = kserve::metadata(door, &grpc::decode::<Envelope>(&request)?.name());
-    Ok(if method == "ModelReady" { page(&Flag { value: metadata.is_ok() }) } else { page(&metadata?) })
+    let metadata = kserve::metadata(endpoint, &grpc::decode::<InferHeader>(&request)?.name());
+    Ok(if method == "ModelReady" {
+        encode_reply(&HealthResponse { value: metadata.is_ok() })
+    } else {
+        encode_reply(&metadata?)
+    })
 }
 
 /// A server's whole answer as a `ModelInferResponse`, and the headers that go with it.
-async fn whole(door: &Door, answered: Response<Answer>) -> Result<(HeaderMap, Bytes), Rejection> {
+async fn buffer_response(
+    endpoint: &EndpointRequest,
+    answered: Response<ResponseBody>,
+) -> Result<(HeaderMap, Bytes), Rejection> {
     let (mut head, answer) = answered.into_parts();
-    let mut body = answer.gathered(door.edge.dispatcher.answers()).await?;
-    if !kserve::is_bare(&head.headers) {
-        body = grpc::write(Side::Response, &kserve::response(&head.headers, &body)?).concat().into();
+    let mut body = answer.read_to_end(endpoint.edge.dispatcher.response_memory()).await?;
+    if !kserve::is_protobuf(&head.headers) {
+        body = grpc::write(InferDirection::Response, &kserve::parse_response(&head.headers, &body)?)
+            .concat()
+            .into();
     }
-    head.headers.remove(rest::JSON_LENGTH);
+    head.headers.remove(rest::JSON_LENGTH_HEADER);
     Ok((head.headers, body))
 }
 
-fn page(message: &impl prost::Message) -> (HeaderMap, Bytes) {
+fn encode_reply(message: &impl prost::Message) -> (HeaderMap, Bytes) {
     (HeaderMap::new(), message.encode_to_vec().into())
 }

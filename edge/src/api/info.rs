@@ -6,28 +6,28 @@ use std::time::Duration;
 
 use base::{Code, KeyHash};
 use bytes::Bytes;
-use dialect::gemini::Listed;
+use dialect::gemini::GeminiModelEntry;
 use dialect::openai::{ListedModel, models_list};
-use dialect::{Api, anthropic, gemini};
-use edge_core::plan::Offer;
+use dialect::{ClientApi, anthropic, gemini};
+use edge_core::plan::ResolvedRoute;
 use http::header::{ACCEPT, CONTENT_TYPE, HeaderValue};
 use http::{HeaderMap, Response, StatusCode};
 use serde::Serialize;
 use wire::catalog::Operation;
 
-use crate::identity::{self, Caller, Unknown};
-use crate::ingress::Answer;
+use crate::identity::{self, AuthError, Caller};
+use crate::ingress::ResponseBody;
 use crate::pipeline::services::Edge;
 use crate::rejection::Rejection;
 
 /// The key that was sent.
-type Key = Result<KeyHash, Unknown>;
+type SentKey = Result<KeyHash, AuthError>;
 
 /// Who offers a model that replicas serve.
-const OWNER: &str = "portolan";
+const DEFAULT_OWNER: &str = "portolan";
 
 #[derive(Serialize)]
-struct Entry<'a> {
+struct ModelEntry<'a> {
     id: &'a str,
     object: &'static str,
     created: u64,
@@ -35,55 +35,62 @@ struct Entry<'a> {
 }
 
 /// Every name that the caller may ask for.
-pub(crate) fn models(edge: &Edge, key: Key, api: Api) -> Result<Response<Answer>, Rejection> {
+pub(crate) fn models(edge: &Edge, key: SentKey, api: ClientApi) -> Result<Response<ResponseBody>, Rejection> {
     let caller = identity::identify(key, &edge.snapshots, edge.host.now())?;
     let names = caller.snapshot().offers().names().map(|name| name.as_str());
     let names: Vec<_> = names.filter(|name| is_offered(&caller, name)).collect();
     let entry = |id| ListedModel { id, owner: owner(&caller, id), created: 0 };
     Ok(json(match api {
-        Api::Openai | Api::Responses => models_list(&names.into_iter().map(entry).collect::<Vec<_>>()),
-        Api::Anthropic => anthropic::models_list(&names),
-        Api::Gemini => {
-            gemini::models_list(&names.into_iter().map(|name| listed(&caller, name)).collect::<Vec<_>>())
+        ClientApi::Openai | ClientApi::Responses => {
+            models_list(&names.into_iter().map(entry).collect::<Vec<_>>())
         }
+        ClientApi::Anthropic => anthropic::models_list(&names),
+        ClientApi::Gemini => gemini::models_list(
+            &names.into_iter().map(|name| gemini_entry(&caller, name)).collect::<Vec<_>>(),
+        ),
     }))
 }
 
 /// One of those names.
-pub(crate) fn model(edge: &Edge, key: Key, api: Api, name: &str) -> Result<Response<Answer>, Rejection> {
+pub(crate) fn model(
+    edge: &Edge,
+    key: SentKey,
+    api: ClientApi,
+    name: &str,
+) -> Result<Response<ResponseBody>, Rejection> {
     let caller = identity::identify(key, &edge.snapshots, edge.host.now())?;
     let name = caller.snapshot().offers().resolve(name);
     if !is_offered(&caller, name) {
-        return Err(crate::pipeline::routing::NoRoute::Unknown.into());
+        return Err(crate::pipeline::routing::RouteError::ModelNotFound.into());
     }
     match api {
-        Api::Openai | Api::Responses => {}
-        Api::Anthropic => return Ok(json(anthropic::model(name))),
-        Api::Gemini => return Ok(json(gemini::model(&listed(&caller, name)))),
+        ClientApi::Openai | ClientApi::Responses => {}
+        ClientApi::Anthropic => return Ok(json(anthropic::model(name))),
+        ClientApi::Gemini => return Ok(json(gemini::model(&gemini_entry(&caller, name)))),
     }
-    let entry = Entry { id: name, object: "model", created: 0, owned_by: owner(&caller, name) };
-    let body = serde_json::to_vec(&entry).map_err(|_no_text| broken())?;
+    let entry = ModelEntry { id: name, object: "model", created: 0, owned_by: owner(&caller, name) };
+    let body = serde_json::to_vec(&entry).map_err(|_no_text| encoding_error())?;
     Ok(json(body.into()))
 }
 
 /// Whether a caller's key and residency let it call a name.
 fn is_offered(caller: &Caller, name: &str) -> bool {
     let residency = caller.residency();
-    let is_within = |offer: &Arc<Offer>| {
+    let is_within = |offer: &Arc<ResolvedRoute>| {
         residency.regions().is_none() || offer.candidates().any(|candidate| candidate.is_within(residency))
     };
-    caller.principal().may_ask(name) && caller.snapshot().offer(name).is_some_and(is_within)
+    caller.principal().may_use_model(name) && caller.snapshot().offer(name).is_some_and(is_within)
 }
 
 /// What is told of a name in Gemini's API.
-fn listed<'a>(caller: &Caller, name: &'a str) -> Listed<'a> {
+fn gemini_entry<'a>(caller: &Caller, name: &'a str) -> GeminiModelEntry<'a> {
     let offer = caller.snapshot().offer(name);
     let offers = |operation| {
         let mut models = offer.iter().flat_map(|offer| offer.candidates());
         models.any(|candidate| candidate.model.operations.contains(&operation))
     };
     let model = caller.snapshot().catalog().models.get(name);
-    Listed {
+    GeminiModelEntry {
         name,
         chats: offers(Operation::Chat),
         embeds: offers(Operation::Embeddings),
@@ -96,17 +103,17 @@ fn listed<'a>(caller: &Caller, name: &'a str) -> Listed<'a> {
 fn owner<'a>(caller: &'a Caller, name: &str) -> &'a str {
     let model = caller.snapshot().catalog().models.get(name);
     let provider = model.filter(|model| model.replicas.is_empty()).and_then(|model| model.provider.as_ref());
-    provider.map_or(OWNER, |provider| provider.as_str())
+    provider.map_or(DEFAULT_OWNER, |provider| provider.as_str())
 }
 
 /// The process lives.
-pub(crate) fn health() -> Response<Answer> {
+pub(crate) fn health() -> Response<ResponseBody> {
     text(StatusCode::OK, "alive\n".to_owned())
 }
 
 /// Whether the node takes calls, and if not, why.
-pub(crate) fn ready(edge: &Edge) -> Response<Answer> {
-    let why = if edge.draining.is_wanted() || edge.leaving.load(Ordering::Relaxed) {
+pub(crate) fn ready(edge: &Edge) -> Response<ResponseBody> {
+    let why = if edge.draining.is_requested() || edge.lame_duck.load(Ordering::Relaxed) {
         "draining"
     } else if edge.snapshots.age(edge.host.now()) == Duration::MAX {
         "no configuration yet"
@@ -119,28 +126,28 @@ pub(crate) fn ready(edge: &Edge) -> Response<Answer> {
 }
 
 /// Metrics for a scraper.
-pub(crate) fn metrics(edge: &Edge, headers: &HeaderMap) -> Result<Response<Answer>, Rejection> {
-    edge.metrics.look(edge);
+pub(crate) fn metrics(edge: &Edge, headers: &HeaderMap) -> Result<Response<ResponseBody>, Rejection> {
+    edge.metrics.update_gauges(edge);
     let accept = headers.get(ACCEPT).and_then(|value| value.to_str().ok());
-    let page = edge.metrics.edge().exposition().render(accept).map_err(|_no_text| broken())?;
-    let mut response = Response::new(Answer::whole(Bytes::from(page.text)));
+    let page = edge.metrics.edge().exporter().render(accept).map_err(|_no_text| encoding_error())?;
+    let mut response = Response::new(ResponseBody::buffered(Bytes::from(page.text)));
     let content_type = HeaderValue::from_static(page.content_type);
     response.headers_mut().insert(CONTENT_TYPE, content_type);
     Ok(response)
 }
 
-fn broken() -> Rejection {
+fn encoding_error() -> Rejection {
     Rejection::new(Code::Internal, "This node could not write its answer.")
 }
 
-pub(crate) fn json(body: Bytes) -> Response<Answer> {
-    let mut response = Response::new(Answer::whole(body));
+pub(crate) fn json(body: Bytes) -> Response<ResponseBody> {
+    let mut response = Response::new(ResponseBody::buffered(body));
     response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static("application/json"));
     response
 }
 
-fn text(status: StatusCode, body: String) -> Response<Answer> {
-    let mut response = Response::new(Answer::whole(Bytes::from(body)));
+fn text(status: StatusCode, body: String) -> Response<ResponseBody> {
+    let mut response = Response::new(ResponseBody::buffered(Bytes::from(body)));
     *response.status_mut() = status;
     response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static("text/plain; charset=utf-8"));
     response

@@ -4,10 +4,10 @@ use std::io::Read;
 
 use base::Code;
 use bytes::Bytes;
-use dialect::Api;
-use dialect::kserve::proto::{ModelMetadata, ServerMetadata, Tensor};
-use dialect::kserve::{self, Message, Side, grpc, rest};
-use egress::Room;
+use dialect::ClientApi;
+use dialect::kserve::proto::{ModelMetadata, ProtoTensor, ServerMetadata};
+use dialect::kserve::{self, InferDirection, InferMessage, grpc, rest};
+use egress::MemoryBudget;
 use flate2::bufread::{MultiGzDecoder, ZlibDecoder};
 use http::header::{CONTENT_ENCODING, CONTENT_TYPE};
 use http::{HeaderMap, HeaderValue, Method, Response};
@@ -15,49 +15,49 @@ use percent_encoding::percent_decode_str;
 use serde_json::{Value, json};
 use wire::catalog::{Operation, schema};
 
-use super::Door;
+use super::EndpointRequest;
 use crate::api::info;
-use crate::ingress::{Answer, Asks, BodyError, NoCall, Upload, Verb};
-use crate::pipeline::Handled;
+use crate::ingress::{BodyError, CallKind, CallTarget, PathError, RequestBody, ResponseBody};
+use crate::pipeline::HandlerResult;
 use crate::pipeline::admission::shares;
-use crate::pipeline::routing::NoRoute;
+use crate::pipeline::routing::RouteError;
 use crate::pipeline::upload::body;
 use crate::rejection::Rejection;
 
-pub(super) async fn enter(door: &Door, body: Upload) -> Handled {
-    let path = percent_decode_str(door.head.uri.path().trim_end_matches('/')).decode_utf8_lossy();
+pub(super) async fn handle(endpoint: &EndpointRequest, body: RequestBody) -> HandlerResult {
+    let path = percent_decode_str(endpoint.head.uri.path().trim_end_matches('/')).decode_utf8_lossy();
     let model = path.strip_prefix("/v2/models/");
     let named = |name: &str| {
         name.rsplit_once("/versions/")
             .map_or_else(|| name.to_owned(), |(model, version)| kserve::join_name(model, version))
     };
     if let Some(name) = model.and_then(|rest| rest.strip_suffix("/infer")) {
-        door.only(&Method::POST)?;
-        return infer(door, named(name), body).await;
+        endpoint.require_method(&Method::POST)?;
+        return infer(endpoint, named(name), body).await;
     }
-    door.only(&Method::GET).map_err(|_other| NoCall::Path)?;
+    endpoint.require_method(&Method::GET).map_err(|_other| PathError::NotFound)?;
     let page = match (&*path, model.map(|rest| rest.strip_suffix("/ready").ok_or(rest))) {
         ("/v2/health/live", _) => json!({"live": true}),
         ("/v2/health/ready", _) => {
-            let page = info::ready(&door.edge);
+            let page = info::ready(&endpoint.edge);
             if !page.status().is_success() {
                 return Ok(page);
             }
             json!({"ready": true})
         }
         ("/v2", _) => {
-            let ServerMetadata { name, version, extensions } = server(door)?;
+            let ServerMetadata { name, version, extensions } = server_metadata(endpoint)?;
             json!({"name": name, "version": version, "extensions": extensions})
         }
-        (_, Some(Ok(name))) => json!({"name": metadata(door, &named(name))?.name, "ready": true}),
-        (_, Some(Err(name))) => described(&metadata(door, &named(name))?),
-        (_, None) => return Err(NoCall::Path.into()),
+        (_, Some(Ok(name))) => json!({"name": metadata(endpoint, &named(name))?.name, "ready": true}),
+        (_, Some(Err(name))) => metadata_json(&metadata(endpoint, &named(name))?),
+        (_, None) => return Err(PathError::NotFound.into()),
     };
     Ok(info::json(page.to_string().into()))
 }
 
-pub(super) fn server(door: &Door) -> Result<ServerMetadata, Rejection> {
-    door.caller()?;
+pub(super) fn server_metadata(endpoint: &EndpointRequest) -> Result<ServerMetadata, Rejection> {
+    endpoint.caller()?;
     Ok(ServerMetadata {
         name: "portolan".into(),
         version: env!("CARGO_PKG_VERSION").into(),
@@ -66,17 +66,19 @@ pub(super) fn server(door: &Door) -> Result<ServerMetadata, Rejection> {
 }
 
 /// Of the first model of that name which takes tensors.
-pub(super) fn metadata(door: &Door, name: &str) -> Result<ModelMetadata, Rejection> {
-    let caller = door.caller()?;
-    let offer = caller.snapshot().offer(name).filter(|_offer| caller.principal().may_ask(name));
+pub(super) fn metadata(endpoint: &EndpointRequest, name: &str) -> Result<ModelMetadata, Rejection> {
+    let caller = endpoint.caller()?;
+    let offer = caller.snapshot().offer(name).filter(|_offer| caller.principal().may_use_model(name));
     let mut models = offer.into_iter().flat_map(|offer| offer.candidates()).map(|candidate| &candidate.model);
-    let schema =
-        &models.find(|model| model.operations.contains(&Operation::Infer)).ok_or(NoRoute::Unknown)?.schema;
-    let tensor = |one: &schema::Tensor| Tensor {
+    let schema = &models
+        .find(|model| model.operations.contains(&Operation::Infer))
+        .ok_or(RouteError::ModelNotFound)?
+        .schema;
+    let tensor = |one: &schema::TensorSpec| ProtoTensor {
         name: one.name.clone(),
         datatype: one.datatype.as_str().into(),
         shape: one.shape.clone(),
-        ..Tensor::default()
+        ..ProtoTensor::default()
     };
     let [inputs, outputs] = [&schema.inputs, &schema.outputs].map(|all| all.iter().map(tensor).collect());
     Ok(ModelMetadata {
@@ -89,69 +91,82 @@ pub(super) fn metadata(door: &Door, name: &str) -> Result<ModelMetadata, Rejecti
 }
 
 /// Whether a server answered with a protocol buffer.
-pub(super) fn is_bare(headers: &HeaderMap) -> bool {
-    headers.get(CONTENT_TYPE).is_some_and(|kind| kind == grpc::BARE)
+pub(super) fn is_protobuf(headers: &HeaderMap) -> bool {
+    headers.get(CONTENT_TYPE).is_some_and(|kind| kind == grpc::UNFRAMED_MEDIA_TYPE)
 }
 
 /// A server's whole answer, whichever form it has.
-pub(super) fn response(headers: &HeaderMap, body: &Bytes) -> Result<Message, Rejection> {
-    let read =
-        if is_bare(headers) { grpc::read(Side::Response, body) } else { read(Side::Response, headers, body) };
+pub(super) fn parse_response(headers: &HeaderMap, body: &Bytes) -> Result<InferMessage, Rejection> {
+    let read = if is_protobuf(headers) {
+        grpc::read(InferDirection::Response, body)
+    } else {
+        read(InferDirection::Response, headers, body)
+    };
     read.map_err(|unfit| {
         Rejection::new(Code::UpstreamInvalid, format!("The model's answer cannot be converted: {unfit}."))
     })
 }
 
-fn read(side: Side, headers: &HeaderMap, body: &Bytes) -> Result<Message, dialect::canon::Unfit> {
+fn read(
+    side: InferDirection,
+    headers: &HeaderMap,
+    body: &Bytes,
+) -> Result<InferMessage, dialect::canon::ConversionError> {
     rest::read(
         side,
         body,
-        headers.get(rest::JSON_LENGTH).map(HeaderValue::as_bytes),
-        &mut Api::Openai.losses(),
+        headers.get(rest::JSON_LENGTH_HEADER).map(HeaderValue::as_bytes),
+        &mut ClientApi::Openai.losses(),
     )
 }
 
-fn described(model: &ModelMetadata) -> Value {
-    let tensor = |one: &Tensor| json!({"name": one.name, "datatype": one.datatype, "shape": one.shape});
+fn metadata_json(model: &ModelMetadata) -> Value {
+    let tensor = |one: &ProtoTensor| json!({"name": one.name, "datatype": one.datatype, "shape": one.shape});
     let [inputs, outputs] =
         [&model.inputs, &model.outputs].map(|all| all.iter().map(tensor).collect::<Value>());
     json!({"name": model.name, "platform": model.platform, "inputs": inputs, "outputs": outputs})
 }
 
-async fn infer(door: &Door, model: String, body: Upload) -> Handled {
-    let (edge, headers, caller) = (&door.edge, &door.head.headers, door.caller()?);
-    let reading = std::pin::pin!(body::whole(edge, &caller, headers, body));
-    let mut body = shares::read_under_limits(edge, &caller, Api::Openai, reading).await?;
+async fn infer(endpoint: &EndpointRequest, model: String, body: RequestBody) -> HandlerResult {
+    let (edge, headers, caller) = (&endpoint.edge, &endpoint.head.headers, endpoint.caller()?);
+    let reading = std::pin::pin!(body::read_body(edge, &caller, headers, body));
+    let mut body = shares::read_under_limits(edge, &caller, ClientApi::Openai, reading).await?;
     if let Some(coding) = headers.get(CONTENT_ENCODING).filter(|coding| *coding != "identity").cloned() {
-        let (room, limit) = (door.bodies(), edge.guard.body_bytes);
+        let (memory, limit) = (endpoint.body_memory(), edge.node_limits.body_bytes);
         body = edge
             .host
-            .compute(move || inflated(&coding, &body, &room, limit))
+            .compute(move || decompress(&coding, &body, &memory, limit))
             .await
             .map_err(|_gone| BodyError::Truncated)??;
     }
-    let answered = door
+    let answered = endpoint
         .call(
-            door.request,
-            Asks { verb: Verb::Other(Operation::Infer), model, ..Asks::default() },
+            endpoint.request,
+            CallTarget { verb: CallKind::Other(Operation::Infer), model, ..CallTarget::default() },
             body.clone(),
         )
         .await?;
-    if !is_bare(answered.headers()) {
+    if !is_protobuf(answered.headers()) {
         return Ok(answered);
     }
     let (mut head, answer) = answered.into_parts();
-    let answer = response(&head.headers, &answer.gathered(edge.dispatcher.answers()).await?)?;
-    let written = rest::write_response(&answer, &read(Side::Request, headers, &body)?)?;
+    let answer =
+        parse_response(&head.headers, &answer.read_to_end(edge.dispatcher.response_memory()).await?)?;
+    let written = rest::write_response(&answer, &read(InferDirection::Request, headers, &body)?)?;
     head.headers.insert(CONTENT_TYPE, HeaderValue::from_static(written.media_type()));
     if let Some(length) = written.json_length {
-        head.headers.insert(rest::JSON_LENGTH, length.into());
+        head.headers.insert(rest::JSON_LENGTH_HEADER, length.into());
     }
-    Ok(Response::from_parts(head, Answer::whole(written.pieces.concat().into())))
+    Ok(Response::from_parts(head, ResponseBody::buffered(written.pieces.concat().into())))
 }
 
 /// The limit is of what comes out.
-fn inflated(coding: &HeaderValue, body: &[u8], room: &Room, limit: usize) -> Result<Bytes, Rejection> {
+fn decompress(
+    coding: &HeaderValue,
+    body: &[u8],
+    memory: &MemoryBudget,
+    limit: usize,
+) -> Result<Bytes, Rejection> {
     let mut reader: Box<dyn Read> = match coding.as_bytes() {
         b"gzip" => Box::new(MultiGzDecoder::new(body)),
         b"deflate" => Box::new(ZlibDecoder::new(body)),
@@ -162,17 +177,17 @@ fn inflated(coding: &HeaderValue, body: &[u8], room: &Room, limit: usize) -> Res
             ));
         }
     };
-    let mut all = room.gather();
+    let mut all = memory.buffer();
     while all.len() <= limit {
-        let mut piece = Vec::new();
-        let read = reader.by_ref().take(64 * 1024).read_to_end(&mut piece);
+        let mut chunk = Vec::new();
+        let read = reader.by_ref().take(64 * 1024).read_to_end(&mut chunk);
         if read.map_err(|_damaged| {
             Rejection::new(Code::InvalidRequest, "The body is not in its Content-Encoding.")
         })? == 0
         {
             return Ok(all.finish());
         }
-        all.push(piece.into()).map_err(BodyError::NoRoom)?;
+        all.push(chunk.into()).map_err(BodyError::MemoryExhausted)?;
     }
     Err(BodyError::TooLarge { limit }.into())
 }

@@ -1,22 +1,22 @@
 //! The endpoint of OpenAI's Realtime API: checks the WebSocket handshake and submits the session to the pipeline as one call.
 
-use dialect::canon::Unfit;
+use dialect::canon::ConversionError;
 use wire::catalog::Operation;
 
-use crate::api::Door;
-use crate::ingress::{self, Asks, Verb};
-use crate::pipeline::{Handled, websocket};
+use crate::api::EndpointRequest;
+use crate::ingress::{self, CallKind, CallTarget};
+use crate::pipeline::{HandlerResult, websocket};
 
-pub(super) async fn enter(door: Door) -> Handled {
-    door.caller()?;
-    let headers = websocket::handshake(&door.head)?;
-    let model = ingress::parameter(&door.head.uri, "model")
-        .ok_or_else(|| Unfit::new("model", "is missing; open /v1/realtime?model=NAME"))?;
-    let (asks, fields) = (
-        Asks { verb: Verb::Other(Operation::Realtime), ..Asks::default() },
+pub(super) async fn handle(endpoint: EndpointRequest) -> HandlerResult {
+    endpoint.caller()?;
+    let headers = websocket::handshake(&endpoint.head)?;
+    let model = ingress::parameter(&endpoint.head.uri, "model")
+        .ok_or_else(|| ConversionError::new("model", "is missing; open /v1/realtime?model=NAME"))?;
+    let (target, fields) = (
+        CallTarget { verb: CallKind::Other(Operation::Realtime), ..CallTarget::default() },
         serde_json::json!({"model": model, "stream": true}),
     );
-    let mut response = door.call(door.request, asks, fields.to_string().into()).await?;
+    let mut response = endpoint.call(endpoint.request, target, fields.to_string().into()).await?;
     response.headers_mut().extend(headers);
     Ok(response)
 }

@@ -13,68 +13,68 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use base::{Code, Name, RequestId, Role};
-use mesh::{MeshError, Receiver, Sender};
+use mesh::{FrameReceiver, FrameSender, MeshError};
 use serde_json::Value;
-use wire::call::Failure;
-use wire::control::{NodeAddr, Opening};
-use wire::frame::Kind;
-use wire::stored::{Ask, Question};
+use wire::call::CallFailure;
+use wire::control::{NodeAddr, StreamPurpose};
+use wire::frame::FrameKind;
+use wire::stored::{StoredOperation, StoredRequest};
 
-use crate::api::Door;
-use crate::config::{Config, Files};
+use crate::api::EndpointRequest;
+use crate::config::{Config, FilesConfig};
 use crate::identity::{self, Caller};
-use crate::ingress::{Answer, End};
+use crate::ingress::{BodyEnd, ResponseBody};
 use crate::pipeline::services::Edge;
 use crate::rejection::Rejection;
-pub(crate) use batch::Order;
+pub(crate) use batch::BatchRequest;
 pub(crate) use files::upload;
-use resumable::Streams;
+use resumable::ResumableStreams;
 pub(crate) use resumable::{is_resumable, resumable, resume};
-use store::{Owner, Store};
+use store::{ObjectOwner, ObjectStore};
 
 /// How long another edge has to be reached, and to begin its answer.
-const PATIENCE: (Duration, Duration) = (Duration::from_secs(2), Duration::from_secs(20));
+const PEER_TIMEOUTS: (Duration, Duration) = (Duration::from_secs(2), Duration::from_secs(20));
 
 /// How often what has expired is removed.
-const SWEEP: Duration = Duration::from_secs(60);
+const SWEEP_INTERVAL: Duration = Duration::from_secs(60);
 
 #[derive(Debug)]
-pub(crate) struct Kept {
+pub(crate) struct StoredObjects {
     edge: Arc<Edge>,
-    config: Files,
-    store: Store,
-    streams: Streams,
+    config: FilesConfig,
+    store: ObjectStore,
+    streams: ResumableStreams,
 }
 
-impl Kept {
+impl StoredObjects {
     /// Touches no disk yet.
     pub(crate) fn new(edge: &Arc<Edge>, config: &Config) -> Self {
-        let store = Store::new(&edge.host, edge.uploads.scratch.dir.clone());
-        Self { edge: Arc::clone(edge), config: config.files.clone(), store, streams: Streams::new() }
+        let store = ObjectStore::new(&edge.host, edge.uploads.scratch.dir.clone());
+        Self { edge: Arc::clone(edge), config: config.files.clone(), store, streams: ResumableStreams::new() }
     }
 }
 
 /// Takes up the batches of an earlier process and removes what expires, until the node drains.
-pub(crate) async fn keep(kept: Arc<Kept>) {
+pub(crate) async fn maintain(kept: Arc<StoredObjects>) {
     let edge = &kept.edge;
     loop {
-        if let Err(error) = async { Store::open(&kept).await?.sweep().await }.await {
+        if let Err(error) = async { ObjectStore::open(&kept).await?.sweep().await }.await {
             tracing::warn!(%error, "the directory of callers' files cannot be used");
         }
-        edge.stale.sweep(edge.host.now());
-        if edge.host.timeout(SWEEP, edge.draining.wanted()).await.is_ok() {
+        edge.stale_cache.sweep(edge.host.now());
+        if edge.host.timeout(SWEEP_INTERVAL, edge.draining.requested()).await.is_ok() {
             return;
         }
     }
 }
 
 /// The edge that keeps what has this id.
-pub(crate) fn keeper(id: &str) -> &str {
+pub(crate) fn owning_edge(id: &str) -> &str {
     id.trim_start_matches(files::PREFIX).split_once('-').map_or("", |(_number, edge)| edge)
 }
 
 /// Every edge from which a caller may fetch something.
-pub(crate) fn edges(edge: &Edge, caller: &Caller) -> BTreeSet<Name> {
+pub(crate) fn allowed_edges(edge: &Edge, caller: &Caller) -> BTreeSet<Name> {
     edge.snapshots
         .nodes()
         .iter()
@@ -90,31 +90,35 @@ fn may_fetch(edge: &Edge, caller: &Caller, from: &NodeAddr) -> bool {
 }
 
 /// Asks the edge `keeper` in a caller's name.
-pub(crate) async fn ask(door: &Door, keeper: &str, ask: Ask) -> Result<Answer, Rejection> {
+pub(crate) async fn query(
+    endpoint: &EndpointRequest,
+    owner_edge: &str,
+    operation: StoredOperation,
+) -> Result<ResponseBody, Rejection> {
     // Nothing is brought to a region where it may not be.
-    let caller = door.caller()?;
-    let (edge, question) = (&door.edge, Question { api_key: door.key?, ask });
+    let caller = endpoint.caller()?;
+    let (edge, request) = (&endpoint.edge, StoredRequest { api_key: endpoint.key?, operation });
     let nodes = edge.snapshots.nodes();
     // What names no other edge is not found here.
     let other = nodes
         .iter()
-        .find(|node| node.role == Role::Edge && node.name.as_str() == keeper && node.name != edge.node);
+        .find(|node| node.role == Role::Edge && node.name.as_str() == owner_edge && node.name != edge.node);
     let Some(other) = other.filter(|other| may_fetch(edge, &caller, other)) else {
-        return answer(&door.kept, question).await;
+        return execute(&endpoint.kept, request).await;
     };
-    let asked = edge.host.timeout(PATIENCE.1, ask_other(edge, other, &question)).await.ok().flatten();
-    let mut receiver = asked.ok_or_else(|| {
+    let reply = edge.host.timeout(PEER_TIMEOUTS.1, query_peer(edge, other, &request)).await.ok().flatten();
+    let mut receiver = reply.ok_or_else(|| {
         Rejection::new(
             Code::MeshUnreachable,
             "The node that keeps this cannot be reached. Ask again in a moment.",
         )
     })??;
-    Ok(Answer::flow(&edge.flows, |outlet| async move {
+    Ok(ResponseBody::streaming(&edge.stall_monitor, |sender| async move {
         loop {
             match receiver.recv().await {
-                Ok(Some(frame)) => outlet.send(frame.payload).await,
-                Ok(None) => return End::Whole,
-                Err(_reset) => return End::Broken,
+                Ok(Some(frame)) => sender.send(frame.payload).await,
+                Ok(None) => return BodyEnd::Complete,
+                Err(_reset) => return BodyEnd::Aborted,
             }
         }
     }))
@@ -122,25 +126,25 @@ pub(crate) async fn ask(door: &Door, keeper: &str, ask: Ask) -> Result<Answer, R
 
 /// Answers another edge.
 pub(crate) async fn serve(
-    kept: &Arc<Kept>,
-    peer: &mesh::Identity,
-    mut sender: Sender,
-    mut receiver: Receiver,
+    kept: &Arc<StoredObjects>,
+    peer: &mesh::NodeIdentity,
+    mut sender: FrameSender,
+    mut receiver: FrameReceiver,
 ) -> Result<(), MeshError> {
     if peer.role != Role::Edge {
         return Ok(());
     }
-    let question: Question = receiver.expect(Kind::RPC_REQUEST).await?;
-    let answered = if kept.edge.snapshots.may_send(&question.api_key, &peer.region) {
-        answer(kept, question).await
+    let request: StoredRequest = receiver.expect(FrameKind::RPC_REQUEST).await?;
+    let result = if kept.edge.snapshots.may_send(&request.api_key, &peer.region) {
+        execute(kept, request).await
     } else {
-        Err(identity::Unknown::Abroad.into())
+        Err(identity::AuthError::ResidencyDenied.into())
     };
-    let answered = answered.map_err(Rejection::failure);
-    sender.send(Kind::RPC_REPLY, &answered.as_ref().map(|_body| ())).await?;
-    if let Ok(mut body) = answered {
-        while let Some(piece) = body.piece().await.map_err(|_broken| MeshError::Reset)? {
-            sender.send_data(piece).await?;
+    let result = result.map_err(Rejection::into_failure);
+    sender.send(FrameKind::RPC_REPLY, &result.as_ref().map(|_body| ())).await?;
+    if let Ok(mut body) = result {
+        while let Some(chunk) = body.next_chunk().await.map_err(|_broken| MeshError::Reset)? {
+            sender.send_data(chunk).await?;
         }
     }
     sender.finish()?;
@@ -148,36 +152,52 @@ pub(crate) async fn serve(
     Ok(())
 }
 
-async fn ask_other(edge: &Edge, node: &NodeAddr, question: &Question) -> Option<Result<Receiver, Failure>> {
-    let connection = edge.host.timeout(PATIENCE.0, edge.dispatcher.mesh().connect(node)).await.ok()?.ok()?;
-    let (mut sender, mut receiver) = connection.open(Opening::Kept).await.ok()?;
-    sender.send(Kind::RPC_REQUEST, question).await.ok()?;
+async fn query_peer(
+    edge: &Edge,
+    node: &NodeAddr,
+    request: &StoredRequest,
+) -> Option<Result<FrameReceiver, CallFailure>> {
+    let connection =
+        edge.host.timeout(PEER_TIMEOUTS.0, edge.dispatcher.mesh().connect(node)).await.ok()?.ok()?;
+    let (mut sender, mut receiver) = connection.open(StreamPurpose::Stored).await.ok()?;
+    sender.send(FrameKind::RPC_REQUEST, request).await.ok()?;
     sender.finish().ok()?;
-    Some(receiver.expect::<Result<(), Failure>>(Kind::RPC_REPLY).await.ok()?.map(|()| receiver))
+    Some(receiver.expect::<Result<(), CallFailure>>(FrameKind::RPC_REPLY).await.ok()?.map(|()| receiver))
 }
 
-async fn answer(kept: &Arc<Kept>, Question { api_key, ask }: Question) -> Result<Answer, Rejection> {
+async fn execute(
+    kept: &Arc<StoredObjects>,
+    StoredRequest { api_key, operation }: StoredRequest,
+) -> Result<ResponseBody, Rejection> {
     let edge = &kept.edge;
     let caller = identity::identify(Ok(api_key), &edge.snapshots, edge.host.now())?;
-    let (owner, own) = (Owner::of(&caller), Arc::clone(kept));
-    let told = match ask {
-        Ask::Resume(request, after) => return resumable::attach(kept, (request, api_key), after),
-        Ask::Content(id) => return files::content(kept, &owner, &id).await,
-        Ask::Files => Store::open(kept).await?.list(&owner, files::PREFIX),
-        Ask::Batches => Store::open(kept).await?.list(&owner, batch::PREFIX),
-        Ask::File(id) => Store::open(kept).await?.find(&owner, files::PREFIX, &id)?.told(),
-        Ask::Batch(id) => Store::open(kept).await?.find(&owner, batch::PREFIX, &id)?.told(),
-        Ask::Delete(id) => to_its_end(edge, files::delete(own, owner, id)).await?,
-        Ask::Cancel(id) => to_its_end(edge, batch::cancel(own, owner, id)).await?,
-        Ask::Submit(order, behalf) => {
-            to_its_end(edge, batch::submit(own, owner, api_key, Order::read(&order)?, behalf)).await?
+    let (owner, own) = (ObjectOwner::of(&caller), Arc::clone(kept));
+    let json = match operation {
+        StoredOperation::Resume(request, after) => return resumable::attach(kept, (request, api_key), after),
+        StoredOperation::Content(id) => return files::content(kept, &owner, &id).await,
+        StoredOperation::Files => ObjectStore::open(kept).await?.list(&owner, files::PREFIX),
+        StoredOperation::Batches => ObjectStore::open(kept).await?.list(&owner, batch::PREFIX),
+        StoredOperation::File(id) => {
+            ObjectStore::open(kept).await?.find(&owner, files::PREFIX, &id)?.to_json()
+        }
+        StoredOperation::Batch(id) => {
+            ObjectStore::open(kept).await?.find(&owner, batch::PREFIX, &id)?.to_json()
+        }
+        StoredOperation::Delete(id) => run_to_completion(edge, files::delete(own, owner, id)).await?,
+        StoredOperation::Cancel(id) => run_to_completion(edge, batch::cancel(own, owner, id)).await?,
+        StoredOperation::Submit(order, attribution) => {
+            run_to_completion(
+                edge,
+                batch::submit(own, owner, api_key, BatchRequest::read(&order)?, attribution),
+            )
+            .await?
         }
     };
-    Ok(Answer::whole(told.to_string().into()))
+    Ok(ResponseBody::buffered(json.to_string().into()))
 }
 
 /// A change is made whole, whether or not its caller waits for it.
-async fn to_its_end(
+async fn run_to_completion(
     edge: &Edge,
     change: impl Future<Output = Result<Value, Rejection>> + Send + 'static,
 ) -> Result<Value, Rejection> {

@@ -5,40 +5,40 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use base::{Amount, BudgetId, Mono, RequestId};
-use edge_core::wallet::{Held, Refused, WaitId, Wallet};
+use edge_core::wallet::{HoldRejection, WaitId, Wallet, WalletHold};
 use tokio::sync::oneshot;
 use wire::ledger::{Receipt, ReceiptKind};
 
-use super::{Billed, Purse, Refusal, State};
+use super::{BillingIdentity, BudgetError, Budgets, BudgetsState};
 
 /// Credit held for one call, or for an admitted call that no budget pays for. Settle it once; dropped unsettled it is
 /// released with an empty receipt, because a call that makes an attempt always settles its hold.
 #[derive(Debug)]
 #[must_use = "a hold that is dropped is released"]
 pub struct Hold {
-    purse: Purse,
+    budgets: Budgets,
     request: RequestId,
-    payer: Billed,
-    held: Option<Held>,
+    identity: BillingIdentity,
+    held: Option<WalletHold>,
     waited: bool,
 }
 
 impl Hold {
     pub(super) const fn new(
-        purse: Purse,
+        budgets: Budgets,
         request: RequestId,
-        payer: Billed,
-        held: Held,
+        identity: BillingIdentity,
+        held: WalletHold,
         waited: bool,
     ) -> Self {
-        Self { purse, request, payer, held: Some(held), waited }
+        Self { budgets, request, identity, held: Some(held), waited }
     }
 
     /// Settles at what the call cost under each budget; one not named paid nothing. Gives back the receipt as spooled,
     /// its charges filled in.
     pub fn settle(mut self, receipt: Receipt, actual: &[(BudgetId, Amount)]) -> Receipt {
         match self.held.take() {
-            Some(held) => self.purse.settle(held, receipt, actual),
+            Some(held) => self.budgets.settle(held, receipt, actual),
             None => receipt,
         }
     }
@@ -47,27 +47,27 @@ impl Hold {
     pub(crate) fn settle_part(&mut self, receipt: Receipt, actual: &[(BudgetId, Amount)]) {
         let Some(held) = &mut self.held else { return };
         let part = held.split_off(|budget| actual.iter().any(|(named, _cost)| *named == budget));
-        self.purse.change(|state| drop(state.bill(part, receipt, actual)));
+        self.budgets.update(|state| drop(state.bill(part, receipt, actual)));
     }
 
     /// Holds anew under budgets whose part was settled, all or none. Says whether they could.
-    pub(crate) async fn renew(&mut self, asks: &[(BudgetId, Amount)]) -> bool {
-        let more = self.purse.hold(self.request, self.payer.clone(), asks).await;
+    pub(crate) async fn renew(&mut self, amounts: &[(BudgetId, Amount)]) -> bool {
+        let more = self.budgets.hold(self.request, self.identity.clone(), amounts).await;
         let Some(mut more) = more.ok().and_then(|mut more| more.held.take()) else { return false };
         let absorbed = self.held.as_mut().is_some_and(|held| held.absorb(&mut more));
-        self.purse.release(more);
+        self.budgets.release(more);
         absorbed
     }
 
     /// Gives back all that is held, which has paid for nothing, and holds `asks` instead, all or none. Says whether it could.
-    pub(crate) async fn exchange(&mut self, asks: &[(BudgetId, Amount)]) -> bool {
+    pub(crate) async fn exchange(&mut self, amounts: &[(BudgetId, Amount)]) -> bool {
         let Some(unused) = self.held.as_mut().map(|held| held.split_off(|_all| true)) else { return false };
-        self.purse.change(|state| drop(state.wallet.settle(unused, &[])));
-        self.renew(asks).await
+        self.budgets.update(|state| drop(state.wallet.settle(unused, &[])));
+        self.renew(amounts).await
     }
 
     /// The credit that it holds; `None` once it is settled.
-    pub(crate) const fn held(&self) -> Option<&Held> {
+    pub(crate) const fn held(&self) -> Option<&WalletHold> {
         self.held.as_ref()
     }
 
@@ -85,9 +85,9 @@ impl Hold {
     }
 
     /// The receipt of a call of which nobody said how it ended.
-    fn lost(&self) -> Receipt {
-        let Billed { tenant, app, key, scenario, user, region } = self.payer.clone();
-        let blank = Receipt::blank(ReceiptKind::Call, self.request, self.purse.shared.host.wall(), region);
+    fn lost_receipt(&self) -> Receipt {
+        let BillingIdentity { tenant, app, key, scenario, user, region } = self.identity.clone();
+        let blank = Receipt::blank(ReceiptKind::Call, self.request, self.budgets.shared.host.wall(), region);
         Receipt { tenant, app, key, scenario, user, ..blank }
     }
 }
@@ -95,34 +95,34 @@ impl Hold {
 impl Drop for Hold {
     fn drop(&mut self) {
         if self.held.is_some() {
-            let receipt = self.lost();
+            let receipt = self.lost_receipt();
             tracing::warn!(request = %self.request, "a hold was never settled; it is released");
             if let Some(held) = self.held.take() {
-                drop(self.purse.settle(held, receipt, &[]));
+                drop(self.budgets.settle(held, receipt, &[]));
             }
         }
     }
 }
 
-impl Purse {
-    fn settle(&self, held: Held, receipt: Receipt, actual: &[(BudgetId, Amount)]) -> Receipt {
-        self.change(|state| {
+impl Budgets {
+    fn settle(&self, held: WalletHold, receipt: Receipt, actual: &[(BudgetId, Amount)]) -> Receipt {
+        self.update(|state| {
             self.count_closed();
             state.bill(held, receipt, actual)
         })
     }
 
     /// Gives back a hold that paid for nothing.
-    fn release(&self, held: Held) {
-        self.change(|state| {
+    fn release(&self, held: WalletHold) {
+        self.update(|state| {
             drop(state.wallet.settle(held, &[]));
             self.count_closed();
         });
     }
 }
 
-impl State {
-    fn bill(&mut self, held: Held, mut receipt: Receipt, actual: &[(BudgetId, Amount)]) -> Receipt {
+impl BudgetsState {
+    fn bill(&mut self, held: WalletHold, mut receipt: Receipt, actual: &[(BudgetId, Amount)]) -> Receipt {
         let settled = self.wallet.settle(held, actual);
         receipt.charges = settled.charges;
         self.spool.push(settled.incarnation, Arc::new(receipt.clone()));
@@ -132,88 +132,88 @@ impl State {
 
 /// A call that waits for credit.
 #[derive(Debug)]
-pub(super) struct Waiting {
-    purse: Purse,
+pub(super) struct PendingHold {
+    budgets: Budgets,
     id: WaitId,
     /// The time of its next review.
     until: Mono,
-    answer: Option<oneshot::Receiver<Result<Held, Refused>>>,
+    decision: Option<oneshot::Receiver<Result<WalletHold, HoldRejection>>>,
 }
 
-impl Waiting {
+impl PendingHold {
     pub(super) const fn new(
-        purse: Purse,
+        budgets: Budgets,
         id: WaitId,
         until: Mono,
-        answer: oneshot::Receiver<Result<Held, Refused>>,
+        answer: oneshot::Receiver<Result<WalletHold, HoldRejection>>,
     ) -> Self {
-        Self { purse, id, until, answer: Some(answer) }
+        Self { budgets, id, until, decision: Some(answer) }
     }
 
     /// The answer. The wallet decides at each review whether the call goes on waiting; `queue` is the time that it may wait
     /// for other calls to end.
-    pub(super) async fn answer(mut self, queue: Duration) -> Result<Held, Refusal> {
-        while let Some(answer) = &mut self.answer {
+    pub(super) async fn decision(mut self, queue: Duration) -> Result<WalletHold, BudgetError> {
+        while let Some(answer) = &mut self.decision {
             tokio::select! {
                 biased;
                 answered = answer => {
                     let Ok(answered) = answered else { break };
-                    self.answer = None;
-                    return answered.map_err(|refused| self.purse.no_hold(refused));
+                    self.decision = None;
+                    return answered.map_err(|refused| self.budgets.reject_waiter(refused));
                 },
-                () = self.purse.shared.host.sleep_until(self.until) => {}
+                () = self.budgets.shared.host.sleep_until(self.until) => {}
             }
             // No grant can be used while the journal's disk is full.
-            if self.purse.shared.journal_full.load(Ordering::Relaxed) {
-                return self.end().map_err(|_short| Refusal::StorageFull);
+            if self.budgets.shared.journal_full.load(Ordering::Relaxed) {
+                return self.stop_waiting().map_err(|_short| BudgetError::StorageFull);
             }
-            let now = self.purse.shared.host.now();
-            let Some(next) = self.purse.change(|state| state.wallet.review(self.id, queue, now)) else {
+            let now = self.budgets.shared.host.now();
+            let Some(next) = self.budgets.update(|state| state.wallet.review(self.id, queue, now)) else {
                 break;
             };
             self.until = next;
         }
-        self.end()
+        self.stop_waiting()
     }
 
     /// Leaves the queue; the answer may have come in the meantime.
-    fn end(&mut self) -> Result<Held, Refusal> {
-        let gone = Refusal::Unavailable { budget: BudgetId::default() };
-        let Some(mut answer) = self.answer.take() else { return Err(gone) };
+    fn stop_waiting(&mut self) -> Result<WalletHold, BudgetError> {
+        let gone = BudgetError::Unavailable { budget: BudgetId::default() };
+        let Some(mut answer) = self.decision.take() else { return Err(gone) };
         if let Ok(answered) = answer.try_recv() {
-            return answered.map_err(|refused| self.purse.no_hold(refused));
+            return answered.map_err(|refused| self.budgets.reject_waiter(refused));
         }
-        let refused = self.purse.change(|state| {
+        let refused = self.budgets.update(|state| {
             state.waiting.remove(self.id);
-            state.wallet.give_up(self.id)
+            state.wallet.cancel_wait(self.id)
         });
         match refused {
-            Some(refused) => Err(self.purse.no_hold(refused)),
+            Some(refused) => Err(self.budgets.reject_waiter(refused)),
             // Decided between the two looks.
             None => match answer.try_recv() {
-                Ok(answered) => answered.map_err(|refused| self.purse.no_hold(refused)),
+                Ok(answered) => answered.map_err(|refused| self.budgets.reject_waiter(refused)),
                 Err(_gone) => Err(gone),
             },
         }
     }
 }
 
-impl Purse {
+impl Budgets {
     /// A call that waited goes without a hold.
-    fn no_hold(&self, refused: Refused) -> Refusal {
+    fn reject_waiter(&self, refused: HoldRejection) -> BudgetError {
         self.count_closed();
         self.refusal(refused)
     }
 }
 
-impl Drop for Waiting {
+impl Drop for PendingHold {
     /// The caller left: its place or its hold is given up.
     fn drop(&mut self) {
-        if self.answer.is_none() {
+        if self.decision.is_none() {
             return;
         }
-        if let Ok(held) = self.end() {
-            self.purse.release(held);
+        if let Ok(held) = self.stop_waiting() {
+            self.budgets.release(held);
         }
     }
 }

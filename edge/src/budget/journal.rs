@@ -6,16 +6,16 @@
 use std::path::Path;
 
 use bytes::Bytes;
-use edge_core::wallet::{Record, Recovered};
+use edge_core::wallet::{JournalRecord, RecoveredJournal};
 use runtime::Host;
-use wal::{Options, Wal};
+use wal::{Wal, WalOptions};
 use wire::codec;
 
 use crate::budget::StorageError;
 
 /// The kind of every journal record; a new form gets a new kind.
-const RECORD: u8 = 1;
-const OPTIONS: Options = Options { segment_bytes: 4 * 1024 * 1024, max_record: 64 * 1024 };
+const RECORD_KIND: u8 = 1;
+const OPTIONS: WalOptions = WalOptions { segment_bytes: 4 * 1024 * 1024, max_record: 64 * 1024 };
 /// The log is rewritten once it has grown by the size of its image, and by at least this many payload bytes. A
 /// record is then written at most twice on average, whatever the number of accounts.
 const REWRITE_AFTER: usize = 3 * 1024 * 1024;
@@ -31,16 +31,16 @@ pub(crate) struct Journal {
 
 impl Journal {
     /// Opens the journal in `dir` under its exclusive lock, and says what it proves.
-    pub(crate) async fn open(host: &Host, dir: &Path) -> Result<(Self, Recovered), StorageError> {
+    pub(crate) async fn open(host: &Host, dir: &Path) -> Result<(Self, RecoveredJournal), StorageError> {
         let (wal, found) = Wal::open(host, dir, OPTIONS).await?;
-        let records: Result<Vec<Record>, StorageError> = found.iter().map(decode).collect();
+        let records: Result<Vec<JournalRecord>, StorageError> = found.iter().map(decode).collect();
         // What is there counts as grown, so that a long log is rewritten soon.
         let grown = found.iter().map(|record| record.payload.len()).sum();
-        Ok((Self { wal, grown, image: 0 }, Recovered::read(records?)))
+        Ok((Self { wal, grown, image: 0 }, RecoveredJournal::read(records?)))
     }
 
     /// Writes records; they are durable when this returns. When it says that the disk is full, nothing was written.
-    pub(crate) async fn write(&mut self, records: &[Record]) -> Result<u64, StorageError> {
+    pub(crate) async fn write(&mut self, records: &[JournalRecord]) -> Result<u64, StorageError> {
         let encoded = encode(records)?;
         let bytes = payload_bytes(&encoded);
         let last = self.wal.append_all(encoded)?.await?;
@@ -49,13 +49,13 @@ impl Journal {
     }
 
     /// Whether the log has grown enough to be rewritten.
-    pub(crate) const fn is_long(&self) -> bool {
+    pub(crate) const fn needs_rewrite(&self) -> bool {
         self.grown >= REWRITE_AFTER && self.grown >= self.image
     }
 
     /// Rewrites the log as `image`, which takes the place of every record up to `last`. The old records are removed
     /// only once the image is durable.
-    pub(crate) async fn rewrite(&mut self, last: u64, image: &[Record]) -> Result<(), StorageError> {
+    pub(crate) async fn rewrite(&mut self, last: u64, image: &[JournalRecord]) -> Result<(), StorageError> {
         let encoded = encode(image)?;
         let bytes = payload_bytes(&encoded);
         self.wal.purge_before(last.saturating_add(1), encoded)?.await?;
@@ -69,17 +69,17 @@ impl Journal {
     }
 }
 
-fn encode(records: &[Record]) -> Result<Vec<(u8, Bytes)>, StorageError> {
-    records.iter().map(|record| Ok((RECORD, codec::encode(record)?.into()))).collect()
+fn encode(records: &[JournalRecord]) -> Result<Vec<(u8, Bytes)>, StorageError> {
+    records.iter().map(|record| Ok((RECORD_KIND, codec::encode(record)?.into()))).collect()
 }
 
 fn payload_bytes(encoded: &[(u8, Bytes)]) -> usize {
     encoded.iter().map(|(_kind, payload)| payload.len()).sum()
 }
 
-fn decode(record: &wal::Record) -> Result<Record, StorageError> {
+fn decode(record: &wal::WalRecord) -> Result<JournalRecord, StorageError> {
     match record.kind {
-        RECORD => Ok(codec::decode(&record.payload)?),
+        RECORD_KIND => Ok(codec::decode(&record.payload)?),
         kind => Err(StorageError::Kind { log: "journal", kind }),
     }
 }

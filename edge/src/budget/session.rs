@@ -3,13 +3,13 @@
 use std::collections::BTreeMap;
 
 use base::{Amount, BudgetId, Incarnation};
-use edge_core::wallet::Recalls;
+use edge_core::wallet::RecallStats;
 use wire::control::Welcome;
-use wire::ledger::{FinalReport, Grants, ReceiptBatch, Report};
+use wire::ledger::{CreditGrants, CreditReport, FinalReport, ReceiptBatch};
 
-use super::Purse;
+use super::Budgets;
 
-impl Purse {
+impl Budgets {
     /// The incarnation to resume, and the highest one known.
     pub(crate) fn incarnations(&self) -> (Option<Incarnation>, Option<Incarnation>) {
         let state = self.shared.state.lock();
@@ -18,11 +18,11 @@ impl Purse {
 
     /// Spends what the journal proves to be left, central being away. Whether there was anything to take up.
     pub(crate) fn adopt(&self) -> bool {
-        self.change(|state| state.wallet.adopt())
+        self.update(|state| state.wallet.adopt())
     }
 
     pub(crate) fn welcome(&self, welcome: &Welcome) {
-        self.change(|state| {
+        self.update(|state| {
             state.wallet.welcome(welcome);
             if let Some(current) = state.wallet.current() {
                 state.spool.assign(current);
@@ -31,45 +31,49 @@ impl Purse {
     }
 
     /// Each budget's open window (granted and not returned, spent, held), and the receipts central has not yet.
-    pub(crate) fn standing(&self) -> (Vec<(BudgetId, [Amount; 3])>, usize) {
+    pub(crate) fn balances(&self) -> (Vec<(BudgetId, [Amount; 3])>, usize) {
         let state = self.shared.state.lock();
-        (state.wallet.standing().collect(), state.spool.kept())
+        (state.wallet.totals().collect(), state.spool.unacknowledged())
     }
 
     /// How often central asked for credit back since the last look, and what it got.
-    pub(crate) fn take_recalls(&self) -> BTreeMap<BudgetId, Recalls> {
+    pub(crate) fn take_recalls(&self) -> BTreeMap<BudgetId, RecallStats> {
         self.shared.state.lock().wallet.take_recalls()
     }
 
     pub(crate) fn detached(&self) {
-        self.change(|state| state.wallet.detached());
+        self.update(|state| state.wallet.detached());
     }
 
-    pub(crate) fn granted(&self, grants: &Grants) {
+    pub(crate) fn granted(&self, grants: &CreditGrants) {
         let now = self.shared.host.now();
-        self.change(|state| state.wallet.granted(grants, now));
+        self.update(|state| state.wallet.apply_grants(grants, now));
     }
 
-    pub(crate) fn report(&self) -> Option<Report> {
+    pub(crate) fn report(&self) -> Option<CreditReport> {
         let (now, wall) = (self.shared.host.now(), self.shared.host.wall());
-        self.change(|state| {
+        self.update(|state| {
             state.wallet.set_wall(now, wall);
             state.wallet.final_page(now).or_else(|| state.wallet.report(now))
         })
     }
 
     /// Last words that may be sent: all receipts of their incarnation are durable.
-    pub(crate) fn finals(&self) -> Vec<FinalReport> {
+    pub(crate) fn final_reports(&self) -> Vec<FinalReport> {
         let mut state = self.shared.state.lock();
-        let with_count = |last_word: FinalReport| {
-            let receipts = state.spool.count(last_word.incarnation)?;
+        let with_count = |final_report: FinalReport| {
+            let receipts = state.spool.count(final_report.incarnation)?;
             // Central charges what the rows claim beyond the receipts. A recovered incarnation's rows are its ceilings.
-            let rows =
-                if self.intents().is_recovered(last_word.incarnation) { Vec::new() } else { last_word.rows };
-            Some(FinalReport { rows, receipts, ..last_word })
+            let rows = if self.intents().is_recovered(final_report.incarnation) {
+                Vec::new()
+            } else {
+                final_report.rows
+            };
+            Some(FinalReport { rows, receipts, ..final_report })
         };
-        let whole: Vec<FinalReport> = state.wallet.finals().into_iter().filter_map(with_count).collect();
-        whole.into_iter().filter_map(|report| state.wallet.fit_final(report)).collect()
+        let complete: Vec<FinalReport> =
+            state.wallet.final_reports().into_iter().filter_map(with_count).collect();
+        complete.into_iter().filter_map(|report| state.wallet.fit_final(report)).collect()
     }
 
     /// Incarnations with receipts, and the first position of each that central has not acknowledged.
@@ -77,17 +81,17 @@ impl Purse {
         self.shared.state.lock().spool.incarnations().collect()
     }
 
-    pub(crate) fn batch(&self, incarnation: Incarnation, from: u64, most: usize) -> Option<ReceiptBatch> {
-        self.shared.state.lock().spool.batch(incarnation, from, most)
+    pub(crate) fn batch(&self, incarnation: Incarnation, from: u64, limit: usize) -> Option<ReceiptBatch> {
+        self.shared.state.lock().spool.batch(incarnation, from, limit)
     }
 
     pub(crate) fn applied(&self, incarnation: Incarnation, next: u64) {
-        self.change(|state| state.spool.acked(incarnation, next));
+        self.update(|state| state.spool.acked(incarnation, next));
         self.shared.link.notify_one();
     }
 
     pub(crate) fn closed(&self, incarnation: Incarnation) {
-        self.change(|state| {
+        self.update(|state| {
             state.wallet.closed(incarnation);
             state.spool.closed(incarnation);
         });
@@ -96,7 +100,7 @@ impl Purse {
 
     /// Takes no more holds; what is settled is reported for the last time.
     pub(crate) fn retire(&self) {
-        self.change(|state| state.wallet.retire());
+        self.update(|state| state.wallet.retire());
         self.shared.link.notify_one();
     }
 
@@ -104,13 +108,13 @@ impl Purse {
     pub(crate) fn is_settled(&self) -> bool {
         let state = self.shared.state.lock();
         self.open_calls() == 0
-            && state.wallet.is_quiet()
+            && state.wallet.has_no_holds()
             && state.wallet.is_closed()
             && state.spool.is_empty()
     }
 
     /// Waits until central should hear something.
-    pub(crate) async fn news(&self) {
+    pub(crate) async fn wait_for_update(&self) {
         self.shared.link.notified().await;
     }
 }

@@ -16,18 +16,18 @@ use serde::{Deserialize, Serialize};
 use wire::ledger::{Receipt, ReceiptBatch};
 
 pub(crate) use disk::SpoolLog;
-use intents::Intents;
+use intents::IntentLog;
 
 /// Holds receipts until an incarnation takes them over. Central never gives it.
 const UNASSIGNED: Incarnation = Incarnation(0);
 /// Receipts kept at once; beyond, no call is admitted.
-const MOST: usize = 1_000_000;
+const MAX_RECEIPTS: usize = 1_000_000;
 /// Charges in one batch, about 40 bytes each, so that a batch fits a message however many budgets a call has.
-const BATCH_CHARGES: usize = 16_384;
+const MAX_BATCH_CHARGES: usize = 16_384;
 
 /// A log record. The enum grows at its end only.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) enum Entry {
+pub(crate) enum SpoolEntry {
     /// A receipt at its position.
     Receipt {
         /// Whose spool.
@@ -60,30 +60,30 @@ pub(crate) enum Entry {
 
 /// All receipts that central has not acknowledged.
 #[derive(Debug, Default)]
-pub(crate) struct Spool {
-    tracks: BTreeMap<Incarnation, Track>,
+pub(crate) struct ReceiptSpool {
+    tracks: BTreeMap<Incarnation, IncarnationQueue>,
     /// Entries not yet handed to the log.
-    pending: Vec<Entry>,
+    pending: Vec<SpoolEntry>,
     /// Entries ever made, and how many of them are durable.
-    made: u64,
+    created: u64,
     durable: u64,
     /// For batches of entries in the log: the first entry's number, and a log number not above its record's.
     floors: VecDeque<(u64, u64)>,
-    kept: usize,
+    unacknowledged: usize,
     /// Records each entry before it is synced.
-    intents: Intents,
+    intents: IntentLog,
 }
 
 /// One incarnation's receipts.
 #[derive(Debug, Default)]
-struct Track {
+struct IncarnationQueue {
     acked: u64,
     next: u64,
-    items: VecDeque<Item>,
+    items: VecDeque<QueuedReceipt>,
 }
 
 #[derive(Debug)]
-struct Item {
+struct QueuedReceipt {
     receipt: Arc<Receipt>,
     /// The entry that must be durable before it may be sent.
     due: u64,
@@ -91,9 +91,9 @@ struct Item {
     logged: u64,
 }
 
-impl Spool {
+impl ReceiptSpool {
     /// Records every further entry in `intents` too.
-    pub(crate) fn mirror_to(&mut self, intents: Intents) {
+    pub(crate) fn mirror_to(&mut self, intents: IntentLog) {
         self.intents = intents;
     }
 
@@ -102,7 +102,7 @@ impl Spool {
         self.tracks.get(&incarnation).map_or(0, |track| track.next)
     }
 
-    /// [`Spool::next`] of every incarnation that is not closed.
+    /// [`ReceiptSpool::next`] of every incarnation that is not closed.
     pub(crate) fn counts(&self) -> impl Iterator<Item = (Incarnation, u64)> {
         self.tracks.iter().map(|(incarnation, track)| (*incarnation, track.next))
     }
@@ -112,7 +112,7 @@ impl Spool {
         let incarnation = incarnation.unwrap_or(UNASSIGNED);
         let track = self.tracks.entry(incarnation).or_default();
         let position = track.next;
-        self.add(Entry::Receipt { incarnation, position, receipt });
+        self.add(SpoolEntry::Receipt { incarnation, position, receipt });
     }
 
     /// This incarnation is the first; receipts that waited for one are its.
@@ -121,33 +121,33 @@ impl Spool {
         let track = self.tracks.entry(incarnation).or_default();
         let base = track.next;
         if self.tracks.get(&UNASSIGNED).is_some_and(|waiting| !waiting.items.is_empty()) {
-            self.add(Entry::Assigned { incarnation, base });
+            self.add(SpoolEntry::Assigned { incarnation, base });
         }
     }
 
     /// Receipts before `next` are applied.
     pub(crate) fn acked(&mut self, incarnation: Incarnation, next: u64) {
         if self.tracks.get(&incarnation).is_some_and(|track| track.acked < next.min(track.next)) {
-            self.add(Entry::Acked { incarnation, next });
+            self.add(SpoolEntry::Acked { incarnation, next });
         }
     }
 
     /// The incarnation is closed for ever.
     pub(crate) fn closed(&mut self, incarnation: Incarnation) {
         if self.tracks.contains_key(&incarnation) || self.intents.is_recovered(incarnation) {
-            self.add(Entry::Closed { incarnation });
+            self.add(SpoolEntry::Closed { incarnation });
         }
     }
 
-    /// Receipts to send next, from `from` on, at most `most` of them and about [`BATCH_CHARGES`] charges; only durable ones.
-    pub(crate) fn batch(&self, incarnation: Incarnation, from: u64, most: usize) -> Option<ReceiptBatch> {
+    /// Receipts to send next, from `from` on, at most `most` of them and about [`MAX_BATCH_CHARGES`] charges; only durable ones.
+    pub(crate) fn batch(&self, incarnation: Incarnation, from: u64, limit: usize) -> Option<ReceiptBatch> {
         let track = self.tracks.get(&incarnation).filter(|_track| incarnation != UNASSIGNED)?;
         let first = from.max(track.acked);
         let skip = usize::try_from(first - track.acked).unwrap_or(usize::MAX);
         let durable = track.items.iter().skip(skip).take_while(|item| item.due < self.durable);
         let mut charges = 0;
-        let fitting = durable.take(most).take_while(|item| {
-            let fits = charges < BATCH_CHARGES;
+        let fitting = durable.take(limit).take_while(|item| {
+            let fits = charges < MAX_BATCH_CHARGES;
             charges += item.receipt.charges.len();
             fits
         });
@@ -169,18 +169,18 @@ impl Spool {
     }
 
     /// Receipts and marks kept because central has not acknowledged them.
-    pub(crate) const fn kept(&self) -> usize {
-        self.kept
+    pub(crate) const fn unacknowledged(&self) -> usize {
+        self.unacknowledged
     }
 
     /// Whether nothing is kept that central has not acknowledged.
     pub(crate) const fn is_empty(&self) -> bool {
-        self.kept == 0
+        self.unacknowledged == 0
     }
 
     /// Whether no more receipts should come.
     pub(crate) const fn is_full(&self) -> bool {
-        self.kept >= MOST
+        self.unacknowledged >= MAX_RECEIPTS
     }
 
     /// Whether entries wait for the log.
@@ -189,8 +189,8 @@ impl Spool {
     }
 
     /// Up to `most` entries for the log, in order.
-    pub(crate) fn take_pending(&mut self, most: usize) -> Vec<Entry> {
-        let rest = self.pending.split_off(most.min(self.pending.len()));
+    pub(crate) fn take_pending(&mut self, limit: usize) -> Vec<SpoolEntry> {
+        let rest = self.pending.split_off(limit.min(self.pending.len()));
         std::mem::replace(&mut self.pending, rest)
     }
 
@@ -200,7 +200,7 @@ impl Spool {
         self.durable = self.durable.saturating_add(count as u64);
     }
 
-    /// The log may forget what is below this number, once [`Spool::image`] is in it.
+    /// The log may forget what is below this number, once [`ReceiptSpool::image`] is in it.
     pub(crate) fn floor(&self) -> Option<u64> {
         let fronts = self.tracks.values().filter_map(|track| track.items.front());
         let oldest = fronts.map(|item| item.logged).min().unwrap_or(self.durable);
@@ -215,48 +215,48 @@ impl Spool {
     }
 
     /// What the log must hold beside the receipts that are kept.
-    pub(crate) fn image(&self) -> Vec<Entry> {
-        self.incarnations().map(|(incarnation, next)| Entry::Acked { incarnation, next }).collect()
+    pub(crate) fn image(&self) -> Vec<SpoolEntry> {
+        self.incarnations().map(|(incarnation, next)| SpoolEntry::Acked { incarnation, next }).collect()
     }
 
     /// Makes an entry: its effect now, its record when the log takes it.
-    fn add(&mut self, entry: Entry) {
-        self.apply(&entry, self.made);
+    fn add(&mut self, entry: SpoolEntry) {
+        self.apply(&entry, self.created);
         match &entry {
-            Entry::Receipt { incarnation, .. }
-            | Entry::Assigned { incarnation, .. }
-            | Entry::Closed { incarnation } => {
-                self.intents.spooled((self.made, &entry), self.next(*incarnation), self.durable);
+            SpoolEntry::Receipt { incarnation, .. }
+            | SpoolEntry::Assigned { incarnation, .. }
+            | SpoolEntry::Closed { incarnation } => {
+                self.intents.spooled((self.created, &entry), self.next(*incarnation), self.durable);
             }
             // Central repeats an acknowledgement that a crash lost.
-            Entry::Acked { .. } => {}
+            SpoolEntry::Acked { .. } => {}
         }
-        self.made = self.made.saturating_add(1);
+        self.created = self.created.saturating_add(1);
         self.pending.push(entry);
     }
 
     /// Replays an entry that the log holds, in the record of this number.
-    fn replay(&mut self, entry: &Entry, seq: u64) {
-        self.apply(entry, self.made);
-        self.made = self.made.saturating_add(1);
+    fn replay(&mut self, entry: &SpoolEntry, seq: u64) {
+        self.apply(entry, self.created);
+        self.created = self.created.saturating_add(1);
         self.written(1, seq);
     }
 
-    fn apply(&mut self, entry: &Entry, number: u64) {
+    fn apply(&mut self, entry: &SpoolEntry, number: u64) {
         match entry {
-            Entry::Receipt { incarnation, position, receipt } => {
-                let item = Item { receipt: Arc::clone(receipt), due: number, logged: number };
+            SpoolEntry::Receipt { incarnation, position, receipt } => {
+                let item = QueuedReceipt { receipt: Arc::clone(receipt), due: number, logged: number };
                 let track = self.tracks.entry(*incarnation).or_default();
-                self.kept += track.put(*position, item);
+                self.unacknowledged += track.put(*position, item);
             }
-            Entry::Acked { incarnation, next } => {
+            SpoolEntry::Acked { incarnation, next } => {
                 let track = self.tracks.entry(*incarnation).or_default();
-                self.kept = self.kept.saturating_sub(track.forget(*next));
+                self.unacknowledged = self.unacknowledged.saturating_sub(track.remove_before(*next));
             }
-            Entry::Assigned { incarnation, base } => self.take_over(*incarnation, *base, number),
-            Entry::Closed { incarnation } => {
-                let gone = self.tracks.remove(incarnation).map_or(0, |track| track.items.len());
-                self.kept = self.kept.saturating_sub(gone);
+            SpoolEntry::Assigned { incarnation, base } => self.take_over(*incarnation, *base, number),
+            SpoolEntry::Closed { incarnation } => {
+                let removed = self.tracks.remove(incarnation).map_or(0, |track| track.items.len());
+                self.unacknowledged = self.unacknowledged.saturating_sub(removed);
             }
         }
     }
@@ -266,15 +266,15 @@ impl Spool {
         let track = self.tracks.entry(incarnation).or_default();
         let mut position = base.saturating_add(waiting.acked);
         for item in waiting.items {
-            track.put(position, Item { due: number, ..item });
+            track.put(position, QueuedReceipt { due: number, ..item });
             position = position.saturating_add(1);
         }
     }
 }
 
-impl Track {
+impl IncarnationQueue {
     /// Puts an item at its position; one that is acknowledged or known is left out. Returns how many were put.
-    fn put(&mut self, position: u64, item: Item) -> usize {
+    fn put(&mut self, position: u64, item: QueuedReceipt) -> usize {
         if position > self.next && self.items.is_empty() {
             // What came before was acknowledged and purged.
             (self.acked, self.next) = (position, position);
@@ -288,16 +288,16 @@ impl Track {
     }
 
     /// Forgets what is before `next`. Returns how many items went.
-    fn forget(&mut self, next: u64) -> usize {
-        let mut gone = 0;
+    fn remove_before(&mut self, next: u64) -> usize {
+        let mut removed = 0;
         while self.acked < next && self.items.pop_front().is_some() {
             self.acked += 1;
-            gone += 1;
+            removed += 1;
         }
         if self.items.is_empty() && self.next < next {
             (self.acked, self.next) = (next, next);
         }
-        gone
+        removed
     }
 }
 

@@ -9,16 +9,16 @@ use std::time::Duration;
 
 use base::{Amount, BudgetId, Era, Incarnation, Name, RequestId, Unit};
 use bytes::Bytes;
-use central_core::ledger::{Ledger, Registered};
-use edge_core::wallet::Record;
+use central_core::ledger::{Ledger, RegisterOutcome};
+use edge_core::wallet::JournalRecord;
 use futures_util::FutureExt;
-use runtime::{Bound, Boxed, Disk, DiskLock, File, Host, Open, Parts, Stopper};
-use wire::calendar::Zone;
-use wire::catalog::{Budget, Mode, Scope, Window};
+use runtime::{AbortOnDrop, BoxFuture, Disk, DiskFile, DiskLock, Host, HostParts, OpenMode, StopHandle};
+use wire::calendar::BudgetTimeZone;
+use wire::catalog::{Budget, BudgetMode, BudgetScope, Window};
 use wire::control::Welcome;
 use wire::ledger::Outcome;
 
-use super::{Billed, Purse, Refusal, StorageError};
+use super::{BillingIdentity, BudgetError, Budgets, StorageError};
 use crate::budget::spool::tests::receipt;
 
 const BUDGET: BudgetId = BudgetId(1);
@@ -41,7 +41,7 @@ async fn holds_are_taken_and_thresholds_read_while_the_wallet_is_locked() {
     let locked = world.purse.shared.state.lock();
     let holds = [(); 3].map(|()| world.hold(10).now_or_never());
     let used = world.purse.used(BUDGET);
-    let held = locked.wallet.stands(BUDGET).map(|stands| stands.held);
+    let held = locked.wallet.status(BUDGET).map(|stands| stands.held);
     drop(locked);
     assert!(first.is_ok() && holds.iter().all(|hold| matches!(hold, Some(Ok(_)))));
     assert_eq!((held, world.purse.open_calls()), (Some(Amount(40)), 4));
@@ -92,7 +92,7 @@ async fn a_caller_who_leaves_the_queue_leaves_nothing_held() {
 async fn without_an_answer_from_central_a_call_is_refused_after_eight_seconds() {
     let world = World::new(100).await;
     let start = world.host.now();
-    assert_eq!(world.hold(10).await.unwrap_err(), Refusal::Unavailable { budget: BUDGET });
+    assert_eq!(world.hold(10).await.unwrap_err(), BudgetError::Unavailable { budget: BUDGET });
     let took = world.host.now().since(start);
     assert!((8_000..8_500).contains(&took.as_millis()), "{took:?}");
 }
@@ -115,9 +115,9 @@ async fn a_call_after_a_minute_of_rest_is_paid_from_standing_credit_without_cent
 async fn one_tenant_cannot_fill_the_queue() {
     let world = World::new(100).await;
     let asks = [(BUDGET, Amount(1))];
-    let queue = |tenant: &str| world.purse.ask(&tenant.parse().unwrap(), &asks);
+    let queue = |tenant: &str| world.purse.request_hold(&tenant.parse().unwrap(), &asks);
     let queued: Vec<_> = (0..10_000).map(|_call| queue("acme").unwrap()).collect();
-    assert_eq!(queue("acme").unwrap_err(), Refusal::QueueFull { budget: BUDGET });
+    assert_eq!(queue("acme").unwrap_err(), BudgetError::QueueFull { budget: BUDGET });
     assert!(queue("other").is_ok());
     drop(queued);
     assert!(queue("acme").is_ok());
@@ -136,9 +136,9 @@ async fn a_restart_without_central_spends_what_the_journal_proves_and_no_more() 
     let (host, ledger) = world.die().await;
     let ceiling = ceiling(&dead);
 
-    let (purse, keeper) = Purse::open(&host, dir.path()).await.unwrap();
-    let (stopper, stop) = Stopper::new();
-    let keeping = host.spawn("keeper", keeper.run(stop)).bound();
+    let (purse, keeper) = Budgets::open(&host, dir.path()).await.unwrap();
+    let (stopper, stop) = StopHandle::new();
+    let keeping = host.spawn("keeper", keeper.run(stop)).abort_on_drop();
     purse.install(&budgets(100));
     assert!(purse.adopt());
     let granted = ledger.lock().check().remove(0).granted;
@@ -159,7 +159,7 @@ async fn a_full_disk_stops_strict_calls_until_it_has_room_again() {
     // Its receipt claims the spool's first segment, for which there is no room.
     drop(hold.unwrap().settle(receipt(1), &[(BUDGET, Amount(7))]));
     world.settled().await;
-    assert_eq!(world.hold(10).await.unwrap_err(), Refusal::StorageFull);
+    assert_eq!(world.hold(10).await.unwrap_err(), BudgetError::StorageFull);
     let unbudgeted = world.purse.hold(RequestId(2), payer(), &[]).await;
     drop(unbudgeted.unwrap().settle(receipt(2), &[]));
 
@@ -177,16 +177,16 @@ async fn a_full_disk_stops_strict_calls_until_it_has_room_again() {
 async fn a_second_process_cannot_open_the_same_journal() {
     let dir = tempfile::tempdir().unwrap();
     let _world = World::at(dir.path(), 100).await;
-    let second = Purse::open(&Host::real(), dir.path()).await.unwrap_err();
+    let second = Budgets::open(&Host::real(), dir.path()).await.unwrap_err();
     assert!(matches!(second, StorageError::Wal(wal::WalError::Locked(_))), "{second}");
 }
 
 struct World {
     host: Host,
-    purse: Purse,
+    purse: Budgets,
     ledger: runtime::Lock<Ledger>,
-    stopper: Stopper,
-    _keeping: Bound<Result<(), StorageError>>,
+    stopper: StopHandle,
+    _keeping: AbortOnDrop<Result<(), StorageError>>,
 }
 
 impl World {
@@ -200,21 +200,21 @@ impl World {
     }
 
     async fn on(host: Host, dir: &Path, limit: u64) -> Self {
-        let (purse, keeper) = Purse::open(&host, dir).await.unwrap();
-        let (stopper, stop) = Stopper::new();
-        let keeping = host.spawn("keeper", keeper.run(stop)).bound();
+        let (purse, keeper) = Budgets::open(&host, dir).await.unwrap();
+        let (stopper, stop) = StopHandle::new();
+        let keeping = host.spawn("keeper", keeper.run(stop)).abort_on_drop();
         let mut ledger = Ledger::default();
         for budget in budgets(limit).values() {
             ledger.set_budget(budget);
         }
         let registered = ledger.register(&edge(), 1, None, None);
-        let Registered::Welcome { incarnation, .. } = registered else { panic!("{registered:?}") };
+        let RegisterOutcome::Welcome { incarnation, .. } = registered else { panic!("{registered:?}") };
         purse.install(&budgets(limit));
         purse.welcome(&Welcome { level: 1, era: Era(0), incarnation });
         Self { host, purse, ledger: runtime::Lock::new(ledger), stopper, _keeping: keeping }
     }
 
-    async fn hold(&self, amount: u64) -> Result<super::Hold, Refusal> {
+    async fn hold(&self, amount: u64) -> Result<super::Hold, BudgetError> {
         self.purse.hold(RequestId(1), payer(), &[(BUDGET, Amount(amount))]).await
     }
 
@@ -259,17 +259,17 @@ impl World {
 }
 
 /// The highest ceiling in the journal.
-fn ceiling(purse: &Purse) -> Amount {
-    let image = purse.shared.state.lock().wallet.image();
+fn ceiling(budgets: &Budgets) -> Amount {
+    let image = budgets.shared.state.lock().wallet.journal_snapshot();
     let ceilings = image.iter().filter_map(|record| match record {
-        Record::Mark(mark) => Some(mark.ceiling),
-        Record::Began(_) | Record::Over(_) | Record::Closed(_) => None,
+        JournalRecord::Mark(mark) => Some(mark.ceiling),
+        JournalRecord::Began(_) | JournalRecord::Over(_) | JournalRecord::Closed(_) => None,
     });
     ceilings.max().unwrap_or_default()
 }
 
-fn payer() -> Billed {
-    Billed {
+fn payer() -> BillingIdentity {
+    BillingIdentity {
         tenant: "acme".parse().unwrap(),
         app: "app".parse().unwrap(),
         key: "key".parse().unwrap(),
@@ -284,7 +284,7 @@ fn small_host() -> (Host, Arc<AtomicBool>) {
     let real = Host::real();
     let full = Arc::new(AtomicBool::new(false));
     let disk = Arc::new(SmallDisk { disk: Arc::clone(real.disk()), full: Arc::clone(&full) });
-    (Host::from_parts(Parts { disk, ..real.parts().clone() }), full)
+    (Host::from_parts(HostParts { disk, ..real.parts().clone() }), full)
 }
 
 #[derive(Debug)]
@@ -294,38 +294,38 @@ struct SmallDisk {
 }
 
 impl Disk for SmallDisk {
-    fn open<'a>(&'a self, path: &'a Path, how: Open) -> Boxed<'a, io::Result<Box<dyn File>>> {
-        if how == Open::Create && self.full.load(Ordering::Relaxed) {
+    fn open<'a>(&'a self, path: &'a Path, how: OpenMode) -> BoxFuture<'a, io::Result<Box<dyn DiskFile>>> {
+        if how == OpenMode::Create && self.full.load(Ordering::Relaxed) {
             return Box::pin(async { Err(io::ErrorKind::StorageFull.into()) });
         }
         self.disk.open(path, how)
     }
 
-    fn read<'a>(&'a self, path: &'a Path) -> Boxed<'a, io::Result<Bytes>> {
+    fn read<'a>(&'a self, path: &'a Path) -> BoxFuture<'a, io::Result<Bytes>> {
         self.disk.read(path)
     }
 
-    fn list<'a>(&'a self, dir: &'a Path) -> Boxed<'a, io::Result<Vec<String>>> {
+    fn list<'a>(&'a self, dir: &'a Path) -> BoxFuture<'a, io::Result<Vec<String>>> {
         self.disk.list(dir)
     }
 
-    fn create_dir_all<'a>(&'a self, dir: &'a Path) -> Boxed<'a, io::Result<()>> {
+    fn create_dir_all<'a>(&'a self, dir: &'a Path) -> BoxFuture<'a, io::Result<()>> {
         self.disk.create_dir_all(dir)
     }
 
-    fn rename<'a>(&'a self, from: &'a Path, to: &'a Path) -> Boxed<'a, io::Result<()>> {
+    fn rename<'a>(&'a self, from: &'a Path, to: &'a Path) -> BoxFuture<'a, io::Result<()>> {
         self.disk.rename(from, to)
     }
 
-    fn remove<'a>(&'a self, path: &'a Path) -> Boxed<'a, io::Result<()>> {
+    fn remove<'a>(&'a self, path: &'a Path) -> BoxFuture<'a, io::Result<()>> {
         self.disk.remove(path)
     }
 
-    fn sync_dir<'a>(&'a self, dir: &'a Path) -> Boxed<'a, io::Result<()>> {
+    fn sync_dir<'a>(&'a self, dir: &'a Path) -> BoxFuture<'a, io::Result<()>> {
         self.disk.sync_dir(dir)
     }
 
-    fn lock<'a>(&'a self, path: &'a Path) -> Boxed<'a, io::Result<Box<dyn DiskLock>>> {
+    fn lock<'a>(&'a self, path: &'a Path) -> BoxFuture<'a, io::Result<Box<dyn DiskLock>>> {
         self.disk.lock(path)
     }
 }
@@ -339,12 +339,12 @@ fn budgets(limit: u64) -> BTreeMap<Name, Budget> {
     let budget = Budget {
         id: BUDGET,
         name: name.clone(),
-        scope: Scope::Key("key".parse().unwrap()),
+        scope: BudgetScope::Key("key".parse().unwrap()),
         unit: Unit::Requests,
         window: Window::Total,
-        zone: Zone::default(),
+        zone: BudgetTimeZone::default(),
         limit: Amount(limit),
-        mode: Mode::Strict,
+        mode: BudgetMode::Strict,
         thresholds: Vec::new(),
         horizon_ms: 60_000,
         credit: base::Since::default(),

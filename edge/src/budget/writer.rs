@@ -7,96 +7,102 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use edge_core::wallet::TICK;
-use runtime::Stop;
+use runtime::StopToken;
 
-use super::{Purse, StorageError};
+use super::{Budgets, StorageError};
 use crate::budget::journal::Journal;
 use crate::budget::spool::SpoolLog;
 
 /// Pause before a full disk is tried again.
-const RETRY: Duration = Duration::from_millis(250);
+const RETRY_DELAY: Duration = Duration::from_millis(250);
 
 /// The purse's connection to disk and time.
 #[derive(Debug)]
-pub struct Keeper {
-    purse: Purse,
+pub struct BudgetWriter {
+    budgets: Budgets,
     journal: Journal,
     log: SpoolLog,
 }
 
-impl Keeper {
-    pub(super) const fn new(purse: Purse, journal: Journal, log: SpoolLog) -> Self {
-        Self { purse, journal, log }
+impl BudgetWriter {
+    pub(super) const fn new(budgets: Budgets, journal: Journal, log: SpoolLog) -> Self {
+        Self { budgets, journal, log }
     }
 
     /// Keeps the purse until asked to stop; then writes what waits. Stop it after all calls have settled.
     ///
     /// # Errors
     /// [`StorageError`] when a disk failed; the node must end.
-    pub async fn run(self, stop: Stop) -> Result<(), StorageError> {
-        let Self { purse, mut journal, mut log } = self;
+    pub async fn run(self, stop: StopToken) -> Result<(), StorageError> {
+        let Self { budgets, mut journal, mut log } = self;
         let result = tokio::select! {
             biased;
-            ended = async { tokio::try_join!(biased; keep_journal(&purse, &mut journal, &stop), keep_spool(&purse, &mut log, &stop)) } => {
+            ended = async { tokio::try_join!(biased; write_journal(&budgets, &mut journal, &stop), write_spool(&budgets, &mut log, &stop)) } => {
                 ended.map(|((), ())| ())
             }
-            () = tick(&purse) => Ok(()),
+            () = tick(&budgets) => Ok(()),
         };
         if let Err(error) = &result {
             tracing::error!(%error, "the edge's storage failed; it cannot account for calls any more");
         }
-        purse.intents().close();
+        budgets.intents().close();
         journal.close().await;
         log.close().await;
         result
     }
 }
 
-async fn tick(purse: &Purse) {
-    let host = &purse.shared.host;
+async fn tick(budgets: &Budgets) {
+    let host = &budgets.shared.host;
     let mut next = host.now() + TICK;
     loop {
         host.sleep_until(next).await;
         let now = host.now();
-        purse.intents().tick(now);
-        purse.change(|state| state.wallet.tick(now));
-        purse.shared.link.notify_one();
+        budgets.intents().tick(now);
+        budgets.update(|state| state.wallet.tick(now));
+        budgets.shared.link.notify_one();
         next = next.max(now) + TICK;
     }
 }
 
-async fn keep_journal(purse: &Purse, journal: &mut Journal, stop: &Stop) -> Result<(), StorageError> {
-    let full = &purse.shared.journal_full;
+async fn write_journal(
+    budgets: &Budgets,
+    journal: &mut Journal,
+    stop: &StopToken,
+) -> Result<(), StorageError> {
+    let full = &budgets.shared.journal_full;
     loop {
-        let leaving = stop.is_wanted();
-        let records = purse.change(|state| {
+        let leaving = stop.is_requested();
+        let records = budgets.update(|state| {
             if leaving {
-                state.wallet.rest();
+                state.wallet.prepare_shutdown();
             }
-            state.wallet.records()
+            state.wallet.take_records()
         });
         if records.is_empty() {
             if leaving {
                 return Ok(());
             }
-            wait(&purse.shared.journal, stop).await;
+            wait(&budgets.shared.journal, stop).await;
             continue;
         }
         let last = loop {
             match journal.write(&records).await {
                 Ok(last) => break last,
-                Err(error) if error.is_full() && !stop.is_wanted() => pause(purse, full, "journal").await,
+                Err(error) if error.is_full() && !stop.is_requested() => {
+                    wait_for_space(budgets, full, "journal").await
+                }
                 Err(error) => return Err(error),
             }
         };
-        has_room(full, "journal");
-        purse.change(|state| {
+        clear_full_flag(full, "journal");
+        budgets.update(|state| {
             for record in &records {
                 state.wallet.written(record);
             }
         });
-        if journal.is_long() {
-            let image = purse.shared.state.lock().wallet.image();
+        if journal.needs_rewrite() {
+            let image = budgets.shared.state.lock().wallet.journal_snapshot();
             match journal.rewrite(last, &image).await {
                 Ok(()) => {}
                 // Tried again after the next write.
@@ -107,63 +113,65 @@ async fn keep_journal(purse: &Purse, journal: &mut Journal, stop: &Stop) -> Resu
     }
 }
 
-async fn keep_spool(purse: &Purse, log: &mut SpoolLog, stop: &Stop) -> Result<(), StorageError> {
-    let full = &purse.shared.spool_full;
+async fn write_spool(budgets: &Budgets, log: &mut SpoolLog, stop: &StopToken) -> Result<(), StorageError> {
+    let full = &budgets.shared.spool_full;
     loop {
-        let entries = purse.shared.state.lock().spool.take_pending(SpoolLog::batch());
+        let entries = budgets.shared.state.lock().spool.take_pending(SpoolLog::max_batch());
         if entries.is_empty() {
-            if stop.is_wanted() {
+            if stop.is_requested() {
                 return Ok(());
             }
-            wait(&purse.shared.spool, stop).await;
+            wait(&budgets.shared.spool, stop).await;
             continue;
         }
         let floor = loop {
             match log.write(&entries).await {
                 Ok(floor) => break floor,
-                Err(error) if error.is_full() && !stop.is_wanted() => pause(purse, full, "spool").await,
+                Err(error) if error.is_full() && !stop.is_requested() => {
+                    wait_for_space(budgets, full, "spool").await
+                }
                 Err(error) => return Err(error),
             }
         };
-        has_room(full, "spool");
-        purse.change(|state| state.spool.written(entries.len(), floor));
-        purse.shared.link.notify_one();
-        if log.is_long() {
-            purge(purse, log).await?;
+        clear_full_flag(full, "spool");
+        budgets.update(|state| state.spool.written(entries.len(), floor));
+        budgets.shared.link.notify_one();
+        if log.needs_purge() {
+            purge(budgets, log).await?;
         }
     }
 }
 
-async fn purge(purse: &Purse, log: &mut SpoolLog) -> Result<(), StorageError> {
+async fn purge(budgets: &Budgets, log: &mut SpoolLog) -> Result<(), StorageError> {
     let (floor, image) = {
-        let state = purse.shared.state.lock();
+        let state = budgets.shared.state.lock();
         (state.spool.floor(), state.spool.image())
     };
     let Some(floor) = floor else { return Ok(()) };
     match log.purge(floor, &image).await {
-        Ok(()) => purse.change(|state| state.spool.purged(floor)),
+        Ok(()) => budgets.update(|state| state.spool.purged(floor)),
         Err(error) if error.is_full() => {}
         Err(error) => return Err(error),
     }
     Ok(())
 }
 
-async fn wait(work: &tokio::sync::Notify, stop: &Stop) {
+async fn wait(work: &tokio::sync::Notify, stop: &StopToken) {
     tokio::select! {
         biased;
         () = work.notified() => {}
-        () = stop.wanted() => {}
+        () = stop.requested() => {}
     }
 }
 
-async fn pause(purse: &Purse, full: &AtomicBool, log: &'static str) {
+async fn wait_for_space(budgets: &Budgets, full: &AtomicBool, log: &'static str) {
     if !full.swap(true, Ordering::Relaxed) {
         tracing::error!(log, "no room on disk: strict calls are refused until there is");
     }
-    purse.shared.host.sleep(RETRY).await;
+    budgets.shared.host.sleep(RETRY_DELAY).await;
 }
 
-fn has_room(full: &AtomicBool, log: &'static str) {
+fn clear_full_flag(full: &AtomicBool, log: &'static str) {
     if full.swap(false, Ordering::Relaxed) {
         tracing::info!(log, "the disk has room again: strict calls are served");
     }

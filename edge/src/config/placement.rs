@@ -6,7 +6,7 @@ use std::path::PathBuf;
 
 use base::template;
 use egress::Origin;
-use settings::{Fields, Value, path, positive, text};
+use settings::{FieldReader, SettingValue, path, positive, text};
 
 /// What templates may name.
 pub(crate) const PLACEHOLDERS: [&str; 8] =
@@ -14,7 +14,7 @@ pub(crate) const PLACEHOLDERS: [&str; 8] =
 
 /// A region's pool.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Placement {
+pub struct PlacementConfig {
     /// Each machine's name and its GPUs.
     pub nodes: Vec<(String, u8)>,
     /// Memory of each GPU, in GB.
@@ -24,12 +24,12 @@ pub struct Placement {
     /// Replicas get the lowest port from here on that no other has.
     pub first_port: u16,
     /// What carries a placement out.
-    pub driver: Driver,
+    pub driver: PlacementDriver,
 }
 
 /// What starts and stops replicas (PLC-4).
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Driver {
+pub enum PlacementDriver {
     /// Programs on this machine.
     Process {
         /// Starts a server, and ends without waiting for that to end.
@@ -40,16 +40,16 @@ pub enum Driver {
         url: String,
     },
     /// Deployments of a cluster.
-    Kubernetes(Cluster),
+    Kubernetes(KubernetesConfig),
     /// Somebody else's service.
-    Webhook(Api),
+    Webhook(DriverApi),
 }
 
 /// Where replicas are pods.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Cluster {
+pub struct KubernetesConfig {
     /// Its API server.
-    pub api: Api,
+    pub api: DriverApi,
     /// Of the Deployments.
     pub namespace: String,
     /// Template of a Deployment's name.
@@ -60,16 +60,16 @@ pub struct Cluster {
 
 /// A service that speaks JSON over HTTP.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Api {
+pub struct DriverApi {
     /// Its root.
     pub url: Origin,
     /// File of a bearer token; read for each request, since such tokens are rotated.
     pub token_file: Option<PathBuf>,
     /// PEM file of authorities to trust beside the public ones.
-    pub authorities: Option<PathBuf>,
+    pub ca_file: Option<PathBuf>,
 }
 
-pub(super) fn read(fields: &mut Fields<'_, '_>) -> Option<Placement> {
+pub(super) fn read(fields: &mut FieldReader<'_, '_>) -> Option<PlacementConfig> {
     let nodes =
         fields.mappings("nodes", |node| node.required("name", text).zip(node.required("gpus", positive)));
     if nodes.as_ref().is_some_and(Vec::is_empty) {
@@ -91,7 +91,7 @@ pub(super) fn read(fields: &mut Fields<'_, '_>) -> Option<Placement> {
         );
         return None;
     };
-    Some(Placement {
+    Some(PlacementConfig {
         nodes: nodes?,
         gpu_gb: gpu_gb?,
         cost_percent: cost_percent?,
@@ -100,7 +100,7 @@ pub(super) fn read(fields: &mut Fields<'_, '_>) -> Option<Placement> {
     })
 }
 
-fn process(fields: &mut Fields<'_, '_>) -> Option<Driver> {
+fn process(fields: &mut FieldReader<'_, '_>) -> Option<PlacementDriver> {
     let [start, stop] = ["start", "stop"].map(|name| {
         let words = fields.list(name, templated)?.filter(|words| !words.is_empty());
         if words.is_none() {
@@ -109,17 +109,17 @@ fn process(fields: &mut Fields<'_, '_>) -> Option<Driver> {
         words
     });
     let url = fields.or("url", templated, "http://127.0.0.1:{{port}}".to_owned());
-    Some(Driver::Process { start: start?, stop: stop?, url: url? })
+    Some(PlacementDriver::Process { start: start?, stop: stop?, url: url? })
 }
 
-fn kubernetes(fields: &mut Fields<'_, '_>) -> Option<Driver> {
+fn kubernetes(fields: &mut FieldReader<'_, '_>) -> Option<PlacementDriver> {
     let (api, port) = (api(fields), fields.required("port", positive));
     let namespace = fields.or("namespace", text, "default".to_owned());
-    let named = |value: &Value| {
+    let named = |value: &SettingValue| {
         text(value).and_then(|name| template::check(&name, &["model", "version", "region"]).map(|()| name))
     };
     let deployment = fields.or("deployment", named, "{{model}}-{{version}}".to_owned());
-    Some(Driver::Kubernetes(Cluster {
+    Some(PlacementDriver::Kubernetes(KubernetesConfig {
         api: api?,
         namespace: namespace?,
         deployment: deployment?,
@@ -127,18 +127,18 @@ fn kubernetes(fields: &mut Fields<'_, '_>) -> Option<Driver> {
     }))
 }
 
-fn webhook(fields: &mut Fields<'_, '_>) -> Option<Driver> {
-    api(fields).map(Driver::Webhook)
+fn webhook(fields: &mut FieldReader<'_, '_>) -> Option<PlacementDriver> {
+    api(fields).map(PlacementDriver::Webhook)
 }
 
-fn api(fields: &mut Fields<'_, '_>) -> Option<Api> {
+fn api(fields: &mut FieldReader<'_, '_>) -> Option<DriverApi> {
     let url = fields.required("url", |value| text(value)?.parse::<Origin>().map_err(|bad| bad.to_string()));
     let (token_file, authorities) =
         (fields.optional("token_file", path), fields.optional("authorities", path));
-    Some(Api { url: url?, token_file: token_file?, authorities: authorities? })
+    Some(DriverApi { url: url?, token_file: token_file?, ca_file: authorities? })
 }
 
-fn templated(value: &Value) -> Result<String, String> {
+fn templated(value: &SettingValue) -> Result<String, String> {
     let text = text(value)?;
     template::check(&text, &PLACEHOLDERS).map(|()| text)
 }

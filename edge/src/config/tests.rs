@@ -16,9 +16,9 @@ listen = "0.0.0.0:8080"
 fn the_least_file_gives_defaults_and_cleartext_without_http3() {
     let config = Config::parse("edge.toml", LEAST).unwrap();
     assert_eq!(config.central.len(), 3);
-    assert_eq!(config.guard, Guard::default());
+    assert_eq!(config.node_limits, NodeLimits::default());
     assert_eq!((config.ingress[0].http3, &config.ingress[0].tls), (false, &None));
-    assert_eq!(config.record, Record::default());
+    assert_eq!(config.record, RecordConfig::default());
 }
 
 #[test]
@@ -32,8 +32,8 @@ fn tls_brings_http3_and_every_table_is_read() {
     let config = Config::parse("edge.toml", &text).unwrap();
     assert!(config.ingress[0].http3);
     assert_eq!(config.ingress[0].public_port, Some(443));
-    assert_eq!((config.guard.body_bytes, config.guard.limits.concurrency), (2_048, Some(7)));
-    assert_eq!(config.record.sink, Sink::Directory { path: "calls".into(), keep: 2 });
+    assert_eq!((config.node_limits.body_bytes, config.node_limits.limits.concurrency), (2_048, Some(7)));
+    assert_eq!(config.record.sink, RecordSink::Directory { path: "calls".into(), keep: 2 });
     assert_eq!(config.traces.unwrap().sample_per_mille, 1_000);
 }
 

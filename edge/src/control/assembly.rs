@@ -5,36 +5,36 @@ use std::sync::Arc;
 
 use base::{Epoch, Mono, Stamp};
 use runtime::Lock;
-use wire::catalog::{Catalog, Change, Object};
+use wire::catalog::{Catalog, CatalogObject, Change};
 use wire::control::CatalogPart;
 
-use crate::budget::Purse;
-use crate::snapshot::{Snapshot, Snapshots};
+use crate::budget::Budgets;
+use crate::snapshot::{ConfigSnapshot, SnapshotStore};
 
 /// Most objects of a configuration whose parts are arriving: four times what central accepts.
 const MAX_OBJECTS: usize = 2_000_000;
 
 /// Budgets handed to the purse at once. Requests wait for its lock meanwhile.
-const BUDGETS_AT_ONCE: usize = 1_024;
+const BUDGETS_PER_UPDATE: usize = 1_024;
 
 /// The configuration that one session's messages build.
 #[derive(Debug, Default)]
-pub(super) struct Assembly {
+pub(super) struct ConfigAssembler {
     /// The result of the parts so far, and whether they are parts of a snapshot.
     partial: Option<(Catalog, bool)>,
 }
 
-impl Assembly {
+impl ConfigAssembler {
     /// Adds a part.
     ///
     /// # Errors
     /// Why the session must end.
-    pub(super) fn part(&mut self, current: &Snapshot, part: CatalogPart) -> Result<(), String> {
-        let catalog = self.extended(current, part.is_whole, part.changes)?;
+    pub(super) fn add_part(&mut self, current: &ConfigSnapshot, add_part: CatalogPart) -> Result<(), String> {
+        let catalog = self.extended(current, add_part.is_snapshot, add_part.changes)?;
         if catalog.object_count() > MAX_OBJECTS {
             return Err(format!("central sends a configuration of more than {MAX_OBJECTS} objects"));
         }
-        self.partial = Some((catalog, part.is_whole));
+        self.partial = Some((catalog, add_part.is_snapshot));
         Ok(())
     }
 
@@ -44,9 +44,9 @@ impl Assembly {
     /// Why the session must end.
     pub(super) fn snapshot(
         &mut self,
-        current: &Snapshot,
+        current: &ConfigSnapshot,
         epoch: Epoch,
-        objects: Vec<Object>,
+        objects: Vec<CatalogObject>,
     ) -> Result<Catalog, String> {
         Ok(Catalog { epoch, ..self.extended(current, true, objects.into_iter().map(Change::Put))? })
     }
@@ -57,7 +57,7 @@ impl Assembly {
     /// Why the session must end.
     pub(super) fn delta(
         &mut self,
-        current: &Snapshot,
+        current: &ConfigSnapshot,
         from: Epoch,
         epoch: Epoch,
         changes: Vec<Change>,
@@ -71,14 +71,14 @@ impl Assembly {
 
     fn extended(
         &mut self,
-        current: &Snapshot,
-        is_whole: bool,
+        current: &ConfigSnapshot,
+        is_snapshot: bool,
         changes: impl IntoIterator<Item = Change>,
     ) -> Result<Catalog, String> {
         let mut catalog = match self.partial.take() {
-            Some((catalog, began_whole)) if began_whole == is_whole => catalog,
+            Some((catalog, began_as_snapshot)) if began_as_snapshot == is_snapshot => catalog,
             Some(_other_kind) => return Err("central mixes parts of a snapshot and of a change".to_owned()),
-            None if is_whole => Catalog::default(),
+            None if is_snapshot => Catalog::default(),
             None => current.catalog().clone(),
         };
         changes.into_iter().for_each(|change| catalog.apply(change));
@@ -88,16 +88,16 @@ impl Assembly {
 
 /// Puts configurations in force in the snapshot and in the purse. Cheap to clone.
 #[derive(Clone, Debug)]
-pub(super) struct Installer {
-    snapshots: Snapshots,
-    purse: Purse,
+pub(super) struct ConfigInstaller {
+    snapshots: SnapshotStore,
+    budgets: Budgets,
     /// An installation can outlive its session, and the next must start from its result.
     turn: Arc<Lock<()>>,
 }
 
-impl Installer {
-    pub(super) fn new(snapshots: &Snapshots, purse: &Purse) -> Self {
-        Self { snapshots: snapshots.clone(), purse: purse.clone(), turn: Arc::default() }
+impl ConfigInstaller {
+    pub(super) fn new(snapshots: &SnapshotStore, budgets: &Budgets) -> Self {
+        Self { snapshots: snapshots.clone(), budgets: budgets.clone(), turn: Arc::default() }
     }
 
     /// Installs a configuration that central sent at `now`, unless a newer one is in force.
@@ -108,28 +108,28 @@ impl Installer {
             return;
         }
         // The purse knows a budget for as long as any snapshot in force names it.
-        add_budgets(&self.purse, before.catalog(), catalog);
+        add_budgets(&self.budgets, before.catalog(), catalog);
         self.snapshots.install(stamp, catalog.clone(), now);
-        remove_budgets(&self.purse, before.catalog(), catalog);
+        remove_budgets(&self.budgets, before.catalog(), catalog);
         tracing::info!(epoch = %catalog.epoch, "configuration in force");
     }
 }
 
 /// Tells the purse of the budgets that are new or changed in `new`.
-pub(super) fn add_budgets(purse: &Purse, old: &Catalog, new: &Catalog) {
+pub(super) fn add_budgets(budgets: &Budgets, old: &Catalog, new: &Catalog) {
     let changed: Vec<_> = old.budgets.diff(&new.budgets).filter_map(|budget| budget.new).collect();
-    for budgets in changed.chunks(BUDGETS_AT_ONCE) {
-        purse.update_budgets(budgets.iter().copied(), []);
+    for batch in changed.chunks(BUDGETS_PER_UPDATE) {
+        budgets.update_budgets(batch.iter().copied(), []);
     }
 }
 
-fn remove_budgets(purse: &Purse, old: &Catalog, new: &Catalog) {
+fn remove_budgets(budgets: &Budgets, old: &Catalog, new: &Catalog) {
     let changed = || old.budgets.diff(&new.budgets);
     let kept: BTreeSet<_> = changed().filter_map(|budget| Some(budget.new?.id)).collect();
     let removed: Vec<_> =
         changed().filter_map(|budget| Some(budget.old?.id)).filter(|id| !kept.contains(id)).collect();
-    for ids in removed.chunks(BUDGETS_AT_ONCE) {
-        purse.update_budgets([], ids.iter().copied());
+    for ids in removed.chunks(BUDGETS_PER_UPDATE) {
+        budgets.update_budgets([], ids.iter().copied());
     }
 }
 
@@ -142,24 +142,24 @@ mod tests {
 
     #[test]
     fn parts_build_on_nothing_for_a_snapshot_and_on_the_configuration_in_force_for_a_delta() {
-        let (whole, snapshots) = (fixtures::catalog(), Snapshots::new("eu".parse().unwrap()));
+        let (whole, snapshots) = (fixtures::catalog(), SnapshotStore::new("eu".parse().unwrap()));
         snapshots.install(Stamp::default(), whole.clone(), Mono::ZERO);
-        let (current, mut assembly) = (snapshots.load(), Assembly::default());
-        let part = |is_whole, change| CatalogPart { is_whole, changes: vec![change] };
+        let (current, mut assembly) = (snapshots.load(), ConfigAssembler::default());
+        let add_part = |is_snapshot, change| CatalogPart { is_snapshot, changes: vec![change] };
         let mut objects: Vec<_> = whole.objects().collect();
         let last = objects.pop().unwrap();
 
-        assembly.part(&current, part(true, Change::Put(last.clone()))).unwrap();
+        assembly.add_part(&current, add_part(true, Change::Put(last.clone()))).unwrap();
         assert_eq!(assembly.snapshot(&current, whole.epoch, objects.clone()), Ok(whole.clone()));
         assert_eq!(assembly.snapshot(&current, whole.epoch, Vec::new()).unwrap().object_count(), 0);
 
         let gone: ObjectId = last.id();
-        assembly.part(&current, part(false, Change::Remove(gone.clone()))).unwrap();
+        assembly.add_part(&current, add_part(false, Change::Remove(gone.clone()))).unwrap();
         let next = assembly.delta(&current, whole.epoch, Epoch(99), Vec::new()).unwrap();
         assert_eq!((next.epoch, next.objects().collect::<Vec<_>>()), (Epoch(99), objects));
         assert!(assembly.delta(&current, Epoch(98), Epoch(99), Vec::new()).is_err());
 
-        assembly.part(&current, part(false, Change::Remove(gone))).unwrap();
+        assembly.add_part(&current, add_part(false, Change::Remove(gone))).unwrap();
         assert!(assembly.snapshot(&current, whole.epoch, Vec::new()).is_err());
     }
 }

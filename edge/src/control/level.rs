@@ -11,7 +11,7 @@ use runtime::Host;
 use tokio::sync::Notify;
 
 /// Delay before a failed write is retried.
-const RETRY: Duration = Duration::from_secs(5);
+const RETRY_DELAY: Duration = Duration::from_secs(5);
 
 fn path(data: &Path) -> PathBuf {
     data.join("level")
@@ -35,7 +35,7 @@ pub(super) async fn persist(host: &Host, data: &Path, raised: &Notify) -> Infall
         raised.notified().await;
         while let Err(error) = write(host, data).await {
             tracing::warn!(%error, "cannot save the format level");
-            host.sleep(RETRY).await;
+            host.sleep(RETRY_DELAY).await;
         }
     }
 }

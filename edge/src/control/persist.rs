@@ -15,55 +15,55 @@ use base::{Epoch, Stamp, WallMs};
 use bytes::{BufMut as _, Bytes, BytesMut};
 use runtime::Host;
 use serde::{Deserialize, Serialize};
-use wire::catalog::{Catalog, Change, Object};
+use wire::catalog::{Catalog, CatalogObject, Change};
 use wire::codec;
 use wire::control::NodeAddr;
 
 use super::assembly::add_budgets;
-use crate::budget::Purse;
-use crate::snapshot::Snapshots;
-use appended::Appender;
+use crate::budget::Budgets;
+use crate::snapshot::SnapshotStore;
+use appended::SnapshotAppender;
 
 const MAGIC: &[u8; 4] = b"PSNP";
 const VERSION: u32 = 1;
 const HEADER: usize = 12;
 /// The time of proof is written down this often when nothing else changes.
-const REFRESH: Duration = Duration::from_secs(60);
+const REFRESH_INTERVAL: Duration = Duration::from_secs(60);
 
 #[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
-struct Saved {
+struct SnapshotFileV1 {
     stamp: Stamp,
     epoch: Epoch,
-    proved: WallMs,
-    objects: Vec<Object>,
+    confirmed_at: WallMs,
+    objects: Vec<CatalogObject>,
     nodes: Vec<NodeAddr>,
 }
 
 /// The contents of the file, in either form.
 #[derive(Clone, Debug, PartialEq, Eq)]
-struct Contents {
+struct SavedSnapshot {
     stamp: Stamp,
-    proved: WallMs,
+    confirmed_at: WallMs,
     catalog: Catalog,
     nodes: Vec<NodeAddr>,
 }
 
-impl From<Saved> for Contents {
-    fn from(saved: Saved) -> Self {
+impl From<SnapshotFileV1> for SavedSnapshot {
+    fn from(saved: SnapshotFileV1) -> Self {
         let mut catalog = Catalog { epoch: saved.epoch, ..Catalog::default() };
         saved.objects.into_iter().for_each(|object| catalog.apply(Change::Put(object)));
-        Self { stamp: saved.stamp, proved: saved.proved, catalog, nodes: saved.nodes }
+        Self { stamp: saved.stamp, confirmed_at: saved.confirmed_at, catalog, nodes: saved.nodes }
     }
 }
 
-impl From<Contents> for Saved {
-    fn from(Contents { stamp, proved, catalog, nodes }: Contents) -> Self {
-        Self { stamp, epoch: catalog.epoch, proved, objects: catalog.objects().collect(), nodes }
+impl From<SavedSnapshot> for SnapshotFileV1 {
+    fn from(SavedSnapshot { stamp, confirmed_at, catalog, nodes }: SavedSnapshot) -> Self {
+        Self { stamp, epoch: catalog.epoch, confirmed_at, objects: catalog.objects().collect(), nodes }
     }
 }
 
 /// Puts the snapshot on disk in force, if there is a good one.
-pub(super) async fn restore(host: &Host, path: &Path, snapshots: &Snapshots, purse: &Purse) {
+pub(super) async fn restore(host: &Host, path: &Path, snapshots: &SnapshotStore, budgets: &Budgets) {
     let bytes = match host.disk().read(path).await {
         Ok(bytes) => bytes,
         Err(absent) if absent.kind() == std::io::ErrorKind::NotFound => return,
@@ -72,31 +72,33 @@ pub(super) async fn restore(host: &Host, path: &Path, snapshots: &Snapshots, pur
             return;
         }
     };
-    let Some(saved) = appended::parse(&bytes).or_else(|| parse::<Saved>(&bytes).map(Contents::from)) else {
+    let Some(saved) =
+        appended::parse(&bytes).or_else(|| parse::<SnapshotFileV1>(&bytes).map(SavedSnapshot::from))
+    else {
         tracing::warn!(path = %path.display(), "the last snapshot is damaged; waiting for central");
         return;
     };
-    let age = host.wall().since(saved.proved);
+    let age = host.wall().since(saved.confirmed_at);
     if snapshots.restore(saved.stamp, saved.catalog.clone(), host.now(), age) {
-        add_budgets(purse, &Catalog::default(), &saved.catalog);
+        add_budgets(budgets, &Catalog::default(), &saved.catalog);
         snapshots.install_nodes(saved.nodes);
         tracing::info!(epoch = %saved.catalog.epoch, age_s = age.as_secs(), "serving from the snapshot on disk");
     }
 }
 
 /// Writes each new snapshot down, for ever.
-pub(super) fn keep(
+pub(super) fn persist(
     host: &Host,
     path: &Path,
-    snapshots: &Snapshots,
+    snapshots: &SnapshotStore,
 ) -> impl Future<Output = Infallible> + use<> {
-    let (host, path, snapshots): (Host, PathBuf, Snapshots) =
+    let (host, path, snapshots): (Host, PathBuf, SnapshotStore) =
         (host.clone(), path.to_owned(), snapshots.clone());
     async move {
         let (mut changes, mut appender) = (snapshots.watch(), None);
         loop {
             // A refresh is due or something changed; both are a reason to write.
-            let _changed = host.timeout(REFRESH, changes.next()).await;
+            let _changed = host.timeout(REFRESH_INTERVAL, changes.next()).await;
             if let Err(error) = write(&host, &path, &snapshots, &mut appender).await {
                 tracing::warn!(%error, path = %path.display(), "cannot write the snapshot down");
             }
@@ -107,8 +109,8 @@ pub(super) fn keep(
 async fn write(
     host: &Host,
     path: &Path,
-    snapshots: &Snapshots,
-    appender: &mut Option<Appender>,
+    snapshots: &SnapshotStore,
+    appender: &mut Option<SnapshotAppender>,
 ) -> std::io::Result<()> {
     let snapshot = snapshots.load();
     if snapshot.epoch() == Epoch(0) {
@@ -118,25 +120,25 @@ async fn write(
     if base::mutant!(AgeForgotten) {
         age = 0;
     }
-    let contents = Contents {
+    let contents = SavedSnapshot {
         stamp: snapshot.stamp(),
-        proved: WallMs::from_millis(host.wall().as_millis().saturating_sub(age)),
+        confirmed_at: WallMs::from_millis(host.wall().as_millis().saturating_sub(age)),
         catalog: snapshot.catalog().clone(),
         nodes: snapshots.nodes().to_vec(),
     };
     if host.formats().in_force() == FIRST_LEVEL {
-        let bytes = encode_apart(host, move || format(&Saved::from(contents))).await?;
+        let bytes = encode_on_compute_pool(host, move || format(&SnapshotFileV1::from(contents))).await?;
         return replace(host, path, bytes).await;
     }
     *appender = Some(match appender.take() {
         Some(open) => open.append(host, path, contents).await?,
-        None => Appender::create(host, path, contents).await?,
+        None => SnapshotAppender::create(host, path, contents).await?,
     });
     Ok(())
 }
 
 /// Encodes away from the tasks.
-async fn encode_apart(
+async fn encode_on_compute_pool(
     host: &Host,
     encode: impl FnOnce() -> Result<Bytes, codec::CodecError> + Send + 'static,
 ) -> std::io::Result<Bytes> {
@@ -182,20 +184,20 @@ mod tests {
 
     #[test]
     fn a_damaged_snapshot_is_not_read() {
-        let saved = Saved {
+        let saved = SnapshotFileV1 {
             stamp: Stamp::default(),
             epoch: Epoch(3),
-            proved: WallMs::from_millis(5),
+            confirmed_at: WallMs::from_millis(5),
             objects: Vec::new(),
             nodes: Vec::new(),
         };
         let good = format(&saved).unwrap();
-        assert_eq!(parse::<Saved>(&good), Some(saved));
+        assert_eq!(parse::<SnapshotFileV1>(&good), Some(saved));
         for at in 0..good.len() {
             let mut bad = good.to_vec();
             bad[at] ^= 1;
-            assert_eq!(parse::<Saved>(&bad), None, "byte {at}");
-            assert_eq!(parse::<Saved>(&good[..at]), None, "cut at {at}");
+            assert_eq!(parse::<SnapshotFileV1>(&bad), None, "byte {at}");
+            assert_eq!(parse::<SnapshotFileV1>(&good[..at]), None, "cut at {at}");
         }
     }
 }

@@ -3,87 +3,87 @@
 
 use std::time::Duration;
 
-use mesh::{Connection, MeshError, Receiver, Sender};
+use mesh::{FrameReceiver, FrameSender, MeshConnection, MeshError};
 use runtime::Host;
-use wire::control::{Opening, ToCentral, ToEdge};
-use wire::frame::Kind;
+use wire::control::{StreamPurpose, ToCentral, ToEdge};
+use wire::frame::FrameKind;
 
-use super::Ended;
-use super::session::{Session, Step};
+use super::SessionEnd;
+use super::session::{ControlSession, SessionStep};
 
 /// Central has this long to welcome the edge, elections included; then another node is tried.
-const WELCOME: Duration = Duration::from_secs(3);
+const WELCOME_TIMEOUT: Duration = Duration::from_secs(3);
 /// Central speaks four times a second; after this silence the session is given up, so that another stands within a second.
-const SILENCE: Duration = Duration::from_millis(800);
+const SILENCE_TIMEOUT: Duration = Duration::from_millis(800);
 /// Messages are gathered at least this long, so that a burst of calls makes few reports.
-const GATHER: Duration = Duration::from_millis(5);
-const REPORT_EACH: Duration = Duration::from_millis(250);
-const LAST_WORDS_HEARD: Duration = Duration::from_secs(1);
+const BATCH_DELAY: Duration = Duration::from_millis(5);
+const REPORT_INTERVAL: Duration = Duration::from_millis(250);
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
 
-pub(super) async fn run(host: &Host, session: &Session, connection: &Connection) -> Ended {
-    let opened = host.timeout(WELCOME, connection.open(Opening::Control)).await;
+pub(super) async fn run(host: &Host, session: &ControlSession, connection: &MeshConnection) -> SessionEnd {
+    let opened = host.timeout(WELCOME_TIMEOUT, connection.open(StreamPurpose::Control)).await;
     let (mut sender, mut receiver) = match opened {
         Ok(Ok(stream)) => stream,
-        Ok(Err(error)) => return Ended::Lost(error.to_string()),
-        Err(runtime::Late) => return Ended::Lost("central opens no stream".to_owned()),
+        Ok(Err(error)) => return SessionEnd::Lost(error.to_string()),
+        Err(runtime::Elapsed) => return SessionEnd::Lost("central opens no stream".to_owned()),
     };
     tokio::select! {
         biased;
         ended = read(host, session, &mut receiver) => ended,
         written = write(host, session, &mut sender) => match written {
-            Ok(()) => Ended::Left,
-            Err(error) => Ended::Lost(error.to_string()),
+            Ok(()) => SessionEnd::Left,
+            Err(error) => SessionEnd::Lost(error.to_string()),
         },
     }
 }
 
-async fn read(host: &Host, session: &Session, receiver: &mut Receiver) -> Ended {
+async fn read(host: &Host, session: &ControlSession, receiver: &mut FrameReceiver) -> SessionEnd {
     loop {
-        let patience = if session.is_welcomed() { SILENCE } else { WELCOME };
-        let frame = match host.timeout(patience, receiver.recv()).await {
+        let timeout = if session.is_welcomed() { SILENCE_TIMEOUT } else { WELCOME_TIMEOUT };
+        let frame = match host.timeout(timeout, receiver.recv()).await {
             Ok(Ok(Some(frame))) => frame,
-            Ok(Ok(None)) if session.has_left() => return Ended::Left,
-            Ok(Ok(None)) => return Ended::Lost("central ended the session".to_owned()),
-            Ok(Err(error)) => return Ended::Lost(error.to_string()),
-            Err(runtime::Late) => return Ended::Lost("central is silent".to_owned()),
+            Ok(Ok(None)) if session.has_left() => return SessionEnd::Left,
+            Ok(Ok(None)) => return SessionEnd::Lost("central ended the session".to_owned()),
+            Ok(Err(error)) => return SessionEnd::Lost(error.to_string()),
+            Err(runtime::Elapsed) => return SessionEnd::Lost("central is silent".to_owned()),
         };
-        if frame.kind != Kind::TO_EDGE {
+        if frame.kind != FrameKind::TO_EDGE {
             continue;
         }
         let step = frame.decode::<ToEdge>().map_err(|error| error.to_string());
         match step.and_then(|message| session.incoming(message)) {
-            Ok(Step::On) => {
+            Ok(SessionStep::Continue) => {
                 if let Some(install) = session.take_installation() {
                     if host.compute(install).await.is_err() {
-                        return Ended::Lost("installing the configuration was interrupted".to_owned());
+                        return SessionEnd::Lost("installing the configuration was interrupted".to_owned());
                     }
                     session.installed();
                 }
             }
-            Ok(Step::Superseded) => return Ended::Superseded,
-            Err(why) => return Ended::Lost(why),
+            Ok(SessionStep::Superseded) => return SessionEnd::Superseded,
+            Err(why) => return SessionEnd::Lost(why),
         }
     }
 }
 
-async fn write(host: &Host, session: &Session, sender: &mut Sender) -> Result<(), MeshError> {
-    sender.send(Kind::TO_CENTRAL, &ToCentral::Hello(session.hello())).await?;
+async fn write(host: &Host, session: &ControlSession, sender: &mut FrameSender) -> Result<(), MeshError> {
+    sender.send(FrameKind::TO_CENTRAL, &ToCentral::Hello(session.hello())).await?;
     loop {
         if session.is_welcomed() {
             for message in session.outgoing() {
-                sender.send(Kind::TO_CENTRAL, &message).await?;
+                sender.send(FrameKind::TO_CENTRAL, &message).await?;
             }
             if let Some(missing) = session.missing_tokenizers() {
-                sender.send(Kind::MISSING_TOKENIZERS, &*missing).await?;
+                sender.send(FrameKind::MISSING_TOKENIZERS, &*missing).await?;
             }
         }
         if session.has_left() {
             sender.finish()?;
             // Central reads to the end or is gone; either way nothing more can be done.
-            let _heard = host.timeout(LAST_WORDS_HEARD, sender.stopped()).await;
+            let _acknowledged = host.timeout(CLOSE_TIMEOUT, sender.stopped()).await;
             return Ok(());
         }
-        host.sleep(GATHER).await;
-        let _woken = host.timeout(REPORT_EACH, session.news()).await;
+        host.sleep(BATCH_DELAY).await;
+        let _woken = host.timeout(REPORT_INTERVAL, session.wait_for_update()).await;
     }
 }

@@ -6,109 +6,109 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use base::{Epoch, Incarnation, Mono, Stamp};
-use runtime::{Host, Lock, Stop};
+use runtime::{Host, Lock, StopToken};
 use tokio::sync::Notify;
 use wire::catalog::{Catalog, Change};
-use wire::control::{Health, Hello, MissingTokenizer, NodeAddr, ToCentral, ToEdge};
+use wire::control::{EdgeHealth, Hello, MissingTokenizer, NodeAddr, ToCentral, ToEdge};
 
-use super::Distances;
-use super::assembly::{Assembly, Installer};
-use crate::budget::Purse;
-use crate::snapshot::Snapshots;
-use crate::tokenize::Counting;
+use super::NodeRtts;
+use super::assembly::{ConfigAssembler, ConfigInstaller};
+use crate::budget::Budgets;
+use crate::snapshot::SnapshotStore;
+use crate::tokenize::TokenCounter;
 
 /// Receipts in one message.
-const BATCH: usize = 256;
+const RECEIPTS_PER_MESSAGE: usize = 256;
 /// Receipts under way at once, per incarnation; central lets eight messages wait.
-const WINDOW: u64 = 1_536;
+const MAX_RECEIPTS_IN_FLIGHT: u64 = 1_536;
 /// Receipts and last words that were not answered are sent again after this long: the leader may have failed.
-const AGAIN: Duration = Duration::from_secs(2);
-const HEALTH_EACH: Duration = Duration::from_secs(1);
+const RESEND_TIMEOUT: Duration = Duration::from_secs(2);
+const HEALTH_INTERVAL: Duration = Duration::from_secs(1);
 
 /// One edge's side of its sessions.
 #[derive(Debug)]
-pub(super) struct Session {
+pub(super) struct ControlSession {
     host: Host,
     boot: u64,
     advertise: SocketAddr,
-    draining: Stop,
-    snapshots: Snapshots,
-    purse: Purse,
-    counting: Counting,
-    installer: Installer,
-    state: Lock<State>,
+    draining: StopToken,
+    snapshots: SnapshotStore,
+    budgets: Budgets,
+    token_counter: TokenCounter,
+    installer: ConfigInstaller,
+    state: Lock<SessionState>,
     level_raised: Notify,
 }
 
 #[derive(Debug, Default)]
-struct State {
+struct SessionState {
     welcomed: bool,
     /// A session was welcomed once in this process's life.
-    met: bool,
+    ever_welcomed: bool,
     leaving: bool,
     bye: bool,
     nodes: Stamp,
     applied: Option<(Stamp, Epoch)>,
-    assembly: Assembly,
+    assembler: ConfigAssembler,
     /// A configuration that has arrived whole and is not yet in force.
     assembled: Option<(Stamp, Catalog)>,
-    sent: BTreeMap<Incarnation, Sent>,
-    last_words: BTreeMap<Incarnation, Mono>,
+    sent: BTreeMap<Incarnation, ReceiptSendState>,
+    final_reports: BTreeMap<Incarnation, Mono>,
     health_due: Mono,
     /// The tokenizers that central knows to be missing here.
     missing: Arc<Vec<MissingTokenizer>>,
-    heard: Distances,
+    rtts: NodeRtts,
 }
 
 /// How far receipts were sent in this session.
 #[derive(Clone, Copy, Debug)]
-struct Sent {
+struct ReceiptSendState {
     next: u64,
     acked: u64,
-    moved: Mono,
+    advanced_at: Mono,
 }
 
 /// What a message from central comes to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Step {
+pub(super) enum SessionStep {
     /// The session goes on.
-    On,
+    Continue,
     /// The identity was taken by another process.
     Superseded,
 }
 
-impl Session {
+impl ControlSession {
     pub(super) fn new(
         host: &Host,
         advertise: SocketAddr,
-        draining: Stop,
-        snapshots: Snapshots,
-        purse: Purse,
-        counting: Counting,
+        draining: StopToken,
+        snapshots: SnapshotStore,
+        budgets: Budgets,
+        token_counter: TokenCounter,
     ) -> Self {
         let boot = host.random_u64();
         let state = Lock::default();
         Self {
-            installer: Installer::new(&snapshots, &purse),
+            installer: ConfigInstaller::new(&snapshots, &budgets),
             host: host.clone(),
             boot,
             advertise,
             draining,
             snapshots,
-            purse,
-            counting,
+            budgets,
+            token_counter,
             state,
             level_raised: Notify::new(),
         }
     }
 
-    pub(super) const fn snapshots(&self) -> &Snapshots {
+    pub(super) const fn snapshots(&self) -> &SnapshotStore {
         &self.snapshots
     }
 
     /// The first message of a session.
     pub(super) fn hello(&self) -> Hello {
-        let (resume, last) = self.purse.incarnations();
+        let (resume, last) = self.budgets.incarnations();
         let snapshot = self.snapshots.load();
         let have = (snapshot.epoch() > Epoch(0)).then(|| (snapshot.stamp(), snapshot.epoch()));
         Hello {
@@ -127,21 +127,21 @@ impl Session {
     }
 
     /// The session is over; the next begins anew.
-    pub(super) fn ended(&self) {
+    pub(super) fn reset(&self) {
         let mut state = self.state.lock();
         state.welcomed = false;
         state.missing = Arc::default();
-        state.assembly = Assembly::default();
+        state.assembler = ConfigAssembler::default();
         state.sent.clear();
-        state.last_words.clear();
+        state.final_reports.clear();
         drop(state);
-        self.purse.detached();
+        self.budgets.detached();
     }
 
     /// Begins to leave: nothing is taken any more, everything is settled and given back.
     pub(super) fn leave(&self) {
         self.state.lock().leaving = true;
-        self.purse.retire();
+        self.budgets.retire();
     }
 
     /// Whether the last message was [`ToCentral::Bye`].
@@ -150,55 +150,55 @@ impl Session {
     }
 
     /// Without any session since the start: takes up the journal's newest incarnation. Whether there was one.
-    pub(super) fn take_up_journal(&self) -> bool {
-        !self.state.lock().met && self.purse.adopt()
+    pub(super) fn resume_journal(&self) -> bool {
+        !self.state.lock().ever_welcomed && self.budgets.adopt()
     }
 
     /// Waits until central should hear something.
-    pub(super) async fn news(&self) {
-        self.purse.news().await;
+    pub(super) async fn wait_for_update(&self) {
+        self.budgets.wait_for_update().await;
     }
 
     /// Round trips, for the next health message.
-    pub(super) fn heard(&self, distances: Distances) {
-        self.state.lock().heard = distances;
+    pub(super) fn set_rtts(&self, rtts: NodeRtts) {
+        self.state.lock().rtts = rtts;
     }
 
-    /// Takes a message from central. A configuration is in force only after [`Session::take_installation`].
+    /// Takes a message from central. A configuration is in force only after [`ControlSession::take_installation`].
     ///
     /// # Errors
     /// Why the session must end, in words.
-    pub(super) fn incoming(&self, message: ToEdge) -> Result<Step, String> {
+    pub(super) fn incoming(&self, message: ToEdge) -> Result<SessionStep, String> {
         match message {
             ToEdge::Welcome(welcome) => {
                 self.raise_level(welcome.level);
-                self.purse.welcome(&welcome);
+                self.budgets.welcome(&welcome);
                 let mut state = self.state.lock();
-                (state.welcomed, state.met, state.health_due) = (true, true, self.host.now());
+                (state.welcomed, state.ever_welcomed, state.health_due) = (true, true, self.host.now());
                 drop(state);
                 tracing::info!(incarnation = %welcome.incarnation, level = welcome.level, "attached to central");
             }
-            ToEdge::Part(part) => self.state.lock().assembly.part(&self.snapshots.load(), part.0)?,
+            ToEdge::Part(part) => self.state.lock().assembler.add_part(&self.snapshots.load(), part.0)?,
             ToEdge::Snapshot { stamp, epoch, objects } => {
                 let mut state = self.state.lock();
                 state.assembled =
-                    Some((stamp, state.assembly.snapshot(&self.snapshots.load(), epoch, objects)?));
+                    Some((stamp, state.assembler.snapshot(&self.snapshots.load(), epoch, objects)?));
             }
             ToEdge::Delta { stamp, from, epoch, changes } => self.delta(stamp, from, epoch, changes)?,
             ToEdge::Nodes { stamp, nodes } => self.nodes(stamp, nodes),
-            ToEdge::Grants(grants) => self.purse.granted(&grants),
-            ToEdge::ReceiptsApplied { incarnation, next } => self.purse.applied(incarnation, next),
+            ToEdge::Grants(grants) => self.budgets.granted(&grants),
+            ToEdge::ReceiptsApplied { incarnation, next } => self.budgets.applied(incarnation, next),
             ToEdge::Closed { incarnation } => {
                 tracing::info!(%incarnation, "an earlier incarnation is closed");
-                self.purse.closed(incarnation);
+                self.budgets.closed(incarnation);
             }
-            ToEdge::Current { .. } => self.snapshots.refreshed(self.host.now()),
+            ToEdge::Current { .. } => self.snapshots.mark_current(self.host.now()),
             ToEdge::Superseded if base::mutant!(SupersededGoesOn) => {}
-            ToEdge::Superseded => return Ok(Step::Superseded),
-            ToEdge::Unavailable { why } => return Err(why),
+            ToEdge::Superseded => return Ok(SessionStep::Superseded),
+            ToEdge::Unavailable { reason } => return Err(reason),
             ToEdge::Level(level) => self.raise_level(level.0),
         }
-        Ok(Step::On)
+        Ok(SessionStep::Continue)
     }
 
     fn raise_level(&self, level: u16) {
@@ -215,7 +215,7 @@ impl Session {
 
     /// The tokenizers that are missing, when central knows of others.
     pub(super) fn missing_tokenizers(&self) -> Option<Arc<Vec<MissingTokenizer>>> {
-        let missing = self.counting.missing();
+        let missing = self.token_counter.missing();
         let known = std::mem::replace(&mut self.state.lock().missing, Arc::clone(&missing));
         (known != missing).then_some(missing)
     }
@@ -228,64 +228,66 @@ impl Session {
         if let Some((stamp, epoch)) = state.applied.take() {
             messages.push(ToCentral::Applied { stamp, epoch });
         }
-        messages.extend(self.purse.report().map(ToCentral::Report));
+        messages.extend(self.budgets.report().map(ToCentral::Report));
         self.receipts(&mut state, now, &mut messages);
-        self.last_words(&mut state, now, &mut messages);
+        self.final_reports(&mut state, now, &mut messages);
         if now >= state.health_due {
-            state.health_due = now + HEALTH_EACH;
+            state.health_due = now + HEALTH_INTERVAL;
             messages.push(ToCentral::Health(self.health(&state)));
         }
-        if state.leaving && self.purse.is_settled() {
+        if state.leaving && self.budgets.is_settled() {
             state.bye = true;
             messages.push(ToCentral::Bye);
         }
         messages
     }
 
-    fn receipts(&self, state: &mut State, now: Mono, messages: &mut Vec<ToCentral>) {
-        for (incarnation, acked) in self.purse.unsent() {
-            let fresh = Sent { next: acked, acked, moved: now };
+    fn receipts(&self, state: &mut SessionState, now: Mono, messages: &mut Vec<ToCentral>) {
+        for (incarnation, acked) in self.budgets.unsent() {
+            let fresh = ReceiptSendState { next: acked, acked, advanced_at: now };
             let sent = state.sent.entry(incarnation).or_insert(fresh);
             if acked > sent.acked || sent.next <= acked {
-                (sent.acked, sent.moved, sent.next) = (acked, now, sent.next.max(acked));
-            } else if now.since(sent.moved) >= AGAIN {
+                (sent.acked, sent.advanced_at, sent.next) = (acked, now, sent.next.max(acked));
+            } else if now.since(sent.advanced_at) >= RESEND_TIMEOUT {
                 *sent = fresh;
             }
-            while sent.next < acked.saturating_add(WINDOW) {
-                let Some(batch) = self.purse.batch(incarnation, sent.next, BATCH) else { break };
+            while sent.next < acked.saturating_add(MAX_RECEIPTS_IN_FLIGHT) {
+                let Some(batch) = self.budgets.batch(incarnation, sent.next, RECEIPTS_PER_MESSAGE) else {
+                    break;
+                };
                 sent.next = batch.first.saturating_add(batch.receipts.len() as u64);
                 if base::mutant!(ReceiptsForgotten) {
-                    self.purse.applied(incarnation, sent.next);
+                    self.budgets.applied(incarnation, sent.next);
                 }
                 messages.push(ToCentral::Receipts(batch));
             }
         }
     }
 
-    fn last_words(&self, state: &mut State, now: Mono, messages: &mut Vec<ToCentral>) {
-        for last_word in self.purse.finals() {
-            let said = state.last_words.get(&last_word.incarnation);
-            if said.is_none_or(|at| now.since(*at) >= AGAIN) {
-                state.last_words.insert(last_word.incarnation, now);
-                messages.push(ToCentral::Final(last_word));
+    fn final_reports(&self, state: &mut SessionState, now: Mono, messages: &mut Vec<ToCentral>) {
+        for final_report in self.budgets.final_reports() {
+            let sent_at = state.final_reports.get(&final_report.incarnation);
+            if sent_at.is_none_or(|at| now.since(*at) >= RESEND_TIMEOUT) {
+                state.final_reports.insert(final_report.incarnation, now);
+                messages.push(ToCentral::FinalReport(final_report));
             }
         }
     }
 
-    fn health(&self, state: &State) -> Health {
+    fn health(&self, state: &SessionState) -> EdgeHealth {
         let micros = |time: &Duration| u32::try_from(time.as_micros()).unwrap_or(u32::MAX);
-        let links = state.heard.iter().map(|(node, time)| (node.clone(), micros(time))).collect();
-        Health { in_flight: self.purse.open_calls(), draining: self.draining.is_wanted(), links }
+        let links = state.rtts.iter().map(|(node, time)| (node.clone(), micros(time))).collect();
+        EdgeHealth { in_flight: self.budgets.open_calls(), draining: self.draining.is_requested(), links }
     }
 
     fn delta(&self, stamp: Stamp, from: Epoch, epoch: Epoch, changes: Vec<Change>) -> Result<(), String> {
         let (current, mut state) = (self.snapshots.load(), self.state.lock());
         if current.stamp() >= stamp {
             // The installation of an earlier session finished after this one's hello.
-            state.assembly = Assembly::default();
+            state.assembler = ConfigAssembler::default();
             state.applied = Some((current.stamp(), current.epoch()));
         } else {
-            state.assembled = Some((stamp, state.assembly.delta(&current, from, epoch, changes)?));
+            state.assembled = Some((stamp, state.assembler.delta(&current, from, epoch, changes)?));
         }
         Ok(())
     }

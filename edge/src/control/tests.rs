@@ -6,18 +6,18 @@ use std::time::Duration;
 
 use base::{Amount, BudgetId, Epoch, Name, Priority, RequestId, Revision, TenantName, Unit, WallMs};
 use central_core::ledger::LedgerRow;
-use central_core::{CatalogChange, Command, Effect, Entry, LogMs, Registration, State};
-use runtime::{Bound, Host, Stopper};
-use wire::calendar::Zone;
-use wire::catalog::{Budget, Change, Limits, Mode, Object, Scope, Tenant, Window};
+use central_core::{CatalogChange, Command, CommandEntry, LogMs, Registration, ReplicatedState, StateEffect};
+use runtime::{AbortOnDrop, Host, StopHandle};
+use wire::calendar::BudgetTimeZone;
+use wire::catalog::{Budget, BudgetMode, BudgetScope, CatalogObject, Change, Limits, Tenant, Window};
 use wire::control::{ToCentral, ToEdge};
 
 use super::persist;
-use super::session::{Session, Step};
+use super::session::{ControlSession, SessionStep};
 use crate::budget::spool::tests::receipt;
-use crate::budget::{Billed, Hold, Purse, Refusal, StorageError};
-use crate::snapshot::Snapshots;
-use crate::tokenize::Counting;
+use crate::budget::{BillingIdentity, BudgetError, Budgets, Hold, StorageError};
+use crate::snapshot::SnapshotStore;
+use crate::tokenize::TokenCounter;
 
 #[tokio::test(start_paused = true)]
 async fn a_session_brings_configuration_and_credit_and_takes_receipts_until_the_edge_leaves() {
@@ -104,7 +104,7 @@ async fn an_edge_without_central_starts_from_disk_and_spends_what_its_journal_pr
 
     let alone = Edge::start(dir.path()).await;
     assert_eq!(alone.session.snapshots().load().epoch(), Epoch(1));
-    assert!(alone.session.take_up_journal());
+    assert!(alone.session.resume_journal());
     let left = granted - 3;
     assert!(left > 0, "the test needs credit left over");
     let hold = alone.hold(budget, left).await.unwrap();
@@ -118,7 +118,7 @@ async fn an_edge_without_central_starts_from_disk_and_spends_what_its_journal_pr
 
 /// One central node in one piece: what it is told is committed at once.
 struct Central {
-    state: State,
+    state: ReplicatedState,
     revision: u64,
     /// Nothing that it is told arrives.
     deaf: bool,
@@ -127,27 +127,28 @@ struct Central {
 
 impl Central {
     fn new(limit: u64) -> Self {
-        let mut central = Self { state: State::default(), revision: 0, deaf: false, superseded: false };
+        let mut central =
+            Self { state: ReplicatedState::default(), revision: 0, deaf: false, superseded: false };
         let tenant: TenantName = "acme".parse().unwrap();
         let objects = [
-            Object::Tenant(Tenant {
+            CatalogObject::Tenant(Tenant {
                 name: tenant.clone(),
                 limits: Limits::default(),
                 max_stale_s: 3_600,
-                idempotency_fallback: wire::idempotency::Fallback::Refuse,
+                idempotency_fallback: wire::idempotency::IdempotencyFallback::Refuse,
                 weight: 1,
                 priority: Priority::Interactive,
                 steering: std::sync::Arc::default(),
             }),
-            Object::Budget(Budget {
+            CatalogObject::Budget(Budget {
                 id: BudgetId(0),
                 name: "all".parse().unwrap(),
-                scope: Scope::Tenant(tenant),
+                scope: BudgetScope::Tenant(tenant),
                 unit: Unit::Requests,
                 window: Window::Total,
-                zone: Zone::default(),
+                zone: BudgetTimeZone::default(),
                 limit: Amount(limit),
-                mode: Mode::Strict,
+                mode: BudgetMode::Strict,
                 thresholds: Vec::new(),
                 horizon_ms: 60_000,
                 credit: base::Since::default(),
@@ -165,10 +166,10 @@ impl Central {
         central
     }
 
-    fn commit(&mut self, command: Command, at: WallMs) -> Vec<Effect> {
+    fn commit(&mut self, command: Command, at: WallMs) -> Vec<StateEffect> {
         self.revision += 1;
         self.state
-            .apply(Revision(self.revision), &Entry { at, clock: LogMs(at.as_millis()), command })
+            .apply(Revision(self.revision), &CommandEntry { at, clock: LogMs(at.as_millis()), command })
             .effects
     }
 
@@ -180,7 +181,7 @@ impl Central {
         let (stamp, epoch) = (self.state.catalog_stamp(), self.state.epoch());
         let objects = self.state.catalog().objects().collect();
         let step = edge.session.incoming(ToEdge::Snapshot { stamp, epoch, objects });
-        assert_eq!(step, Ok(Step::On));
+        assert_eq!(step, Ok(SessionStep::Continue));
         edge.session.take_installation().unwrap()();
     }
 
@@ -202,7 +203,7 @@ impl Central {
         let command = match message {
             ToCentral::Report(report) => Command::Reports(vec![(name(), report)]),
             ToCentral::Receipts(batch) => Command::Receipts { edge: name(), batch },
-            ToCentral::Final(report) => Command::Final { edge: name(), report },
+            ToCentral::FinalReport(report) => Command::FinalReport { edge: name(), report },
             ToCentral::Hello(_) | ToCentral::Applied { .. } | ToCentral::Health(_) | ToCentral::Bye => return,
         };
         if !self.deaf {
@@ -211,26 +212,26 @@ impl Central {
         }
     }
 
-    fn tell(&mut self, edge: &Edge, effects: Vec<Effect>) {
+    fn tell(&mut self, edge: &Edge, effects: Vec<StateEffect>) {
         for effect in effects {
             let message = match effect {
-                Effect::Welcome { welcome, .. } => ToEdge::Welcome(welcome),
-                Effect::Grants { grants, .. } => ToEdge::Grants(grants),
-                Effect::ReceiptsApplied { incarnation, next, .. } => {
+                StateEffect::Welcome { welcome, .. } => ToEdge::Welcome(welcome),
+                StateEffect::Grants { grants, .. } => ToEdge::Grants(grants),
+                StateEffect::ReceiptsApplied { incarnation, next, .. } => {
                     ToEdge::ReceiptsApplied { incarnation, next }
                 }
-                Effect::Closed { incarnation, .. } => ToEdge::Closed { incarnation },
-                Effect::Superseded { .. } => {
+                StateEffect::Closed { incarnation, .. } => ToEdge::Closed { incarnation },
+                StateEffect::Superseded { .. } => {
                     self.superseded = true;
                     continue;
                 }
                 _not_for_this_edge => continue,
             };
-            assert_eq!(edge.session.incoming(message), Ok(Step::On));
+            assert_eq!(edge.session.incoming(message), Ok(SessionStep::Continue));
         }
     }
 
-    async fn hold(&mut self, edge: &Edge, budget: BudgetId, amount: u64) -> Result<Hold, Refusal> {
+    async fn hold(&mut self, edge: &Edge, budget: BudgetId, amount: u64) -> Result<Hold, BudgetError> {
         let (hold, ()) = tokio::join!(edge.hold(budget, amount), self.talk(edge, 1));
         hold
     }
@@ -254,28 +255,34 @@ impl Central {
 
 struct Edge {
     host: Host,
-    purse: Purse,
-    session: Session,
-    stopper: Stopper,
-    keeping: Bound<Result<(), StorageError>>,
+    purse: Budgets,
+    session: ControlSession,
+    stopper: StopHandle,
+    keeping: AbortOnDrop<Result<(), StorageError>>,
 }
 
 impl Edge {
     async fn start(data: &Path) -> Self {
         let host = Host::real();
-        let (purse, keeper) = Purse::open(&host, data).await.unwrap();
-        let (stopper, stop) = Stopper::new();
-        let keeping = host.spawn("keeper", keeper.run(stop)).bound();
-        let snapshots = Snapshots::new("eu".parse().unwrap());
-        persist::restore(&host, &data.join("snapshot"), &snapshots, &purse).await;
+        let (budgets, keeper) = Budgets::open(&host, data).await.unwrap();
+        let (stopper, stop) = StopHandle::new();
+        let keeping = host.spawn("keeper", keeper.run(stop)).abort_on_drop();
+        let snapshots = SnapshotStore::new("eu".parse().unwrap());
+        persist::restore(&host, &data.join("snapshot"), &snapshots, &budgets).await;
         let advertise: SocketAddr = "127.0.0.1:1".parse().unwrap();
-        let session =
-            Session::new(&host, advertise, stopper.watch(), snapshots, purse.clone(), Counting::new());
-        Self { host, purse, session, stopper, keeping }
+        let session = ControlSession::new(
+            &host,
+            advertise,
+            stopper.subscribe(),
+            snapshots,
+            budgets.clone(),
+            TokenCounter::new(),
+        );
+        Self { host, purse: budgets, session, stopper, keeping }
     }
 
-    async fn hold(&self, budget: BudgetId, amount: u64) -> Result<Hold, Refusal> {
-        let payer = Billed {
+    async fn hold(&self, budget: BudgetId, amount: u64) -> Result<Hold, BudgetError> {
+        let payer = BillingIdentity {
             tenant: "acme".parse().unwrap(),
             app: "app".parse().unwrap(),
             key: "key".parse().unwrap(),
@@ -295,14 +302,14 @@ impl Edge {
     }
 
     async fn save(&self, data: &Path) {
-        let keeping = persist::keep(&self.host, &data.join("snapshot"), self.session.snapshots());
+        let keeping = persist::persist(&self.host, &data.join("snapshot"), self.session.snapshots());
         self.session.snapshots().install_nodes(Vec::new());
         assert!(self.host.timeout(Duration::from_secs(70), keeping).await.is_err());
     }
 
     /// The process ends; calls in flight are unknown for ever.
     async fn stop(self) {
-        self.session.ended();
+        self.session.reset();
         self.stopper.stop();
         self.keeping.await.unwrap().unwrap();
     }

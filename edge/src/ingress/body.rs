@@ -3,13 +3,13 @@
 use std::time::Duration;
 
 use bytes::{Buf, Bytes};
-use egress::{Full, Room};
+use egress::{MemoryBudget, MemoryFullError};
 use http_body::Body as _;
 use http_body_util::BodyExt as _;
 use hyper::body::Incoming;
 use runtime::Host;
 
-use super::quic::Reader;
+use super::quic::H3RecvStream;
 
 /// A body that cannot be had.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -22,47 +22,47 @@ pub(crate) enum BodyError {
     },
     /// It did not arrive in time.
     #[error("the body took longer than {0:?}")]
-    Slow(Duration),
+    Timeout(Duration),
     /// It broke off.
     #[error("the body broke off")]
     Truncated,
     /// The node holds as many bodies as it can.
     #[error(transparent)]
-    NoRoom(#[from] Full),
+    MemoryExhausted(#[from] MemoryFullError),
 }
 
 /// What a node takes of one body.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Allowed<'a> {
+pub(crate) struct BodyLimits<'a> {
     /// Its length in bytes.
     pub(crate) limit: usize,
     /// How long it may take to arrive.
-    pub(crate) within: Duration,
+    pub(crate) timeout: Duration,
     /// Where it is held, as long as the call keeps it.
-    pub(crate) room: &'a Room,
+    pub(crate) memory: &'a MemoryBudget,
 }
 
 /// A request's body as it arrives.
-pub(crate) enum Upload {
+pub(crate) enum RequestBody {
     /// Over HTTP/1.1 or HTTP/2.
     Hyper(Incoming),
     /// Over HTTP/3.
-    Quic(Box<h3::server::RequestStream<Reader, Bytes>>),
+    Quic(Box<h3::server::RequestStream<H3RecvStream, Bytes>>),
     /// At hand: a door made the call.
-    Whole(Option<Bytes>),
+    Buffered(Option<Bytes>),
 }
 
-impl std::fmt::Debug for Upload {
+impl std::fmt::Debug for RequestBody {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {
             Self::Hyper(_) => f.write_str("Hyper"),
             Self::Quic(_) => f.write_str("Quic"),
-            Self::Whole(_) => f.write_str("Whole"),
+            Self::Buffered(_) => f.write_str("Whole"),
         }
     }
 }
 
-impl Upload {
+impl RequestBody {
     /// Reads the whole body. `announced` is its `Content-Length`: one that is too long is refused before a byte is
     /// asked for, so that a caller that waits for `100 Continue` sends nothing; so is one that finds no room.
     ///
@@ -71,18 +71,18 @@ impl Upload {
     pub(crate) async fn read(
         mut self,
         host: &Host,
-        announced: Option<u64>,
-        allowed: Allowed<'_>,
+        content_length: Option<u64>,
+        limits: BodyLimits<'_>,
     ) -> Result<Bytes, BodyError> {
-        let Allowed { limit, within, room } = allowed;
-        let expected = announced.map(usize::try_from).transpose();
+        let BodyLimits { limit, timeout, memory } = limits;
+        let expected = content_length.map(usize::try_from).transpose();
         let expected = expected.map_err(|_beyond| BodyError::TooLarge { limit })?;
         if expected.is_some_and(|len| len > limit) {
             return Err(BodyError::TooLarge { limit });
         }
-        match host.timeout(within, self.collect(expected, limit, room)).await {
+        match host.timeout(timeout, self.collect(expected, limit, memory)).await {
             Ok(read) => read,
-            Err(_late) => Err(BodyError::Slow(within)),
+            Err(_late) => Err(BodyError::Timeout(timeout)),
         }
     }
 
@@ -90,9 +90,9 @@ impl Upload {
         &mut self,
         expected: Option<usize>,
         limit: usize,
-        room: &Room,
+        memory: &MemoryBudget,
     ) -> Result<Bytes, BodyError> {
-        let mut body = room.gather();
+        let mut body = memory.buffer();
         if let Some(len) = expected {
             body.announce(len)?;
         }
@@ -111,14 +111,14 @@ impl Upload {
     fn ended(&self) -> bool {
         match self {
             Self::Hyper(body) => body.is_end_stream(),
-            Self::Quic(_) | Self::Whole(_) => false,
+            Self::Quic(_) | Self::Buffered(_) => false,
         }
     }
 
     /// The next piece of data; trailers are dropped.
     pub(crate) async fn next(&mut self) -> Result<Option<Bytes>, BodyError> {
         match self {
-            Self::Whole(body) => Ok(body.take()),
+            Self::Buffered(body) => Ok(body.take()),
             Self::Hyper(body) => loop {
                 match body.frame().await {
                     Some(Ok(frame)) => {

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use arc_swap::ArcSwap;
 use bytes::Bytes;
-use runtime::{Host, Stop};
+use runtime::{Host, StopToken};
 use rustls::crypto::CryptoProvider;
 use rustls::server::{ClientHello, ResolvesServerCert};
 use rustls::sign::CertifiedKey;
@@ -15,10 +15,10 @@ use rustls::{ServerConfig, version};
 use rustls_pki_types::pem::PemObject as _;
 use rustls_pki_types::{CertificateDer, PrivateKeyDer};
 
-use crate::config::Tls;
+use crate::config::TlsFiles;
 
 /// How often the files are looked at.
-const LOOK: Duration = Duration::from_secs(5);
+const RELOAD_INTERVAL: Duration = Duration::from_secs(5);
 
 /// A listener's certificate cannot be used.
 #[derive(Debug, thiserror::Error)]
@@ -53,26 +53,26 @@ pub enum TlsError {
 
 /// The certificate in force. Cheap to clone; all clones see a change.
 #[derive(Clone, Debug)]
-pub(crate) struct Certificate {
-    files: Tls,
+pub(crate) struct ListenerCertificate {
+    files: TlsFiles,
     current: Arc<ArcSwap<CertifiedKey>>,
     read: Arc<ArcSwap<(Bytes, Bytes)>>,
 }
 
-impl Certificate {
-    pub(crate) async fn load(host: &Host, files: Tls) -> Result<Self, TlsError> {
+impl ListenerCertificate {
+    pub(crate) async fn load(host: &Host, files: TlsFiles) -> Result<Self, TlsError> {
         let read = read(host, &files).await?;
         let current = Arc::new(ArcSwap::from_pointee(certified(&files, &read)?));
         Ok(Self { files, current, read: Arc::new(ArcSwap::from_pointee(read)) })
     }
 
     /// Follows the files until `stop`. Broken ones are told once and the certificate in force stays.
-    pub(crate) async fn watch(&self, host: &Host, stop: &Stop) {
-        while !stop.is_wanted() {
+    pub(crate) async fn watch(&self, host: &Host, stop: &StopToken) {
+        while !stop.is_requested() {
             tokio::select! {
                 biased;
-                () = stop.wanted() => return,
-                () = host.sleep(LOOK) => {}
+                () = stop.requested() => return,
+                () = host.sleep(RELOAD_INTERVAL) => {}
             }
             let files = self.files.certificate.display();
             match self.reload(host).await {
@@ -101,7 +101,7 @@ impl Certificate {
     }
 
     /// TLS for byte streams: HTTP/2 or HTTP/1.1, as the caller's ALPN prefers.
-    pub(crate) fn for_streams(&self) -> Result<ServerConfig, rustls::Error> {
+    pub(crate) fn tcp_config(&self) -> Result<ServerConfig, rustls::Error> {
         let mut config = ServerConfig::builder_with_provider(provider())
             .with_protocol_versions(&[&version::TLS13, &version::TLS12])?
             .with_no_client_auth()
@@ -111,7 +111,7 @@ impl Certificate {
     }
 
     /// TLS for QUIC: HTTP/3, without early data (a replayed call would be paid twice).
-    pub(crate) fn for_quic(&self) -> Result<ServerConfig, rustls::Error> {
+    pub(crate) fn quic_config(&self) -> Result<ServerConfig, rustls::Error> {
         let mut config = ServerConfig::builder_with_provider(provider())
             .with_protocol_versions(&[&version::TLS13])?
             .with_no_client_auth()
@@ -121,7 +121,7 @@ impl Certificate {
     }
 }
 
-impl ResolvesServerCert for Certificate {
+impl ResolvesServerCert for ListenerCertificate {
     fn resolve(&self, _hello: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
         Some(self.current.load_full())
     }
@@ -131,7 +131,7 @@ fn provider() -> Arc<CryptoProvider> {
     Arc::new(rustls::crypto::ring::default_provider())
 }
 
-async fn read(host: &Host, files: &Tls) -> Result<(Bytes, Bytes), TlsError> {
+async fn read(host: &Host, files: &TlsFiles) -> Result<(Bytes, Bytes), TlsError> {
     Ok((read_file(host, &files.certificate).await?, read_file(host, &files.key).await?))
 }
 
@@ -139,7 +139,7 @@ async fn read_file(host: &Host, path: &Path) -> Result<Bytes, TlsError> {
     host.disk().read(path).await.map_err(|source| TlsError::Read { path: path.to_owned(), source })
 }
 
-fn certified(files: &Tls, (chain, key): &(Bytes, Bytes)) -> Result<CertifiedKey, TlsError> {
+fn certified(files: &TlsFiles, (chain, key): &(Bytes, Bytes)) -> Result<CertifiedKey, TlsError> {
     let chain: Vec<_> = CertificateDer::pem_slice_iter(chain)
         .collect::<Result<_, _>>()
         .map_err(|_no_pem| TlsError::Pem { path: files.certificate.clone(), wanted: "certificates" })?;

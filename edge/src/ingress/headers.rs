@@ -39,20 +39,20 @@ pub(crate) const FALLBACK: HeaderName = HeaderName::from_static("x-portolan-fall
 pub(crate) const LOST: HeaderName = HeaderName::from_static("x-portolan-lost");
 
 /// Names the request that the answer was made for.
-pub(crate) const ORIGINAL: HeaderName = HeaderName::from_static("x-portolan-original-request");
+pub(crate) const ORIGINAL_REQUEST_HEADER: HeaderName = HeaderName::from_static("x-portolan-original-request");
 
 /// Says `local` when the key was checked at this edge only.
-pub(crate) const SCOPE: HeaderName = HeaderName::from_static("x-portolan-idempotency");
+pub(crate) const SCOPE_HEADER: HeaderName = HeaderName::from_static("x-portolan-idempotency");
 
 /// How many edges did not answer for a list.
-pub(crate) const UNREACHED: &str = "x-portolan-unreached";
+pub(crate) const UNREACHED_HEADER: &str = "x-portolan-unreached";
 
 /// Gives the usage that a whole answer is charged when that is an estimate.
-pub(crate) const USAGE: HeaderName = HeaderName::from_static("x-portolan-usage");
+pub(crate) const USAGE_HEADER: HeaderName = HeaderName::from_static("x-portolan-usage");
 
 /// On whose behalf a call is made, beside its key's.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Behalf {
+pub(crate) struct Attribution {
     /// The scenario it belongs to.
     pub(crate) scenario: Option<Name>,
     /// The end user, by a hash; calls that name none are of one user.
@@ -63,19 +63,19 @@ pub(crate) struct Behalf {
     pub(crate) session: Option<u64>,
 }
 
-impl Behalf {
+impl Attribution {
     /// The end user, when the caller named one.
     pub(crate) fn named_user(&self) -> Option<UserHash> {
-        (self.user != NOBODY).then_some(UserHash(self.user))
+        (self.user != ANONYMOUS_USER).then_some(UserHash(self.user))
     }
 }
 
 /// On whose behalf a request says that it is made.
 ///
 /// # Errors
-/// [`BadHeader`] when a header is malformed.
-pub(crate) fn behalf(headers: &HeaderMap) -> Result<Behalf, BadHeader> {
-    Ok(Behalf {
+/// [`InvalidHeaderError`] when a header is malformed.
+pub(crate) fn parse_attribution(headers: &HeaderMap) -> Result<Attribution, InvalidHeaderError> {
+    Ok(Attribution {
         scenario: scenario(headers)?,
         user: user(headers)?,
         priority: priority(headers)?,
@@ -84,12 +84,12 @@ pub(crate) fn behalf(headers: &HeaderMap) -> Result<Behalf, BadHeader> {
 }
 
 /// The end user, known by 63 bits of a hash.
-fn user(headers: &HeaderMap) -> Result<u64, BadHeader> {
+fn user(headers: &HeaderMap) -> Result<u64, InvalidHeaderError> {
     let mut values = headers.get_all(USER).iter();
-    let Some(value) = values.next() else { return Ok(NOBODY) };
+    let Some(value) = values.next() else { return Ok(ANONYMOUS_USER) };
     let name = value.as_bytes().trim_ascii();
-    if name.is_empty() || name.len() > UserHash::LONGEST_NAME || values.next().is_some() {
-        return Err(BadHeader(USER));
+    if name.is_empty() || name.len() > UserHash::MAX_NAME_BYTES || values.next().is_some() {
+        return Err(InvalidHeaderError(USER));
     }
     Ok(UserHash::of_digest(digest::digest(&digest::SHA256, name).as_ref()).0)
 }
@@ -97,41 +97,41 @@ fn user(headers: &HeaderMap) -> Result<u64, BadHeader> {
 /// The scenario that a request says it belongs to.
 ///
 /// # Errors
-/// [`BadHeader`] when it is no name.
-fn scenario(headers: &HeaderMap) -> Result<Option<Name>, BadHeader> {
+/// [`InvalidHeaderError`] when it is no name.
+fn scenario(headers: &HeaderMap) -> Result<Option<Name>, InvalidHeaderError> {
     let mut values = headers.get_all(SCENARIO).iter();
     let Some(value) = values.next() else { return Ok(None) };
     let name = value.to_str().ok().and_then(|text| text.parse().ok());
     match (name, values.next()) {
         (Some(name), None) => Ok(Some(name)),
-        (_no_name, _second) => Err(BadHeader(SCENARIO)),
+        (_no_name, _second) => Err(InvalidHeaderError(SCENARIO)),
     }
 }
 
 /// How pressing a request says that it is.
-fn priority(headers: &HeaderMap) -> Result<Priority, BadHeader> {
+fn priority(headers: &HeaderMap) -> Result<Priority, InvalidHeaderError> {
     let mut values = headers.get_all(PRIORITY).iter();
     let Some(value) = values.next() else { return Ok(Priority::default()) };
     let named = Priority::ALL.into_iter().find(|priority| priority.as_str().as_bytes() == value.as_bytes());
     match (named, values.next()) {
         (Some(priority), None) => Ok(priority),
-        (_no_priority, _second) => Err(BadHeader(PRIORITY)),
+        (_no_priority, _second) => Err(InvalidHeaderError(PRIORITY)),
     }
 }
 
 /// A header that says something that it cannot.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("the header {0} is malformed")]
-pub(crate) struct BadHeader(pub(crate) &'static str);
+pub(crate) struct InvalidHeaderError(pub(crate) &'static str);
 
 /// Whether a request asks for its hops, attempts and timings.
-pub(crate) fn asks_debug(headers: &HeaderMap, uri: &Uri) -> bool {
+pub(crate) fn requests_debug(headers: &HeaderMap, uri: &Uri) -> bool {
     let by_header = headers.get(DEBUG).is_some_and(|value| value.as_bytes() == b"true");
     by_header || query(uri).any(|pair| pair == "debug=true")
 }
 
 /// Stands for the end users of calls that name none.
-const NOBODY: u64 = 1;
+const ANONYMOUS_USER: u64 = 1;
 
 #[cfg(test)]
 mod tests {
@@ -144,14 +144,14 @@ mod tests {
             for name in names {
                 headers.append(USER, name.parse().unwrap());
             }
-            behalf(&headers).map(|behalf| behalf.user)
+            parse_attribution(&headers).map(|parse_attribution| parse_attribution.user)
         };
-        assert_eq!(user(&[]), Ok(NOBODY));
+        assert_eq!(user(&[]), Ok(ANONYMOUS_USER));
         assert_eq!(user(&["ann"]), user(&[" ann "]));
         assert_ne!(user(&["ann"]), user(&["Ann"]));
-        assert_eq!(user(&["ann", "bob"]), Err(BadHeader(USER)));
-        assert_eq!(user(&[""]), Err(BadHeader(USER)));
-        assert_eq!(user(&["x".repeat(257).as_str()]), Err(BadHeader(USER)));
+        assert_eq!(user(&["ann", "bob"]), Err(InvalidHeaderError(USER)));
+        assert_eq!(user(&[""]), Err(InvalidHeaderError(USER)));
+        assert_eq!(user(&["x".repeat(257).as_str()]), Err(InvalidHeaderError(USER)));
     }
 
     #[test]
@@ -161,11 +161,11 @@ mod tests {
             for value in values {
                 headers.append(PRIORITY, value.parse().unwrap());
             }
-            behalf(&headers).map(|behalf| behalf.priority)
+            parse_attribution(&headers).map(|parse_attribution| parse_attribution.priority)
         };
         assert_eq!(priority(&[]), Ok(Priority::Interactive));
         assert_eq!(priority(&["batch"]), Ok(Priority::Batch));
-        assert_eq!(priority(&["urgent"]), Err(BadHeader(PRIORITY)));
-        assert_eq!(priority(&["batch", "batch"]), Err(BadHeader(PRIORITY)));
+        assert_eq!(priority(&["urgent"]), Err(InvalidHeaderError(PRIORITY)));
+        assert_eq!(priority(&["batch", "batch"]), Err(InvalidHeaderError(PRIORITY)));
     }
 }

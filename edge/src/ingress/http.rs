@@ -14,22 +14,22 @@ use hyper::service::service_fn;
 use hyper::upgrade::OnUpgrade;
 use hyper_util::rt::{TokioIo, TokioTimer};
 use prometheus_client::metrics::gauge::Gauge;
-use runtime::{ByteStream, Host, Late, Lock, Stop};
+use runtime::{ByteStream, Elapsed, Host, Lock, StopToken};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::OwnedSemaphorePermit;
 use tokio_rustls::TlsAcceptor;
 
-use super::io::{Spoken, Wire};
-use super::listener::Door;
-use super::paths::HEADROOM;
-use super::response::Session;
-use super::{Upload, Via};
+use super::io::{ClientIo, HttpVersion};
+use super::listener::ListenerContext;
+use super::paths::HEADER_READ_FACTOR;
+use super::response::UpgradeHandler;
+use super::{ConnectionInfo, RequestBody};
 
 /// How often a silent HTTP/2 connection is asked whether it lives, and how long it may take to answer.
 const PING: (Duration, Duration) = (Duration::from_secs(20), Duration::from_secs(20));
 
 /// A connection of HTTP/2 or HTTP/3 without a call for so long is closed in good order.
-pub(super) const REST: Duration = Duration::from_secs(300);
+pub(super) const IDLE_TIMEOUT: Duration = Duration::from_secs(300);
 
 /// What an HTTP/2 caller may send ahead on one stream: a body of ordinary size in one go.
 const STREAM_WINDOW: u32 = 256 * 1024;
@@ -41,28 +41,28 @@ const CONNECTION_WINDOW: u32 = 4 * 1024 * 1024;
 const SEND_BUFFER: usize = 64 * 1024;
 
 /// What an HTTP/1.1 connection buffers; hyper keeps to it for reading and writing.
-const BUFFER: usize = 64 * 1024;
+const HTTP1_BUFFER: usize = 64 * 1024;
 
 /// Runs tasks of HTTP/2 streams on the host, and knows whether there are any.
 #[derive(Clone, Debug)]
-struct Executor {
+struct StreamExecutor {
     host: Host,
-    streams: Arc<Streams>,
+    streams: Arc<StreamTracker>,
 }
 
 /// Every task of a stream holds it.
 #[derive(Debug, Default)]
-struct Streams {
-    begun: AtomicU64,
+struct StreamTracker {
+    started: AtomicU64,
 }
 
-impl<F> hyper::rt::Executor<F> for Executor
+impl<F> hyper::rt::Executor<F> for StreamExecutor
 where
     F: Future + Send + 'static,
     F::Output: Send + 'static,
 {
     fn execute(&self, work: F) {
-        self.streams.begun.fetch_add(1, Ordering::Relaxed);
+        self.streams.started.fetch_add(1, Ordering::Relaxed);
         let streams = Arc::clone(&self.streams);
         let holding = async move {
             drop(work.await);
@@ -79,22 +79,22 @@ where
 pub(super) async fn serve(
     stream: ByteStream,
     tls: Option<TlsAcceptor>,
-    door: Arc<Door>,
-    stop: Stop,
-    _place: OwnedSemaphorePermit,
+    listener: Arc<ListenerContext>,
+    stop: StopToken,
+    _permit: OwnedSemaphorePermit,
 ) {
-    let mut wire = Wire::new(stream, &door.host, door.guard.stall_time);
+    let mut io = ClientIo::new(stream, &listener.host, listener.limits.stall_timeout);
     match tls {
         Some(tls) => {
-            if let Some(stream) = begun(&door, &stop, Box::pin(tls.accept(wire))).await {
+            if let Some(stream) = handshake(&listener, &stop, Box::pin(tls.accept(io))).await {
                 let is_http2 = stream.get_ref().1.alpn_protocol() == Some(b"h2");
-                let spoken = if is_http2 { Spoken::Http2 } else { Spoken::Http1 };
-                speak(Box::new(stream), spoken, &door, &stop).await;
+                let version = if is_http2 { HttpVersion::Http2 } else { HttpVersion::Http1 };
+                serve_http(Box::new(stream), version, &listener, &stop).await;
             }
         }
         None => {
-            if let Some(spoken) = begun(&door, &stop, Box::pin(wire.sniff())).await {
-                speak(Box::new(wire), spoken, &door, &stop).await;
+            if let Some(version) = handshake(&listener, &stop, Box::pin(io.sniff())).await {
+                serve_http(Box::new(io), version, &listener, &stop).await;
             }
         }
     }
@@ -102,110 +102,124 @@ pub(super) async fn serve(
 
 /// What comes before a connection's first request, within its time and only while the node takes anything new. How it
 /// fails is the caller's business, and frequent on a public port.
-pub(super) async fn begun<T>(
-    door: &Door,
-    stop: &Stop,
+pub(super) async fn handshake<T>(
+    listener: &ListenerContext,
+    stop: &StopToken,
     begin: impl Future<Output = io::Result<T>>,
 ) -> Option<T> {
-    let begun = tokio::select! {
+    let handshake = tokio::select! {
         biased;
-        begun = door.host.timeout(door.guard.header_time, begin) => begun,
-        () = stop.wanted() => return None,
+        handshake = listener.host.timeout(listener.limits.header_timeout, begin) => handshake,
+        () = stop.requested() => return None,
     };
-    match begun {
-        Ok(Ok(begun)) => Some(begun),
+    match handshake {
+        Ok(Ok(handshake)) => Some(handshake),
         Ok(Err(error)) => {
             tracing::debug!(%error, "a connection broke before its first request");
             None
         }
-        Err(Late) => {
+        Err(Elapsed) => {
             tracing::debug!("a connection took too long to begin");
             None
         }
     }
 }
 
-async fn speak<S>(stream: Box<S>, spoken: Spoken, door: &Arc<Door>, stop: &Stop)
-where
+async fn serve_http<S>(
+    stream: Box<S>,
+    version: HttpVersion,
+    listener: &Arc<ListenerContext>,
+    stop: &StopToken,
+) where
     S: AsyncRead + AsyncWrite + Send + Unpin + 'static,
 {
-    let via = match spoken {
-        Spoken::Http1 => &door.http1,
-        Spoken::Http2 => &door.http2,
+    let connection_info = match version {
+        HttpVersion::Http1 => &listener.http1,
+        HttpVersion::Http2 => &listener.http2,
     };
-    let _open = Open::new(&via.connections);
-    let ended = match spoken {
-        Spoken::Http1 => http1(stream, door, via, stop).await,
-        Spoken::Http2 => http2(stream, door, via, stop).await,
+    let _open = ConnectionGauge::new(&connection_info.connections);
+    let ended = match version {
+        HttpVersion::Http1 => http1(stream, listener, connection_info, stop).await,
+        HttpVersion::Http2 => http2(stream, listener, connection_info, stop).await,
     };
     if let Err(error) = ended {
         tracing::debug!(%error, "a connection broke");
     }
 }
 
-async fn http1<S>(stream: Box<S>, door: &Arc<Door>, via: &Arc<Via>, stop: &Stop) -> Result<(), hyper::Error>
+async fn http1<S>(
+    stream: Box<S>,
+    listener: &Arc<ListenerContext>,
+    connection_info: &Arc<ConnectionInfo>,
+    stop: &StopToken,
+) -> Result<(), hyper::Error>
 where
     S: AsyncRead + AsyncWrite + Send + Unpin + 'static,
 {
-    let guard = &door.guard;
-    let (handler, via) = (Arc::clone(&door.handler), Arc::clone(via));
+    let limits = &listener.limits;
+    let (handler, connection_info) = (Arc::clone(&listener.handler), Arc::clone(connection_info));
     let upgrading = Arc::new(Lock::new(None));
     let slot = Arc::clone(&upgrading);
     let service = service_fn(move |mut request: Request<Incoming>| {
         let upgrade =
             request.extensions_mut().remove::<OnUpgrade>().map(|upgrade| (upgrade, Arc::clone(&slot)));
-        let handling = handler(request.map(Upload::Hyper), &via);
+        let handling = handler(request.map(RequestBody::Hyper), &connection_info);
         async move {
             let response = handling.await;
             if let Some((upgrade, slot)) = upgrade {
-                *slot.lock() = response.body().take_session().map(|session| (upgrade, session));
+                *slot.lock() = response.body().take_upgrade().map(|session| (upgrade, session));
             }
             Ok::<_, Infallible>(response)
         }
     });
-    let headers = guard.header_bytes.saturating_mul(HEADROOM) as usize;
+    let headers = limits.header_bytes.saturating_mul(HEADER_READ_FACTOR) as usize;
     let mut builder = http1::Builder::new();
     builder
         .timer(TokioTimer::new())
-        .header_read_timeout(guard.header_time)
-        .max_buf_size(BUFFER.max(headers))
+        .header_read_timeout(limits.header_timeout)
+        .max_buf_size(HTTP1_BUFFER.max(headers))
         .max_header_size(headers);
     let mut connection = Box::pin(builder.serve_connection(TokioIo::new(stream), service).with_upgrades());
     tokio::select! {
         biased;
         ended = connection.as_mut() => ended?,
-        () = stop.wanted() => {
+        () = stop.requested() => {
             connection.as_mut().graceful_shutdown();
             connection.as_mut().await?;
         }
     }
     drop(connection);
     let upgraded = upgrading.lock().take();
-    if let Some((upgrade, Session(session))) = upgraded {
+    if let Some((upgrade, UpgradeHandler(session))) = upgraded {
         session(upgrade.await?).await;
     }
     Ok(())
 }
 
-async fn http2<S>(stream: Box<S>, door: &Arc<Door>, via: &Arc<Via>, stop: &Stop) -> Result<(), hyper::Error>
+async fn http2<S>(
+    stream: Box<S>,
+    listener: &Arc<ListenerContext>,
+    connection_info: &Arc<ConnectionInfo>,
+    stop: &StopToken,
+) -> Result<(), hyper::Error>
 where
     S: AsyncRead + AsyncWrite + Send + Unpin + 'static,
 {
-    let guard = &door.guard;
-    let (handler, via) = (Arc::clone(&door.handler), Arc::clone(via));
+    let limits = &listener.limits;
+    let (handler, connection_info) = (Arc::clone(&listener.handler), Arc::clone(connection_info));
     let service = service_fn(move |request: Request<Incoming>| {
-        let handling = handler(request.map(Upload::Hyper), &via);
+        let handling = handler(request.map(RequestBody::Hyper), &connection_info);
         async move { Ok::<_, Infallible>(handling.await) }
     });
-    let streams = Arc::new(Streams::default());
-    let executor = Executor { host: door.host.clone(), streams: Arc::clone(&streams) };
+    let streams = Arc::new(StreamTracker::default());
+    let executor = StreamExecutor { host: listener.host.clone(), streams: Arc::clone(&streams) };
     let mut builder = http2::Builder::new(executor);
     builder
         .timer(TokioTimer::new())
         .keep_alive_interval(PING.0)
         .keep_alive_timeout(PING.1)
-        .max_concurrent_streams(guard.streams_per_connection)
-        .max_header_list_size(guard.header_bytes.saturating_mul(HEADROOM))
+        .max_concurrent_streams(limits.streams_per_connection)
+        .max_header_list_size(limits.header_bytes.saturating_mul(HEADER_READ_FACTOR))
         .initial_stream_window_size(STREAM_WINDOW)
         .initial_connection_window_size(CONNECTION_WINDOW)
         .max_send_buf_size(SEND_BUFFER);
@@ -213,35 +227,35 @@ where
     tokio::select! {
         biased;
         ended = connection.as_mut() => return ended,
-        () = stop.wanted() => connection.as_mut().graceful_shutdown(),
-        () = rested(&door.host, &streams) => connection.as_mut().graceful_shutdown(),
+        () = stop.requested() => connection.as_mut().graceful_shutdown(),
+        () = wait_until_idle(&listener.host, &streams) => connection.as_mut().graceful_shutdown(),
     }
     connection.await
 }
 
-/// Waits until a connection has had no stream for [`REST`].
-async fn rested(host: &Host, streams: &Arc<Streams>) {
+/// Waits until a connection has had no stream for [`IDLE_TIMEOUT`].
+async fn wait_until_idle(host: &Host, streams: &Arc<StreamTracker>) {
     let idle = Arc::strong_count(streams);
     loop {
-        let begun = streams.begun.load(Ordering::Relaxed);
-        host.sleep(REST).await;
-        if Arc::strong_count(streams) == idle && streams.begun.load(Ordering::Relaxed) == begun {
+        let handshake = streams.started.load(Ordering::Relaxed);
+        host.sleep(IDLE_TIMEOUT).await;
+        if Arc::strong_count(streams) == idle && streams.started.load(Ordering::Relaxed) == handshake {
             return;
         }
     }
 }
 
 /// Counts a connection while it is open.
-pub(super) struct Open<'a>(&'a Gauge);
+pub(super) struct ConnectionGauge<'a>(&'a Gauge);
 
-impl<'a> Open<'a> {
+impl<'a> ConnectionGauge<'a> {
     pub(super) fn new(gauge: &'a Gauge) -> Self {
         gauge.inc();
         Self(gauge)
     }
 }
 
-impl Drop for Open<'_> {
+impl Drop for ConnectionGauge<'_> {
     fn drop(&mut self) {
         self.0.dec();
     }

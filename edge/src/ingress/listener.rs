@@ -7,30 +7,30 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ::http::HeaderValue;
-use geodns::Places;
-use runtime::{Gone, Host, Listener, Stop};
+use geodns::GeoLocator;
+use runtime::{Host, JoinError, StopToken, StreamListener};
 use rustls::ServerConfig;
 use telemetry::metrics::{EdgeMetrics, GeoMetrics};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio_rustls::TlsAcceptor;
 
-use super::certificate::{Certificate, TlsError};
-use super::shares::Shares;
-use super::{Handler, Via, Whence, http, http3};
-use crate::config::{Guard, Ingress, Tls};
+use super::certificate::{ListenerCertificate, TlsError};
+use super::shares::TenantShares;
+use super::{ClientLocation, ConnectionInfo, RequestHandler, http, http3};
+use crate::config::{IngressConfig, NodeLimits, TlsFiles};
 
 /// Ports tried when a free one must be free for TCP and for UDP.
 const PORT_TRIES: u32 = 16;
 
 /// Pause after the network refused to accept, such as when no descriptor is left.
-const PAUSE: Duration = Duration::from_millis(50);
+const ACCEPT_BACKOFF: Duration = Duration::from_millis(50);
 
 /// An address cannot be served.
 #[derive(Debug, thiserror::Error)]
 pub enum BindError {
     /// The address is taken or not of this machine.
     #[error("cannot listen on {at}")]
-    Taken {
+    Unavailable {
         /// Which address.
         at: SocketAddr,
         /// Why.
@@ -59,29 +59,32 @@ pub enum BindError {
 
 /// What every connection of one listener shares.
 #[derive(Clone)]
-pub(super) struct Door {
+pub(super) struct ListenerContext {
     pub(super) host: Host,
-    pub(super) guard: Guard,
-    pub(super) handler: Handler,
-    pub(super) http1: Arc<Via>,
-    pub(super) http2: Arc<Via>,
-    pub(super) http3: Arc<Via>,
-    geo: Option<(Places, GeoMetrics)>,
-    shares: Shares,
+    pub(super) limits: NodeLimits,
+    pub(super) handler: RequestHandler,
+    pub(super) http1: Arc<ConnectionInfo>,
+    pub(super) http2: Arc<ConnectionInfo>,
+    pub(super) http3: Arc<ConnectionInfo>,
+    geo: Option<(GeoLocator, GeoMetrics)>,
+    shares: TenantShares,
 }
 
-impl Door {
+impl ListenerContext {
     /// The door as a connection from `peer` has it, which is counted by its country.
-    pub(super) fn of(self: &Arc<Self>, peer: SocketAddr) -> Arc<Self> {
+    pub(super) fn for_peer(self: &Arc<Self>, peer: SocketAddr) -> Arc<Self> {
         let country = self.geo.as_ref().and_then(|(places, metrics)| {
-            let country = places.of(peer.ip()).country;
-            metrics.connected(country.as_ref().map(|country| country.as_str()));
+            let country = places.locate(peer.ip()).country;
+            metrics.record_connection(country.as_ref().map(|country| country.as_str()));
             country
         });
-        let (whence, share) =
-            (country.map_or(Whence::Unknown, Whence::Country), Some(self.shares.connection()));
-        let [http1, http2, http3] = [&self.http1, &self.http2, &self.http3]
-            .map(|via| Arc::new(Via { whence, share: share.clone(), ..Via::clone(via) }));
+        let (location, share) = (
+            country.map_or(ClientLocation::Unknown, ClientLocation::Country),
+            Some(self.shares.connection()),
+        );
+        let [http1, http2, http3] = [&self.http1, &self.http2, &self.http3].map(|via| {
+            Arc::new(ConnectionInfo { location, share: share.clone(), ..ConnectionInfo::clone(via) })
+        });
         Arc::new(Self { http1, http2, http3, ..Self::clone(self) })
     }
 }
@@ -90,18 +93,18 @@ impl Door {
 #[derive(Debug)]
 pub(crate) struct Listeners {
     host: Host,
-    guard: Guard,
-    bound: Vec<Bound>,
-    places: Arc<Semaphore>,
-    geo: Option<Places>,
+    limits: NodeLimits,
+    bound: Vec<BoundListener>,
+    connection_slots: Arc<Semaphore>,
+    geo: Option<GeoLocator>,
 }
 
 #[derive(Debug)]
-struct Bound {
-    tcp: Box<dyn Listener>,
+struct BoundListener {
+    tcp: Box<dyn StreamListener>,
     udp: Option<quinn::Endpoint>,
     at: SocketAddr,
-    certificate: Option<Certificate>,
+    certificate: Option<ListenerCertificate>,
     tls: Option<Arc<ServerConfig>>,
     public_port: u16,
     metrics: bool,
@@ -114,16 +117,16 @@ impl Listeners {
     /// [`BindError`] names the address and what is wrong with it.
     pub(crate) async fn bind(
         host: &Host,
-        wanted: &[Ingress],
-        guard: Guard,
-        geo: Option<Places>,
+        configs: &[IngressConfig],
+        limits: NodeLimits,
+        geo: Option<GeoLocator>,
     ) -> Result<Self, BindError> {
-        let mut bound = Vec::with_capacity(wanted.len());
-        for ingress in wanted {
-            bound.push(bind(host, ingress, &guard).await?);
+        let mut bound = Vec::with_capacity(configs.len());
+        for ingress in configs {
+            bound.push(bind(host, ingress, &limits).await?);
         }
-        let places = Arc::new(Semaphore::new(guard.connections as usize));
-        Ok(Self { host: host.clone(), guard, bound, places, geo })
+        let connection_slots = Arc::new(Semaphore::new(limits.connections as usize));
+        Ok(Self { host: host.clone(), limits, bound, connection_slots, geo })
     }
 
     /// The addresses bound, in the configuration's order.
@@ -132,12 +135,12 @@ impl Listeners {
     }
 
     /// Serves until `stop`, then waits until every connection has ended what it had in progress.
-    pub(crate) async fn run(self, handler: &Handler, metrics: &EdgeMetrics, stop: Stop) {
-        let (mut tasks, shares) = (Vec::new(), Shares::new(&self.guard));
+    pub(crate) async fn run(self, handler: &RequestHandler, metrics: &EdgeMetrics, stop: StopToken) {
+        let (mut tasks, shares) = (Vec::new(), TenantShares::new(&self.limits));
         for bound in self.bound {
-            let door = Arc::new(bound.door(
+            let context = Arc::new(bound.context(
                 &self.host,
-                (self.guard, shares.clone()),
+                (self.limits, shares.clone()),
                 handler,
                 metrics,
                 self.geo.clone(),
@@ -148,21 +151,22 @@ impl Listeners {
                 tasks.push(self.host.spawn("certificate", watch));
             }
             if let Some(udp) = bound.udp.clone() {
-                let accept = accept_quic(udp, Arc::clone(&door), Arc::clone(&self.places), stop.clone());
+                let accept =
+                    accept_quic(udp, Arc::clone(&context), Arc::clone(&self.connection_slots), stop.clone());
                 tasks.push(self.host.spawn("accept-quic", accept));
             }
-            let accept = accept_tcp(bound, door, Arc::clone(&self.places), stop.clone());
+            let accept = accept_tcp(bound, context, Arc::clone(&self.connection_slots), stop.clone());
             tasks.push(self.host.spawn("accept", accept));
         }
         for task in tasks {
             // A task that ended early ended because its listener did.
-            let _ended: Result<(), Gone> = task.await;
+            let _ended: Result<(), JoinError> = task.await;
         }
-        drop(self.places.acquire_many(self.guard.connections).await);
+        drop(self.connection_slots.acquire_many(self.limits.connections).await);
     }
 }
 
-async fn bind(host: &Host, ingress: &Ingress, guard: &Guard) -> Result<Bound, BindError> {
+async fn bind(host: &Host, ingress: &IngressConfig, limits: &NodeLimits) -> Result<BoundListener, BindError> {
     let at = ingress.listen;
     let certificate = match &ingress.tls {
         Some(files) => Some(load(host, files, at).await?),
@@ -172,65 +176,65 @@ async fn bind(host: &Host, ingress: &Ingress, guard: &Guard) -> Result<Bound, Bi
     let mut tries = if at.port() == 0 && quic.is_some() { PORT_TRIES } else { 1 };
     let (tcp, udp, at) = loop {
         tries -= 1;
-        match bind_pair(host, at, quic, guard).await {
-            Err(BindError::Taken { .. }) if tries > 0 => {}
+        match bind_pair(host, at, quic, limits).await {
+            Err(BindError::Unavailable { .. }) if tries > 0 => {}
             done => break done?,
         }
     };
-    let tls = certificate.as_ref().map(Certificate::for_streams).transpose()?;
+    let tls = certificate.as_ref().map(ListenerCertificate::tcp_config).transpose()?;
     let tls = tls.map(Arc::new);
     let public_port = ingress.public_port.unwrap_or_else(|| at.port());
-    Ok(Bound { tcp, udp, at, certificate, tls, public_port, metrics: ingress.metrics })
+    Ok(BoundListener { tcp, udp, at, certificate, tls, public_port, metrics: ingress.metrics })
 }
 
-async fn load(host: &Host, files: &Tls, at: SocketAddr) -> Result<Certificate, BindError> {
-    let loaded = Certificate::load(host, files.clone()).await;
+async fn load(host: &Host, files: &TlsFiles, at: SocketAddr) -> Result<ListenerCertificate, BindError> {
+    let loaded = ListenerCertificate::load(host, files.clone()).await;
     loaded.map_err(|source| BindError::Tls { at, source: Box::new(source) })
 }
 
-type Pair = (Box<dyn Listener>, Option<quinn::Endpoint>, SocketAddr);
+type BoundSockets = (Box<dyn StreamListener>, Option<quinn::Endpoint>, SocketAddr);
 
 /// Binds one address for TCP and the same port for UDP.
 async fn bind_pair(
     host: &Host,
     at: SocketAddr,
-    quic: Option<&Certificate>,
-    guard: &Guard,
-) -> Result<Pair, BindError> {
-    let taken = |source| BindError::Taken { at, source };
+    quic: Option<&ListenerCertificate>,
+    limits: &NodeLimits,
+) -> Result<BoundSockets, BindError> {
+    let taken = |source| BindError::Unavailable { at, source };
     let tcp = host.listen(at).await.map_err(taken)?;
     let at = tcp.local_addr().map_err(taken)?;
     let udp = match quic {
-        Some(certificate) => Some(http3::endpoint(host, at, certificate, guard)?),
+        Some(certificate) => Some(http3::endpoint(host, at, certificate, limits)?),
         None => None,
     };
     Ok((tcp, udp, at))
 }
 
-impl Bound {
-    fn door(
+impl BoundListener {
+    fn context(
         &self,
         host: &Host,
-        (guard, shares): (Guard, Shares),
-        handler: &Handler,
+        (limits, shares): (NodeLimits, TenantShares),
+        handler: &RequestHandler,
         metrics: &EdgeMetrics,
-        geo: Option<Places>,
-    ) -> Door {
+        geo: Option<GeoLocator>,
+    ) -> ListenerContext {
         let advertised = self.udp.as_ref().map(|_| format!("h3=\":{}\"; ma=86400", self.public_port));
         let alt_svc = advertised.and_then(|text| HeaderValue::try_from(text).ok());
         let via = |http, alt_svc| {
-            Arc::new(Via {
+            Arc::new(ConnectionInfo {
                 http,
                 alt_svc,
                 metrics: self.metrics,
                 connections: metrics.connections(http),
-                whence: Whence::Unknown,
+                location: ClientLocation::Unknown,
                 share: None,
             })
         };
-        Door {
+        ListenerContext {
             host: host.clone(),
-            guard,
+            limits,
             handler: Arc::clone(handler),
             http1: via("1.1", alt_svc.clone()),
             http2: via("2", alt_svc),
@@ -241,59 +245,69 @@ impl Bound {
     }
 }
 
-async fn accept_tcp(bound: Bound, door: Arc<Door>, places: Arc<Semaphore>, stop: Stop) {
+async fn accept_tcp(
+    bound: BoundListener,
+    context: Arc<ListenerContext>,
+    slots: Arc<Semaphore>,
+    stop: StopToken,
+) {
     let tls = bound.tls.clone().map(TlsAcceptor::from);
     loop {
         let accepted = tokio::select! {
             biased;
-            () = stop.wanted() => return,
+            () = stop.requested() => return,
             accepted = bound.tcp.accept() => accepted,
         };
         match accepted {
             Ok((stream, peer)) => {
-                let Some(place) = place(&places) else { continue };
+                let Some(permit) = try_acquire_slot(&slots) else { continue };
 
-                let serving = http::serve(stream, tls.clone(), door.of(peer), stop.clone(), place);
-                drop(door.host.spawn("connection", serving));
+                let serving = http::serve(stream, tls.clone(), context.for_peer(peer), stop.clone(), permit);
+                drop(context.host.spawn("connection", serving));
             }
             Err(error) => {
                 tracing::warn!(%error, at = %bound.at, "cannot accept a connection");
-                door.host.sleep(PAUSE).await;
+                context.host.sleep(ACCEPT_BACKOFF).await;
             }
         }
     }
 }
 
-async fn accept_quic(udp: quinn::Endpoint, door: Arc<Door>, places: Arc<Semaphore>, stop: Stop) {
+async fn accept_quic(
+    udp: quinn::Endpoint,
+    context: Arc<ListenerContext>,
+    slots: Arc<Semaphore>,
+    stop: StopToken,
+) {
     loop {
         let accepted = tokio::select! {
             biased;
-            () = stop.wanted() => return,
+            () = stop.requested() => return,
             accepted = udp.accept() => accepted,
         };
         let Some(incoming) = accepted else { return };
         // Under load an address must prove itself first: forged ones cost a packet each and no place.
-        let crowded = places.available_permits() < door.guard.connections as usize / 2;
-        if crowded && !incoming.remote_address_validated() {
+        let is_under_load = slots.available_permits() < context.limits.connections as usize / 2;
+        if is_under_load && !incoming.remote_address_validated() {
             if let Err(error) = incoming.retry() {
                 tracing::debug!(%error, "a QUIC address cannot be asked to prove itself");
             }
             continue;
         }
-        match place(&places) {
-            Some(place) => {
-                let serving = http3::serve(incoming, Arc::clone(&door), stop.clone(), place);
-                drop(door.host.spawn("connection", serving));
+        match try_acquire_slot(&slots) {
+            Some(permit) => {
+                let serving = http3::serve(incoming, Arc::clone(&context), stop.clone(), permit);
+                drop(context.host.spawn("connection", serving));
             }
             None => incoming.refuse(),
         }
     }
 }
 
-fn place(places: &Arc<Semaphore>) -> Option<OwnedSemaphorePermit> {
-    let place = Arc::clone(places).try_acquire_owned().ok();
-    if place.is_none() {
+fn try_acquire_slot(slots: &Arc<Semaphore>) -> Option<OwnedSemaphorePermit> {
+    let permit = Arc::clone(slots).try_acquire_owned().ok();
+    if permit.is_none() {
         tracing::warn!("a connection was turned away: as many are open as the node takes");
     }
-    place
+    permit
 }

@@ -18,27 +18,27 @@ use runtime::Lock;
 use tokio::io::ReadBuf;
 
 /// Bytes of a request's body read at once.
-const READ: usize = 16 * 1024;
+const READ_CHUNK_BYTES: usize = 16 * 1024;
 
-type Streams<T> = Pin<Box<dyn Stream<Item = Result<T, ConnectionError>> + Send + Sync>>;
-type Pair = (quinn::SendStream, quinn::RecvStream);
+type BoxedStreams<T> = Pin<Box<dyn Stream<Item = Result<T, ConnectionError>> + Send + Sync>>;
+type BidiPair = (quinn::SendStream, quinn::RecvStream);
 
 /// Completes when a caller no longer reads its answer.
-pub(crate) type Stopped = Pin<Box<dyn Future<Output = ()> + Send>>;
+pub(crate) type StoppedFuture = Pin<Box<dyn Future<Output = ()> + Send>>;
 
 /// A stream's signal, kept by the stream until its request is taken up.
-type Signal = Arc<Lock<Option<Stopped>>>;
+type StreamStopSignal = Arc<Lock<Option<StoppedFuture>>>;
 
 /// Signals of a connection's streams.
 #[derive(Clone, Default)]
-pub(crate) struct Signals(Arc<Lock<Vec<Waiting>>>);
+pub(crate) struct StreamStopSignals(Arc<Lock<Vec<PendingSignal>>>);
 
 /// A signal that nobody took yet.
-type Waiting = (StreamId, Weak<Lock<Option<Stopped>>>);
+type PendingSignal = (StreamId, Weak<Lock<Option<StoppedFuture>>>);
 
-impl Signals {
+impl StreamStopSignals {
     /// Takes the signal of one stream.
-    pub(crate) fn take(&self, id: StreamId) -> Option<Stopped> {
+    pub(crate) fn take(&self, id: StreamId) -> Option<StoppedFuture> {
         let mut waiting = self.0.lock();
         let at = waiting.iter().position(|(waiting, _)| *waiting == id)?;
         let (_, signal) = waiting.swap_remove(at);
@@ -46,7 +46,7 @@ impl Signals {
     }
 
     /// Keeps the signal as long as its stream stands, and forgets those of streams that are gone.
-    fn put(&self, id: StreamId, stopped: Stopped) -> Signal {
+    fn put(&self, id: StreamId, stopped: StoppedFuture) -> StreamStopSignal {
         let signal = Arc::new(Lock::new(Some(stopped)));
         let mut waiting = self.0.lock();
         waiting.retain(|(_, signal)| signal.strong_count() > 0);
@@ -56,61 +56,60 @@ impl Signals {
 }
 
 /// A connection.
-pub(crate) struct Connection {
-    opener: Opener,
-    pairs: Streams<Pair>,
-    singles: Streams<quinn::RecvStream>,
-    signals: Signals,
+pub(crate) struct H3Connection {
+    opener: StreamOpener,
+    bidi: BoxedStreams<BidiPair>,
+    uni: BoxedStreams<quinn::RecvStream>,
+    signals: StreamStopSignals,
 }
 
-impl Connection {
-    pub(crate) fn new(quinn: quinn::Connection, signals: Signals) -> Self {
-        let pairs = stream::unfold(quinn.clone(), |quinn| async { Some((quinn.accept_bi().await, quinn)) });
-        let singles =
-            stream::unfold(quinn.clone(), |quinn| async { Some((quinn.accept_uni().await, quinn)) });
-        Self { opener: Opener::new(quinn), pairs: Box::pin(pairs), singles: Box::pin(singles), signals }
+impl H3Connection {
+    pub(crate) fn new(quinn: quinn::Connection, signals: StreamStopSignals) -> Self {
+        let bidi = stream::unfold(quinn.clone(), |quinn| async { Some((quinn.accept_bi().await, quinn)) });
+        let uni = stream::unfold(quinn.clone(), |quinn| async { Some((quinn.accept_uni().await, quinn)) });
+        Self { opener: StreamOpener::new(quinn), bidi: Box::pin(bidi), uni: Box::pin(uni), signals }
     }
 }
 
-impl<B: Buf> quic::Connection<B> for Connection {
-    type RecvStream = Reader;
-    type OpenStreams = Opener;
+impl<B: Buf> quic::Connection<B> for H3Connection {
+    type RecvStream = H3RecvStream;
+    type OpenStreams = StreamOpener;
 
-    fn poll_accept_recv(&mut self, cx: &mut Context<'_>) -> Poll<Result<Reader, ConnectionFailed>> {
-        match ready!(self.singles.as_mut().poll_next(cx)) {
-            Some(accepted) => Poll::Ready(accepted.map(Reader::new).map_err(connection_failed)),
+    fn poll_accept_recv(&mut self, cx: &mut Context<'_>) -> Poll<Result<H3RecvStream, ConnectionFailed>> {
+        match ready!(self.uni.as_mut().poll_next(cx)) {
+            Some(accepted) => Poll::Ready(accepted.map(H3RecvStream::new).map_err(connection_failed)),
             None => Poll::Ready(Err(ended())),
         }
     }
 
-    fn poll_accept_bidi(&mut self, cx: &mut Context<'_>) -> Poll<Result<Duplex<B>, ConnectionFailed>> {
-        match ready!(self.pairs.as_mut().poll_next(cx)) {
+    fn poll_accept_bidi(&mut self, cx: &mut Context<'_>) -> Poll<Result<H3BidiStream<B>, ConnectionFailed>> {
+        match ready!(self.bidi.as_mut().poll_next(cx)) {
             Some(Ok((send, recv))) => {
                 let stopped = send.stopped();
-                let mut writer = Writer::new(send);
+                let mut writer = H3SendStream::new(send);
                 let stopped = Box::pin(async move { drop(stopped.await) });
                 writer.signal = Some(self.signals.put(writer.id, stopped));
-                Poll::Ready(Ok(Duplex { writer, reader: Reader::new(recv) }))
+                Poll::Ready(Ok(H3BidiStream { writer, reader: H3RecvStream::new(recv) }))
             }
             Some(Err(error)) => Poll::Ready(Err(connection_failed(error))),
             None => Poll::Ready(Err(ended())),
         }
     }
 
-    fn opener(&self) -> Opener {
-        Opener::new(self.opener.quinn.clone())
+    fn opener(&self) -> StreamOpener {
+        StreamOpener::new(self.opener.quinn.clone())
     }
 }
 
-impl<B: Buf> quic::OpenStreams<B> for Connection {
-    type BidiStream = Duplex<B>;
-    type SendStream = Writer<B>;
+impl<B: Buf> quic::OpenStreams<B> for H3Connection {
+    type BidiStream = H3BidiStream<B>;
+    type SendStream = H3SendStream<B>;
 
-    fn poll_open_bidi(&mut self, cx: &mut Context<'_>) -> Poll<Result<Duplex<B>, StreamFailed>> {
+    fn poll_open_bidi(&mut self, cx: &mut Context<'_>) -> Poll<Result<H3BidiStream<B>, StreamFailed>> {
         quic::OpenStreams::<B>::poll_open_bidi(&mut self.opener, cx)
     }
 
-    fn poll_open_send(&mut self, cx: &mut Context<'_>) -> Poll<Result<Writer<B>, StreamFailed>> {
+    fn poll_open_send(&mut self, cx: &mut Context<'_>) -> Poll<Result<H3SendStream<B>, StreamFailed>> {
         quic::OpenStreams::<B>::poll_open_send(&mut self.opener, cx)
     }
 
@@ -120,45 +119,46 @@ impl<B: Buf> quic::OpenStreams<B> for Connection {
 }
 
 /// Opens streams; a server opens only its three unidirectional ones.
-pub(crate) struct Opener {
+pub(crate) struct StreamOpener {
     quinn: quinn::Connection,
-    pairs: Option<Streams<Pair>>,
-    singles: Option<Streams<quinn::SendStream>>,
+    bidi: Option<BoxedStreams<BidiPair>>,
+    uni: Option<BoxedStreams<quinn::SendStream>>,
 }
 
-impl Opener {
+impl StreamOpener {
     const fn new(quinn: quinn::Connection) -> Self {
-        Self { quinn, pairs: None, singles: None }
+        Self { quinn, bidi: None, uni: None }
     }
 }
 
-impl<B: Buf> quic::OpenStreams<B> for Opener {
-    type BidiStream = Duplex<B>;
-    type SendStream = Writer<B>;
+impl<B: Buf> quic::OpenStreams<B> for StreamOpener {
+    type BidiStream = H3BidiStream<B>;
+    type SendStream = H3SendStream<B>;
 
-    fn poll_open_bidi(&mut self, cx: &mut Context<'_>) -> Poll<Result<Duplex<B>, StreamFailed>> {
+    fn poll_open_bidi(&mut self, cx: &mut Context<'_>) -> Poll<Result<H3BidiStream<B>, StreamFailed>> {
         let quinn = &self.quinn;
-        let opening = self.pairs.get_or_insert_with(|| {
+        let opening = self.bidi.get_or_insert_with(|| {
             Box::pin(stream::unfold(quinn.clone(), |quinn| async { Some((quinn.open_bi().await, quinn)) }))
         });
         match ready!(opening.as_mut().poll_next(cx)) {
-            Some(Ok((send, recv))) => {
-                Poll::Ready(Ok(Duplex { writer: Writer::new(send), reader: Reader::new(recv) }))
-            }
-            Some(Err(error)) => Poll::Ready(Err(through(connection_failed(error)))),
-            None => Poll::Ready(Err(through(ended()))),
+            Some(Ok((send, recv))) => Poll::Ready(Ok(H3BidiStream {
+                writer: H3SendStream::new(send),
+                reader: H3RecvStream::new(recv),
+            })),
+            Some(Err(error)) => Poll::Ready(Err(stream_error(connection_failed(error)))),
+            None => Poll::Ready(Err(stream_error(ended()))),
         }
     }
 
-    fn poll_open_send(&mut self, cx: &mut Context<'_>) -> Poll<Result<Writer<B>, StreamFailed>> {
+    fn poll_open_send(&mut self, cx: &mut Context<'_>) -> Poll<Result<H3SendStream<B>, StreamFailed>> {
         let quinn = &self.quinn;
-        let opening = self.singles.get_or_insert_with(|| {
+        let opening = self.uni.get_or_insert_with(|| {
             Box::pin(stream::unfold(quinn.clone(), |quinn| async { Some((quinn.open_uni().await, quinn)) }))
         });
         match ready!(opening.as_mut().poll_next(cx)) {
-            Some(Ok(send)) => Poll::Ready(Ok(Writer::new(send))),
-            Some(Err(error)) => Poll::Ready(Err(through(connection_failed(error)))),
-            None => Poll::Ready(Err(through(ended()))),
+            Some(Ok(send)) => Poll::Ready(Ok(H3SendStream::new(send))),
+            Some(Err(error)) => Poll::Ready(Err(stream_error(connection_failed(error)))),
+            None => Poll::Ready(Err(stream_error(ended()))),
         }
     }
 
@@ -168,21 +168,21 @@ impl<B: Buf> quic::OpenStreams<B> for Opener {
 }
 
 /// Both directions of a request.
-pub(crate) struct Duplex<B> {
-    writer: Writer<B>,
-    reader: Reader,
+pub(crate) struct H3BidiStream<B> {
+    writer: H3SendStream<B>,
+    reader: H3RecvStream,
 }
 
-impl<B: Buf> quic::BidiStream<B> for Duplex<B> {
-    type SendStream = Writer<B>;
-    type RecvStream = Reader;
+impl<B: Buf> quic::BidiStream<B> for H3BidiStream<B> {
+    type SendStream = H3SendStream<B>;
+    type RecvStream = H3RecvStream;
 
-    fn split(self) -> (Writer<B>, Reader) {
+    fn split(self) -> (H3SendStream<B>, H3RecvStream) {
         (self.writer, self.reader)
     }
 }
 
-impl<B: Buf> quic::RecvStream for Duplex<B> {
+impl<B: Buf> quic::RecvStream for H3BidiStream<B> {
     type Buf = Bytes;
 
     fn poll_data(&mut self, cx: &mut Context<'_>) -> Poll<Result<Option<Bytes>, StreamFailed>> {
@@ -198,7 +198,7 @@ impl<B: Buf> quic::RecvStream for Duplex<B> {
     }
 }
 
-impl<B: Buf> quic::SendStream<B> for Duplex<B> {
+impl<B: Buf> quic::SendStream<B> for H3BidiStream<B> {
     fn poll_ready(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), StreamFailed>> {
         self.writer.poll_ready(cx)
     }
@@ -221,23 +221,23 @@ impl<B: Buf> quic::SendStream<B> for Duplex<B> {
 }
 
 /// The caller's direction.
-pub(crate) struct Reader {
+pub(crate) struct H3RecvStream {
     stream: quinn::RecvStream,
     id: StreamId,
 }
 
-impl Reader {
+impl H3RecvStream {
     fn new(stream: quinn::RecvStream) -> Self {
-        let id = identifier(stream.id());
+        let id = stream_id(stream.id());
         Self { stream, id }
     }
 }
 
-impl quic::RecvStream for Reader {
+impl quic::RecvStream for H3RecvStream {
     type Buf = Bytes;
 
     fn poll_data(&mut self, cx: &mut Context<'_>) -> Poll<Result<Option<Bytes>, StreamFailed>> {
-        let mut space = BytesMut::zeroed(READ);
+        let mut space = BytesMut::zeroed(READ_CHUNK_BYTES);
         let mut buf = ReadBuf::new(&mut space);
         let read = ready!(self.stream.poll_read_buf(cx, &mut buf));
         let len = buf.filled().len();
@@ -262,21 +262,21 @@ impl quic::RecvStream for Reader {
 }
 
 /// Our direction.
-pub(crate) struct Writer<B> {
+pub(crate) struct H3SendStream<B> {
     stream: quinn::SendStream,
     id: StreamId,
     writing: Option<WriteBuf<B>>,
-    signal: Option<Signal>,
+    signal: Option<StreamStopSignal>,
 }
 
-impl<B> Writer<B> {
+impl<B> H3SendStream<B> {
     fn new(stream: quinn::SendStream) -> Self {
-        let id = identifier(stream.id());
+        let id = stream_id(stream.id());
         Self { stream, id, writing: None, signal: None }
     }
 }
 
-impl<B: Buf> quic::SendStream<B> for Writer<B> {
+impl<B: Buf> quic::SendStream<B> for H3SendStream<B> {
     fn poll_ready(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), StreamFailed>> {
         while let Some(data) = self.writing.as_mut().filter(|data| data.has_remaining()) {
             let written = ready!(Pin::new(&mut self.stream).poll_write(cx, data.chunk()));
@@ -289,7 +289,7 @@ impl<B: Buf> quic::SendStream<B> for Writer<B> {
     fn send_data<T: Into<WriteBuf<B>>>(&mut self, data: T) -> Result<(), StreamFailed> {
         if self.writing.is_some() {
             let reason = "data was sent before the last was written".to_owned();
-            return Err(through(ConnectionFailed::InternalError(reason)));
+            return Err(stream_error(ConnectionFailed::InternalError(reason)));
         }
         self.writing = Some(data.into());
         Ok(())
@@ -310,11 +310,11 @@ impl<B: Buf> quic::SendStream<B> for Writer<B> {
 }
 
 #[expect(clippy::expect_used, reason = "both number streams in 62 bits (RFC 9000 §2.1)")]
-fn identifier(id: quinn::StreamId) -> StreamId {
+fn stream_id(id: quinn::StreamId) -> StreamId {
     StreamId::try_from(u64::from(id)).expect("62 bits")
 }
 
-const fn through(connection_error: ConnectionFailed) -> StreamFailed {
+const fn stream_error(connection_error: ConnectionFailed) -> StreamFailed {
     StreamFailed::ConnectionErrorIncoming { connection_error }
 }
 
@@ -335,7 +335,7 @@ fn connection_failed(error: ConnectionError) -> ConnectionFailed {
 fn read_failed(error: ReadError) -> StreamFailed {
     match error {
         ReadError::Reset(code) => StreamFailed::StreamTerminated { error_code: code.into_inner() },
-        ReadError::ConnectionLost(lost) => through(connection_failed(lost)),
+        ReadError::ConnectionLost(lost) => stream_error(connection_failed(lost)),
         other => StreamFailed::Unknown(Box::new(other)),
     }
 }
@@ -343,7 +343,7 @@ fn read_failed(error: ReadError) -> StreamFailed {
 fn write_failed(error: WriteError) -> StreamFailed {
     match error {
         WriteError::Stopped(code) => StreamFailed::StreamTerminated { error_code: code.into_inner() },
-        WriteError::ConnectionLost(lost) => through(connection_failed(lost)),
+        WriteError::ConnectionLost(lost) => stream_error(connection_failed(lost)),
         other => StreamFailed::Unknown(Box::new(other)),
     }
 }

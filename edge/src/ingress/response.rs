@@ -15,74 +15,74 @@ use http_body::{Body, Frame, SizeHint};
 use hyper::upgrade::Upgraded;
 use runtime::Lock;
 
-use super::stalls::{Flows, Worker};
+use super::stalls::{BodyProducer, StallMonitor};
 
 /// How a flow ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum End {
+pub(crate) enum BodyEnd {
     /// Everything was said.
-    Whole,
+    Complete,
     /// The answer is broken off; the connection must show it, since nothing in the body can.
-    Broken,
+    Aborted,
 }
 
 /// The answer is broken off.
 #[derive(Clone, Copy, Debug, thiserror::Error)]
 #[error("the answer broke off")]
-pub(crate) struct Broken;
+pub(crate) struct BodyAbortedError;
 
 /// An answer's body.
 #[derive(Debug)]
-pub(crate) struct Answer(Inner);
+pub(crate) struct ResponseBody(BodyKind);
 
 #[derive(Debug)]
-enum Inner {
-    Whole(Option<Bytes>),
-    Flow(Flow),
+enum BodyKind {
+    Buffered(Option<Bytes>),
+    BodyStream(BodyStream),
     /// Messages and trailers; over HTTP/2 only.
     Grpc(Lock<tonic::body::Body>),
     /// None: another protocol follows; over HTTP/1.1 only.
-    Upgrade(Lock<Option<Session>>),
+    Upgrade(Lock<Option<UpgradeHandler>>),
 }
 
 /// What a connection goes on with after `101 Switching Protocols`.
-pub(super) struct Session(pub(super) Box<dyn FnOnce(Upgraded) -> BoxFuture<'static, ()> + Send>);
+pub(super) struct UpgradeHandler(pub(super) Box<dyn FnOnce(Upgraded) -> BoxFuture<'static, ()> + Send>);
 
-impl std::fmt::Debug for Session {
+impl std::fmt::Debug for UpgradeHandler {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.write_str("Session")
     }
 }
 
 #[derive(Debug)]
-struct Flow {
-    worker: Arc<Worker>,
-    slot: Slot,
+struct BodyStream {
+    producer: Arc<BodyProducer>,
+    slot: ChunkSlot,
     ended: bool,
 }
 
 /// Where a piece waits between the future that made it and the poll that takes it.
-type Slot = Arc<Lock<Option<Bytes>>>;
+type ChunkSlot = Arc<Lock<Option<Bytes>>>;
 
 /// The producing side of a flow.
 #[derive(Debug)]
-pub(crate) struct Outlet(Slot);
+pub(crate) struct BodySender(ChunkSlot);
 
-impl Outlet {
+impl BodySender {
     /// Hands over a piece; ready once the connection took it. Never hand over a piece before the last was taken.
-    pub(crate) fn send(&self, piece: Bytes) -> Taken<'_> {
-        if !piece.is_empty() {
-            *self.0.lock() = Some(piece);
+    pub(crate) fn send(&self, chunk: Bytes) -> SendFuture<'_> {
+        if !chunk.is_empty() {
+            *self.0.lock() = Some(chunk);
         }
-        Taken(&self.0)
+        SendFuture(&self.0)
     }
 }
 
 /// Waits until a piece was taken. The flow polls its future again after each piece, so that no waker is needed.
 #[derive(Debug)]
-pub(crate) struct Taken<'a>(&'a Slot);
+pub(crate) struct SendFuture<'a>(&'a ChunkSlot);
 
-impl Future for Taken<'_> {
+impl Future for SendFuture<'_> {
     type Output = ();
 
     fn poll(self: Pin<&mut Self>, _cx: &mut Context<'_>) -> Poll<()> {
@@ -90,122 +90,134 @@ impl Future for Taken<'_> {
     }
 }
 
-impl Answer {
+impl ResponseBody {
     /// A body that is here already.
-    pub(crate) const fn whole(bytes: Bytes) -> Self {
-        Self(Inner::Whole(Some(bytes)))
+    pub(crate) const fn buffered(bytes: Bytes) -> Self {
+        Self(BodyKind::Buffered(Some(bytes)))
     }
 
     /// A body that `produce` hands over piece by piece, until its caller takes nothing for longer than `flows` allow.
-    pub(crate) fn flow<F>(flows: &Flows, produce: impl FnOnce(Outlet) -> F) -> Self
+    pub(crate) fn streaming<F>(stall_monitor: &StallMonitor, produce: impl FnOnce(BodySender) -> F) -> Self
     where
-        F: Future<Output = End> + Send + 'static,
+        F: Future<Output = BodyEnd> + Send + 'static,
     {
-        let slot = Slot::default();
-        let work = produce(Outlet(Arc::clone(&slot)));
-        Self(Inner::Flow(Flow { worker: flows.begin(Box::pin(work)), slot, ended: false }))
+        let slot = ChunkSlot::default();
+        let work = produce(BodySender(Arc::clone(&slot)));
+        Self(BodyKind::BodyStream(BodyStream {
+            producer: stall_monitor.register(Box::pin(work)),
+            slot,
+            ended: false,
+        }))
     }
 
     /// The body of a gRPC call.
     pub(crate) const fn grpc(body: tonic::body::Body) -> Self {
-        Self(Inner::Grpc(Lock::new(body)))
+        Self(BodyKind::Grpc(Lock::new(body)))
     }
 
     /// No body: `session` gets the connection, and runs in its task, so that it is counted and drained as that.
     pub(crate) fn upgrade<F: Future<Output = ()> + Send + 'static>(
         session: impl FnOnce(Upgraded) -> F + Send + 'static,
     ) -> Self {
-        Self(Inner::Upgrade(Lock::new(Some(Session(Box::new(|upgraded| Box::pin(session(upgraded))))))))
+        Self(BodyKind::Upgrade(Lock::new(Some(UpgradeHandler(Box::new(|upgraded| {
+            Box::pin(session(upgraded))
+        }))))))
     }
 
-    pub(super) fn take_session(&self) -> Option<Session> {
-        if let Inner::Upgrade(session) = &self.0 { session.lock().take() } else { None }
+    pub(super) fn take_upgrade(&self) -> Option<UpgradeHandler> {
+        if let BodyKind::Upgrade(session) = &self.0 { session.lock().take() } else { None }
     }
 
     /// The next piece; `None` at the end.
-    pub(crate) async fn piece(&mut self) -> Result<Option<Bytes>, Broken> {
-        std::future::poll_fn(|cx| self.poll_piece(cx)).await.transpose()
+    pub(crate) async fn next_chunk(&mut self) -> Result<Option<Bytes>, BodyAbortedError> {
+        std::future::poll_fn(|cx| self.poll_chunk(cx)).await.transpose()
     }
 
     /// All of it, held in `room`.
-    pub(crate) async fn gathered(mut self, room: &egress::Room) -> Result<Bytes, Broken> {
-        if let Some(whole) = self.at_hand() {
+    pub(crate) async fn read_to_end(
+        mut self,
+        memory: &egress::MemoryBudget,
+    ) -> Result<Bytes, BodyAbortedError> {
+        if let Some(whole) = self.as_buffered() {
             return Ok(whole.clone());
         }
-        let mut all = room.gather();
-        while let Some(piece) = self.piece().await? {
-            all.push(piece).map_err(|_full| Broken)?;
+        let mut all = memory.buffer();
+        while let Some(chunk) = self.next_chunk().await? {
+            all.push(chunk).map_err(|_full| BodyAbortedError)?;
         }
         Ok(all.finish())
     }
 
     /// The whole body, when it is here already.
-    pub(crate) const fn at_hand(&self) -> Option<&Bytes> {
+    pub(crate) const fn as_buffered(&self) -> Option<&Bytes> {
         match &self.0 {
-            Inner::Whole(bytes) => bytes.as_ref(),
-            Inner::Flow(_) | Inner::Grpc(_) | Inner::Upgrade(_) => None,
+            BodyKind::Buffered(bytes) => bytes.as_ref(),
+            BodyKind::BodyStream(_) | BodyKind::Grpc(_) | BodyKind::Upgrade(_) => None,
         }
     }
 
     /// Length in bytes, when known.
     pub(crate) fn len(&self) -> Option<usize> {
         match &self.0 {
-            Inner::Whole(bytes) => Some(bytes.as_ref().map_or(0, Bytes::len)),
-            Inner::Flow(_) | Inner::Grpc(_) | Inner::Upgrade(_) => None,
+            BodyKind::Buffered(bytes) => Some(bytes.as_ref().map_or(0, Bytes::len)),
+            BodyKind::BodyStream(_) | BodyKind::Grpc(_) | BodyKind::Upgrade(_) => None,
         }
     }
 
     /// The next piece; `None` at the end.
-    pub(crate) fn poll_piece(&mut self, cx: &mut Context<'_>) -> Poll<Option<Result<Bytes, Broken>>> {
+    pub(crate) fn poll_chunk(
+        &mut self,
+        cx: &mut Context<'_>,
+    ) -> Poll<Option<Result<Bytes, BodyAbortedError>>> {
         match &mut self.0 {
-            Inner::Whole(bytes) => Poll::Ready(bytes.take().filter(|bytes| !bytes.is_empty()).map(Ok)),
-            Inner::Flow(flow) => flow.poll_piece(cx),
-            Inner::Grpc(_) | Inner::Upgrade(_) => Poll::Ready(None),
+            BodyKind::Buffered(bytes) => Poll::Ready(bytes.take().filter(|bytes| !bytes.is_empty()).map(Ok)),
+            BodyKind::BodyStream(flow) => flow.poll_chunk(cx),
+            BodyKind::Grpc(_) | BodyKind::Upgrade(_) => Poll::Ready(None),
         }
     }
 }
 
-impl Flow {
-    fn poll_piece(&mut self, cx: &mut Context<'_>) -> Poll<Option<Result<Bytes, Broken>>> {
+impl BodyStream {
+    fn poll_chunk(&mut self, cx: &mut Context<'_>) -> Poll<Option<Result<Bytes, BodyAbortedError>>> {
         if self.ended {
             return Poll::Ready(None);
         }
-        let ended = self.worker.poll(cx);
-        let piece = self.slot.lock().take();
+        let ended = self.producer.poll(cx);
+        let chunk = self.slot.lock().take();
         self.ended = ended.is_ready();
-        match (ended, piece) {
-            (Poll::Pending, Some(piece)) => {
-                self.worker.owed();
-                Poll::Ready(Some(Ok(piece)))
+        match (ended, chunk) {
+            (Poll::Pending, Some(chunk)) => {
+                self.producer.delivered();
+                Poll::Ready(Some(Ok(chunk)))
             }
             (Poll::Pending, None) => Poll::Pending,
             (Poll::Ready(_end), Some(last)) => Poll::Ready(Some(Ok(last))),
-            (Poll::Ready(End::Whole), None) => Poll::Ready(None),
-            (Poll::Ready(End::Broken), None) => Poll::Ready(Some(Err(Broken))),
+            (Poll::Ready(BodyEnd::Complete), None) => Poll::Ready(None),
+            (Poll::Ready(BodyEnd::Aborted), None) => Poll::Ready(Some(Err(BodyAbortedError))),
         }
     }
 }
 
-impl Body for Answer {
+impl Body for ResponseBody {
     type Data = Bytes;
-    type Error = Broken;
+    type Error = BodyAbortedError;
 
     fn poll_frame(
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
-    ) -> Poll<Option<Result<Frame<Bytes>, Broken>>> {
-        if let Inner::Grpc(body) = &self.0 {
-            return Pin::new(&mut *body.lock()).poll_frame(cx).map_err(|_status| Broken);
+    ) -> Poll<Option<Result<Frame<Bytes>, BodyAbortedError>>> {
+        if let BodyKind::Grpc(body) = &self.0 {
+            return Pin::new(&mut *body.lock()).poll_frame(cx).map_err(|_status| BodyAbortedError);
         }
-        self.poll_piece(cx).map(|piece| piece.map(|result| result.map(Frame::data)))
+        self.poll_chunk(cx).map(|chunk| chunk.map(|result| result.map(Frame::data)))
     }
 
     fn is_end_stream(&self) -> bool {
         match &self.0 {
-            Inner::Whole(bytes) => bytes.as_ref().is_none_or(Bytes::is_empty),
-            Inner::Flow(flow) => flow.ended,
-            Inner::Grpc(body) => body.lock().is_end_stream(),
-            Inner::Upgrade(_) => true,
+            BodyKind::Buffered(bytes) => bytes.as_ref().is_none_or(Bytes::is_empty),
+            BodyKind::BodyStream(flow) => flow.ended,
+            BodyKind::Grpc(body) => body.lock().is_end_stream(),
+            BodyKind::Upgrade(_) => true,
         }
     }
 
@@ -226,11 +238,11 @@ mod tests {
     async fn pieces_come_one_by_one_and_the_producer_waits_for_each() {
         let passed = Arc::new(AtomicBool::new(false));
         let seen = Arc::clone(&passed);
-        let mut body = Answer::flow(&Flows::default(), |outlet| async move {
+        let mut body = ResponseBody::streaming(&StallMonitor::default(), |outlet| async move {
             outlet.send(Bytes::from_static(b"one")).await;
             seen.store(true, Ordering::Relaxed);
             outlet.send(Bytes::from_static(b"two")).await;
-            End::Whole
+            BodyEnd::Complete
         });
         let first = body.frame().await.unwrap().unwrap().into_data().unwrap();
         assert_eq!((first.as_ref(), passed.load(Ordering::Relaxed)), (&b"one"[..], false));
@@ -239,12 +251,12 @@ mod tests {
 
     #[tokio::test]
     async fn a_broken_flow_is_an_error_and_dropping_it_drops_its_producer() {
-        let broken = Answer::flow(&Flows::default(), |_outlet| async { End::Broken });
+        let broken = ResponseBody::streaming(&StallMonitor::default(), |_outlet| async { BodyEnd::Aborted });
         assert!(broken.collect().await.is_err());
 
         let held = Arc::new(());
         let inside = Arc::clone(&held);
-        let mut body = Answer::flow(&Flows::default(), |outlet| async move {
+        let mut body = ResponseBody::streaming(&StallMonitor::default(), |outlet| async move {
             let _inside = inside;
             outlet.send(Bytes::from_static(b"x")).await;
             std::future::pending().await

@@ -1,36 +1,36 @@
 //! Keeps one tenant from taking all of an edge's connections, or all of its places for calls.
 //!
-//! A tenant's share of each is that of a [`Room`]. With one tenant in the mesh there is nobody to protect, and nothing is
+//! A tenant's share of each is that of a [`MemoryBudget`]. With one tenant in the mesh there is nobody to protect, and nothing is
 //! counted. Memory for bodies, uploads and resumable streams is shared the same way where it is taken.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 
-use egress::{Gathering, Room};
+use egress::{BodyBuffer, MemoryBudget};
 
-use super::Via;
-use crate::config::Guard;
+use super::ConnectionInfo;
+use crate::config::NodeLimits;
 
 /// The edge's connections and calls in progress, by tenant. Cheap to clone.
 #[derive(Clone, Debug)]
-pub(crate) struct Shares {
-    pub(crate) connections: Room,
+pub(crate) struct TenantShares {
+    pub(crate) connections: MemoryBudget,
     /// `None` when the edge has no limit on concurrency.
-    pub(crate) calls: Option<Room>,
+    pub(crate) calls: Option<MemoryBudget>,
 }
 
 /// A connection's place in a tenant's share. It counts for the tenant of its first authenticated request.
 #[derive(Debug)]
 pub(crate) struct ConnectionShare {
-    pub(crate) shares: Shares,
-    pub(crate) held: OnceLock<Gathering>,
+    pub(crate) shares: TenantShares,
+    pub(crate) held: OnceLock<BodyBuffer>,
     pub(crate) refused: AtomicBool,
 }
 
-impl Shares {
-    pub(super) fn new(guard: &Guard) -> Self {
-        let room = |places: u32| Room::new(places as usize);
-        Self { connections: room(guard.connections), calls: guard.limits.concurrency.map(room) }
+impl TenantShares {
+    pub(super) fn new(limits: &NodeLimits) -> Self {
+        let room = |slots: u32| MemoryBudget::new(slots as usize);
+        Self { connections: room(limits.connections), calls: limits.limits.concurrency.map(room) }
     }
 
     /// A new connection, which counts for no tenant yet.
@@ -43,7 +43,7 @@ impl Shares {
     }
 }
 
-impl Via {
+impl ConnectionInfo {
     /// Whether it is an HTTP/1.1 connection beyond its tenant's share, which is closed after the response.
     pub(crate) fn must_close(&self) -> bool {
         self.http == "1.1" && self.share.as_ref().is_some_and(|share| share.refused.load(Ordering::Relaxed))

@@ -11,70 +11,77 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use base::Mono;
-use edge_core::limits::Refused;
-use egress::{Bounds, Lack, Line, NotYet, Waited, Waiter};
+use edge_core::limits::LimitExceeded;
+use egress::{FairQueue, NotReady, QueueLimits, QueueRequest, ResourceId, WaitResult};
 use runtime::Host;
 use telemetry::metrics::EdgeMetrics;
 
-use crate::limits::{Allowance, Level, Limited, Passes, Wish};
+use crate::limits::{LimitLevel, LimitPermits, LimitRefusal, LimitRequest, RateLimitStatus};
 
 /// A stream holds its body while it waits, which the room for bodies bounds, too.
-const BOUNDS: Bounds = Bounds { all: 1_024, each: 256, ages: Duration::from_secs(10) };
+const QUEUE_BOUNDS: QueueLimits =
+    QueueLimits { total: 1_024, per_tenant: 256, batch_aging: Duration::from_secs(10) };
 
 /// The line. Cheap to clone; all clones are the same.
 #[derive(Clone, Debug)]
-pub(crate) struct Hall {
+pub(crate) struct LimitQueue {
     host: Host,
-    line: Arc<Line<Vec<Way>, Passed>>,
+    queue: Arc<FairQueue<Vec<ModelLimitRequest>, LimitGrant>>,
 }
 
 /// Everything that a call asks for when it goes to one of its route's models.
 #[derive(Debug)]
-pub(crate) struct Way {
+pub(crate) struct ModelLimitRequest {
     /// Which; `None` when none can be reached.
     pub(crate) model: Option<usize>,
-    pub(crate) wishes: Vec<Wish>,
+    pub(crate) limit_requests: Vec<LimitRequest>,
 }
 
 /// A call that passed.
 #[derive(Debug)]
-pub(crate) struct Passed {
-    pub(crate) passes: Passes,
-    pub(crate) allowance: Allowance,
+pub(crate) struct LimitGrant {
+    pub(crate) permits: LimitPermits,
+    pub(crate) rate_limits: RateLimitStatus,
     /// Models before the one at which it passed: those over their limits.
-    pub(crate) over: Vec<usize>,
+    pub(crate) limited_models: Vec<usize>,
 }
 
-impl Hall {
+impl LimitQueue {
     pub(crate) fn new(host: &Host, metrics: &EdgeMetrics) -> Self {
-        let line = Line::new(host.clone(), BOUNDS, metrics.queue("limit"));
-        Self { host: host.clone(), line: Arc::new(line) }
+        let queue = FairQueue::new(host.clone(), QUEUE_BOUNDS, metrics.queue("limit"));
+        Self { host: host.clone(), queue: Arc::new(queue) }
     }
 
     /// Takes a place at every level: at the model that comes first of those whose limits let the call pass.
     ///
     /// # Errors
-    /// [`Limited`]: what stands against it at the model where it passes first.
-    pub(crate) fn pass<W: Borrow<Way>>(
+    /// [`LimitRefusal`]: what stands against it at the model where it passes first.
+    pub(crate) fn try_acquire<W: Borrow<ModelLimitRequest>>(
         &self,
-        ways: impl Iterator<Item = W>,
+        candidates: impl Iterator<Item = W>,
         now: Mono,
-    ) -> Result<Passed, Box<Limited>> {
-        let (mut over, mut soonest, mut last) = (Vec::new(), None::<Refused>, None);
-        for way in ways {
-            let way = way.borrow();
-            let limited = match Passes::take(self, &way.wishes, now) {
-                Ok((passes, allowance)) => return Ok(Passed { passes, allowance, over }),
+    ) -> Result<LimitGrant, Box<LimitRefusal>> {
+        let (mut limited_models, mut soonest, mut last) = (Vec::new(), None::<LimitExceeded>, None);
+        for candidate in candidates {
+            let candidate = candidate.borrow();
+            let limited = match LimitPermits::acquire(self, &candidate.limit_requests, now) {
+                Ok((permits, rate_limits)) => return Ok(LimitGrant { permits, rate_limits, limited_models }),
                 Err(limited) => limited,
             };
-            let (Some(model), Some(refused)) = (way.model, limited.model) else { return Err(limited) };
-            over.push(model);
-            soonest = Some(soonest.map_or(refused, |soonest| soonest.better(refused)));
+            let (Some(model), Some(refused)) = (candidate.model, limited.model) else { return Err(limited) };
+            limited_models.push(model);
+            soonest = Some(soonest.map_or(refused, |soonest| soonest.shorter(refused)));
             last = Some(limited);
         }
-        let limited = last.and_then(|last| Limited::of(soonest, last.others, last.allowance));
+        let limited = last.and_then(|last| LimitRefusal::of(soonest, last.others, last.rate_limits));
         limited.map_or_else(
-            || Ok(Passed { passes: Passes::none(self), allowance: Allowance::default(), over }),
+            || {
+                Ok(LimitGrant {
+                    permits: LimitPermits::empty(self),
+                    rate_limits: RateLimitStatus::default(),
+                    limited_models,
+                })
+            },
             Err,
         )
     }
@@ -82,67 +89,76 @@ impl Hall {
     /// Waits until a call that `limited` passes, as long as `waiter` does.
     ///
     /// # Errors
-    /// [`Limited`] when it did not pass in time, or when too many wait already.
+    /// [`LimitRefusal`] when it did not pass in time, or when too many wait already.
     pub(crate) async fn wait(
         &self,
-        waiter: Waiter,
-        ways: Vec<Way>,
-        limited: Box<Limited>,
-    ) -> Result<Passed, Box<Limited>> {
-        let waiter = Waiter { lack: lack(&ways, self.host.now()), ..waiter };
-        match self.line.wait(waiter, ways, || self.serve()).await {
-            Waited::Served(passed) => Ok(passed),
-            Waited::Late => Err(limited),
-            Waited::Crowded(crowded) => Err(Box::new(Limited { crowded: Some(crowded.after), ..*limited })),
+        waiter: QueueRequest,
+        candidates: Vec<ModelLimitRequest>,
+        limited: Box<LimitRefusal>,
+    ) -> Result<LimitGrant, Box<LimitRefusal>> {
+        let waiter = QueueRequest { resource: contended_limiter(&candidates, self.host.now()), ..waiter };
+        match self.queue.wait(waiter, candidates, || self.wake_waiters()).await {
+            WaitResult::Served(passed) => Ok(passed),
+            WaitResult::TimedOut => Err(limited),
+            WaitResult::QueueFull(crowded) => {
+                Err(Box::new(LimitRefusal { queue_full: Some(crowded.after), ..*limited }))
+            }
         }
     }
 
     /// A place may be free, or limits have changed: lets those pass whose turn it is.
-    pub(crate) fn serve(&self) {
+    pub(crate) fn wake_waiters(&self) {
         // Gates found full: all who wait are streams, and whoever else needs one of these need not be looked at.
         let mut full = BTreeSet::new();
-        let again = self.line.serve(|ways, now| {
-            let common = ways.first().map(|way| &way.wishes).into_iter().flatten();
-            let common = common.filter(|wish| ways.len() == 1 || wish.level != Level::Model);
-            if common.clone().any(|wish| full.contains(&Arc::as_ptr(&wish.gate))) {
-                return Err(NotYet { again: None, lack: lack(ways, now) });
+        let retry_at = self.queue.dispatch(|candidates, now| {
+            let common = candidates.first().map(|candidate| &candidate.limit_requests).into_iter().flatten();
+            let common = common
+                .filter(|limit_request| candidates.len() == 1 || limit_request.level != LimitLevel::Model);
+            if common.clone().any(|limit_request| full.contains(&Arc::as_ptr(&limit_request.limiter))) {
+                return Err(NotReady { retry_at: None, resource: contended_limiter(candidates, now) });
             }
-            self.pass(ways.iter(), now).map_err(|limited| {
-                if limited.is_over_by_then() {
-                    let gate = common.clone().find(|wish| wish.level == limited.level);
-                    full.extend(gate.map(|wish| Arc::as_ptr(&wish.gate)));
+            self.try_acquire(candidates.iter(), now).map_err(|limited| {
+                if limited.can_wait_for_slot() {
+                    let limiter = common.clone().find(|limit_request| limit_request.level == limited.level);
+                    full.extend(limiter.map(|limit_request| Arc::as_ptr(&limit_request.limiter)));
                 }
-                let again = limited.refused.until().filter(|until| *until < Mono::FAR);
-                NotYet { again, lack: lack(ways, now) }
+                let retry_at = limited.refused.until().filter(|until| *until < Mono::FAR);
+                NotReady { retry_at, resource: contended_limiter(candidates, now) }
             })
         });
-        let Some(again) = again else { return };
-        let (host, line) = (self.host.clone(), Arc::downgrade(&self.line));
+        let Some(retry_at) = retry_at else { return };
+        let (host, queue) = (self.host.clone(), Arc::downgrade(&self.queue));
         drop(self.host.spawn("hall", async move {
-            host.sleep_until(again).await;
-            if let Some(line) = line.upgrade() {
-                Self { host, line }.serve();
+            host.sleep_until(retry_at).await;
+            if let Some(queue) = queue.upgrade() {
+                Self { host, queue }.wake_waiters();
             }
         }));
     }
 }
 
 /// What a call lacks that other tenants want, too: the place at its first model. All other limits are its tenant's own.
-fn lack(ways: &[Way], now: Mono) -> Lack {
-    let mut wishes = ways.first().map(|way| &way.wishes).into_iter().flatten();
-    let full = |wish: &&Wish| wish.level == Level::Model && wish.gate.lock().check(now, &wish.ask).is_err();
-    wishes.find(full).map_or_else(Lack::default, |wish| Lack(Arc::as_ptr(&wish.gate).addr() as u64))
+fn contended_limiter(candidates: &[ModelLimitRequest], now: Mono) -> ResourceId {
+    let mut limit_requests =
+        candidates.first().map(|candidate| &candidate.limit_requests).into_iter().flatten();
+    let full = |limit_request: &&LimitRequest| {
+        limit_request.level == LimitLevel::Model
+            && limit_request.limiter.lock().check(now, &limit_request.cost).is_err()
+    };
+    limit_requests.find(full).map_or_else(ResourceId::default, |limit_request| {
+        ResourceId(Arc::as_ptr(&limit_request.limiter).addr() as u64)
+    })
 }
 
 #[cfg(test)]
 mod tests {
     use base::Priority;
-    use edge_core::limits::{Ask, Gate};
+    use edge_core::limits::{Cost, Limiter};
     use runtime::{Lock, Task};
     use wire::catalog::Limits;
 
     use super::*;
-    use crate::snapshot::SharedGate;
+    use crate::snapshot::SharedLimiter;
 
     const PATIENCE: Duration = Duration::from_secs(20);
 
@@ -151,7 +167,7 @@ mod tests {
         let room = Room::new(Limits { streams: Some(1), ..Limits::default() });
         let held = room.enters("holds", Priority::Interactive).await.unwrap();
         let batch = room.waits("many", Priority::Batch).await;
-        let first = room.waits("many", Priority::Interactive).await.bound();
+        let first = room.waits("many", Priority::Interactive).await.abort_on_drop();
         let second = room.waits("many", Priority::Interactive).await;
         let other = room.waits("few", Priority::Interactive).await;
         drop(held);
@@ -170,16 +186,19 @@ mod tests {
         let _held = room.enters("acme", Priority::Interactive).await.unwrap();
         let begun = room.hall.host.now();
         let mut waiting = Vec::new();
-        for _call in 0..BOUNDS.each {
+        for _call in 0..QUEUE_BOUNDS.per_tenant {
             waiting.push(room.spawn("acme", Priority::Interactive));
         }
         room.hall.host.sleep(Duration::from_millis(1)).await;
         let crowded = room.enters("acme", Priority::Interactive).await.unwrap_err();
-        assert_eq!(crowded.crowded, Some(Duration::from_secs(1)));
+        assert_eq!(crowded.queue_full, Some(Duration::from_secs(1)));
         assert!(room.hall.host.now().since(begun) < Duration::from_millis(5));
         for waiting in waiting {
             let late = waiting.await.unwrap().unwrap_err();
-            assert_eq!((late.level, late.refused, late.crowded), (Level::Key, Refused::Streams, None));
+            assert_eq!(
+                (late.level, late.refused, late.queue_full),
+                (LimitLevel::Key, LimitExceeded::Streams, None)
+            );
         }
         let waited = room.hall.host.now().since(begun);
         assert!((PATIENCE..PATIENCE + Duration::from_millis(10)).contains(&waited), "{waited:?}");
@@ -192,7 +211,7 @@ mod tests {
         let begun = room.hall.host.now();
         room.hall.host.sleep(Duration::from_secs(50)).await;
         let waiting = room.waits("acme", Priority::Interactive).await;
-        held.passes.settle(1);
+        held.permits.settle(1);
         drop(held);
         drop(waiting.await.unwrap().unwrap());
         let waited = room.hall.host.now().since(begun);
@@ -204,7 +223,7 @@ mod tests {
     async fn who_needs_another_gate_is_not_held_up_by_those_before_a_full_one() {
         let one = Room::new(Limits { streams: Some(1), ..Limits::default() });
         let limits = Limits { streams: Some(1), ..Limits::default() };
-        let other = Room { hall: one.hall.clone(), gate: Arc::new(Lock::new(Gate::new(limits))) };
+        let other = Room { hall: one.hall.clone(), gate: Arc::new(Lock::new(Limiter::new(limits))) };
         let full = one.enters("acme", Priority::Interactive).await.unwrap();
         let held = other.enters("acme", Priority::Interactive).await.unwrap();
         let first = one.waits("acme", Priority::Interactive).await;
@@ -220,46 +239,51 @@ mod tests {
 
     /// One gate and those who wait before it.
     struct Room {
-        hall: Hall,
-        gate: SharedGate,
+        hall: LimitQueue,
+        gate: SharedLimiter,
     }
 
     impl Room {
         fn new(limits: Limits) -> Self {
-            let hall = Hall::new(&Host::real(), &EdgeMetrics::new());
-            Self { hall, gate: Arc::new(Lock::new(Gate::new(limits))) }
+            let limit_queue = LimitQueue::new(&Host::real(), &EdgeMetrics::new());
+            Self { hall: limit_queue, gate: Arc::new(Lock::new(Limiter::new(limits))) }
         }
 
         fn enters(
             &self,
             tenant: &str,
             priority: Priority,
-        ) -> impl Future<Output = Result<Passed, Box<Limited>>> + use<> {
-            let ask = Ask { enters: true, stream: true, tokens: 1 };
-            let wish = Wish { level: Level::Key, gate: Arc::clone(&self.gate), ask };
-            let ways = vec![Way { model: None, wishes: vec![wish] }];
-            let (hall, now) = (self.hall.clone(), self.hall.host.now());
-            let waiter = Waiter {
+        ) -> impl Future<Output = Result<LimitGrant, Box<LimitRefusal>>> + use<> {
+            let cost = Cost { is_new_call: true, stream: true, tokens: 1 };
+            let limit_request =
+                LimitRequest { level: LimitLevel::Key, limiter: Arc::clone(&self.gate), cost };
+            let candidates = vec![ModelLimitRequest { model: None, limit_requests: vec![limit_request] }];
+            let (limit_queue, now) = (self.hall.clone(), self.hall.host.now());
+            let waiter = QueueRequest {
                 tenant: tenant.parse().unwrap(),
                 weight: 1,
                 priority,
                 until: now + PATIENCE,
-                lack: Lack::default(),
+                resource: ResourceId::default(),
             };
             async move {
-                match hall.pass(ways.iter(), now) {
-                    Err(limited) => hall.wait(waiter, ways, limited).await,
+                match limit_queue.try_acquire(candidates.iter(), now) {
+                    Err(limited) => limit_queue.wait(waiter, candidates, limited).await,
                     passed => passed,
                 }
             }
         }
 
-        fn spawn(&self, tenant: &str, priority: Priority) -> Task<Result<Passed, Box<Limited>>> {
+        fn spawn(&self, tenant: &str, priority: Priority) -> Task<Result<LimitGrant, Box<LimitRefusal>>> {
             self.hall.host.spawn("waits", self.enters(tenant, priority))
         }
 
         /// A call that waits once this returns.
-        async fn waits(&self, tenant: &str, priority: Priority) -> Task<Result<Passed, Box<Limited>>> {
+        async fn waits(
+            &self,
+            tenant: &str,
+            priority: Priority,
+        ) -> Task<Result<LimitGrant, Box<LimitRefusal>>> {
             let waiting = self.spawn(tenant, priority);
             self.hall.host.sleep(Duration::from_millis(1)).await;
             waiting

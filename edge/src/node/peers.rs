@@ -9,32 +9,32 @@ use std::sync::Arc;
 
 use base::{Name, Role};
 use egress::Egress;
-use mesh::{Connection, Endpoint, Purpose, Receiver, Sender};
+use mesh::{ConnectionPurpose, FrameReceiver, FrameSender, MeshConnection, MeshEndpoint};
 use runtime::Host;
 use tokio::sync::OwnedSemaphorePermit;
-use wire::control::Opening;
+use wire::control::StreamPurpose;
 
-use crate::api::stored::{self, Kept};
+use crate::api::stored::{self, StoredObjects};
 use crate::node::dns;
-use crate::pipeline::services::{Calls, Edge};
+use crate::pipeline::services::{Edge, WaitGroup};
 
 /// What other nodes are answered from.
 #[derive(Clone, Debug)]
-pub(crate) struct Serving {
+pub(crate) struct PeerServer {
     pub(crate) egress: Egress,
     pub(crate) edge: Arc<Edge>,
-    pub(crate) kept: Arc<Kept>,
-    pub(crate) calls: Calls,
+    pub(crate) kept: Arc<StoredObjects>,
+    pub(crate) calls: WaitGroup,
 }
 
 /// Serves other nodes until the endpoint is closed.
-pub(crate) async fn serve(host: Host, endpoint: Endpoint, serving: Serving) {
+pub(crate) async fn serve(host: Host, endpoint: MeshEndpoint, server: PeerServer) {
     while let Some(connection) = endpoint.accept().await {
         match connection.purpose() {
-            Purpose::Calls => {
-                drop(host.spawn("peer", connected(host.clone(), connection, serving.clone())));
+            ConnectionPurpose::Calls => {
+                drop(host.spawn("peer", serve_connection(host.clone(), connection, server.clone())));
             }
-            Purpose::Consensus => connection.close("an edge takes no part in consensus"),
+            ConnectionPurpose::Consensus => connection.close("an edge takes no part in consensus"),
         }
     }
 }
@@ -42,90 +42,93 @@ pub(crate) async fn serve(host: Host, endpoint: Endpoint, serving: Serving) {
 /// Forwards another edge's stream to a third node, or declines it when this node drains and so has no `place` for it.
 async fn detour(
     edge: Arc<Edge>,
-    origin: Connection,
-    streams: (Sender, Receiver),
-    place: Option<OwnedSemaphorePermit>,
+    origin: MeshConnection,
+    streams: (FrameSender, FrameReceiver),
+    permit: Option<OwnedSemaphorePermit>,
 ) {
     let lookup = |name: &Name| {
         edge.snapshots.nodes().iter().find(|node| node.name == *name && *name != edge.node).cloned()
     };
-    let ended = match &place {
-        Some(_place) => egress::forward_detour(edge.dispatcher.mesh(), lookup, &origin, streams).await,
-        None => egress::decline(streams.0).await,
+    let ended = match &permit {
+        Some(_permit) => egress::forward_detour(edge.dispatcher.mesh(), lookup, &origin, streams).await,
+        None => egress::reject_draining(streams.0).await,
     };
     if let Err(error) = ended {
         tracing::debug!(%error, "a detour of another edge ended early");
     }
 }
 
-async fn connected(host: Host, connection: Connection, serving: Serving) {
-    let (regions, link) = (Arc::clone(serving.edge.dispatcher.regions()), connection.clone());
-    let _listening = host.spawn("beacons", async move { regions.listen(&link).await }).bound();
+async fn serve_connection(host: Host, connection: MeshConnection, server: PeerServer) {
+    let (regions, link) = (Arc::clone(server.edge.dispatcher.regions()), connection.clone());
+    let _listening =
+        host.spawn("beacons", async move { regions.receive_load_reports(&link).await }).abort_on_drop();
     while let Ok((opening, sender, receiver)) = connection.accept_stream().await {
         match opening {
-            Opening::Call => {
-                let place = serving.calls.begin(&serving.edge.draining).await;
-                let (egress, connection) = (serving.egress.clone(), connection.clone());
+            StreamPurpose::Call => {
+                let permit = server.calls.enter_unless_draining(&server.edge.draining).await;
+                let (egress, connection) = (server.egress.clone(), connection.clone());
                 drop(host.spawn("peer-call", async move {
-                    let ended = match &place {
-                        Some(_place) => egress::answer(&egress, &connection, sender, receiver).await,
-                        None => egress::decline(sender).await,
+                    let ended = match &permit {
+                        Some(_permit) => {
+                            egress::serve_forwarded(&egress, &connection, sender, receiver).await
+                        }
+                        None => egress::reject_draining(sender).await,
                     };
                     if let Err(error) = ended {
                         tracing::debug!(%error, "a call of another node ended early");
                     }
                 }));
             }
-            Opening::Detour(_) if connection.peer().role == Role::Edge => {
-                let place = serving.calls.begin(&serving.edge.draining).await;
-                let edge = Arc::clone(&serving.edge);
-                drop(host.spawn("detour", detour(edge, connection.clone(), (sender, receiver), place)));
+            StreamPurpose::Detour(_) if connection.peer().role == Role::Edge => {
+                let permit = server.calls.enter_unless_draining(&server.edge.draining).await;
+                let edge = Arc::clone(&server.edge);
+                drop(host.spawn("detour", detour(edge, connection.clone(), (sender, receiver), permit)));
             }
-            Opening::Ping(_) => drop(host.spawn("ping", Connection::pong(sender))),
-            Opening::Refusal => {
-                let (refusals, connection) = (serving.edge.refusals.clone(), connection.clone());
+            StreamPurpose::Ping(_) => drop(host.spawn("ping", MeshConnection::pong(sender))),
+            StreamPurpose::Refusal => {
+                let (refusals, connection) = (server.edge.refusals.clone(), connection.clone());
                 drop(host.spawn("refusal", async move {
-                    if let Err(error) = refusals.answer(&connection, sender, receiver).await {
+                    if let Err(error) = refusals.serve_lookup(&connection, sender, receiver).await {
                         tracing::debug!(%error, "an answer about a refusal was not wanted any more");
                     }
                 }));
             }
-            Opening::Replay => {
-                let (idempotency, connection) = (Arc::clone(&serving.edge.idempotency), connection.clone());
+            StreamPurpose::Replay => {
+                let (idempotency, connection) = (Arc::clone(&server.edge.idempotency), connection.clone());
                 drop(host.spawn("replay", async move {
-                    if let Err(error) = idempotency.answer(&connection, sender, receiver).await {
+                    if let Err(error) = idempotency.serve_replay(&connection, sender, receiver).await {
                         tracing::debug!(%error, "a stored answer was not wanted any more");
                     }
                 }));
             }
-            Opening::Kept => {
-                let (kept, peer, place) =
-                    (Arc::clone(&serving.kept), connection.peer().clone(), serving.calls.enter());
+            StreamPurpose::Stored => {
+                let (kept, peer, permit) =
+                    (Arc::clone(&server.kept), connection.peer().clone(), server.calls.try_enter());
                 drop(host.spawn("kept", async move {
                     if let Err(error) = stored::serve(&kept, &peer, sender, receiver).await {
                         tracing::debug!(%error, "what is kept here was not wanted any more");
                     }
-                    drop(place);
+                    drop(permit);
                 }));
             }
-            Opening::Vitals => {
-                let telling = dns::tell(
+            StreamPurpose::Health => {
+                let reporting = dns::report_health(
                     host.clone(),
-                    Arc::downgrade(&serving.edge),
+                    Arc::downgrade(&server.edge),
                     sender,
-                    serving.edge.draining.clone(),
+                    server.edge.draining.clone(),
                 );
-                drop(host.spawn("vitals", telling));
+                drop(host.spawn("vitals", reporting));
             }
             // Dropping both directions resets the stream.
-            Opening::Control
-            | Opening::Rpc
-            | Opening::Status
-            | Opening::Usage
-            | Opening::Claims
-            | Opening::Credentials(_)
-            | Opening::Detour(_)
-            | Opening::Regions => {
+            StreamPurpose::Control
+            | StreamPurpose::Rpc
+            | StreamPurpose::Status
+            | StreamPurpose::Usage
+            | StreamPurpose::Claims
+            | StreamPurpose::Credentials(_)
+            | StreamPurpose::Detour(_)
+            | StreamPurpose::Regions => {
                 tracing::warn!(peer = %connection.peer(), "an edge answers calls only");
             }
         }

@@ -15,41 +15,41 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use base::{ModelName, Mono, Name};
-use egress::Tls;
+use egress::UpstreamTls;
 use futures_util::StreamExt as _;
 use futures_util::stream::FuturesUnordered;
 use runtime::Lock;
 use tokio::sync::Mutex;
-use wire::catalog::{Model, PLACED};
-use wire::regions::{Fleet, Placed, Stage, gpus_for, replica_key};
+use wire::catalog::{Model, PLACED_PREFIX};
+use wire::regions::{Fleet, PlacedReplica, ReplicaStage, gpus_for, replica_key};
 
 use crate::config::Config;
-use crate::config::placement::Placement;
+use crate::config::placement::PlacementConfig;
 use crate::control::persist;
 use crate::node::upstreams;
 use crate::pipeline::services::Edge;
-use roster::{Entry, Roster};
+use roster::{ReplicaRoster, RosterEntry};
 
-const LOOK: Duration = Duration::from_millis(250);
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// How long a model is left alone after its driver failed.
-const AGAIN: Duration = Duration::from_secs(15);
+const RETRY_DELAY: Duration = Duration::from_secs(15);
 /// How long a stop may take, and a start beyond three times the model's `load_s`.
-const PATIENCE: Duration = Duration::from_secs(60);
+const DRIVER_TIMEOUT: Duration = Duration::from_secs(60);
 /// A replica that is out for this long is replaced.
-const DEAD: Duration = Duration::from_secs(60);
+const REPLACE_AFTER: Duration = Duration::from_secs(60);
 /// Inferences that a replica answers before any caller's: the first ones compile kernels and fill caches.
-const WARM_UP: usize = 3;
+const WARM_UP_CALLS: usize = 3;
 
-struct Agent {
+struct PlacementAgent {
     edge: Arc<Edge>,
-    config: Placement,
-    tls: Tls,
+    config: PlacementConfig,
+    tls: UpstreamTls,
     path: PathBuf,
-    roster: Lock<Roster>,
+    roster: Lock<ReplicaRoster>,
     /// Held while the roster, or a count of it, is written somewhere, so that an older one overwrites no newer.
     writing: Mutex<()>,
     /// The last of each model that is not as wanted, and until when it is left alone.
-    troubles: Lock<BTreeMap<ModelName, (String, Mono)>>,
+    problems: Lock<BTreeMap<ModelName, (String, Mono)>>,
 }
 
 /// Places replicas until the edge drains, if it has a driver. They run on without it.
@@ -59,52 +59,54 @@ pub(crate) async fn start(edge: &Arc<Edge>, config: &Config) -> Result<(), Strin
         Ok(bytes) => persist::parse(&bytes).ok_or_else(|| {
             format!("{} is damaged; stop the placed servers by hand and remove it", path.display())
         })?,
-        Err(absent) if absent.kind() == io::ErrorKind::NotFound => Roster::default(),
+        Err(absent) if absent.kind() == io::ErrorKind::NotFound => ReplicaRoster::default(),
         Err(error) => return Err(format!("{}: {error}", path.display())),
     };
-    let tls = drivers::trust(&edge.host, &placement.driver).await?;
-    let agent = Agent {
+    let tls = drivers::tls_config(&edge.host, &placement.driver).await?;
+    let agent = PlacementAgent {
         edge: Arc::clone(edge),
         config: placement.clone(),
         tls,
         path,
         roster: Lock::new(roster),
         writing: Mutex::default(),
-        troubles: Lock::default(),
+        problems: Lock::default(),
     };
     drop(edge.host.spawn("placement", agent.run()));
     Ok(())
 }
 
-impl Agent {
+impl PlacementAgent {
     async fn run(self) {
         let (host, regions) = (&self.edge.host, self.edge.dispatcher.regions());
-        let mut lives: FuturesUnordered<_> =
-            self.roster.lock().resume().into_iter().map(|entry| self.live(entry)).collect();
-        while !self.edge.draining.is_wanted() {
-            let guidance = regions.guidance.borrow().clone();
-            if guidance.is_current(host.now()) && self.edge.snapshots.age(host.now()) < AGAIN {
-                lives.extend(
-                    self.reconcile(&guidance.notice.wanted).into_iter().map(|entry| self.live(entry)),
+        let mut replicas: FuturesUnordered<_> =
+            self.roster.lock().resume().into_iter().map(|entry| self.run_replica(entry)).collect();
+        while !self.edge.draining.is_requested() {
+            let plan = regions.plan.borrow().clone();
+            if plan.is_current(host.now()) && self.edge.snapshots.age(host.now()) < RETRY_DELAY {
+                replicas.extend(
+                    self.reconcile(&plan.notice.desired_replicas)
+                        .into_iter()
+                        .map(|entry| self.run_replica(entry)),
                 );
             }
-            *regions.fleet.lock() = Some(self.fleet());
+            *regions.fleet.lock() = Some(self.fleet_report());
             tokio::select! {
                 biased;
-                Some(()) = lives.next() => {}
-                () = host.sleep(LOOK) => {}
+                Some(()) = replicas.next() => {}
+                () = host.sleep(POLL_INTERVAL) => {}
             }
         }
     }
 
-    fn fleet(&self) -> Fleet {
+    fn fleet_report(&self) -> Fleet {
         Fleet {
             nodes: self.config.nodes.iter().map(|(_, gpus)| *gpus).collect(),
             gpu_gb: self.config.gpu_gb,
             cost_percent: self.config.cost_percent,
             replicas: self.roster.lock().entries().map(|entry| entry.placed.clone()).collect(),
-            troubles: self
-                .troubles
+            problems: self
+                .problems
                 .lock()
                 .iter()
                 .map(|(model, (why, _))| format!("{model}: {why}"))
@@ -113,22 +115,22 @@ impl Agent {
     }
 
     /// Retires what is too much, and gives what is to start.
-    fn reconcile(&self, wanted: &BTreeMap<ModelName, u16>) -> Vec<Entry> {
+    fn reconcile(&self, wanted: &BTreeMap<ModelName, u16>) -> Vec<RosterEntry> {
         let (snapshot, now, mut roster) =
             (self.edge.snapshots.load(), self.edge.host.now(), self.roster.lock());
         let lacking = roster.reconcile(snapshot.catalog(), wanted);
-        let mut troubles = self.troubles.lock();
-        troubles
+        let mut problems = self.problems.lock();
+        problems
             .retain(|model, _| roster.is_changing(model) || lacking.iter().any(|other| other.name == *model));
         let mut new = Vec::new();
         for model in lacking {
-            if troubles.get(&model.name).is_some_and(|(_, until)| now < *until) {
+            if problems.get(&model.name).is_some_and(|(_, until)| now < *until) {
                 continue;
             }
-            match self.enrol(&mut roster, model) {
+            match self.allocate(&mut roster, model) {
                 Some(entry) => new.push(entry),
-                None if roster.entries().any(|entry| entry.placed.stage == Stage::Draining) => {}
-                None => drop(troubles.insert(
+                None if roster.entries().any(|entry| entry.placed.stage == ReplicaStage::Draining) => {}
+                None => drop(problems.insert(
                     model.name.clone(),
                     ("no node has enough free GPUs for one more replica".to_owned(), now),
                 )),
@@ -137,105 +139,113 @@ impl Agent {
         new
     }
 
-    fn enrol(&self, roster: &mut Roster, model: &Model) -> Option<Entry> {
+    fn allocate(&self, roster: &mut ReplicaRoster, model: &Model) -> Option<RosterEntry> {
         let (needs, host) = (model.serving.placement.as_ref()?, &self.edge.host);
-        let name = format!("{PLACED}{}-{:08x}", self.edge.region, host.random_u64() >> 32).parse().ok()?;
-        let placed = Placed {
+        let name =
+            format!("{PLACED_PREFIX}{}-{:08x}", self.edge.region, host.random_u64() >> 32).parse().ok()?;
+        let placed = PlacedReplica {
             model: model.name.clone(),
             version: needs.version.clone(),
             name,
             url: String::new(),
-            stage: Stage::Starting,
+            stage: ReplicaStage::Starting,
             since: host.wall(),
         };
         roster.add(placed, gpus_for(needs.weights_gb, needs.cache_gb, self.config.gpu_gb)?, &self.config)
     }
 
-    async fn live(&self, entry: Entry) {
-        let (Placed { model, name, stage, .. }, host) = (&entry.placed, &self.edge.host);
-        if *stage == Stage::Starting
+    async fn run_replica(&self, entry: RosterEntry) {
+        let (PlacedReplica { model, name, stage, .. }, host) = (&entry.placed, &self.edge.host);
+        if *stage == ReplicaStage::Starting
             && let Err(why) = self.bring_up(&entry).await
         {
-            self.trouble(model, format!("a replica did not start: {why}"));
+            self.report_problem(model, format!("a replica did not start: {why}"));
         } else {
-            self.serve(model, name).await;
+            self.wait_until_retired(model, name).await;
         }
-        if let Err(why) = self.note(name, |entry| entry.placed.stage = Stage::Draining).await {
-            self.trouble(model, why);
+        if let Err(why) = self.update_entry(name, |entry| entry.placed.stage = ReplicaStage::Draining).await {
+            self.report_problem(model, why);
         }
         self.drain(model, name).await;
         while let Err(why) = host
-            .timeout(PATIENCE, self.stop(&entry))
+            .timeout(DRIVER_TIMEOUT, self.stop(&entry))
             .await
             .unwrap_or_else(|_late| Err("no end in time".to_owned()))
         {
-            self.trouble(model, format!("{name} did not stop: {why}"));
-            host.sleep(AGAIN).await;
+            self.report_problem(model, format!("{name} did not stop: {why}"));
+            host.sleep(RETRY_DELAY).await;
         }
         self.roster.lock().remove(name);
         if let Err(why) = self.save().await {
-            self.trouble(model, why);
+            self.report_problem(model, why);
         }
         tracing::info!(%model, replica = %name, "a replica is stopped");
     }
 
     /// Starts, verifies and warms a replica, unless it is called off.
-    async fn bring_up(&self, entry: &Entry) -> Result<(), String> {
+    async fn bring_up(&self, entry: &RosterEntry) -> Result<(), String> {
         let (snapshot, host) = (self.edge.snapshots.load(), &self.edge.host);
         let model = snapshot.catalog().models.get(&entry.placed.model).ok_or("its model is gone")?;
         let load_time =
             Duration::from_secs(model.serving.placement.as_ref().map_or(0, |needs| needs.load_s.into()));
-        let (patience, mut overdue) = (PATIENCE + 3 * load_time, Some(host.now() + load_time + PATIENCE / 2));
+        let (timeout, mut overdue) =
+            (DRIVER_TIMEOUT + 3 * load_time, Some(host.now() + load_time + DRIVER_TIMEOUT / 2));
         self.save().await?;
         let mut last =
             "its driver has not finished (a start command must end, and leave the server running)".to_owned();
         let starting = async {
-            let placed =
-                Placed { url: self.launch(entry).await?, stage: Stage::Ready, ..entry.placed.clone() };
-            let upstream = upstreams::one(model, &placed.replica(&self.edge.region))
+            let placed = PlacedReplica {
+                url: self.launch(entry).await?,
+                stage: ReplicaStage::Ready,
+                ..entry.placed.clone()
+            };
+            let upstream = upstreams::replica_upstream(model, &placed.replica(&self.edge.region))
                 .map_err(|bad| format!("its URL {bad}"))?;
             last = "it does not answer".to_owned();
-            for _ in 0..WARM_UP {
+            for _ in 0..WARM_UP_CALLS {
                 while let Err(why) = self.edge.dispatcher.egress().verify(upstream.clone()).await {
                     if overdue.take_if(|at| host.now() >= *at).is_some() {
-                        self.trouble(&model.name, format!("a replica is long past its `load_s`: {why}"));
+                        self.report_problem(
+                            &model.name,
+                            format!("a replica is long past its `load_s`: {why}"),
+                        );
                     }
                     last = why;
-                    host.sleep(LOOK).await;
+                    host.sleep(POLL_INTERVAL).await;
                 }
             }
             Ok::<_, String>(placed)
         };
-        let called_off = async {
-            while self.is(&entry.placed.name, Stage::Starting) {
-                host.sleep(LOOK).await;
+        let cancelled = async {
+            while self.is_in_stage(&entry.placed.name, ReplicaStage::Starting) {
+                host.sleep(POLL_INTERVAL).await;
             }
         };
         let started = tokio::select! {
             biased;
-            () = called_off => return Ok(()),
-            started = host.timeout(patience, Box::pin(starting)) => started,
+            () = cancelled => return Ok(()),
+            started = host.timeout(timeout, Box::pin(starting)) => started,
         };
-        if !self.is(&entry.placed.name, Stage::Starting) {
+        if !self.is_in_stage(&entry.placed.name, ReplicaStage::Starting) {
             return Ok(());
         }
-        let placed = started.map_err(|_late| format!("after {} s: {last}", patience.as_secs()))??;
+        let placed = started.map_err(|_late| format!("after {} s: {last}", timeout.as_secs()))??;
         tracing::info!(model = %placed.model, replica = %placed.name, "a replica is ready");
-        self.note(&entry.placed.name, |entry| entry.placed = placed).await
+        self.update_entry(&entry.placed.name, |entry| entry.placed = placed).await
     }
 
     /// Waits until it is retired, or dead.
-    async fn serve(&self, model: &ModelName, name: &Name) {
+    async fn wait_until_retired(&self, model: &ModelName, name: &Name) {
         let (host, digest) = (&self.edge.host, &self.edge.dispatcher.regions().digest);
         let mut alive = host.now();
-        while self.is(name, Stage::Ready) {
+        while self.is_in_stage(name, ReplicaStage::Ready) {
             if !digest.borrow().outages.iter().any(|outage| outage.replica == *name) {
                 alive = host.now();
             }
-            if host.now() >= alive + DEAD {
+            if host.now() >= alive + REPLACE_AFTER {
                 return tracing::warn!(%model, replica = %name, "a replica has long failed; it is replaced");
             }
-            host.sleep(LOOK).await;
+            host.sleep(POLL_INTERVAL).await;
         }
     }
 
@@ -243,19 +253,19 @@ impl Agent {
     async fn drain(&self, model: &ModelName, name: &Name) {
         let (dispatcher, key) = (&self.edge.dispatcher, replica_key(model, name));
         // Long enough for word of it that is on its way, from central or from a neighbour.
-        self.edge.host.sleep(8 * LOOK).await;
+        self.edge.host.sleep(8 * POLL_INTERVAL).await;
         while dispatcher.egress().in_flight().contains_key(&key)
             || dispatcher.regions().neighbours.lock().in_flight(key).is_some()
         {
-            self.edge.host.sleep(LOOK).await;
+            self.edge.host.sleep(POLL_INTERVAL).await;
         }
     }
 
-    fn is(&self, name: &Name, stage: Stage) -> bool {
+    fn is_in_stage(&self, name: &Name, stage: ReplicaStage) -> bool {
         self.roster.lock().get(name).is_some_and(|entry| entry.placed.stage == stage)
     }
 
-    async fn note(&self, name: &Name, change: impl FnOnce(&mut Entry)) -> Result<(), String> {
+    async fn update_entry(&self, name: &Name, change: impl FnOnce(&mut RosterEntry)) -> Result<(), String> {
         if let Some(entry) = self.roster.lock().get(name) {
             change(entry);
         }
@@ -270,8 +280,8 @@ impl Agent {
             .map_err(|error| format!("cannot write {}: {error}", self.path.display()))
     }
 
-    fn trouble(&self, model: &ModelName, why: String) {
+    fn report_problem(&self, model: &ModelName, why: String) {
         tracing::warn!(%model, why, "placement is held up");
-        self.troubles.lock().insert(model.clone(), (why, self.edge.host.now() + AGAIN));
+        self.problems.lock().insert(model.clone(), (why, self.edge.host.now() + RETRY_DELAY));
     }
 }

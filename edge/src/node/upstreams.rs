@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use base::RegionName;
-use egress::{Adapter, BadOrigin, Credential, Terms, Upstream};
+use egress::{ApiAdapter, Credential, ParseOriginError, Upstream, UpstreamLimits};
 use wire::call::ServeAt;
 use wire::catalog::{Auth, Catalog, DEFAULT_KEY, Model, Provider, Replica};
 use wire::credentials::{CredentialSet, UpstreamId};
@@ -35,7 +35,7 @@ pub(super) fn providers(catalog: &Catalog, home: &RegionName, credentials: &Cred
 
 /// Every replica of `home` that is not latched. One whose URL cannot be used is left out and told; one that needs a credential is
 /// left out until that arrives.
-pub(super) fn of(
+pub(super) fn replicas(
     catalog: &Catalog,
     home: &RegionName,
     latches: &BTreeSet<Latch>,
@@ -47,7 +47,7 @@ pub(super) fn of(
         latches.iter().any(|latch| latch.model == model.name && latch.replica.as_ref() == Some(&replica.name))
     };
     let usable = |(model, replica): (&Model, &Replica)| {
-        let upstream = one(model, replica);
+        let upstream = replica_upstream(model, replica);
         if let Err(error) = &upstream {
             tracing::warn!(model = %model.name, replica = %replica.name, %error, "a replica's URL cannot be used");
         }
@@ -64,13 +64,13 @@ pub(super) fn of(
         .collect()
 }
 
-pub(crate) fn one(model: &Model, replica: &Replica) -> Result<Upstream, BadOrigin> {
+pub(crate) fn replica_upstream(model: &Model, replica: &Replica) -> Result<Upstream, ParseOriginError> {
     Ok(Upstream {
         at: ServeAt::Replicas,
         model: model.name.clone(),
         name: replica.name.clone(),
         dialect: model.dialect,
-        adapter: Adapter::of(model.dialect, model.mapping.as_ref()),
+        adapter: ApiAdapter::for_dialect(model.dialect, model.mapping.as_ref()),
         request: (*model.request).clone(),
         schema: Arc::clone(&model.schema),
         tokens_per_s: model.audio.and_then(|audio| audio.tokens_per_s),
@@ -81,7 +81,7 @@ pub(crate) fn one(model: &Model, replica: &Replica) -> Result<Upstream, BadOrigi
         probe: crate::pipeline::convert::probe(model),
         keys: Vec::new(),
         credential: None,
-        terms: Terms {
+        limits: UpstreamLimits {
             concurrency: replica.concurrency,
             requests_per_s: replica.requests_per_s,
             requests_per_min: replica.requests_per_min,

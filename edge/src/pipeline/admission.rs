@@ -12,36 +12,36 @@ pub(crate) mod thresholds;
 use std::sync::Arc;
 
 use base::{Amount, BudgetId, Mono, Name, Tokens};
-use edge_core::limits::{Ask, Refused};
-use edge_core::plan::{Candidate, Links};
-use edge_core::retry::IN_LINE;
-use egress::{Lack, Waiter};
+use edge_core::limits::{Cost, LimitExceeded};
+use edge_core::plan::{ModelCandidate, NodeLinks};
+use edge_core::retry::MAX_QUEUE_WAIT;
+use egress::{QueueRequest, ResourceId};
 use http::HeaderValue;
 use wire::catalog::Budget;
 
-use crate::budget::{Billed, Hold, Refusal};
+use crate::budget::{BillingIdentity, BudgetError, Hold};
 use crate::identity::Caller;
-pub(crate) use crate::limits::Level;
-use crate::limits::queue::{Passed, Way};
-use crate::limits::{Allowance, Limited, Passes, Wish};
+pub(crate) use crate::limits::LimitLevel;
+use crate::limits::queue::{LimitGrant, ModelLimitRequest};
+use crate::limits::{LimitPermits, LimitRefusal, LimitRequest, RateLimitStatus};
 use crate::pipeline::arrival::Arrival;
-use crate::pipeline::convert::Call;
-use crate::pipeline::routing::Route;
+use crate::pipeline::convert::ParsedCall;
+use crate::pipeline::routing::CallRoute;
 use crate::pipeline::services::Edge;
-use crate::snapshot::SharedGate;
-use crate::snapshot::budgets::Payer;
+use crate::snapshot::SharedLimiter;
+use crate::snapshot::budgets::PayingBudget;
 use shortfall::{LoweredCap, Shortfall};
 
 /// Why a call may not be made now.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Denied {
+pub(crate) enum AdmissionError {
     /// A limit.
-    Limit(Box<Limited>),
+    Limit(Box<LimitRefusal>),
     /// A budget does not pay: which one, when it is one of several, and what the call may need of it at most.
-    Budget(Refusal, Option<(Arc<Budget>, Amount)>),
+    Budget(BudgetError, Option<(Arc<Budget>, Amount)>),
 }
 
-impl Denied {
+impl AdmissionError {
     /// The budget that does not pay.
     pub(crate) fn budget(&self) -> Option<Name> {
         match self {
@@ -53,21 +53,25 @@ impl Denied {
     /// The limit that does not let the call pass, as records name it.
     pub(crate) fn limit(&self) -> Option<String> {
         let Self::Limit(_) = self else { return None };
-        let (level, what) = self.level_and_want();
+        let (level, what) = self.level_and_resource();
         Some(format!("{level}.{what}"))
     }
 
     /// The level that refuses, and what is short there.
-    pub(crate) fn level_and_want(&self) -> (&'static str, &'static str) {
+    pub(crate) fn level_and_resource(&self) -> (&'static str, &'static str) {
         match self {
-            Self::Limit(limited) if limited.crowded.is_some() => (limited.level.as_str(), "queue"),
-            Self::Limit(limited) => (limited.level.as_str(), want(limited.refused)),
-            Self::Budget(Refusal::StorageFull, _) | Self::Budget(_, None) => (Level::Node.as_str(), CREDIT),
+            Self::Limit(limited) if limited.queue_full.is_some() => (limited.level.as_str(), "queue"),
+            Self::Limit(limited) => (limited.level.as_str(), resource_name(limited.refused)),
+            Self::Budget(BudgetError::StorageFull, _) | Self::Budget(_, None) => {
+                (LimitLevel::Node.as_str(), CREDIT)
+            }
             Self::Budget(why, Some((budget, _most))) => {
                 let what = match why {
-                    Refusal::Exceeded { .. } | Refusal::Reached { .. } => "budget",
-                    Refusal::Busy { .. } | Refusal::QueueFull { .. } => "queue",
-                    Refusal::Unavailable { .. } | Refusal::Slow { .. } | Refusal::StorageFull => CREDIT,
+                    BudgetError::Exceeded { .. } | BudgetError::ThresholdReached { .. } => "budget",
+                    BudgetError::Busy { .. } | BudgetError::QueueFull { .. } => "queue",
+                    BudgetError::Unavailable { .. }
+                    | BudgetError::DiskSlow { .. }
+                    | BudgetError::StorageFull => CREDIT,
                 };
                 (budget.scope.level(), what)
             }
@@ -78,34 +82,34 @@ impl Denied {
 /// Credit that is, or may be, elsewhere.
 const CREDIT: &str = "credit";
 
-const fn want(refused: Refused) -> &'static str {
+const fn resource_name(refused: LimitExceeded) -> &'static str {
     match refused {
-        Refused::Rate(per, _when) => per.as_str(),
-        Refused::Concurrency => "concurrency",
-        Refused::Streams => "streams",
+        LimitExceeded::Rate(per, _when) => per.as_str(),
+        LimitExceeded::Concurrency => "concurrency",
+        LimitExceeded::Streams => "streams",
     }
 }
 
 /// Everything a call took before it may be made.
 #[derive(Debug)]
-pub(crate) struct Permit {
+pub(crate) struct AdmissionPermit {
     /// Taken out when it is settled.
     pub(crate) hold: Option<Hold>,
-    pub(crate) asks: Vec<(BudgetId, Amount)>,
-    pub(crate) payers: Vec<Payer>,
+    pub(crate) hold_amounts: Vec<(BudgetId, Amount)>,
+    pub(crate) payers: Vec<PayingBudget>,
     /// What its caller is told of its budgets.
     pub(crate) notices: Vec<HeaderValue>,
     /// The output cap, if it was lowered to fit a budget.
-    pub(crate) lowered: Option<LoweredCap>,
+    pub(crate) lowered_cap: Option<LoweredCap>,
     /// The tightest rates of its caller, as they stood when it was admitted.
-    pub(crate) allowance: Allowance,
+    pub(crate) rate_limits: RateLimitStatus,
     /// Behind the gates of the node, the tenant, the application and the key.
-    places: Passes,
+    caller_limits: LimitPermits,
     /// Behind that of the model that was tried last, or will be first.
-    model: Option<Passes>,
+    model_limits: Option<LimitPermits>,
 }
 
-impl Permit {
+impl AdmissionPermit {
     /// Whether it had to wait for credit.
     pub(crate) fn waited(&self) -> bool {
         self.hold.as_ref().is_some_and(Hold::waited)
@@ -114,52 +118,57 @@ impl Permit {
     /// Passes the gate of the model that is tried next; of a model that was tried before it, the call was one of no tokens.
     ///
     /// # Errors
-    /// [`Limited`] says when.
-    pub(crate) fn enter(&mut self, wish: Wish, now: Mono) -> Result<(), Box<Limited>> {
-        if self.model.as_ref().is_some_and(|model| model.is_behind(&wish.gate)) {
+    /// [`LimitRefusal`] says when.
+    pub(crate) fn switch_model(
+        &mut self,
+        limit_request: LimitRequest,
+        now: Mono,
+    ) -> Result<(), Box<LimitRefusal>> {
+        if self.model_limits.as_ref().is_some_and(|model| model.holds_slot_in(&limit_request.limiter)) {
             return Ok(());
         }
-        let (next, _allowance) = self.places.also(&[wish], now)?;
-        if let Some(mut before) = self.model.replace(next) {
+        let (next, _allowance) = self.caller_limits.acquire_more(&[limit_request], now)?;
+        if let Some(mut before) = self.model_limits.replace(next) {
             before.settle(0);
         }
         Ok(())
     }
 
     /// Has the budgets of another route hold for the call, in place of those of the one that failed. Says whether they do.
-    pub(crate) async fn pay_anew(
+    pub(crate) async fn exchange_hold(
         &mut self,
         edge: &Edge,
         caller: &Caller,
-        call: &mut Call,
-        route: &mut Route,
+        call: &mut ParsedCall,
+        route: &mut CallRoute,
     ) -> bool {
-        let mut reached = thresholds::reached(call, route.payers(), caller.principal(), &edge.purse);
-        if let Some(lowered) = &self.lowered {
+        let mut reached = thresholds::evaluate(call, route.payers(), caller.principal(), &edge.budgets);
+        if let Some(lowered) = &self.lowered_cap {
             lowered.apply(&mut reached);
         }
         let Some(hold) = self.hold.as_mut().filter(|_| reached.refused.is_none()) else { return false };
-        call.turn_off(&reached.economy.off);
-        route.economize(call, &reached.economy);
-        let asks = route.asks();
-        (self.asks, self.payers) = Default::default();
-        let is_held = hold.exchange(&asks).await;
+        call.disable_features(&reached.downgrade.disabled_features);
+        route.apply_downgrade(call, &reached.downgrade);
+        let amounts = route.hold_amounts();
+        (self.hold_amounts, self.payers) = Default::default();
+        let is_held = hold.exchange(&amounts).await;
         if is_held {
-            (self.asks, self.payers, self.notices) = (asks, route.payers().to_vec(), reached.notices);
+            (self.hold_amounts, self.payers, self.notices) =
+                (amounts, route.payers().to_vec(), reached.notices);
         }
         is_held
     }
 
     /// Frees the concurrency and stream slots of a call that has ended but is not settled yet.
     pub(crate) fn release_slots(&mut self) {
-        self.places.release_slots();
-        self.model.iter_mut().for_each(Passes::release_slots);
+        self.caller_limits.release_slots();
+        self.model_limits.iter_mut().for_each(LimitPermits::release_slots);
     }
 
     /// The call was made, and was one of so many tokens.
     pub(crate) fn settle(&mut self, tokens: Tokens) {
-        self.places.settle(tokens.0);
-        if let Some(model) = &mut self.model {
+        self.caller_limits.settle(tokens.0);
+        if let Some(model) = &mut self.model_limits {
             model.settle(tokens.0);
         }
     }
@@ -169,44 +178,53 @@ impl Permit {
 /// others are left.
 ///
 /// # Errors
-/// [`Denied`]; nothing stays taken then.
+/// [`AdmissionError`]; nothing stays taken then.
 pub(crate) async fn admit(
     edge: &Edge,
     arrival: &Arrival,
     caller: &Caller,
-    call: &mut Call,
-    route: &mut Route,
-) -> Result<Permit, Denied> {
-    let passed = pass(edge, arrival, caller, route).await.map_err(Denied::Limit)?;
-    let Passed { passes: mut places, allowance, over } = passed;
-    route.leave_out_models(&over);
-    let model = Some(places.split(Level::Model));
-    let (hold, asks, notices, lowered) = pay(edge, arrival, caller, call, route).await?;
+    call: &mut ParsedCall,
+    route: &mut CallRoute,
+) -> Result<AdmissionPermit, AdmissionError> {
+    let passed = acquire_limits(edge, arrival, caller, route).await.map_err(AdmissionError::Limit)?;
+    let LimitGrant { permits: mut caller_limits, rate_limits, limited_models } = passed;
+    route.exclude_models(&limited_models);
+    let model_limits = Some(caller_limits.split(LimitLevel::Model));
+    let (hold, amounts, notices, lowered_cap) = hold_budgets(edge, arrival, caller, call, route).await?;
     let payers = route.payers().to_vec();
-    Ok(Permit { hold: Some(hold), asks, payers, notices, lowered, allowance, places, model })
+    Ok(AdmissionPermit {
+        hold: Some(hold),
+        hold_amounts: amounts,
+        payers,
+        notices,
+        lowered_cap,
+        rate_limits,
+        caller_limits,
+        model_limits,
+    })
 }
 
 /// Has a call pass its limits. A stream waits for others to end, where that is all that it needs.
-async fn pass(
+async fn acquire_limits(
     edge: &Edge,
     arrival: &Arrival,
     caller: &Caller,
-    route: &Route,
-) -> Result<Passed, Box<Limited>> {
+    route: &CallRoute,
+) -> Result<LimitGrant, Box<LimitRefusal>> {
     let (links, now) = (edge.dispatcher.links(), edge.host.now());
-    let passed = edge.hall.pass(ways(edge, caller, route, &links), now);
+    let passed = edge.limit_queue.try_acquire(model_limit_requests(edge, caller, route, &links), now);
     match passed {
-        Err(limited) if route.stream() && limited.is_over_by_then() => {
+        Err(limited) if route.stream() && limited.can_wait_for_slot() => {
             let principal = caller.principal();
-            let waiter = Waiter {
+            let waiter = QueueRequest {
                 tenant: principal.tenant.clone(),
                 weight: principal.weight,
-                priority: principal.priority.max(arrival.behalf.priority),
-                until: now + IN_LINE,
-                lack: Lack::default(),
+                priority: principal.priority.max(arrival.attribution.priority),
+                until: now + MAX_QUEUE_WAIT,
+                resource: ResourceId::default(),
             };
-            let ways = ways(edge, caller, route, &links).collect();
-            edge.hall.wait(waiter, ways, limited).await
+            let ways = model_limit_requests(edge, caller, route, &links).collect();
+            edge.limit_queue.wait(waiter, ways, limited).await
         }
         Ok(_) | Err(_) => passed,
     }
@@ -214,12 +232,12 @@ async fn pass(
 
 /// The models to which a call may go, in order, and what it asks for on the way to each. Where none can be reached, it asks
 /// for the rest all the same.
-fn ways<'a>(
+fn model_limit_requests<'a>(
     edge: &'a Edge,
     caller: &'a Caller,
-    route: &'a Route,
-    links: &'a Links,
-) -> impl Iterator<Item = Way> + 'a {
+    route: &'a CallRoute,
+    links: &'a NodeLinks,
+) -> impl Iterator<Item = ModelLimitRequest> + 'a {
     let (mut before, mut ended) = (Vec::new(), false);
     std::iter::from_fn(move || {
         let model = if ended { None } else { route.first(links, &before) };
@@ -228,125 +246,152 @@ fn ways<'a>(
         }
         ended = model.is_none();
         before.extend(model.as_ref().map(|model| model.index));
-        let wishes = wishes(edge, caller, route, model.as_deref());
-        Some(Way { model: model.map(|model| model.index), wishes })
+        let wishes = limit_requests(edge, caller, route, model.as_deref());
+        Some(ModelLimitRequest { model: model.map(|model| model.index), limit_requests: wishes })
     })
 }
 
 /// What a call asks of each gate, in the order of their levels. It entered the node's when it arrived; more is known now.
-fn wishes(edge: &Edge, caller: &Caller, route: &Route, model: Option<&Candidate>) -> Vec<Wish> {
+fn limit_requests(
+    edge: &Edge,
+    caller: &Caller,
+    route: &CallRoute,
+    model: Option<&ModelCandidate>,
+) -> Vec<LimitRequest> {
     let principal = caller.principal();
-    let ask = Ask { enters: true, stream: route.stream(), tokens: route.likely_tokens() };
-    let wish = |level, gate: &SharedGate, ask| Wish { level, gate: Arc::clone(gate), ask };
-    let mut wishes = vec![
-        wish(Level::Node, &edge.gate, Ask { enters: false, ..ask }),
-        wish(Level::Tenant, &principal.tenant_gate, ask),
-        wish(Level::App, &principal.app_gate, ask),
-        wish(Level::Key, &principal.key_gate, ask),
+    let cost = Cost { is_new_call: true, stream: route.stream(), tokens: route.likely_tokens() };
+    let limit_request =
+        |level, limiter: &SharedLimiter, cost| LimitRequest { level, limiter: Arc::clone(limiter), cost };
+    let mut limit_requests = vec![
+        limit_request(LimitLevel::Node, &edge.limiter, Cost { is_new_call: false, ..cost }),
+        limit_request(LimitLevel::Tenant, &principal.tenant_limiter, cost),
+        limit_request(LimitLevel::App, &principal.app_limiter, cost),
+        limit_request(LimitLevel::Key, &principal.key_limiter, cost),
     ];
-    wishes.extend(model.and_then(|model| of_model(caller, route, model)));
-    wishes
+    limit_requests.extend(model.and_then(|model| model_limit_request(caller, route, model)));
+    limit_requests
 }
 
 /// Has a request that is no call, and asks no model, pass the limits of rate of whoever sends it.
 ///
 /// # Errors
-/// [`Denied`] says why not.
-pub(crate) fn look(edge: &Edge, caller: &Caller) -> Result<(Passes, Allowance), Denied> {
+/// [`AdmissionError`] says why not.
+pub(crate) fn check_caller_limits(
+    edge: &Edge,
+    caller: &Caller,
+) -> Result<(LimitPermits, RateLimitStatus), AdmissionError> {
     let principal = caller.principal();
-    let wish = |level, gate: &SharedGate| Wish {
+    let limit_request = |level, limiter: &SharedLimiter| LimitRequest {
         level,
-        gate: Arc::clone(gate),
-        ask: Ask { enters: true, ..Ask::default() },
+        limiter: Arc::clone(limiter),
+        cost: Cost { is_new_call: true, ..Cost::default() },
     };
-    let wishes = [
-        wish(Level::Tenant, &principal.tenant_gate),
-        wish(Level::App, &principal.app_gate),
-        wish(Level::Key, &principal.key_gate),
+    let limit_requests = [
+        limit_request(LimitLevel::Tenant, &principal.tenant_limiter),
+        limit_request(LimitLevel::App, &principal.app_limiter),
+        limit_request(LimitLevel::Key, &principal.key_limiter),
     ];
-    let (mut passes, allowance) =
-        Passes::take(&edge.hall, &wishes, edge.host.now()).map_err(Denied::Limit)?;
+    let (mut passes, allowance) = LimitPermits::acquire(&edge.limit_queue, &limit_requests, edge.host.now())
+        .map_err(AdmissionError::Limit)?;
     passes.settle(0);
     Ok((passes, allowance))
 }
 
 /// What a call asks of the gate of one of its route's models.
-pub(crate) fn of_model(caller: &Caller, route: &Route, model: &Candidate) -> Option<Wish> {
-    let gate = caller.snapshot().model_gate(&model.model.name)?;
+pub(crate) fn model_limit_request(
+    caller: &Caller,
+    route: &CallRoute,
+    model: &ModelCandidate,
+) -> Option<LimitRequest> {
+    let limiter = caller.snapshot().model_limiter(&model.model.name)?;
     let tokens = route.bound(model)?.likely_tokens();
-    let ask = Ask { enters: true, stream: route.stream(), tokens };
-    Some(Wish { level: Level::Model, gate: Arc::clone(gate), ask })
+    let cost = Cost { is_new_call: true, stream: route.stream(), tokens };
+    Some(LimitRequest { level: LimitLevel::Model, limiter: Arc::clone(limiter), cost })
 }
 
 /// A call's budget holds with their amounts, the notices for its caller, and a lowered output cap.
-type Paid = (Hold, Vec<(BudgetId, Amount)>, Vec<HeaderValue>, Option<LoweredCap>);
+type BudgetHolds = (Hold, Vec<(BudgetId, Amount)>, Vec<HeaderValue>, Option<LoweredCap>);
 
 /// Has every budget hold the most that a call may need.
-async fn pay(
+async fn hold_budgets(
     edge: &Edge,
     arrival: &Arrival,
     caller: &Caller,
-    call: &mut Call,
-    route: &mut Route,
-) -> Result<Paid, Denied> {
-    let (purse, principal) = (&edge.purse, caller.principal());
+    call: &mut ParsedCall,
+    route: &mut CallRoute,
+) -> Result<BudgetHolds, AdmissionError> {
+    let (budgets, principal) = (&edge.budgets, caller.principal());
     let mut shortfall = Shortfall::new(edge.host.now());
     loop {
-        let mut reached = thresholds::reached(call, route.payers(), principal, purse);
+        let mut reached = thresholds::evaluate(call, route.payers(), principal, budgets);
         if let Some(refused) = reached.refused {
-            if route.leave_out(refused.budget) {
+            if route.exclude_budget(refused.budget) {
                 continue;
             }
-            let thresholds::Refused { budget: id, limit, spent, feature } = refused;
-            let short = short(id, route.payers(), &route.asks());
-            return Err(Denied::Budget(Refusal::Reached { budget: id, limit, spent, feature }, short));
+            let thresholds::ThresholdRefusal { budget: id, limit, spent, feature } = refused;
+            let short = budget_and_amount(id, route.payers(), &route.hold_amounts());
+            return Err(AdmissionError::Budget(
+                BudgetError::ThresholdReached { budget: id, limit, spent, feature },
+                short,
+            ));
         }
         if let Some(lowered) = &shortfall.lowered {
             lowered.apply(&mut reached);
         }
-        call.turn_off(&reached.economy.off);
-        route.economize(call, &reached.economy);
-        let (asks, queue) = (route.asks(), shortfall.queue(call, route, edge.host.now()));
-        match purse.hold_queued(arrival.request, billed(edge, arrival, caller, route), &asks, queue).await {
-            Ok(hold) => return Ok((hold, asks, reached.notices, shortfall.lowered)),
-            Err(refusal) if budget(&refusal).is_some_and(|id| route.leave_out(id)) => {}
-            Err(refusal) if shortfall.retries(refusal, call, route, purse, edge.host.now()) => {}
+        call.disable_features(&reached.downgrade.disabled_features);
+        route.apply_downgrade(call, &reached.downgrade);
+        let (amounts, queue) = (route.hold_amounts(), shortfall.queue_timeout(call, route, edge.host.now()));
+        match budgets
+            .hold_queued(arrival.request, billing_identity(edge, arrival, caller, route), &amounts, queue)
+            .await
+        {
+            Ok(hold) => return Ok((hold, amounts, reached.notices, shortfall.lowered)),
+            Err(refusal) if budget(&refusal).is_some_and(|id| route.exclude_budget(id)) => {}
+            Err(refusal) if shortfall.should_retry(refusal, call, route, budgets, edge.host.now()) => {}
             Err(refusal) => {
-                let short = budget(&refusal).and_then(|id| short(id, route.payers(), &asks));
-                return Err(Denied::Budget(refusal, short));
+                let short = budget(&refusal).and_then(|id| budget_and_amount(id, route.payers(), &amounts));
+                return Err(AdmissionError::Budget(refusal, short));
             }
         }
     }
 }
 
-fn billed(edge: &Edge, arrival: &Arrival, caller: &Caller, route: &Route) -> Billed {
+fn billing_identity(edge: &Edge, arrival: &Arrival, caller: &Caller, route: &CallRoute) -> BillingIdentity {
     let principal = caller.principal();
-    Billed {
+    BillingIdentity {
         tenant: principal.tenant.clone(),
         app: principal.app.clone(),
         key: principal.key.clone(),
-        scenario: edge.scenarios.told(&principal.tenant, arrival.behalf.scenario.as_ref(), edge.host.now()),
-        user: arrival.behalf.named_user(),
+        scenario: edge.scenarios.receipt_name(
+            &principal.tenant,
+            arrival.attribution.scenario.as_ref(),
+            edge.host.now(),
+        ),
+        user: arrival.attribution.named_user(),
         region: route.region().clone(),
     }
 }
 
 /// A budget, and what the call may need of it at most.
-fn short(id: BudgetId, payers: &[Payer], asks: &[(BudgetId, Amount)]) -> Option<(Arc<Budget>, Amount)> {
+fn budget_and_amount(
+    id: BudgetId,
+    payers: &[PayingBudget],
+    amounts: &[(BudgetId, Amount)],
+) -> Option<(Arc<Budget>, Amount)> {
     let payer = payers.iter().find(|payer| payer.id() == id)?;
-    let (_budget, most) = asks.iter().find(|(asked, _most)| *asked == id)?;
+    let (_budget, most) = amounts.iter().find(|(asked, _most)| *asked == id)?;
     Some((Arc::clone(&payer.budget), *most))
 }
 
 /// The budget that does not pay.
-const fn budget(refusal: &Refusal) -> Option<BudgetId> {
+const fn budget(refusal: &BudgetError) -> Option<BudgetId> {
     match refusal {
-        Refusal::Exceeded { budget, .. }
-        | Refusal::Reached { budget, .. }
-        | Refusal::Unavailable { budget }
-        | Refusal::Busy { budget }
-        | Refusal::QueueFull { budget }
-        | Refusal::Slow { budget } => Some(*budget),
-        Refusal::StorageFull => None,
+        BudgetError::Exceeded { budget, .. }
+        | BudgetError::ThresholdReached { budget, .. }
+        | BudgetError::Unavailable { budget }
+        | BudgetError::Busy { budget }
+        | BudgetError::QueueFull { budget }
+        | BudgetError::DiskSlow { budget } => Some(*budget),
+        BudgetError::StorageFull => None,
     }
 }

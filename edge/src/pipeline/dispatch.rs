@@ -12,24 +12,26 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use base::{Code, Name, Role};
-use edge_core::bound::Bound;
-use edge_core::plan::{Attempt, Culprit, Link, Links, Path};
-use edge_core::retry::{Again, Budget, Failed as Tried, IN_LINE, Next, Tries};
-use egress::{Egress, Exchange, Failed, Payload, Upstream};
+use edge_core::bound::CostBound;
+use edge_core::plan::{FailureCause, NodeLink, NodeLinks, TargetAttempt, UpstreamPath};
+use edge_core::retry::{
+    FailedAttempt as Tried, MAX_QUEUE_WAIT, RetryBudget, RetryDecision, RetryState, SameTargetRetry,
+};
+use egress::{CallError, CallResult, Egress, Payload, Upstream};
 use runtime::{Host, Lock};
 use telemetry::metrics::SteeringMetrics;
 use wire::call::CallHead;
 
-use crate::limits::Limited;
-use crate::pipeline::convert::{self, Call, Outbound, Trying, Unsent};
+use crate::limits::LimitRefusal;
+use crate::pipeline::convert::{self, AttemptParams, OutboundCall, OutboundError, ParsedCall};
 use crate::pipeline::errors;
-use crate::pipeline::routing::Route;
-use crate::pipeline::routing::scores::{Asking, Scores};
-use crate::pipeline::settle::Account;
-use crate::regions::reachability::View;
-use crate::regions::{Course, Leg, Regions};
+use crate::pipeline::routing::CallRoute;
+use crate::pipeline::routing::scores::{ModelScores, ScoreContext};
+use crate::pipeline::settle::CallState;
+use crate::regions::reachability::LinkView;
+use crate::regions::{PlannedAttempt, RegionSteering, SteeringContext};
 use crate::rejection::Rejection;
-pub(crate) use first_byte::{Begun, Rest};
+pub(crate) use first_byte::{RemainingBody, StartedResponse};
 
 /// What attempts are made with.
 #[derive(Debug)]
@@ -38,23 +40,23 @@ pub(crate) struct Dispatcher {
     egress: Egress,
     /// Providers that this edge calls itself. Other nodes are never served from it.
     providers: Egress,
-    links: mesh::Links,
-    view: View,
-    regions: Arc<Regions>,
-    scores: Scores,
-    retries: Lock<Budget>,
+    links: mesh::PeerLinks,
+    view: LinkView,
+    regions: Arc<RegionSteering>,
+    scores: ModelScores,
+    retry_budget: Lock<RetryBudget>,
 }
 
 impl Dispatcher {
     pub(crate) fn new(
         host: &Host,
-        options: egress::Options,
-        links: mesh::Links,
-        view: View,
+        options: egress::EgressOptions,
+        links: mesh::PeerLinks,
+        view: LinkView,
         metrics: SteeringMetrics,
     ) -> Self {
-        let regions = Arc::new(Regions::new(host, links.endpoint().identity().region, metrics));
-        let retries = Lock::new(Budget::new(host.now()));
+        let regions = Arc::new(RegionSteering::new(host, links.endpoint().identity().region, metrics));
+        let retry_budget = Lock::new(RetryBudget::new(host.now()));
         let (egress, providers) = (Egress::new(host, options.clone()), Egress::new(host, options));
         Self {
             host: host.clone(),
@@ -63,18 +65,18 @@ impl Dispatcher {
             links,
             view,
             regions,
-            scores: Scores::new(host),
-            retries,
+            scores: ModelScores::new(host),
+            retry_budget,
         }
     }
 
     /// What this edge knows of regions.
-    pub(crate) const fn regions(&self) -> &Arc<Regions> {
+    pub(crate) const fn regions(&self) -> &Arc<RegionSteering> {
         &self.regions
     }
 
     /// What this edge has seen of models that are scored.
-    pub(crate) const fn scores(&self) -> &Scores {
+    pub(crate) const fn scores(&self) -> &ModelScores {
         &self.scores
     }
 
@@ -91,18 +93,18 @@ impl Dispatcher {
     }
 
     /// The links as last seen.
-    pub(crate) fn links(&self) -> Arc<Links> {
+    pub(crate) fn links(&self) -> Arc<NodeLinks> {
         self.view.load()
     }
 
     /// The way to other nodes.
-    pub(crate) const fn mesh(&self) -> &mesh::Links {
+    pub(crate) const fn mesh(&self) -> &mesh::PeerLinks {
         &self.links
     }
 
     /// Room for whole answers.
-    pub(crate) fn answers(&self) -> &egress::Room {
-        self.egress.answers()
+    pub(crate) fn response_memory(&self) -> &egress::MemoryBudget {
+        self.egress.response_memory()
     }
 
     /// Round trips of the links that stand.
@@ -111,7 +113,7 @@ impl Dispatcher {
     }
 
     /// This region's model servers that are out after failures.
-    pub(crate) fn instances_out(&self) -> u64 {
+    pub(crate) fn ejected_instances(&self) -> u64 {
         self.egress.instances().iter().filter(|instance| !instance.serving).count() as u64
     }
 
@@ -134,143 +136,157 @@ impl Dispatcher {
     /// [`Rejection`]: the last failure, or that there was nothing to try.
     pub(crate) async fn dispatch(
         &self,
-        call: &Call,
-        route: &mut Route,
-        account: &mut Account,
-    ) -> Result<Begun, Rejection> {
-        self.retries.lock().call();
-        let mut tries = Tries::default();
+        call: &ParsedCall,
+        route: &mut CallRoute,
+        state: &mut CallState,
+    ) -> Result<StartedResponse, Rejection> {
+        self.retry_budget.lock().deposit();
+        let mut tries = RetryState::default();
         let mut next = self.next(route);
-        let (mut last, mut over, mut unfit) = (None, None, None);
+        let (mut last, mut limit_error, mut conversion_error) = (None, None, None);
         // The first target that had no place: the one to wait at.
         let mut full = None;
-        while let Some((mut leg, place)) = next {
-            let attempt = &leg.attempt;
-            let bound = *route.bound(&attempt.candidate).ok_or_else(nothing_left)?;
-            let limited = account.enter(route, &attempt.candidate).err();
-            if limited.is_some() || !account.cover(attempt).await {
-                over = limited.or(over);
-                route.leave_out_models(&[attempt.candidate.index]);
+        while let Some((mut planned, queue_timeout)) = next {
+            let attempt = &planned.attempt;
+            let bound = *route.bound(&attempt.candidate).ok_or_else(no_target)?;
+            let limited = state.acquire_model_limit(route, &attempt.candidate).err();
+            if limited.is_some() || !state.renew_provider_holds(attempt).await {
+                limit_error = limited.or(limit_error);
+                route.exclude_models(&[attempt.candidate.index]);
                 next = self.next(route);
                 continue;
             }
-            let outbound = match self.outbound(account, call, route, (attempt, &bound), place) {
+            let outbound = match self.outbound(state, call, route, (attempt, &bound), queue_timeout) {
                 Ok(outbound) => outbound,
-                Err(Unsent::TooLate) => return Err(too_late()),
-                Err(Unsent::Unfit(why)) => {
-                    unfit.get_or_insert(why);
-                    route.leave_out_models(&[attempt.candidate.index]);
+                Err(OutboundError::DeadlineExceeded) => return Err(deadline_exceeded()),
+                Err(OutboundError::Unsupported(why)) => {
+                    conversion_error.get_or_insert(why);
+                    route.exclude_models(&[attempt.candidate.index]);
                     next = self.next(route);
                     continue;
                 }
             };
-            let is_told = outbound.telling.is_some();
-            let failed = match self.attempt(&mut leg, (outbound, bound), call, route, account).await {
-                Ok(begun) => {
+            let is_translated = outbound.translation.is_some();
+            let failed = match self.attempt(&mut planned, (outbound, bound), call, route, state).await {
+                Ok(started) => {
                     if base::mutant!(AskedBehindAnswer)
-                        && let Ok(again) = self.outbound(account, call, route, (&leg.attempt, &bound), place)
+                        && let Ok(again) =
+                            self.outbound(state, call, route, (&planned.attempt, &bound), queue_timeout)
                     {
                         self.ask_again(again);
                     }
-                    return Ok(begun);
+                    return Ok(started);
                 }
                 Err(failed) => failed,
             };
-            account.failed(&failed);
+            state.on_attempt_failed(&failed);
             let mut failed = *failed;
             // Its body is in the target's API, and no error of the caller's.
-            failed.failure.body.take_if(|_| is_told);
-            let tried = tried(&failed);
-            route.failed(&leg.attempt, culprit(&leg.attempt.path, &tried));
-            let is_free = leg.attempt.path == Path::Direct && failed.tail.hops.is_empty();
-            let again = self.again(&mut tries, &tried, is_free);
+            failed.failure.body.take_if(|_| is_translated);
+            let tried = attempt_result(&failed);
+            route.failed(&planned.attempt, culprit(&planned.attempt.path, &tried));
+            let is_free = planned.attempt.path == UpstreamPath::Direct && failed.tail.hops.is_empty();
+            let again = self.decide_retry(&mut tries, &tried, is_free);
             last = Some(failed.failure);
             next = match again {
                 None => None,
                 Some(again) => {
-                    if again == Some(Again::InLine) {
-                        full.get_or_insert_with(|| leg.clone());
+                    if again == Some(SameTargetRetry::Queue) {
+                        full.get_or_insert_with(|| planned.clone());
                     }
-                    match self.after_failure(route) {
+                    match self.next_after_failure(route) {
                         Some(other) => Some((other, Duration::ZERO)),
-                        None => self.once_more(leg, again, full.take(), &mut tries).await,
+                        None => self.retry_same_target(planned, again, full.take(), &mut tries).await,
                     }
                 }
             };
         }
-        let over = over.map(|limited: Box<Limited>| errors::over(&limited, self.host.now()));
-        let unfit = unfit.map(Rejection::from);
-        Err(explained(
-            last.map(Rejection::from).or(unfit).or(over).unwrap_or_else(nothing_left),
-            route.course(),
+        let limit_error =
+            limit_error.map(|limited: Box<LimitRefusal>| errors::limit_rejection(&limited, self.host.now()));
+        let conversion_error = conversion_error.map(Rejection::from);
+        Err(explain_unavailable(
+            last.map(Rejection::from).or(conversion_error).or(limit_error).unwrap_or_else(no_target),
+            route.steering_context(),
         ))
     }
 
-    fn next(&self, route: &mut Route) -> Option<(Leg, Duration)> {
-        route.next(&self.view.load(), &self.regions).map(|leg| (leg, Duration::ZERO))
+    fn next(&self, route: &mut CallRoute) -> Option<(PlannedAttempt, Duration)> {
+        route.next(&self.view.load(), &self.regions).map(|planned| (planned, Duration::ZERO))
     }
 
     /// One attempt, until its answer has begun. Where a second copy of it answers first, `leg` becomes that one's.
     async fn attempt(
         &self,
-        leg: &mut Leg,
-        (outbound, bound): (Outbound, Bound),
-        call: &Call,
-        route: &mut Route,
-        account: &mut Account,
-    ) -> Result<Begun, Box<Failed>> {
-        let Outbound { head, body, losses, telling } = outbound;
-        account.attempt(&leg.attempt, bound, losses);
-        if !account.record_intent(head.place_ms > 0) {
+        planned: &mut PlannedAttempt,
+        (outbound, bound): (OutboundCall, CostBound),
+        call: &ParsedCall,
+        route: &mut CallRoute,
+        state: &mut CallState,
+    ) -> Result<StartedResponse, Box<CallError>> {
+        let OutboundCall { head, body, losses, translation } = outbound;
+        state.begin_attempt(&planned.attempt, bound, losses);
+        if !state.record_intent(head.queue_timeout_ms > 0) {
             let why = "This node's disk cannot record the call. Send it again in a moment.";
-            return Err(Failed::given_up(Code::StorageFull, why, false));
+            return Err(CallError::aborted(Code::StorageFull, why, false));
         }
-        let mut flight = self.regions.begin(leg, &head);
-        let asking = Asking { stream: route.stream(), session: route.course().session };
-        let waiting = self.scores.begin(&leg.attempt.candidate, &head.tenant, asking);
-        let answers = self.egress.answers().share(&head.tenant);
-        let sent = if leg.may_move() {
+        let mut in_flight = self.regions.begin(planned, &head);
+        let score_context =
+            ScoreContext { stream: route.stream(), session: route.steering_context().session };
+        let scored_attempt = self.scores.begin(&planned.attempt.candidate, &head.tenant, score_context);
+        let memory = self.egress.response_memory().for_tenant(&head.tenant);
+        let sent = if planned.may_fail_over() {
             // Boxed, so that calls with nowhere else to go do not carry its state.
-            Box::pin(self.race((leg, &mut flight), (head, body), route, account)).await
+            Box::pin(self.send_hedged((planned, &mut in_flight), (head, body), route, state)).await
         } else {
-            self.send(&leg.attempt.path, (head, body), Some(account)).await
+            self.send(&planned.attempt.path, (head, body), Some(state)).await
         };
-        let begun = match sent {
+        let started = match sent {
             Ok(mut reply) => {
-                account.note(std::mem::take(&mut reply.notes));
-                account.keyed(reply.provider_key.take());
-                first_byte::begin(reply, call.flows(), telling.as_ref(), &answers, account.left()).await
+                state.add_notes(std::mem::take(&mut reply.notes));
+                state.set_provider_key(reply.provider_key.take());
+                first_byte::read_start(
+                    reply,
+                    call.streams_response(),
+                    translation.as_ref(),
+                    &memory,
+                    state.progress_mut(),
+                )
+                .await
             }
             Err(failed) => Err(failed),
         };
-        match (&mut flight, &begun) {
-            (Some(flight), Ok(Begun { rest: Rest::Ended(tail), .. })) => flight.answered(tail.usage.as_ref()),
-            (Some(flight), Ok(_flowing)) => flight.answered(None),
-            (Some(flight), Err(failed)) => flight.failed(failed),
+        match (&mut in_flight, &started) {
+            (Some(in_flight), Ok(StartedResponse { rest: RemainingBody::Ended(tail), .. })) => {
+                in_flight.record_response(tail.usage.as_ref())
+            }
+            (Some(in_flight), Ok(_streaming)) => in_flight.record_response(None),
+            (Some(in_flight), Err(failed)) => in_flight.record_failure(failed),
             (None, _) => {}
         }
-        if let Some(waiting) = waiting {
-            waiting.end(&begun);
+        if let Some(scored_attempt) = scored_attempt {
+            scored_attempt.end(&started);
         }
-        account.flies(flight.filter(|_| begun.is_ok()));
-        begun
+        state.set_in_flight(in_flight.filter(|_| started.is_ok()));
+        started
     }
 
     /// The next attempt of a call that has lost time already: it waits for a dial only when no link that stands leads on.
-    fn after_failure(&self, route: &mut Route) -> Option<Leg> {
+    fn next_after_failure(&self, route: &mut CallRoute) -> Option<PlannedAttempt> {
         let links = self.view.load();
-        let stands = |link: &Link| self.links.live(link.first_hop()).is_some();
+        let is_connected = |link: &NodeLink| self.links.live(link.first_hop()).is_some();
         let best = route.next(&links, &self.regions)?;
         match &best.attempt.path {
-            Path::Peer(link) | Path::Central(link) if !stands(link) => {
-                route.next(&links.only(stands), &self.regions).or(Some(best))
+            UpstreamPath::Peer(link) | UpstreamPath::Central(link) if !is_connected(link) => {
+                route.next(&links.only(is_connected), &self.regions).or(Some(best))
             }
-            Path::Peer(_) | Path::Central(_) | Path::Local | Path::Direct => Some(best),
+            UpstreamPath::Peer(_) | UpstreamPath::Central(_) | UpstreamPath::Local | UpstreamPath::Direct => {
+                Some(best)
+            }
         }
     }
 
     /// The planted fault: a timer for a second attempt that the first one's answer did not stop.
-    fn ask_again(&self, outbound: Outbound) {
+    fn ask_again(&self, outbound: OutboundCall) {
         let (host, egress) = (self.host.clone(), self.egress.clone());
         drop(self.host.spawn("asked-again", async move {
             host.sleep(Duration::from_millis(200)).await;
@@ -280,51 +296,62 @@ impl Dispatcher {
 
     fn outbound(
         &self,
-        account: &Account,
-        call: &Call,
-        route: &Route,
-        target: (&Attempt, &Bound),
-        place: Duration,
-    ) -> Result<Outbound, Unsent> {
-        let open = account.view().ok_or(Unsent::TooLate)?;
+        state: &CallState,
+        call: &ParsedCall,
+        route: &CallRoute,
+        target: (&TargetAttempt, &CostBound),
+        queue_timeout: Duration,
+    ) -> Result<OutboundCall, OutboundError> {
+        let open = state.view().ok_or(OutboundError::DeadlineExceeded)?;
         let number = open.attempts + 1;
-        let elapsed = self.host.now().since(open.times.begun_anew.unwrap_or(open.arrival.started));
-        let attempt =
-            Trying { number, trace: open.span_of(number), elapsed, place, session: route.course().session };
+        let elapsed = self.host.now().since(open.times.fallback_started.unwrap_or(open.arrival.started));
+        let attempt = AttemptParams {
+            number,
+            trace: open.span_of(number),
+            elapsed,
+            queue_timeout,
+            session: route.steering_context().session,
+        };
         convert::outbound(&open.arrival, &open.caller, call, target, attempt)
     }
 
     /// One copy of an attempt; a second one has no account to leave word in.
     async fn send(
         &self,
-        path: &Path,
+        path: &UpstreamPath,
         (head, body): (CallHead, Payload),
-        account: Option<&mut Account>,
-    ) -> Exchange {
+        state: Option<&mut CallState>,
+    ) -> CallResult {
         match path {
-            Path::Local => self.egress.serve(head, body, account.and_then(Account::left)).await,
-            Path::Direct => self.providers.serve(head, body, account.and_then(Account::left)).await,
-            Path::Peer(link) | Path::Central(link) => self.forward(link, (head, body), account).await,
+            UpstreamPath::Local => {
+                self.egress.serve(head, body, state.and_then(CallState::progress_mut)).await
+            }
+            UpstreamPath::Direct => {
+                self.providers.serve(head, body, state.and_then(CallState::progress_mut)).await
+            }
+            UpstreamPath::Peer(link) | UpstreamPath::Central(link) => {
+                self.forward(link, (head, body), state).await
+            }
         }
     }
 
     async fn forward(
         &self,
-        link: &Link,
+        link: &NodeLink,
         (head, body): (CallHead, Payload),
-        mut account: Option<&mut Account>,
-    ) -> Exchange {
+        mut state: Option<&mut CallState>,
+    ) -> CallResult {
         let connection = match self.links.live(link.first_hop()) {
             Some(connection) if link.via.is_some() => {
-                self.regions.metrics.moved("detoured");
+                self.regions.metrics.record_move("detoured");
                 connection.toward(link.node.clone())
             }
             Some(connection) => connection,
             None if link.via.is_some() => return Err(unreachable(link, false)),
             None => {
-                let patience = Duration::from_millis(head.timeouts.connect_ms.into());
+                let timeout = Duration::from_millis(head.timeouts.connect_ms.into());
                 let address = link.address();
-                match self.host.timeout(patience, self.links.connect(&address)).await {
+                match self.host.timeout(timeout, self.links.connect(&address)).await {
                     Ok(Ok(connection)) => connection,
                     Ok(Err(error)) => {
                         tracing::debug!(node = %link.node, %error, "a link does not stand");
@@ -334,51 +361,58 @@ impl Dispatcher {
                 }
             }
         };
-        if let Some(account) = &mut account {
-            account.linked(self.host.now());
+        if let Some(state) = &mut state {
+            state.on_connected(self.host.now());
         }
-        self.egress.forward(&connection, head, body, account.and_then(Account::left)).await
+        self.egress.forward(&connection, head, body, state.and_then(CallState::progress_mut)).await
     }
 
     /// Whether another attempt may follow: `None` if not, else how the same target may be tried again. An attempt that
     /// `is_free` never left this process, so the next one takes nothing from the retry budget.
-    fn again(&self, tries: &mut Tries, tried: &Tried, is_free: bool) -> Option<Option<Again>> {
+    fn decide_retry(
+        &self,
+        tries: &mut RetryState,
+        attempt_result: &Tried,
+        is_free: bool,
+    ) -> Option<Option<SameTargetRetry>> {
         let now = self.host.now();
-        match tries.after(tried, now.as_nanos()) {
-            Next::Stop => None,
+        match tries.on_failure(attempt_result, now.as_nanos()) {
+            RetryDecision::Stop => None,
             // A call that found no place has cost nobody anything.
-            Next::Elsewhere { else_again: Some(Again::InLine) } => Some(Some(Again::InLine)),
-            Next::Elsewhere { else_again } => {
-                (is_free || self.retries.lock().take(now)).then_some(else_again)
+            RetryDecision::Failover { same_target: Some(SameTargetRetry::Queue) } => {
+                Some(Some(SameTargetRetry::Queue))
+            }
+            RetryDecision::Failover { same_target } => {
+                (is_free || self.retry_budget.lock().try_withdraw(now)).then_some(same_target)
             }
         }
     }
 
     /// There is no other target: the first that had no place for the call, where it now waits for one, or else the same
     /// again after the wait that may help.
-    async fn once_more(
+    async fn retry_same_target(
         &self,
-        attempt: Leg,
-        again: Option<Again>,
-        full: Option<Leg>,
-        tries: &mut Tries,
-    ) -> Option<(Leg, Duration)> {
+        attempt: PlannedAttempt,
+        again: Option<SameTargetRetry>,
+        full: Option<PlannedAttempt>,
+        tries: &mut RetryState,
+    ) -> Option<(PlannedAttempt, Duration)> {
         if let Some(full) = full {
-            tries.wait_in_line();
-            return Some((full, IN_LINE));
+            tries.mark_queued();
+            return Some((full, MAX_QUEUE_WAIT));
         }
         match again? {
-            Again::After(wait) => {
-                tries.back_off();
+            SameTargetRetry::After(wait) => {
+                tries.mark_backed_off();
                 self.host.sleep(wait).await;
             }
-            Again::InLine => {}
+            SameTargetRetry::Queue => {}
         }
         Some((attempt, Duration::ZERO))
     }
 }
 
-fn tried(failed: &Failed) -> Tried {
+fn attempt_result(failed: &CallError) -> Tried {
     Tried {
         code: failed.failure.code,
         reached_upstream: failed.tail.reached_upstream,
@@ -387,42 +421,44 @@ fn tried(failed: &Failed) -> Tried {
 }
 
 /// Whether a failure speaks against the node that was asked, what it knows, or what serves the model there.
-const fn culprit(path: &Path, tried: &Tried) -> Culprit {
-    match tried.code {
+const fn culprit(path: &UpstreamPath, attempt_result: &Tried) -> FailureCause {
+    match attempt_result.code {
         // Central may reach a provider that this edge cannot, or have a newer credential.
-        Code::UpstreamUnreachable | Code::UpstreamAuth | Code::NoTarget if matches!(path, Path::Direct) => {
-            Culprit::Node
+        Code::UpstreamUnreachable | Code::UpstreamAuth | Code::NoTarget
+            if matches!(path, UpstreamPath::Direct) =>
+        {
+            FailureCause::Node
         }
-        _ if tried.is_unknown() => Culprit::Configuration,
-        Code::MeshUnreachable | Code::Draining | Code::Overloaded | Code::ConfigStale => Culprit::Node,
-        _of_the_upstream => Culprit::Upstream,
+        _ if attempt_result.is_unknown_model() => FailureCause::Configuration,
+        Code::MeshUnreachable | Code::Draining | Code::Overloaded | Code::ConfigStale => FailureCause::Node,
+        _of_the_upstream => FailureCause::Upstream,
     }
 }
 
-fn nothing_left() -> Rejection {
+fn no_target() -> Rejection {
     Rejection::new(
         Code::NoTarget,
         "No server of this model can be reached at the moment. Send the call again in a moment.",
     )
 }
 
-fn too_late() -> Rejection {
+fn deadline_exceeded() -> Rejection {
     Rejection::new(Code::DeadlineExceeded, "The call's time was over before a model answered.")
 }
 
-fn unreachable(link: &Link, reached: bool) -> Box<Failed> {
+fn unreachable(link: &NodeLink, reached: bool) -> Box<CallError> {
     let message = if link.role == Role::Central {
         "The central nodes that relay calls to the model's provider cannot be reached at the moment."
     } else {
         "The region that serves the model cannot be reached at the moment."
     };
-    Failed::given_up(Code::MeshUnreachable, message, reached)
+    CallError::aborted(Code::MeshUnreachable, message, reached)
 }
 
 /// Where nothing could be reached, the caller is told what kept the call from places that work.
-fn explained(rejection: Rejection, course: &Course) -> Rejection {
-    let residency = &course.residency;
-    match (rejection.code(), course.held_back) {
+fn explain_unavailable(rejection: Rejection, steering_context: &SteeringContext) -> Rejection {
+    let residency = &steering_context.residency;
+    match (rejection.code(), steering_context.unavailable_reason) {
         (Code::NoTarget | Code::UpstreamUnreachable | Code::MeshUnreachable, why)
             if residency.regions().is_some() =>
         {

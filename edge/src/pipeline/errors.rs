@@ -6,35 +6,35 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use base::{Amount, Code, ModelName, Mono, Unit, WallMs};
-use dialect::Api;
-use dialect::canon::Unfit;
-use dialect::framing::multipart::BadForm;
-use edge_core::bound::Lacks;
-use edge_core::limits::{Per, Refused};
-use wire::catalog::{Budget, Feature, Scope, Window};
+use dialect::ClientApi;
+use dialect::canon::ConversionError;
+use dialect::framing::multipart::MultipartError;
+use edge_core::bound::MissingBounds;
+use edge_core::limits::{LimitExceeded, RateKind};
+use wire::catalog::{Budget, BudgetScope, CallFeature, Window};
 
-use crate::budget::Refusal;
-use crate::identity::Unknown;
-use crate::ingress::headers::{BadHeader, PRIORITY, USER};
-use crate::ingress::{BodyError, Broken, NoCall};
-use crate::limits::Limited;
-use crate::pipeline::admission::{Denied, Level};
-use crate::pipeline::convert::Unreadable;
-use crate::pipeline::routing::NoRoute;
-use crate::pipeline::settle::Stopped;
+use crate::budget::BudgetError;
+use crate::identity::AuthError;
+use crate::ingress::headers::{InvalidHeaderError, PRIORITY, USER};
+use crate::ingress::{BodyAbortedError, BodyError, PathError};
+use crate::limits::LimitRefusal;
+use crate::pipeline::admission::{AdmissionError, LimitLevel};
+use crate::pipeline::convert::ParseError;
+use crate::pipeline::routing::RouteError;
+use crate::pipeline::settle::BudgetStop;
 use crate::rejection::Rejection;
 
 /// When to come back after a limit on what is in progress: when something ends, nobody knows.
-pub(super) const SOON: Duration = Duration::from_secs(1);
+pub(super) const DEFAULT_RETRY_AFTER: Duration = Duration::from_secs(1);
 
 /// Why a stream ends that broke off. No finish is invented.
-pub(crate) fn cut(code: Code) -> Rejection {
+pub(crate) fn truncated(code: Code) -> Rejection {
     Rejection::new(code, cut_message(code))
 }
 
 /// Why a stream ends for which a budget holds no more.
-pub(crate) fn stopped(stopped: &Stopped) -> Rejection {
-    Rejection::new(Code::BudgetExceeded, stopped_message(stopped))
+pub(crate) fn budget_stopped(stop: &BudgetStop) -> Rejection {
+    Rejection::new(Code::BudgetExceeded, stopped_message(stop))
 }
 
 /// What a caller is told whose stream broke off.
@@ -48,82 +48,85 @@ const fn cut_message(code: Code) -> &'static str {
 }
 
 /// What the caller of a stream is told for which a budget holds no more.
-fn stopped_message(stopped: &Stopped) -> String {
+fn stopped_message(budget_stop_message: &BudgetStop) -> String {
     format!(
         "The model wrote more than it was asked for, and budget {} holds no more for this call; the answer is incomplete.",
-        stopped.budget
+        budget_stop_message.budget
     )
 }
 
-impl From<NoCall> for Rejection {
-    fn from(error: NoCall) -> Self {
+impl From<PathError> for Rejection {
+    fn from(error: PathError) -> Self {
         match error {
-            NoCall::Path => Self::new(
+            PathError::NotFound => Self::new(
                 Code::NotFound,
                 "There is no such path. Conversations go to /v1/chat/completions, /v1/responses, /v1/messages or /v1beta/models/MODEL:generateContent; GET /v1/models lists what can be asked for.",
             ),
-            NoCall::Stored => Self::new(
+            PathError::StoredResponse => Self::new(
                 Code::NotFound,
                 "No response is stored here. Keep its `output`, and send that in the `input` of the next call.",
             ),
-            NoCall::Headers { limit } => {
+            PathError::HeadersTooLarge { limit } => {
                 Self::new(Code::HeadersTooLarge, format!("The headers exceed the limit of {limit} bytes."))
             }
-            NoCall::Method(allow) => {
+            PathError::MethodNotAllowed(allow) => {
                 Self::new(Code::MethodNotAllowed, format!("This path takes {allow} only.")).allow(allow)
             }
         }
     }
 }
 
-impl From<BadHeader> for Rejection {
-    fn from(BadHeader(name): BadHeader) -> Self {
-        let is = match name {
+impl From<InvalidHeaderError> for Rejection {
+    fn from(InvalidHeaderError(name): InvalidHeaderError) -> Self {
+        let expected = match name {
             USER => "1 to 256 bytes, once",
             super::idempotency::HEADER => "1 to 255 printable ASCII characters, once",
             PRIORITY => "`interactive` or `batch`, once",
             _scenario => "one name of letters, digits, `-`, `_` and `.`",
         };
-        Self::new(Code::InvalidRequest, format!("The header `{name}` is not {is}. Mend it or leave it out."))
+        Self::new(
+            Code::InvalidRequest,
+            format!("The header `{name}` is not {expected}. Mend it or leave it out."),
+        )
     }
 }
 
-impl From<Unknown> for Rejection {
-    fn from(error: Unknown) -> Self {
+impl From<AuthError> for Rejection {
+    fn from(error: AuthError) -> Self {
         match error {
-            Unknown::Missing => Self::new(
+            AuthError::Missing => Self::new(
                 Code::MissingKey,
                 "No API key was sent. Send the header `Authorization: Bearer YOUR_KEY`.",
             ),
-            Unknown::Malformed => Self::new(
+            AuthError::Malformed => Self::new(
                 Code::InvalidKey,
                 "The Authorization header is malformed. Send the header `Authorization: Bearer YOUR_KEY`.",
             ),
-            Unknown::Several => Self::new(
+            AuthError::Conflicting => Self::new(
                 Code::InvalidKey,
                 "Several API keys were sent, and they differ. Send one, in `Authorization`, `x-api-key` or `x-goog-api-key`.",
             ),
-            Unknown::NoSuchKey => Self::new(
+            AuthError::NoSuchKey => Self::new(
                 Code::InvalidKey,
                 "The API key is not valid. Check it for typing errors, or ask your operator for a new one.",
             ),
-            Unknown::Revoked => {
+            AuthError::Revoked => {
                 Self::new(Code::InvalidKey, "The API key was revoked. Ask your operator for a new one.")
             }
-            Unknown::NoConfiguration => Self::new(
+            AuthError::NoConfiguration => Self::new(
                 Code::ConfigStale,
                 "This node has no configuration yet. Send the call again in a moment.",
             )
-            .retry_after(SOON),
-            Unknown::Abroad => Self::new(
+            .retry_after(DEFAULT_RETRY_AFTER),
+            AuthError::ResidencyDenied => Self::new(
                 Code::ResidencyDenied,
                 "Your tenant's data residency does not let this region take the call, or none from where you are. Call the address that your operator gave you for your regions.",
             ),
-            Unknown::Stale => Self::new(
+            AuthError::Stale => Self::new(
                 Code::ConfigStale,
                 "This node could not refresh its configuration for longer than your tenant allows.",
             )
-            .retry_after(SOON),
+            .retry_after(DEFAULT_RETRY_AFTER),
         }
     }
 }
@@ -134,39 +137,39 @@ impl From<BodyError> for Rejection {
             BodyError::TooLarge { limit } => {
                 Self::new(Code::BodyTooLarge, format!("The body exceeds the limit of {limit} bytes."))
             }
-            BodyError::Slow(within) => Self::new(
+            BodyError::Timeout(within) => Self::new(
                 Code::RequestTimeout,
                 format!("The body did not arrive within {} seconds.", within.as_secs()),
             ),
             BodyError::Truncated => {
                 Self::new(Code::InvalidRequest, "The body broke off before its end; send the call again.")
             }
-            BodyError::NoRoom(_full) => Self::new(
+            BodyError::MemoryExhausted(_full) => Self::new(
                 Code::Overloaded,
                 "This node holds as many bodies of calls as it can. Send the call again in a moment.",
             )
-            .retry_after(SOON),
+            .retry_after(DEFAULT_RETRY_AFTER),
         }
     }
 }
 
-impl From<Unreadable> for Rejection {
-    fn from(error: Unreadable) -> Self {
+impl From<ParseError> for Rejection {
+    fn from(error: ParseError) -> Self {
         match error {
-            Unreadable::MediaType => Self::new(
+            ParseError::MediaType => Self::new(
                 Code::UnsupportedMediaType,
                 "The body must be JSON. Send the header `Content-Type: application/json`.",
             ),
-            Unreadable::Encoded => Self::new(
+            ParseError::Encoded => Self::new(
                 Code::UnsupportedMediaType,
                 "The body is compressed. Send it without Content-Encoding, and with no Transfer-Encoding but chunked.",
             ),
-            Unreadable::Audio(bad) => Self::new(Code::InvalidAudio, bad.to_string()),
-            Unreadable::Unfit(unfit) => unfit.into(),
-            Unreadable::Body(bad) => {
+            ParseError::Audio(bad) => Self::new(Code::InvalidAudio, bad.to_string()),
+            ParseError::Invalid(unfit) => unfit.into(),
+            ParseError::Body(bad) => {
                 let rejection = Self::new(Code::InvalidRequest, bad.message);
                 match bad.param {
-                    Some(param) => rejection.about(param),
+                    Some(param) => rejection.with_param(param),
                     None => rejection,
                 }
             }
@@ -174,15 +177,15 @@ impl From<Unreadable> for Rejection {
     }
 }
 
-impl From<BadForm> for Rejection {
-    fn from(error: BadForm) -> Self {
+impl From<MultipartError> for Rejection {
+    fn from(error: MultipartError) -> Self {
         Self::new(Code::InvalidRequest, format!("The form cannot be read: {error}."))
     }
 }
 
-impl From<Broken> for Rejection {
-    fn from(Broken: Broken) -> Self {
-        cut(Code::UpstreamCut)
+impl From<BodyAbortedError> for Rejection {
+    fn from(BodyAbortedError: BodyAbortedError) -> Self {
+        truncated(Code::UpstreamCut)
     }
 }
 
@@ -190,41 +193,41 @@ impl From<std::io::Error> for Rejection {
     fn from(error: std::io::Error) -> Self {
         tracing::warn!(%error, "the directory of callers' files cannot be used");
         Self::new(Code::StorageFull, "This node cannot use its disk at the moment. Send the request again.")
-            .retry_after(SOON)
+            .retry_after(DEFAULT_RETRY_AFTER)
     }
 }
 
-impl From<Unfit> for Rejection {
-    fn from(error: Unfit) -> Self {
-        let words = match error.param.as_str() {
+impl From<ConversionError> for Rejection {
+    fn from(error: ConversionError) -> Self {
+        let message = match error.param.as_str() {
             "" => error.message,
             _field => error.to_string(),
         };
-        let rejection = Self::new(Code::InvalidRequest, words);
-        if error.param.is_empty() { rejection } else { rejection.about(error.param) }
+        let rejection = Self::new(Code::InvalidRequest, message);
+        if error.param.is_empty() { rejection } else { rejection.with_param(error.param) }
     }
 }
 
-impl From<NoRoute> for Rejection {
-    fn from(error: NoRoute) -> Self {
+impl From<RouteError> for Rejection {
+    fn from(error: RouteError) -> Self {
         match error {
-            NoRoute::Unknown => Self::new(
+            RouteError::ModelNotFound => Self::new(
                 Code::ModelNotFound,
                 "There is no model, alias, route or group of that name. GET /v1/models lists what can be asked for.",
             )
-            .about("model"),
-            NoRoute::Abroad(residency) => Self::new(Code::ResidencyDenied, format!("The model is not served within your data residency ({residency}). Ask for another model.")).about("model"),
-NoRoute::Forbidden => Self::new(
+            .with_param("model"),
+            RouteError::OutsideResidency(residency) => Self::new(Code::ResidencyDenied, format!("The model is not served within your data residency ({residency}). Ask for another model.")).with_param("model"),
+RouteError::Forbidden => Self::new(
                 Code::Forbidden,
                 "The API key may not use this model. GET /v1/models lists what it may use.",
             )
-            .about("model"),
-            NoRoute::Unsupported(operation) => Self::new(
+            .with_param("model"),
+            RouteError::Unsupported(operation) => Self::new(
                 Code::Unsupported,
                 format!("The model does not offer {}. Choose another model.", operation.as_str()),
             )
-            .about("model"),
-            NoRoute::Unbounded { budget, model, lacks } => Self::new(
+            .with_param("model"),
+            RouteError::Unbounded { budget, model, lacks } => Self::new(
                 Code::UnboundedCost,
                 format!(
                     "The strict budget {budget} pays for this call, but its cost has no upper bound: {}",
@@ -236,25 +239,25 @@ NoRoute::Forbidden => Self::new(
 }
 
 /// What is missing, and what helps: the caller can bound a call's size, but only the operator can price a model.
-fn unbounded(model: &ModelName, lacks: Lacks) -> String {
+fn unbounded(model: &ModelName, lacks: MissingBounds) -> String {
     let chosen = |given: [Option<String>; 3]| given.into_iter().flatten().collect::<Vec<_>>().join(" and ");
     let price = || lacks.price.then(|| "`price`".to_owned());
     let output = |text: &str| lacks.output.then(|| text.to_owned());
     let missing = chosen([
         lacks.price.then(|| "no `price`".to_owned()),
-        lacks.input.map(|part| format!("no {} (which bounds `{part}`)", bounding(part))),
+        lacks.input.map(|part| format!("no {} (which bounds `{part}`)", bounding_setting(part))),
         output("no `output_cap`, while the call has no `max_tokens`"),
     ]);
     let text_only = lacks.input.map(|_part| "text only".to_owned());
     let caller = chosen([None, text_only, output("`max_tokens`")]);
     let operator =
-        chosen([price(), lacks.input.map(|part| bounding(part).to_owned()), output("`output_cap`")]);
-    let mend = if lacks.price { "Ask".to_owned() } else { format!("Send {caller}, or ask") };
-    format!("model {model} has {missing}. {mend} your operator to give the model {operator}.")
+        chosen([price(), lacks.input.map(|part| bounding_setting(part).to_owned()), output("`output_cap`")]);
+    let hint = if lacks.price { "Ask".to_owned() } else { format!("Send {caller}, or ask") };
+    format!("model {model} has {missing}. {hint} your operator to give the model {operator}.")
 }
 
 /// What of a model bounds a part of a call.
-fn bounding(part: &str) -> &'static str {
+fn bounding_setting(part: &str) -> &'static str {
     match part {
         "input_audio" => "`audio` or `context`",
         "file" => "`file_tokens` or `context`",
@@ -262,116 +265,118 @@ fn bounding(part: &str) -> &'static str {
     }
 }
 
-impl Denied {
+impl AdmissionError {
     /// The words; `now` and `wall` say when to come back.
-    pub(crate) fn told(self, now: Mono, wall: WallMs, api: Api) -> Rejection {
+    pub(crate) fn into_rejection(self, now: Mono, wall: WallMs, api: ClientApi) -> Rejection {
         match self {
-            Self::Limit(limited) => over(&limited, now).rates(limited.allowance.headers(api, wall)),
-            Self::Budget(refusal, short) => unpaid(&refusal, short.as_ref(), wall),
+            Self::Limit(limited) => {
+                limit_rejection(&limited, now).rate_limit_headers(limited.rate_limits.headers(api, wall))
+            }
+            Self::Budget(refusal, short) => budget_rejection(&refusal, short.as_ref(), wall),
         }
     }
 }
 
 /// A limit that does not let a call pass, also one that was admitted and goes to another model.
-pub(crate) fn over(limited: &Limited, now: Mono) -> Rejection {
-    let whose = match limited.level {
-        Level::Node => "this node takes",
-        Level::Tenant => "your tenant may send",
-        Level::App => "your application may send",
-        Level::Key => "this API key may send",
-        Level::Model => "this model takes here",
+pub(crate) fn limit_rejection(limited: &LimitRefusal, now: Mono) -> Rejection {
+    let limit_name = match limited.level {
+        LimitLevel::Node => "this node takes",
+        LimitLevel::Tenant => "your tenant may send",
+        LimitLevel::App => "your application may send",
+        LimitLevel::Key => "this API key may send",
+        LimitLevel::Model => "this model takes here",
     };
-    let code = |usual| match limited.level {
-        Level::Node => Code::Overloaded,
-        Level::Tenant | Level::App | Level::Key | Level::Model => usual,
+    let code = |defaults| match limited.level {
+        LimitLevel::Node => Code::Overloaded,
+        LimitLevel::Tenant | LimitLevel::App | LimitLevel::Key | LimitLevel::Model => defaults,
     };
-    if let Some(after) = limited.crowded {
-        let words = format!("More calls at once than {whose}, and too many wait already.");
-        return Rejection::new(Code::QueueFull, words).retry_after(after);
+    if let Some(after) = limited.queue_full {
+        let message = format!("More calls at once than {limit_name}, and too many wait already.");
+        return Rejection::new(Code::QueueFull, message).retry_after(after);
     }
     match limited.refused {
-        Refused::Rate(_per, Mono::FAR) => {
-            Rejection::new(code(Code::RateLimited), format!("No calls at all are what {whose}."))
+        LimitExceeded::Rate(_per, Mono::FAR) => {
+            Rejection::new(code(Code::RateLimited), format!("No calls at all are what {limit_name}."))
         }
-        Refused::Rate(per, when) => {
+        LimitExceeded::Rate(per, when) => {
             let more = match per {
-                Per::RequestsPerS => "calls a second",
-                Per::RequestsPerMin => "calls a minute",
-                Per::TokensPerMin => "tokens a minute",
-                Per::TokensPerDay => "tokens a day",
+                RateKind::RequestsPerS => "calls a second",
+                RateKind::RequestsPerMin => "calls a minute",
+                RateKind::TokensPerMin => "tokens a minute",
+                RateKind::TokensPerDay => "tokens a day",
             };
-            Rejection::new(code(Code::RateLimited), format!("More {more} than {whose}."))
+            Rejection::new(code(Code::RateLimited), format!("More {more} than {limit_name}."))
                 .retry_after(when.since(now))
         }
-        Refused::Concurrency => {
-            Rejection::new(code(Code::ConcurrencyLimited), format!("More calls at once than {whose}."))
-                .retry_after(SOON)
+        LimitExceeded::Concurrency => {
+            Rejection::new(code(Code::ConcurrencyLimited), format!("More calls at once than {limit_name}."))
+                .retry_after(DEFAULT_RETRY_AFTER)
         }
-        Refused::Streams => {
-            Rejection::new(code(Code::ConcurrencyLimited), format!("More streams at once than {whose}."))
-                .retry_after(SOON)
+        LimitExceeded::Streams => {
+            Rejection::new(code(Code::ConcurrencyLimited), format!("More streams at once than {limit_name}."))
+                .retry_after(DEFAULT_RETRY_AFTER)
         }
     }
 }
 
-fn unpaid(refusal: &Refusal, short: Option<&(Arc<Budget>, Amount)>, wall: WallMs) -> Rejection {
+fn budget_rejection(refusal: &BudgetError, short: Option<&(Arc<Budget>, Amount)>, wall: WallMs) -> Rejection {
     let name = short.map_or("of this call", |(budget, _most)| budget.name.as_str());
     match refusal {
-        Refusal::Exceeded { limit, spent, .. } => {
-            spent_up(exceeded(short, *limit, *spent, wall), short, wall)
+        BudgetError::Exceeded { limit, spent, .. } => {
+            exhausted_rejection(exceeded_message(short, *limit, *spent, wall), short, wall)
         }
-        Refusal::Reached { limit, spent, feature, .. } => {
-            spent_up(reached(name, short, *limit, *spent, *feature, wall), short, wall)
+        BudgetError::ThresholdReached { limit, spent, feature, .. } => {
+            exhausted_rejection(threshold_message(name, short, *limit, *spent, *feature, wall), short, wall)
         }
-        Refusal::Unavailable { .. } => Rejection::new(
+        BudgetError::Unavailable { .. } => Rejection::new(
             Code::BudgetUnavailable,
             format!(
                 "This node has no more credit of the budget {name}, and could not get any from central in time. Nothing was spent; send the call again in a moment."
             ),
         )
-        .retry_after(SOON),
-        Refusal::Busy { .. } => Rejection::new(
+        .retry_after(DEFAULT_RETRY_AFTER),
+        BudgetError::Busy { .. } => Rejection::new(
             Code::RateLimited,
             format!(
                 "The budget {name} is not exhausted, but calls in progress or other nodes hold what is left of it. Nothing was spent; send the call again, or with a smaller `max_tokens`."
             ),
         )
-        .retry_after(SOON),
-        Refusal::QueueFull { .. } => Rejection::new(
+        .retry_after(DEFAULT_RETRY_AFTER),
+        BudgetError::QueueFull { .. } => Rejection::new(
             Code::RateLimited,
             "Too many calls of this tenant wait for credit at this node. Nothing was spent; send the call again in a moment.",
         )
-        .retry_after(SOON),
-        Refusal::Slow { .. } => Rejection::new(
+        .retry_after(DEFAULT_RETRY_AFTER),
+        BudgetError::DiskSlow { .. } => Rejection::new(
             Code::BudgetUnavailable,
             format!(
                 "This node's disk was too slow to put credit of the budget {name} to use. Nothing was spent; send the call again in a moment."
             ),
         )
-        .retry_after(SOON),
-        Refusal::StorageFull => Rejection::new(
+        .retry_after(DEFAULT_RETRY_AFTER),
+        BudgetError::StorageFull => Rejection::new(
             Code::StorageFull,
             "This node cannot write receipts at the moment and serves no call that a budget pays for. Send the call again; another node may take it.",
         )
-        .retry_after(SOON),
+        .retry_after(DEFAULT_RETRY_AFTER),
     }
 }
 
 /// What comes free by itself soon is a rate, and clients may try again; the rest they must not.
-fn spent_up(words: String, short: Option<&(Arc<Budget>, Amount)>, wall: WallMs) -> Rejection {
-    match short.and_then(|(budget, most)| comes_free(budget, *most, wall)) {
-        Some(after) => Rejection::new(Code::RateLimited, words).retry_after(after),
-        None => Rejection::new(Code::BudgetExceeded, words),
+fn exhausted_rejection(message: String, short: Option<&(Arc<Budget>, Amount)>, wall: WallMs) -> Rejection {
+    match short.and_then(|(budget, most)| time_until_available(budget, *most, wall)) {
+        Some(after) => Rejection::new(Code::RateLimited, message).retry_after(after),
+        None => Rejection::new(Code::BudgetExceeded, message),
     }
 }
 
 /// What all tenants spend together is told to none of them.
 const fn is_shared(budget: &Budget) -> bool {
-    matches!(budget.scope, Scope::Provider(_) | Scope::Overhead(_) | Scope::Model(None, _))
+    matches!(budget.scope, BudgetScope::Provider(_) | BudgetScope::Overhead(_) | BudgetScope::Model(None, _))
 }
 
 /// When a budget starts anew.
-fn starts_anew(budget: &Budget, wall: WallMs) -> String {
+fn reset_message(budget: &Budget, wall: WallMs) -> String {
     match (budget.window, budget.window_end(budget.window_at(wall))) {
         (_, Some(end)) => format!("It starts anew at {} UTC.", utc(end)),
         (Window::Rolling { .. }, None) => "It comes free again as time passes.".to_owned(),
@@ -380,24 +385,24 @@ fn starts_anew(budget: &Budget, wall: WallMs) -> String {
 }
 
 /// A budget that refuses from some share of its limit on.
-fn reached(
+fn threshold_message(
     name: &str,
     short: Option<&(Arc<Budget>, Amount)>,
     limit: Amount,
     spent: Amount,
-    feature: Option<Feature>,
+    feature: Option<CallFeature>,
     wall: WallMs,
 ) -> String {
     let calls = match feature {
         None => "calls",
-        Some(Feature::Tools) => "calls that demand a tool",
-        Some(Feature::Images) => "calls with images",
-        Some(Feature::Audio) => "calls with sound",
-        Some(Feature::Choices) => "calls for several answers",
-        Some(Feature::Reasoning) => "calls that reason",
+        Some(CallFeature::Tools) => "calls that demand a tool",
+        Some(CallFeature::Images) => "calls with images",
+        Some(CallFeature::Audio) => "calls with sound",
+        Some(CallFeature::Choices) => "calls for several answers",
+        Some(CallFeature::Reasoning) => "calls that reason",
     };
     let Some((budget, _most)) = short else { return format!("The budget {name} refuses {calls}.") };
-    let reset = starts_anew(budget, wall);
+    let reset = reset_message(budget, wall);
     if is_shared(budget) {
         return format!("So much of the budget {name} is spent that it refuses {calls}. {reset}");
     }
@@ -406,7 +411,7 @@ fn reached(
 }
 
 /// How long a caller waits at most for `most` of a budget of a minute or of a span that moves; others are not waited for.
-fn comes_free(budget: &Budget, most: Amount, wall: WallMs) -> Option<Duration> {
+fn time_until_available(budget: &Budget, most: Amount, wall: WallMs) -> Option<Duration> {
     match budget.window {
         Window::Minute => {
             let end = budget.window_end(budget.window_at(wall))?;
@@ -423,11 +428,16 @@ fn comes_free(budget: &Budget, most: Amount, wall: WallMs) -> Option<Duration> {
 }
 
 /// Whether nothing is left, the call alone is too large for what is left, or others hold it: each has another mend.
-fn exceeded(short: Option<&(Arc<Budget>, Amount)>, limit: Amount, spent: Amount, wall: WallMs) -> String {
+fn exceeded_message(
+    short: Option<&(Arc<Budget>, Amount)>,
+    limit: Amount,
+    spent: Amount,
+    wall: WallMs,
+) -> String {
     let Some((budget, most)) = short else { return "A budget of this call is exhausted.".to_owned() };
     let (name, left) = (&budget.name, limit.saturating_sub(spent));
     let show = |amount| budget.unit.show(amount);
-    let reset = starts_anew(budget, wall);
+    let reset = reset_message(budget, wall);
     if is_shared(budget) {
         return format!(
             "The budget {name}, which all tenants share, has too little left for this call. Choose another model, or ask your operator. {reset}"
@@ -453,14 +463,14 @@ fn exceeded(short: Option<&(Arc<Budget>, Amount)>, limit: Amount, spent: Amount,
         return format!("The budget {name} ({limit} {span}) is exhausted: {spent} are spent. {reset}");
     }
     let most_shown = show(*most);
-    let mend = "a smaller `max_tokens` or a shorter prompt";
+    let hint = "a smaller `max_tokens` or a shorter prompt";
     let smaller = match budget.unit {
         Unit::Requests => String::new(),
-        Unit::Tokens | Unit::InputTokens | Unit::OutputTokens | Unit::NanoUsd => format!(", or with {mend}"),
+        Unit::Tokens | Unit::InputTokens | Unit::OutputTokens | Unit::NanoUsd => format!(", or with {hint}"),
     };
     if left < *most {
         return format!(
-            "This call may need up to {most_shown} of the budget {name} ({limit} {span}): {spent} are spent and {} are left. Send {mend}. {reset}",
+            "This call may need up to {most_shown} of the budget {name} ({limit} {span}): {spent} are spent and {} are left. Send {hint}. {reset}",
             show(left)
         );
     }

@@ -9,47 +9,47 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use base::{Code, Elsewhere, KeyHash, RequestId};
-use edge_core::plan::Offer;
+use edge_core::plan::ResolvedRoute;
 use http::header::{AGE, CACHE_CONTROL};
 use http::{HeaderMap, HeaderValue, Response};
 use runtime::Lock;
-use wire::idempotency::{Digest, StoredAnswer};
+use wire::idempotency::{ReplayedResponse, ShortDigest};
 
-use crate::ingress::{Answer, headers};
+use crate::ingress::{ResponseBody, headers};
 use crate::pipeline::arrival::Arrival;
-use crate::pipeline::cache::Replayed;
-use crate::pipeline::convert::{self, Call};
-use crate::pipeline::dispatch::Begun;
-use crate::pipeline::routing::{self, Route, RoutingContext};
+use crate::pipeline::cache::CachedResponse;
+use crate::pipeline::convert::{self, ParsedCall};
+use crate::pipeline::dispatch::StartedResponse;
+use crate::pipeline::routing::{self, CallRoute, RoutingContext};
 use crate::pipeline::services::Edge;
-use crate::pipeline::settle::Account;
+use crate::pipeline::settle::CallState;
 use crate::rejection::Rejection;
 
 const CACHED: &str = "cached";
-const LAST_RESORT: &str = "last-resort";
+const FALLBACK_MODEL: &str = "last-resort";
 
 /// The hash of a call's path and body, and of the models that its route led to: a model that is withdrawn takes its answers along.
-pub(crate) type Asked = (Digest, u32);
+pub(crate) type StaleCacheKey = (ShortDigest, u32);
 
 /// A call's place among the answers that are kept against an outage. Its account and the copy of its answer share it; when both
 /// are done, an answer that was whole takes the place.
 #[derive(Debug)]
-pub(crate) struct Slot {
+pub(crate) struct StaleCacheSlot {
     edge: Arc<Edge>,
-    key: (KeyHash, Asked),
+    key: (KeyHash, StaleCacheKey),
     request: RequestId,
     lifetime: Duration,
     /// Whether its caller takes an old answer.
-    may_be_stale: bool,
-    is_whole: AtomicBool,
+    accepts_stale: bool,
+    is_complete: AtomicBool,
     is_degraded: AtomicBool,
-    answer: Lock<Option<StoredAnswer>>,
+    response: Lock<Option<ReplayedResponse>>,
 }
 
 /// An old answer that stands in.
 #[derive(Debug)]
-pub(crate) struct Stale {
-    pub(crate) replayed: Replayed,
+pub(crate) struct StaleResponse {
+    pub(crate) cached: CachedResponse,
     age: Duration,
 }
 
@@ -57,55 +57,61 @@ pub(crate) struct Stale {
 ///
 /// # Errors
 /// `rejection`, also where the last resort fails too: it tells of what was asked for.
-pub(crate) async fn descend(
+pub(crate) async fn fall_back(
     edge: &Edge,
-    call: &mut Call,
-    route: &Route,
-    account: &mut Account,
+    call: &mut ParsedCall,
+    route: &CallRoute,
+    state: &mut CallState,
     rejection: Rejection,
-) -> Result<Begun, Rejection> {
+) -> Result<StartedResponse, Rejection> {
     let code = rejection.code();
     if code.elsewhere() == Elsewhere::No && !matches!(code, Code::QueueFull | Code::DeadlineExceeded) {
         return Err(rejection);
     }
-    let stale = account
+    let stale = state
         .view()
-        .filter(|open| !open.may_be_ahead())
-        .and_then(|open| open.arrival.slot.as_ref()?.stale());
+        .filter(|open| !open.may_have_sent_headers())
+        .and_then(|open| open.arrival.stale_slot.as_ref()?.stale());
     if let Some(stale) = stale {
-        edge.dispatcher.regions().metrics.fell_back(CACHED);
-        account.stands_in(stale);
+        edge.dispatcher.regions().metrics.record_fallback(CACHED);
+        state.set_stale_response(stale);
         return Err(rejection);
     }
-    last_resort(edge, call, route, account).await.ok_or(rejection)
+    try_fallback_model(edge, call, route, state).await.ok_or(rejection)
 }
 
-async fn last_resort(edge: &Edge, call: &mut Call, failed: &Route, account: &mut Account) -> Option<Begun> {
-    let (offer, open) = (failed.last_resort()?, account.view()?);
-    open.arrival.slot.iter().for_each(|slot| slot.degraded());
-    call.count(&edge.counting, &edge.host, offer).await;
+async fn try_fallback_model(
+    edge: &Edge,
+    call: &mut ParsedCall,
+    failed: &CallRoute,
+    state: &mut CallState,
+) -> Option<StartedResponse> {
+    let (offer, open) = (failed.fallback_model()?, state.view()?);
+    open.arrival.stale_slot.iter().for_each(|slot| slot.mark_degraded());
+    call.count_tokens(&edge.token_counter, &edge.host, offer).await;
     let context = RoutingContext::new(edge, open.arrival.at);
-    let mut route = routing::over(offer, &open.caller, call, &open.arrival.behalf, context).ok()?;
-    let notices = account.start_anew(call, &mut route).await?;
-    let mut begun = edge.dispatcher.dispatch(call, &mut route, account).await.ok()?;
-    edge.dispatcher.regions().metrics.fell_back(LAST_RESORT);
-    begun.headers.insert(headers::FALLBACK, HeaderValue::from_static(LAST_RESORT));
-    begun.headers.extend(notices.into_iter().map(|notice| (headers::BUDGET, notice)));
-    Some(begun)
+    let mut route =
+        routing::route_over(offer, &open.caller, call, &open.arrival.attribution, context).ok()?;
+    let notices = state.switch_route(call, &mut route).await?;
+    let mut started = edge.dispatcher.dispatch(call, &mut route, state).await.ok()?;
+    edge.dispatcher.regions().metrics.record_fallback(FALLBACK_MODEL);
+    started.headers.insert(headers::FALLBACK, HeaderValue::from_static(FALLBACK_MODEL));
+    started.headers.extend(notices.into_iter().map(|notice| (headers::BUDGET, notice)));
+    Some(started)
 }
 
-impl Slot {
+impl StaleCacheSlot {
     /// The slot of a call whose path and body hash to `fingerprint`; `None` where its route keeps no answers, where an old one could not
     /// be marked, where its caller forbids keeping one, and for an upload, whose contents are not hashed.
     pub(crate) fn of(
         edge: &Arc<Edge>,
         arrival: &Arrival,
-        fingerprint: Digest,
-        offer: &Offer,
+        fingerprint: ShortDigest,
+        offer: &ResolvedRoute,
     ) -> Option<Arc<Self>> {
         let (headers, lifetime) = (&arrival.headers, offer.stale_if_error()?);
-        if !arrival.sees_head
-            || directs(headers, "no-store")
+        if !arrival.client_sees_headers
+            || has_cache_directive(headers, "no-store")
             || convert::is_multipart(arrival.operation, headers)
         {
             return None;
@@ -120,43 +126,44 @@ impl Slot {
             key: (arrival.key.ok()?, (fingerprint, models)),
             request: arrival.request,
             lifetime,
-            may_be_stale: !directs(headers, "no-cache"),
-            is_whole: AtomicBool::new(false),
+            accepts_stale: !has_cache_directive(headers, "no-cache"),
+            is_complete: AtomicBool::new(false),
             is_degraded: AtomicBool::new(false),
-            answer: Lock::default(),
+            response: Lock::default(),
         }))
     }
 
     /// The call gets less than it asked for, by a threshold or from the last resort: that is not kept.
-    pub(crate) fn degraded(&self) {
+    pub(crate) fn mark_degraded(&self) {
         self.is_degraded.store(true, Ordering::Relaxed);
     }
 
     /// The call was answered to its end.
-    pub(crate) fn completed(&self) {
-        self.is_whole.store(true, Ordering::Relaxed);
+    pub(crate) fn mark_complete(&self) {
+        self.is_complete.store(true, Ordering::Relaxed);
     }
 
     /// Passes the call's answer on, copied as it goes.
-    pub(crate) fn copied(self: Arc<Self>, response: Response<Answer>) -> Response<Answer> {
+    pub(crate) fn tee(self: Arc<Self>, response: Response<ResponseBody>) -> Response<ResponseBody> {
         let edge = Arc::clone(&self.edge);
-        edge.stale.copied(&edge.flows, response, move |answer| *self.answer.lock() = Some(answer))
+        edge.stale_cache
+            .tee(&edge.stall_monitor, response, move |answer| *self.response.lock() = Some(answer))
     }
 
     /// The route's lifetime may have been shortened since an answer was kept.
-    fn stale(&self) -> Option<Stale> {
-        let (replayed, age) = self.edge.stale.get(self.key, self.edge.host.now())?;
-        (self.may_be_stale && age < self.lifetime).then_some(Stale { replayed, age })
+    fn stale(&self) -> Option<StaleResponse> {
+        let (cached, age) = self.edge.stale_cache.get(self.key, self.edge.host.now())?;
+        (self.accepts_stale && age < self.lifetime).then_some(StaleResponse { cached, age })
     }
 }
 
-impl Drop for Slot {
+impl Drop for StaleCacheSlot {
     fn drop(&mut self) {
-        let is_good = *self.is_whole.get_mut() && !*self.is_degraded.get_mut();
-        if let Some(answer) = self.answer.lock().take().filter(|_| is_good) {
-            self.edge.stale.put(
+        let is_good = *self.is_complete.get_mut() && !*self.is_degraded.get_mut();
+        if let Some(stored) = self.response.lock().take().filter(|_| is_good) {
+            self.edge.stale_cache.put(
                 self.key,
-                Replayed { of: self.request, answer },
+                CachedResponse { request: self.request, stored },
                 self.edge.host.now(),
                 self.lifetime,
             );
@@ -164,10 +171,10 @@ impl Drop for Slot {
     }
 }
 
-impl Stale {
+impl StaleResponse {
     /// The answer, marked, with its age in seconds (RFC 9111, section 5.1).
-    pub(crate) fn response(&self) -> Response<Answer> {
-        self.replayed.clone().response([
+    pub(crate) fn response(&self) -> Response<ResponseBody> {
+        self.cached.clone().into_response([
             (headers::FALLBACK, HeaderValue::from_static(CACHED)),
             (AGE, self.age.as_secs().into()),
         ])
@@ -175,7 +182,7 @@ impl Stale {
 }
 
 /// Whether a request has a directive of `Cache-Control` (RFC 9111, section 5.2.1).
-fn directs(headers: &HeaderMap, directive: &str) -> bool {
+fn has_cache_directive(headers: &HeaderMap, directive: &str) -> bool {
     let mut given =
         headers.get_all(CACHE_CONTROL).iter().flat_map(|value| value.as_bytes().split(|byte| *byte == b','));
     given.any(|one| one.trim_ascii().eq_ignore_ascii_case(directive.as_bytes()))

@@ -8,40 +8,40 @@ pub(crate) mod spans;
 use std::time::Duration;
 
 use base::{Code, ModelName, Mono, Name, NanoUsd};
-use edge_core::plan::Path;
-use telemetry::record::{CallRecord, Principal};
-use wire::idempotency::Digest;
+use edge_core::plan::UpstreamPath;
+use telemetry::record::{CallRecord, CallerRecord};
+use wire::idempotency::ShortDigest;
 use wire::ledger::{Outcome, Usage};
-use wire::refusal::Stood;
+use wire::refusal::BudgetAtRefusal;
 
 use crate::identity::Caller;
 use crate::pipeline::arrival::Arrival;
-use crate::pipeline::cache::Replayed;
+use crate::pipeline::cache::CachedResponse;
 use crate::pipeline::convert::losses;
 use crate::pipeline::services::Edge;
-use crate::pipeline::settle::Closed;
+use crate::pipeline::settle::SettledCall;
 
 /// Where a call was served, as receipts and records say it.
-pub(crate) fn served_by(path: &Path) -> String {
+pub(crate) fn served_by(path: &UpstreamPath) -> String {
     match path {
-        Path::Local => "local".to_owned(),
-        Path::Direct => "direct".to_owned(),
-        Path::Peer(link) => format!("peer:{}", link.region),
-        Path::Central(link) => format!("relay:{}", link.node),
+        UpstreamPath::Local => "local".to_owned(),
+        UpstreamPath::Direct => "direct".to_owned(),
+        UpstreamPath::Peer(link) => format!("peer:{}", link.region),
+        UpstreamPath::Central(link) => format!("relay:{}", link.node),
     }
 }
 
 /// Keeps the record of a call whose account was closed.
-pub(crate) fn keep(edge: &Edge, closed: &Closed<'_>) {
+pub(crate) fn record_settled(edge: &Edge, closed: &SettledCall<'_>) {
     let (open, receipt) = (closed.open, closed.receipt);
     let total = closed.ended.since(open.arrival.started);
-    if !edge.recorder.is_on() || !edge.sampling.keeps(receipt.request, receipt.outcome, total) {
+    if !edge.recorder.is_enabled() || !edge.sampling.should_record(receipt.request, receipt.outcome, total) {
         return;
     }
     let since = |at: Option<Mono>| at.map(|at| micros(at.since(open.arrival.started)));
-    edge.recorder.keep(CallRecord {
-        replay_of: open.stale.as_ref().map(|stale| stale.replayed.of.to_string()),
-        asked: open.asked.clone(),
+    edge.recorder.record(CallRecord {
+        replay_of: open.stale.as_ref().map(|stale| stale.cached.request.to_string()),
+        asked: open.requested_model.clone(),
         model: open.attempt.as_ref().map(|(attempt, _)| attempt.candidate.model.name.clone()),
         stream: open.stream,
         served_by: receipt.served_by.clone(),
@@ -52,17 +52,17 @@ pub(crate) fn keep(edge: &Edge, closed: &Closed<'_>) {
         status: open.status,
         outcome: receipt.outcome,
         code: receipt.code,
-        features_off: open.off.clone(),
-        lowered_output_cap: open.permit.lowered.as_ref().map(|lowered| lowered.cap.0),
-        lost: losses::words(&open.losses),
-        budget: open.stopped.as_ref().map(|stopped| stopped.budget.clone()),
+        features_off: open.disabled_features.clone(),
+        lowered_output_cap: open.permit.lowered_cap.as_ref().map(|lowered| lowered.cap.0),
+        lost: losses::describe(&open.losses),
+        budget: open.budget_stop.as_ref().map(|stopped| stopped.budget.clone()),
         identified_us: since(open.times.identified),
         admitted_us: since(open.times.admitted),
         head_us: since(open.times.head),
         first_byte_us: since(open.times.first_byte),
         longest_gap_us: open.times.longest_gap.map(micros),
         total_us: micros(total),
-        chunks: open.sent.pieces,
+        chunks: open.sent.chunks,
         bytes_in: open.bytes_in,
         bytes_out: open.sent.bytes,
         usage: receipt.usage,
@@ -70,69 +70,75 @@ pub(crate) fn keep(edge: &Edge, closed: &Closed<'_>) {
         cost: receipt.cost,
         overhead: open.overhead.clone(),
         waited_for_credit: open.times.waited_for_credit,
-        hops: open.told(open.hops.iter()),
+        hops: open.hop_reports(open.hops.iter()),
         ..blank(edge, &open.arrival, Some(&open.caller))
     });
 }
 
 /// What is known of a call that was not admitted.
 #[derive(Debug, Default)]
-pub(crate) struct Known {
+pub(crate) struct RequestDetails {
     /// When its caller was.
     pub(crate) identified: Option<Mono>,
-    pub(crate) asked: Option<ModelName>,
+    pub(crate) requested_model: Option<ModelName>,
     pub(crate) stream: bool,
     pub(crate) bytes_in: u64,
     /// The hash of its path and body, when it has an idempotency key or its route keeps answers.
-    pub(crate) fingerprint: Option<Digest>,
+    pub(crate) fingerprint: Option<ShortDigest>,
     /// The budget that refused it.
     pub(crate) budget: Option<Name>,
     /// The limit that did.
     pub(crate) limit: Option<String>,
     /// How its budgets stood when it was refused.
-    pub(crate) stood: Vec<Stood>,
+    pub(crate) budget_statuses: Vec<BudgetAtRefusal>,
 }
 
 /// Keeps the record of a call that was never admitted.
-pub(crate) fn refused(
+pub(crate) fn record_rejected(
     edge: &Edge,
     arrival: &Arrival,
     caller: Option<&Caller>,
-    known: &Known,
+    details: &RequestDetails,
     (code, status): (Code, u16),
 ) {
-    if !edge.recorder.is_on() {
+    if !edge.recorder.is_enabled() {
         return;
     }
-    edge.recorder.keep(CallRecord {
-        asked: known.asked.clone(),
-        stream: known.stream,
+    edge.recorder.record(CallRecord {
+        asked: details.requested_model.clone(),
+        stream: details.stream,
         status,
         outcome: outcome(code),
         code: Some(code),
-        budget: known.budget.clone(),
-        limit: known.limit.clone(),
-        identified_us: known.identified.map(|at| micros(at.since(arrival.started))),
+        budget: details.budget.clone(),
+        limit: details.limit.clone(),
+        identified_us: details.identified.map(|at| micros(at.since(arrival.started))),
         total_us: micros(edge.host.now().since(arrival.started)),
-        bytes_in: known.bytes_in,
+        bytes_in: details.bytes_in,
         ..blank(edge, arrival, caller)
     });
 }
 
 /// Keeps the record of a call that got an earlier one's answer.
-pub(crate) fn replayed(edge: &Edge, arrival: &Arrival, caller: &Caller, known: &Known, replayed: &Replayed) {
-    if !edge.recorder.is_on() {
+pub(crate) fn replayed(
+    edge: &Edge,
+    arrival: &Arrival,
+    caller: &Caller,
+    details: &RequestDetails,
+    replayed: &CachedResponse,
+) {
+    if !edge.recorder.is_enabled() {
         return;
     }
-    edge.recorder.keep(CallRecord {
-        replay_of: Some(replayed.of.to_string()),
-        asked: known.asked.clone(),
-        stream: known.stream,
-        status: replayed.answer.status,
+    edge.recorder.record(CallRecord {
+        replay_of: Some(replayed.request.to_string()),
+        asked: details.requested_model.clone(),
+        stream: details.stream,
+        status: replayed.stored.status,
         outcome: Outcome::Complete,
         total_us: micros(edge.host.now().since(arrival.started)),
-        bytes_in: known.bytes_in,
-        bytes_out: replayed.answer.body.len() as u64,
+        bytes_in: details.bytes_in,
+        bytes_out: replayed.stored.body.len() as u64,
         ..blank(edge, arrival, Some(caller))
     });
 }
@@ -145,7 +151,11 @@ pub(crate) fn outcome(code: Code) -> Outcome {
 fn blank(edge: &Edge, arrival: &Arrival, caller: Option<&Caller>) -> CallRecord {
     let caller = caller.map(|caller| {
         let principal = caller.principal();
-        Principal { tenant: principal.tenant.clone(), app: principal.app.clone(), key: principal.key.clone() }
+        CallerRecord {
+            tenant: principal.tenant.clone(),
+            app: principal.app.clone(),
+            key: principal.key.clone(),
+        }
     });
     CallRecord {
         request: arrival.request.to_string(),
@@ -154,7 +164,7 @@ fn blank(edge: &Edge, arrival: &Arrival, caller: Option<&Caller>) -> CallRecord 
         region: edge.region.clone(),
         trace: Some(format!("{:032x}", arrival.trace.trace)),
         caller,
-        http: arrival.via.http,
+        http: arrival.connection.http,
         operation: Some(arrival.operation),
         asked: None,
         model: None,
@@ -162,8 +172,8 @@ fn blank(edge: &Edge, arrival: &Arrival, caller: Option<&Caller>) -> CallRecord 
         served_by: None,
         provider: None,
         provider_key: None,
-        scenario: arrival.behalf.scenario.clone(),
-        user: arrival.behalf.named_user().map(|user| user.to_string()),
+        scenario: arrival.attribution.scenario.clone(),
+        user: arrival.attribution.named_user().map(|user| user.to_string()),
         idempotency_key: arrival.idempotency_key.map(|key| key.to_string()),
         replay_of: None,
         status: 0,

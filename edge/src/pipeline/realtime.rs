@@ -9,34 +9,34 @@ use base::{Code, Usage};
 use bytes::Bytes;
 use dialect::MAX_EVENT;
 use dialect::framing::lines;
-use dialect::openai::realtime::{self, Session};
-use egress::ReplyBody;
-use egress::transport::websocket::{Message, Socket, Uplink, text};
+use dialect::openai::realtime::{self, RealtimeSession};
+use egress::UpstreamBody;
+use egress::transport::websocket::{Message, UpgradedSocket, Uplink, text};
 use futures_util::SinkExt as _;
-use wire::call::Tail;
+use wire::call::CallTail;
 use wire::ledger::Outcome;
 
 use crate::identity;
-use crate::pipeline::convert::Call;
-use crate::pipeline::dispatch::Rest;
-use crate::pipeline::routing::Route;
+use crate::pipeline::convert::ParsedCall;
+use crate::pipeline::dispatch::RemainingBody;
+use crate::pipeline::routing::CallRoute;
 use crate::pipeline::services::Edge;
-use crate::pipeline::settle::Account;
-use crate::pipeline::{Handled, errors, respond, websocket};
+use crate::pipeline::settle::CallState;
+use crate::pipeline::{HandlerResult, errors, respond, websocket};
 use crate::rejection::Rejection;
 
 /// How long a response that is cancelled has to tell what it used; else it is charged its bounds.
-const LAST_USAGE: Duration = Duration::from_secs(3);
+const FINAL_USAGE_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Dropped, it closes its account.
-struct Relay {
+struct RealtimeRelay {
     edge: Arc<Edge>,
-    call: Call,
-    account: Account,
-    body: ReplyBody,
+    call: ParsedCall,
+    state: CallState,
+    body: UpstreamBody,
     uplink: Uplink,
-    lines: lines::Splitter,
-    session: Session,
+    lines: lines::LineSplitter,
+    session: RealtimeSession,
     /// For the server; nothing more is read of the caller until it is sent.
     unsent: Option<Bytes>,
     /// Whether the budgets hold for another response.
@@ -46,28 +46,33 @@ struct Relay {
 }
 
 /// Opens the session of a call that was admitted.
-pub(crate) async fn open(edge: &Arc<Edge>, call: Call, mut route: Route, mut account: Account) -> Handled {
-    let opened = edge.dispatcher.dispatch(&call, &mut route, &mut account).await.and_then(|begun| {
-        let session = if let Rest::Flowing(body) = begun.rest {
+pub(crate) async fn open(
+    edge: &Arc<Edge>,
+    call: ParsedCall,
+    mut route: CallRoute,
+    mut state: CallState,
+) -> HandlerResult {
+    let opened = edge.dispatcher.dispatch(&call, &mut route, &mut state).await.and_then(|started| {
+        let session = if let RemainingBody::Streaming(body) = started.rest {
             body.uplink().map(|uplink| (body, uplink))
         } else {
             None
         };
-        session.ok_or_else(|| errors::cut(Code::UpstreamInvalid))
+        session.ok_or_else(|| errors::truncated(Code::UpstreamInvalid))
     });
     let (body, uplink) = match opened {
         Ok(opened) => opened,
-        Err(rejection) => return Err(respond::failed(edge, account, rejection)),
+        Err(rejection) => return Err(respond::settle_failure(edge, state, rejection)),
     };
-    account.answered(101, edge.host.now());
+    state.on_response_started(101, edge.host.now());
     let tokens_per_s =
-        account.view().and_then(|open| open.attempt.as_ref()?.0.candidate.model.audio?.tokens_per_s);
+        state.view().and_then(|open| open.attempt.as_ref()?.0.candidate.model.audio?.tokens_per_s);
     let (lines, session) =
-        (lines::Splitter::new(MAX_EVENT + 1), Session::new(edge.host.random_u64(), tokens_per_s));
-    let relay = Relay {
+        (lines::LineSplitter::new(MAX_EVENT + 1), RealtimeSession::new(edge.host.random_u64(), tokens_per_s));
+    let relay = RealtimeRelay {
         edge: Arc::clone(edge),
         call,
-        account,
+        state,
         body,
         uplink,
         lines,
@@ -76,46 +81,46 @@ pub(crate) async fn open(edge: &Arc<Edge>, call: Call, mut route: Route, mut acc
         is_held: true,
         code: Some(Code::CallerGone),
     };
-    Ok(websocket::switch(edge, |socket| relay.run(socket)))
+    Ok(websocket::upgrade(edge, |socket| relay.run(socket)))
 }
 
-impl Relay {
-    async fn run(mut self, mut socket: Socket) {
+impl RealtimeRelay {
+    async fn run(mut self, mut socket: UpgradedSocket) {
         let (edge, why) = (Arc::clone(&self.edge), self.relay(&mut socket).await.err());
         self.code = why.as_ref().map(Rejection::code);
         tokio::join!(biased; self.wind_down(), websocket::close(&edge, socket, why));
     }
 
     /// The server's events come first: a caller cannot keep its bills from being read.
-    async fn relay(&mut self, socket: &mut Socket) -> Result<(), Rejection> {
+    async fn relay(&mut self, socket: &mut UpgradedSocket) -> Result<(), Rejection> {
         let (edge, uplink) = (Arc::clone(&self.edge), self.uplink.clone());
-        let mut tick = pin!(edge.host.sleep(edge.guard.keep_alive));
+        let mut tick = pin!(edge.host.sleep(edge.node_limits.keep_alive));
         while self.is_held {
-            self.unsent = self.unsent.take().or_else(|| self.session.due());
-            let told = tokio::select! {
+            self.unsent = self.unsent.take().or_else(|| self.session.next_request());
+            let messages = tokio::select! {
                 biased;
-                () = edge.draining.wanted(), if !self.session.owes() => return Err(websocket::draining()),
+                () = edge.draining.requested(), if !self.session.has_unbilled_work() => return Err(websocket::draining()),
                 () = &mut tick => {
-                    tick.set(edge.host.sleep(edge.guard.keep_alive));
+                    tick.set(edge.host.sleep(edge.node_limits.keep_alive));
                     vec![Message::Ping(Bytes::new())]
                 }
-                piece = self.body.next() => match piece {
-                    Some(piece) => self.heard(&piece).await?,
-                    None => return self.body.tail().code.map_or(Ok(()), |code| Err(errors::cut(code))),
+                chunk = self.body.next() => match chunk {
+                    Some(chunk) => self.on_server_chunk(&chunk).await?,
+                    None => return self.body.tail().code.map_or(Ok(()), |code| Err(errors::truncated(code))),
                 },
-                Ok(place) = uplink.reserve(), if self.unsent.is_some() => {
-                    place.send(lines::line(&self.unsent.take().unwrap_or_default()));
+                Ok(permit) = uplink.reserve(), if self.unsent.is_some() => {
+                    permit.send(lines::line(&self.unsent.take().unwrap_or_default()));
                     continue;
                 }
-                said = websocket::said(socket), if self.unsent.is_none() => match said? {
-                    Some(event) => self.said(event),
+                received = websocket::receive(socket), if self.unsent.is_none() => match received? {
+                    Some(event) => self.on_client_event(event),
                     None => return Ok(()),
                 },
             };
-            for message in told {
-                socket.send(message).await.map_err(|_gone| errors::cut(Code::CallerGone))?;
+            for message in messages {
+                socket.send(message).await.map_err(|_gone| errors::truncated(Code::CallerGone))?;
             }
-            if let Some(open) = self.account.view() {
+            if let Some(open) = self.state.view() {
                 identity::identify(open.arrival.key, &edge.snapshots, edge.host.now())?;
             }
         }
@@ -126,33 +131,35 @@ impl Relay {
     }
 
     /// What the caller is told of its own event.
-    fn said(&mut self, event: Bytes) -> Vec<Message> {
-        let refused = self.session.said(event).map(|unsent| self.unsent = unsent).err().map(Rejection::from);
+    fn on_client_event(&mut self, event: Bytes) -> Vec<Message> {
+        let refused =
+            self.session.on_client_event(event).map(|unsent| self.unsent = unsent).err().map(Rejection::from);
         refused.map(|why| text(realtime::error(why.code(), why.message()))).into_iter().collect()
     }
 
     /// The events in a piece, paid for.
-    async fn heard(&mut self, piece: &[u8]) -> Result<Vec<Message>, Rejection> {
-        let (mut events, mut told, invalid) = (Vec::new(), Vec::new(), || errors::cut(Code::UpstreamInvalid));
+    async fn on_server_chunk(&mut self, chunk: &[u8]) -> Result<Vec<Message>, Rejection> {
+        let (mut events, mut messages, invalid) =
+            (Vec::new(), Vec::new(), || errors::truncated(Code::UpstreamInvalid));
         self.lines
-            .push(piece, |line| events.push(Bytes::copy_from_slice(line)))
+            .push(chunk, |line| events.push(Bytes::copy_from_slice(line)))
             .map_err(|_too_long| invalid())?;
         for event in events {
-            let heard = self.session.heard(&event).ok_or_else(invalid)?;
-            self.account.piece(event.len(), self.edge.host.now());
-            if heard.is_billed {
-                self.is_held = self.account.instalment(&self.call, heard.usage).await;
+            let parsed = self.session.on_server_event(&event).ok_or_else(invalid)?;
+            self.state.on_chunk_sent(event.len(), self.edge.host.now());
+            if parsed.is_billed {
+                self.is_held = self.state.settle_instalment(&self.call, parsed.usage).await;
             }
-            told.push(text(heard.event));
+            messages.push(text(parsed.event));
         }
-        Ok(told)
+        Ok(messages)
     }
 
     /// Cancels what is under way, and hears what it used.
     async fn wind_down(mut self) {
         let (host, mut cancelled) = (self.edge.host.clone(), None);
         let winding = async {
-            while self.session.owes() {
+            while self.session.has_unbilled_work() {
                 let cancel = self
                     .session
                     .cancel()
@@ -160,23 +167,23 @@ impl Relay {
                 for event in self.unsent.take().into_iter().chain(cancel) {
                     self.uplink.send(lines::line(&event)).await.ok()?;
                 }
-                let piece = self.body.next().await?;
-                self.heard(&piece).await.ok()?;
+                let chunk = self.body.next().await?;
+                self.on_server_chunk(&chunk).await.ok()?;
             }
             Some(())
         };
-        let _told_or_not = host.timeout(LAST_USAGE, winding).await;
+        let _timed_out = host.timeout(FINAL_USAGE_TIMEOUT, winding).await;
     }
 }
 
-impl Drop for Relay {
+impl Drop for RealtimeRelay {
     fn drop(&mut self) {
         let outcome = match self.code {
             None => Outcome::Complete,
             Some(Code::CallerGone) => Outcome::CallerGone,
             Some(_other) => Outcome::Cut,
         };
-        let usage = (!self.session.owes()).then(Usage::default);
-        self.account.close(Tail { outcome, code: self.code, usage, ..self.body.tail() });
+        let usage = (!self.session.has_unbilled_work()).then(Usage::default);
+        self.state.settle(CallTail { outcome, code: self.code, usage, ..self.body.tail() });
     }
 }

@@ -15,30 +15,30 @@ use std::time::Duration;
 
 use base::{Code, Mono, Usage};
 use bytes::Bytes;
-use dialect::gemini::Framing;
-use dialect::{Api, Form, Translator, Untold, estimated};
-use egress::{Left, ReplyBody};
+use dialect::gemini::ResponseFraming;
+use dialect::{ClientApi, ClientFormat, StreamTranslator, TranslationError, estimated};
+use egress::{CallProgress, UpstreamBody};
 use http::header::{CACHE_CONTROL, CONTENT_TYPE, HeaderMap, HeaderName, HeaderValue};
 use http::{Response, StatusCode};
 use tokio::time::Sleep;
-use wire::call::Tail;
+use wire::call::CallTail;
 use wire::catalog::Operation;
 use wire::ledger::Outcome;
 
-use crate::ingress::{Answer, End, Outlet, headers};
+use crate::ingress::{BodyEnd, BodySender, ResponseBody, headers};
 use crate::pipeline::convert::losses;
-use crate::pipeline::dispatch::{Begun, Rest};
-use crate::pipeline::fallback::Stale;
+use crate::pipeline::dispatch::{RemainingBody, StartedResponse};
+use crate::pipeline::fallback::StaleResponse;
 use crate::pipeline::observe::debug;
 use crate::pipeline::services::Edge;
-use crate::pipeline::settle::Account;
-use crate::pipeline::{Dispatching, errors};
+use crate::pipeline::settle::CallState;
+use crate::pipeline::{DispatchFuture, errors};
 use crate::rejection::Rejection;
-use closing::Closing;
+use closing::ClosingEvents;
 
 /// How long a stream's end mark is delayed for the upstream's end. A client that has seen the mark counts the request as
 /// complete, so its receipt should be written first, in case the process dies.
-const TAIL_WITHIN: Duration = Duration::from_millis(100);
+const TAIL_TIMEOUT: Duration = Duration::from_millis(100);
 
 /// Keeps nginx and its kin from holding a stream back.
 const X_ACCEL_BUFFERING: HeaderName = HeaderName::from_static("x-accel-buffering");
@@ -49,56 +49,60 @@ const X_ACCEL_BUFFERING: HeaderName = HeaderName::from_static("x-accel-buffering
 /// The [`Rejection`] that the call came to; its account is closed.
 pub(crate) fn respond(
     edge: &Arc<Edge>,
-    dispatched: Result<Begun, Rejection>,
-    mut account: Account,
-) -> Result<Response<Answer>, Rejection> {
-    let Begun { status, mut headers, start, rest, translator } = match dispatched {
-        Ok(begun) => begun,
-        Err(rejection) => return unanswered(edge, account, rejection),
+    dispatched: Result<StartedResponse, Rejection>,
+    mut state: CallState,
+) -> Result<Response<ResponseBody>, Rejection> {
+    let StartedResponse { status, mut headers, start, rest, translator } = match dispatched {
+        Ok(started) => started,
+        Err(rejection) => return respond_without_model(edge, state, rejection),
     };
     let now = edge.host.now();
-    account.answered(status, now);
-    let form = form(&account);
+    state.on_response_started(status, now);
+    let form = form(&state);
     let streams = is_event_stream(&headers);
-    if let Some(lost) = account.view().and_then(|open| losses::header(&open.losses)) {
+    if let Some(lost) = state.view().and_then(|open| losses::header(&open.losses)) {
         headers.insert(headers::LOST, lost);
     }
-    if streams && form.framing == Framing::Array {
+    if streams && form.framing == ResponseFraming::Array {
         headers.insert(CONTENT_TYPE, HeaderValue::from_static(form.media_type()));
     }
     let body = match rest {
-        Rest::Flowing(body) => body,
-        Rest::Ended(tail) => {
-            account.piece(start.len(), now);
-            let told = debug::header(edge, &account, Some(&tail));
-            let body = settle_whole(account, tail, start, &mut headers);
-            return Ok(head(status, headers, told, Answer::whole(body)));
+        RemainingBody::Streaming(body) => body,
+        RemainingBody::Ended(tail) => {
+            state.on_chunk_sent(start.len(), now);
+            let debug_header = debug::header(edge, &state, Some(&tail));
+            let body = settle_buffered(state, tail, start, &mut headers);
+            return Ok(build_response(status, headers, debug_header, ResponseBody::buffered(body)));
         }
     };
-    let told = debug::header(edge, &account, Some(&body.tail()));
-    let relay = Relay::new(start, body, translator, account, now);
-    let (edge, flows) = (Arc::clone(edge), edge.flows.clone());
-    let answer = Answer::flow(&flows, move |outlet| async move {
-        if streams { relay.events(&edge, &outlet).await } else { relay.bytes(&edge, &outlet).await }
+    let debug_header = debug::header(edge, &state, Some(&body.tail()));
+    let relay = ResponseRelay::new(start, body, translator, state, now);
+    let (edge, stall_monitor) = (Arc::clone(edge), edge.stall_monitor.clone());
+    let response_body = ResponseBody::streaming(&stall_monitor, move |sender| async move {
+        if streams {
+            relay.relay_events(&edge, &sender).await
+        } else {
+            relay.relay_bytes(&edge, &sender).await
+        }
     });
-    let mut response = head(status, headers, told, answer);
+    let mut response = build_response(status, headers, debug_header, response_body);
     if streams {
-        keep_flowing(response.headers_mut());
+        disable_buffering(response.headers_mut());
     }
     Ok(response)
 }
 
 /// Closes the account of a whole answer, and returns the answer with the estimate if one is charged.
-fn settle_whole(mut account: Account, tail: Tail, body: Bytes, headers: &mut HeaderMap) -> Bytes {
-    let api = form(&account).api;
-    let has_usage = account.view().is_some_and(|open| match open.arrival.operation {
-        Operation::Embeddings => api == Api::Openai,
+fn settle_buffered(mut state: CallState, tail: CallTail, body: Bytes, headers: &mut HeaderMap) -> Bytes {
+    let api = form(&state).api;
+    let has_usage = state.view().is_some_and(|open| match open.arrival.operation {
+        Operation::Embeddings => api == ClientApi::Openai,
         other => other.is_capped(),
     });
-    account.count_whole(&body, &tail);
-    let Some(usage) = account.close(tail) else { return body };
-    headers.extend(usage_header(&usage).map(|value| (headers::USAGE, value)));
-    has_usage.then(|| estimated::answer_with_usage(api, &body, &usage)).flatten().unwrap_or(body)
+    state.count_buffered(&body, &tail);
+    let Some(usage) = state.settle(tail) else { return body };
+    headers.extend(usage_header(&usage).map(|value| (headers::USAGE_HEADER, value)));
+    has_usage.then(|| estimated::response_with_usage(api, &body, &usage)).flatten().unwrap_or(body)
 }
 
 fn usage_header(usage: &Usage) -> Option<HeaderValue> {
@@ -106,47 +110,55 @@ fn usage_header(usage: &Usage) -> Option<HeaderValue> {
 }
 
 /// No model answered, so the call costs nothing, also where an old answer stands in.
-fn unanswered(
+fn respond_without_model(
     edge: &Edge,
-    mut account: Account,
+    mut state: CallState,
     rejection: Rejection,
-) -> Result<Response<Answer>, Rejection> {
-    let Some(mut response) = account.view().and_then(|open| open.stale.as_deref()).map(Stale::response)
+) -> Result<Response<ResponseBody>, Rejection> {
+    let Some(mut response) = state.view().and_then(|open| open.stale.as_deref()).map(StaleResponse::response)
     else {
-        return Err(failed(edge, account, rejection));
+        return Err(settle_failure(edge, state, rejection));
     };
-    response.headers_mut().extend(debug::header(edge, &account, None).map(|told| (headers::DEBUG, told)));
-    account.fail(rejection.code(), response.status().as_u16());
+    response
+        .headers_mut()
+        .extend(debug::header(edge, &state, None).map(|debug_info| (headers::DEBUG, debug_info)));
+    state.settle_failure(rejection.code(), response.status().as_u16());
     Ok(response)
 }
 
 /// Closes the account of a call that came to no answer.
-pub(crate) fn failed(edge: &Edge, mut account: Account, rejection: Rejection) -> Rejection {
-    let told = debug::header(edge, &account, None);
-    account.fail(rejection.code(), rejection.status());
-    rejection.debugged(told)
+pub(crate) fn settle_failure(edge: &Edge, mut state: CallState, rejection: Rejection) -> Rejection {
+    let debug_info = debug::header(edge, &state, None);
+    state.settle_failure(rejection.code(), rejection.status());
+    rejection.with_debug_header(debug_info)
 }
 
 /// A stream's head before its call is answered: comments until then, and a failure is told as an event.
-pub(crate) fn respond_ahead(edge: &Arc<Edge>, mut dispatching: Dispatching, form: Form) -> Response<Answer> {
-    let (edge, flows) = (Arc::clone(edge), edge.flows.clone());
-    let answer = Answer::flow(&flows, move |outlet| async move {
-        let (dispatched, mut account) = loop {
-            outlet.send(form.keep_alive()).await;
-            if let Ok(done) = edge.host.timeout(edge.guard.keep_alive, &mut dispatching).await {
+pub(crate) fn respond_with_keep_alives(
+    edge: &Arc<Edge>,
+    mut dispatching: DispatchFuture,
+    form: ClientFormat,
+) -> Response<ResponseBody> {
+    let (edge, stall_monitor) = (Arc::clone(edge), edge.stall_monitor.clone());
+    let response_body = ResponseBody::streaming(&stall_monitor, move |sender| async move {
+        let (dispatched, mut state) = loop {
+            sender.send(form.keep_alive()).await;
+            if let Ok(done) = edge.host.timeout(edge.node_limits.keep_alive, &mut dispatching).await {
                 break done;
             }
         };
         let now = edge.host.now();
         let rejection = match dispatched {
-            Ok(Begun { status, headers, start, rest, translator }) if is_event_stream(&headers) => {
-                account.answered(status, now);
+            Ok(StartedResponse { status, headers, start, rest, translator }) if is_event_stream(&headers) => {
+                state.on_response_started(status, now);
                 return match rest {
-                    Rest::Flowing(body) => {
-                        let relay = Relay::new(start, body, translator, account, now);
-                        relay.events(&edge, &outlet).await
+                    RemainingBody::Streaming(body) => {
+                        let relay = ResponseRelay::new(start, body, translator, state, now);
+                        relay.relay_events(&edge, &sender).await
                     }
-                    Rest::Ended(tail) => at_once(&edge, &outlet, account, start, tail).await,
+                    RemainingBody::Ended(tail) => {
+                        send_buffered_events(&edge, &sender, state, start, tail).await
+                    }
                 };
             }
             Ok(_no_stream) => {
@@ -155,33 +167,39 @@ pub(crate) fn respond_ahead(edge: &Arc<Edge>, mut dispatching: Dispatching, form
             Err(rejection) => rejection,
         };
         edge.metrics.rejected(rejection.code());
-        let told = debug::comment(&edge, &account, None);
-        account.fail(rejection.code(), 200);
-        for piece in told.into_iter().chain([rejection.event(form)]) {
-            outlet.send(piece).await;
+        let debug_info = debug::comment(&edge, &state, None);
+        state.settle_failure(rejection.code(), 200);
+        for chunk in debug_info.into_iter().chain([rejection.event(form)]) {
+            sender.send(chunk).await;
         }
-        End::Whole
+        BodyEnd::Complete
     });
     let mut headers = HeaderMap::new();
     headers.insert(CONTENT_TYPE, HeaderValue::from_static(form.media_type()));
-    keep_flowing(&mut headers);
-    head(200, headers, None, answer)
+    disable_buffering(&mut headers);
+    build_response(200, headers, None, response_body)
 }
 
 /// An event stream that is all at hand.
-async fn at_once(edge: &Edge, outlet: &Outlet, mut account: Account, events: Bytes, tail: Tail) -> End {
-    account.piece(events.len(), edge.host.now());
-    let told = debug::comment(edge, &account, Some(&tail));
-    account.close(tail);
-    for piece in [events].into_iter().chain(told) {
-        outlet.send(piece).await;
+async fn send_buffered_events(
+    edge: &Edge,
+    sender: &BodySender,
+    mut state: CallState,
+    events: Bytes,
+    tail: CallTail,
+) -> BodyEnd {
+    state.on_chunk_sent(events.len(), edge.host.now());
+    let debug_info = debug::comment(edge, &state, Some(&tail));
+    state.settle(tail);
+    for chunk in [events].into_iter().chain(debug_info) {
+        sender.send(chunk).await;
     }
-    End::Whole
+    BodyEnd::Complete
 }
 
 /// In which form the caller is told.
-fn form(account: &Account) -> Form {
-    account.view().map(|open| open.arrival.asks.form).unwrap_or_default()
+fn form(state: &CallState) -> ClientFormat {
+    state.view().map(|open| open.arrival.target.form).unwrap_or_default()
 }
 
 pub(crate) fn is_event_stream(headers: &HeaderMap) -> bool {
@@ -191,81 +209,86 @@ pub(crate) fn is_event_stream(headers: &HeaderMap) -> bool {
 }
 
 /// Nothing on the way may hold a stream back.
-pub(crate) fn keep_flowing(headers: &mut HeaderMap) {
+pub(crate) fn disable_buffering(headers: &mut HeaderMap) {
     headers.insert(CACHE_CONTROL, HeaderValue::from_static("no-cache"));
     headers.insert(X_ACCEL_BUFFERING, HeaderValue::from_static("no"));
 }
 
-fn head(status: u16, headers: HeaderMap, told: Option<HeaderValue>, answer: Answer) -> Response<Answer> {
-    let mut response = Response::new(answer);
+fn build_response(
+    status: u16,
+    headers: HeaderMap,
+    debug_info: Option<HeaderValue>,
+    response_body: ResponseBody,
+) -> Response<ResponseBody> {
+    let mut response = Response::new(response_body);
     *response.status_mut() = StatusCode::from_u16(status).unwrap_or(StatusCode::BAD_GATEWAY);
     *response.headers_mut() = headers;
-    if let Some(told) = told {
-        response.headers_mut().insert(headers::DEBUG, told);
+    if let Some(debug_info) = debug_info {
+        response.headers_mut().insert(headers::DEBUG, debug_info);
     }
     response
 }
 
 /// An answer in progress. Dropped, it leaves its body to the account: its caller is gone.
-struct Relay {
+struct ResponseRelay {
     /// In which form its caller is told.
-    form: Form,
+    form: ClientFormat,
     /// What is at hand; sent first.
     start: Bytes,
-    body: ReplyBody,
+    body: UpstreamBody,
     /// Makes events into the caller's API, where the target speaks another.
-    translator: Option<Box<Translator>>,
-    account: Account,
-    closing: Closing,
+    translator: Option<Box<StreamTranslator>>,
+    state: CallState,
+    closing: ClosingEvents,
     /// When something was last said.
-    spoke: Mono,
-    quiet: Option<Pin<Box<Sleep>>>,
+    last_activity: Mono,
+    idle_timer: Option<Pin<Box<Sleep>>>,
 }
 
-impl Relay {
+impl ResponseRelay {
     fn new(
         start: Bytes,
-        body: ReplyBody,
-        translator: Option<Box<Translator>>,
-        account: Account,
+        body: UpstreamBody,
+        translator: Option<Box<StreamTranslator>>,
+        state: CallState,
         now: Mono,
     ) -> Self {
-        let (form, closing) = (form(&account), Closing::of(&account));
-        Self { form, start, body, translator, account, closing, spoke: now, quiet: None }
+        let (form, closing) = (form(&state), ClosingEvents::of(&state));
+        Self { form, start, body, translator, state, closing, last_activity: now, idle_timer: None }
     }
 
-    async fn events(mut self, edge: &Edge, outlet: &Outlet) -> End {
+    async fn relay_events(mut self, edge: &Edge, sender: &BodySender) -> BodyEnd {
         let (mut ahead, mut end_mark) = (None, Bytes::new());
         loop {
-            let spoke = self.spoke;
-            let next = if ahead.is_some() { ahead.take() } else { self.next(edge, outlet).await };
+            let last_activity = self.last_activity;
+            let next = if ahead.is_some() { ahead.take() } else { self.next(edge, sender).await };
             let Some(events) = next else { break };
-            let told = match self.tell(&events) {
-                Ok(told) => told,
-                Err(untold) => return self.untold(edge, outlet, untold).await,
+            let translated = match self.translate(&events) {
+                Ok(translated) => translated,
+                Err(error) => return self.abort_untranslatable(edge, sender, error).await,
             };
-            if !told.is_empty() {
-                self.account.piece(told.len(), self.spoke);
+            if !translated.is_empty() {
+                self.state.on_chunk_sent(translated.len(), self.last_activity);
             }
-            if let Some(stopped) = self.account.writes(&events, self.spoke) {
-                let last = errors::stopped(stopped);
-                let last = self.failure(&last);
-                return self.stop(edge, outlet, [told, last]).await;
+            if let Some(stopped) = self.state.on_events(&events, self.last_activity) {
+                let last = errors::budget_stopped(stopped);
+                let last = self.error_event(&last);
+                return self.stop(edge, sender, [translated, last]).await;
             }
-            let told = self.closing.pass(&events, told);
-            if has_end_mark(&told) {
-                match edge.host.timeout(TAIL_WITHIN, self.body.next()).await {
+            let translated = self.closing.pass(&events, translated);
+            if has_end_mark(&translated) {
+                match edge.host.timeout(TAIL_TIMEOUT, self.body.next()).await {
                     Ok(None) => {
-                        end_mark = told;
+                        end_mark = translated;
                         break;
                     }
                     more => ahead = more.ok().flatten(),
                 }
             }
-            if told.is_empty() {
-                self.spoke = spoke;
+            if translated.is_empty() {
+                self.last_activity = last_activity;
             } else {
-                outlet.send(told).await;
+                sender.send(translated).await;
             }
         }
         let mut tail = self.body.tail();
@@ -277,24 +300,24 @@ impl Relay {
             Outcome::Complete => None,
             Outcome::Cut if base::mutant!(CutAsFinished) => None,
             Outcome::CallerGone | Outcome::Cut | Outcome::Failed | Outcome::Lost => {
-                Some(self.failure(&errors::cut(tail.code.unwrap_or(Code::UpstreamCut))))
+                Some(self.error_event(&errors::truncated(tail.code.unwrap_or(Code::UpstreamCut))))
             }
         };
         if !rest.is_empty() {
-            self.account.piece(rest.len(), self.spoke);
+            self.state.on_chunk_sent(rest.len(), self.last_activity);
         }
-        let told = debug::comment(edge, &self.account, Some(&tail));
-        let estimate = self.account.close(tail).filter(|_| last.is_none());
+        let translated = debug::comment(edge, &self.state, Some(&tail));
+        let estimate = self.state.settle(tail).filter(|_| last.is_none());
         let [end_mark, rest] = [end_mark, self.closing.finish(rest, estimate)]
-            .map(|piece| Some(piece).filter(|piece| !piece.is_empty()));
-        for piece in [end_mark, rest, told, last].into_iter().flatten() {
-            outlet.send(piece).await;
+            .map(|chunk| Some(chunk).filter(|chunk| !chunk.is_empty()));
+        for chunk in [end_mark, rest, translated, last].into_iter().flatten() {
+            sender.send(chunk).await;
         }
-        End::Whole
+        BodyEnd::Complete
     }
 
     /// Events as the caller reads them.
-    fn tell(&mut self, events: &Bytes) -> Result<Bytes, Untold> {
+    fn translate(&mut self, events: &Bytes) -> Result<Bytes, TranslationError> {
         match &mut self.translator {
             None => Ok(events.clone()),
             Some(translator) => translator.push(events),
@@ -302,7 +325,7 @@ impl Relay {
     }
 
     /// The last event of a stream that fails, after what was written of it.
-    fn failure(&mut self, rejection: &Rejection) -> Bytes {
+    fn error_event(&mut self, rejection: &Rejection) -> Bytes {
         match &mut self.translator {
             None => rejection.event(self.form),
             Some(translator) => translator.fail(rejection.code(), rejection.message()),
@@ -310,73 +333,87 @@ impl Relay {
     }
 
     /// What is left to tell of a stream that is whole, and how it ended after all.
-    fn finish(&mut self, tail: Tail) -> (Bytes, Tail) {
+    fn finish(&mut self, tail: CallTail) -> (Bytes, CallTail) {
         match self.translator.as_mut().map(|translator| translator.finish()) {
             None => (Bytes::new(), tail),
             Some(Ok(rest)) => (rest, tail),
-            Some(Err(Untold { before })) => (before, cut(tail, Code::UpstreamInvalid)),
+            Some(Err(TranslationError { partial_output })) => {
+                (partial_output, mark_cut(tail, Code::UpstreamInvalid))
+            }
         }
     }
 
     /// Events that cannot be told to the caller: the upstream's work is cancelled.
-    async fn untold(mut self, edge: &Edge, outlet: &Outlet, Untold { before }: Untold) -> End {
-        let tail = cut(self.body.tail(), Code::UpstreamInvalid);
-        let last = self.failure(&errors::cut(Code::UpstreamInvalid));
-        self.end(edge, outlet, [before, last], tail).await
+    async fn abort_untranslatable(
+        mut self,
+        edge: &Edge,
+        sender: &BodySender,
+        TranslationError { partial_output }: TranslationError,
+    ) -> BodyEnd {
+        let tail = mark_cut(self.body.tail(), Code::UpstreamInvalid);
+        let last = self.error_event(&errors::truncated(Code::UpstreamInvalid));
+        self.end(edge, sender, [partial_output, last], tail).await
     }
 
     /// A budget holds no more: the upstream's work is cancelled before the caller takes the last events.
-    async fn stop(self, edge: &Edge, outlet: &Outlet, pieces: [Bytes; 2]) -> End {
-        let tail = cut(self.body.tail(), Code::BudgetExceeded);
-        self.end(edge, outlet, pieces, tail).await
+    async fn stop(self, edge: &Edge, sender: &BodySender, chunks: [Bytes; 2]) -> BodyEnd {
+        let tail = mark_cut(self.body.tail(), Code::BudgetExceeded);
+        self.end(edge, sender, chunks, tail).await
     }
 
-    async fn end(mut self, edge: &Edge, outlet: &Outlet, [events, last]: [Bytes; 2], tail: Tail) -> End {
-        let told = debug::comment(edge, &self.account, Some(&tail));
-        self.account.close(tail);
+    async fn end(
+        mut self,
+        edge: &Edge,
+        sender: &BodySender,
+        [events, last]: [Bytes; 2],
+        tail: CallTail,
+    ) -> BodyEnd {
+        let debug_info = debug::comment(edge, &self.state, Some(&tail));
+        self.state.settle(tail);
         let events = self.closing.flush(events);
         drop(self);
         let events = Some(events).filter(|events| !events.is_empty());
-        for piece in [events, told, Some(last)].into_iter().flatten() {
-            outlet.send(piece).await;
+        for chunk in [events, debug_info, Some(last)].into_iter().flatten() {
+            sender.send(chunk).await;
         }
-        End::Whole
+        BodyEnd::Complete
     }
 
     /// The next events; while there are none, comments keep the connection alive. One timer serves the whole stream:
     /// it is set anew when it rings, not with each event.
-    async fn next(&mut self, edge: &Edge, outlet: &Outlet) -> Option<Bytes> {
+    async fn next(&mut self, edge: &Edge, sender: &BodySender) -> Option<Bytes> {
         loop {
-            let quiet = self.quiet.get_or_insert_with(|| Box::pin(edge.host.sleep(edge.guard.keep_alive)));
+            let idle_timer =
+                self.idle_timer.get_or_insert_with(|| Box::pin(edge.host.sleep(edge.node_limits.keep_alive)));
             tokio::select! {
                 biased;
                 next = self.body.next() => {
-                    self.spoke = edge.host.now();
+                    self.last_activity = edge.host.now();
                     return next;
                 }
-                () = quiet.as_mut() => {}
+                () = idle_timer.as_mut() => {}
             }
-            if edge.host.now() >= self.spoke + edge.guard.keep_alive {
-                outlet.send(self.form.keep_alive()).await;
-                self.spoke = edge.host.now();
+            if edge.host.now() >= self.last_activity + edge.node_limits.keep_alive {
+                sender.send(self.form.keep_alive()).await;
+                self.last_activity = edge.host.now();
             }
-            quiet.set(edge.host.sleep_until(self.spoke + edge.guard.keep_alive));
+            idle_timer.set(edge.host.sleep_until(self.last_activity + edge.node_limits.keep_alive));
         }
     }
 
-    async fn bytes(mut self, edge: &Edge, outlet: &Outlet) -> End {
-        self.account.piece(self.start.len(), edge.host.now());
-        outlet.send(std::mem::take(&mut self.start)).await;
-        while let Some(piece) = self.body.next().await {
-            self.account.piece(piece.len(), edge.host.now());
-            outlet.send(piece).await;
+    async fn relay_bytes(mut self, edge: &Edge, sender: &BodySender) -> BodyEnd {
+        self.state.on_chunk_sent(self.start.len(), edge.host.now());
+        sender.send(std::mem::take(&mut self.start)).await;
+        while let Some(chunk) = self.body.next().await {
+            self.state.on_chunk_sent(chunk.len(), edge.host.now());
+            sender.send(chunk).await;
         }
         let tail = self.body.tail();
         let end = match tail.outcome {
-            Outcome::Complete => End::Whole,
-            Outcome::CallerGone | Outcome::Cut | Outcome::Failed | Outcome::Lost => End::Broken,
+            Outcome::Complete => BodyEnd::Complete,
+            Outcome::CallerGone | Outcome::Cut | Outcome::Failed | Outcome::Lost => BodyEnd::Aborted,
         };
-        self.account.close(tail);
+        self.state.settle(tail);
         end
     }
 }
@@ -387,14 +424,14 @@ fn has_end_mark(events: &[u8]) -> bool {
     events.ends_with(b"[DONE]") || events.ends_with(br#""message_stop"}"#)
 }
 
-fn cut(tail: Tail, code: Code) -> Tail {
-    Tail { outcome: Outcome::Cut, code: Some(code), ..tail }
+fn mark_cut(tail: CallTail, code: Code) -> CallTail {
+    CallTail { outcome: Outcome::Cut, code: Some(code), ..tail }
 }
 
-impl Drop for Relay {
+impl Drop for ResponseRelay {
     fn drop(&mut self) {
-        if let Some(left) = self.account.left() {
-            *left = Left::Answering(Box::new(self.body.take()));
+        if let Some(progress) = self.state.progress_mut() {
+            *progress = CallProgress::Responding(Box::new(self.body.take()));
         }
     }
 }

@@ -10,31 +10,31 @@ pub(crate) mod scores;
 use std::sync::Arc;
 
 use base::{Amount, BudgetId, ModelName, Name, RegionName, Tokens, WallMs};
-use edge_core::bound::{Bound, Lacks, Size};
-use edge_core::plan::{Attempt, Candidate, Culprit, Links, Offer, Plan};
+use edge_core::bound::{CallSize, CostBound, MissingBounds};
+use edge_core::plan::{FailoverPlan, FailureCause, ModelCandidate, NodeLinks, ResolvedRoute, TargetAttempt};
 use wire::catalog::{Budget, Operation, Residency};
 
 use crate::identity::Caller;
-use crate::ingress::headers::Behalf;
-use crate::pipeline::admission::thresholds::Economy;
-use crate::pipeline::convert::Call;
+use crate::ingress::headers::Attribution;
+use crate::pipeline::admission::thresholds::Downgrade;
+use crate::pipeline::convert::ParsedCall;
 use crate::pipeline::services::Edge;
-use crate::regions::{Course, Leg, Regions};
-use crate::snapshot::budgets::{Payer, payers};
-use scores::{Asking, Scores};
+use crate::regions::{PlannedAttempt, RegionSteering, SteeringContext};
+use crate::snapshot::budgets::{PayingBudget, payers};
+use scores::{ModelScores, ScoreContext};
 
 /// Why a call has nowhere to go.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub(crate) enum NoRoute {
+pub(crate) enum RouteError {
     /// Nothing has the name.
     #[error("no such model")]
-    Unknown,
+    ModelNotFound,
     /// The key may not ask for it.
     #[error("the key may not ask for the model")]
     Forbidden,
     /// None of its models is served where the call may go.
     #[error("the model is not served in {0}")]
-    Abroad(Residency),
+    OutsideResidency(Residency),
     /// None of its models offers the operation.
     #[error("the model does not offer {}", .0.as_str())]
     Unsupported(Operation),
@@ -46,32 +46,32 @@ pub(crate) enum NoRoute {
         /// The model that comes first.
         model: ModelName,
         /// What it lacks.
-        lacks: Lacks,
+        lacks: MissingBounds,
     },
 }
 
-impl NoRoute {
+impl RouteError {
     /// The budget that refused.
     pub(crate) const fn budget(&self) -> Option<&Name> {
         match self {
             Self::Unbounded { budget, .. } => Some(budget),
-            Self::Unknown | Self::Forbidden | Self::Abroad(_) | Self::Unsupported(_) => None,
+            Self::ModelNotFound | Self::Forbidden | Self::OutsideResidency(_) | Self::Unsupported(_) => None,
         }
     }
 }
 
 /// The walk of one call, and what its budgets must hold.
 #[derive(Debug)]
-pub(crate) struct Route {
-    plan: Plan,
-    course: Course,
+pub(crate) struct CallRoute {
+    plan: FailoverPlan,
+    steering_context: SteeringContext,
     /// Models that may be used, and their bounds.
-    bounds: Vec<(usize, Bound)>,
+    bounds: Vec<(usize, CostBound)>,
     /// What pays for it.
-    payers: Vec<Payer>,
-    offer: Arc<Offer>,
+    payers: Vec<PayingBudget>,
+    offer: Arc<ResolvedRoute>,
     stream: bool,
-    is_economized: bool,
+    is_downgraded: bool,
     region: RegionName,
     /// When the call came: prices in force then count.
     at: WallMs,
@@ -82,7 +82,7 @@ pub(crate) struct Route {
 pub(crate) struct RoutingContext<'a> {
     /// This edge's region.
     home: &'a RegionName,
-    scores: &'a Scores,
+    scores: &'a ModelScores,
     /// Arrival time of the call, which selects the prices.
     at: WallMs,
     /// Random number for the choice among weighted targets.
@@ -92,126 +92,135 @@ pub(crate) struct RoutingContext<'a> {
 impl<'a> RoutingContext<'a> {
     /// Draws one random number from the edge's generator.
     pub(crate) fn new(edge: &'a Edge, at: WallMs) -> Self {
-        Self { home: &edge.region, scores: edge.dispatcher.scores(), at, drawn: edge.dice.draw() }
+        Self { home: &edge.region, scores: edge.dispatcher.scores(), at, drawn: edge.rng.next_u64() }
     }
 }
 
 /// Finds where a call that came `at` may go, and which budgets pay. `drawn` is a random number.
 ///
 /// # Errors
-/// [`NoRoute`] says why it may go nowhere.
+/// [`RouteError`] says why it may go nowhere.
 pub(crate) fn route(
     caller: &Caller,
-    call: &Call,
-    behalf: &Behalf,
+    call: &ParsedCall,
+    attribution: &Attribution,
     context: RoutingContext<'_>,
-) -> Result<Route, NoRoute> {
-    let offer = caller.snapshot().offer(call.model()).ok_or(NoRoute::Unknown)?;
-    if !caller.principal().may_ask(call.model()) {
-        return Err(NoRoute::Forbidden);
+) -> Result<CallRoute, RouteError> {
+    let offer = caller.snapshot().offer(call.model()).ok_or(RouteError::ModelNotFound)?;
+    if !caller.principal().may_use_model(call.model()) {
+        return Err(RouteError::Forbidden);
     }
-    over(offer, caller, call, behalf, context)
+    route_over(offer, caller, call, attribution, context)
 }
 
 /// The same over an offer that the caller may have.
 ///
 /// # Errors
-/// [`NoRoute`] says why it may go nowhere.
-pub(crate) fn over(
-    offer: &Arc<Offer>,
+/// [`RouteError`] says why it may go nowhere.
+pub(crate) fn route_over(
+    offer: &Arc<ResolvedRoute>,
     caller: &Caller,
-    call: &Call,
-    behalf: &Behalf,
-    RoutingContext { home, scores, at, drawn }: RoutingContext<'_>,
-) -> Result<Route, NoRoute> {
+    call: &ParsedCall,
+    attribution: &Attribution,
+    RoutingContext { home, scores, at, drawn: random }: RoutingContext<'_>,
+) -> Result<CallRoute, RouteError> {
     let operation = call.operation();
     let offered = || offer.candidates().filter(|candidate| candidate.model.operations.contains(&operation));
     if offered().next().is_none() {
-        return Err(NoRoute::Unsupported(operation));
+        return Err(RouteError::Unsupported(operation));
     }
     let residency = caller.residency().clone();
     let offered =
         || offered().filter(|candidate| residency.regions().is_none() || candidate.is_within(&residency));
     if offered().next().is_none() {
-        return Err(NoRoute::Abroad(residency));
+        return Err(RouteError::OutsideResidency(residency));
     }
     let has_affinity =
         offered().any(|candidate| candidate.is_scored || candidate.model.serving.speed.is_some());
-    let session = has_affinity.then(|| behalf.session.or_else(|| call.opening())).flatten();
+    let session = has_affinity.then(|| attribution.session.or_else(|| call.prefix_hash())).flatten();
     let of_models = caller.snapshot().model_budgets();
-    let payers = payers(caller.principal(), behalf, offered().map(AsRef::as_ref), of_models);
-    let bound = |candidate: &Candidate| {
+    let payers = payers(caller.principal(), attribution, offered().map(AsRef::as_ref), of_models);
+    let bound = |candidate: &ModelCandidate| {
         let is_paid = payers.iter().any(|payer| payer.pays_for(candidate.index));
-        Bound::of(&call.size(&candidate.model), operation, &candidate.model, is_paid, at)
+        CostBound::of(&call.size(&candidate.model), operation, &candidate.model, is_paid, at)
     };
     let offered: Vec<_> = offered().map(|candidate| (candidate, bound(candidate))).collect();
-    if let Some(refused) = unbounded(&offered, &payers) {
+    if let Some(refused) = unbounded_error(&offered, &payers) {
         return Err(refused);
     }
-    let payable =
-        |(candidate, bound): &(&Arc<Candidate>, Bound)| unpayable(candidate.index, bound, &payers).is_none();
+    let payable = |(candidate, bound): &(&Arc<ModelCandidate>, CostBound)| {
+        unpayable(candidate.index, bound, &payers).is_none()
+    };
     let bounds = offered.into_iter().filter(payable);
     let bounds: Vec<_> = bounds.map(|(candidate, bound)| (candidate.index, bound)).collect();
-    let course = Course::new(caller, behalf.priority, session);
-    let ranked =
-        ranked(offer, &bounds, caller, scores, Asking { stream: call.stream(), session: course.session });
-    let plan = Plan::new(ranked, operation, drawn).within(residency.clone());
+    let steering_context = SteeringContext::new(caller, attribution.priority, session);
+    let ranked = rank_by_score(
+        offer,
+        &bounds,
+        caller,
+        scores,
+        ScoreContext { stream: call.stream(), session: steering_context.session },
+    );
+    let plan = FailoverPlan::new(ranked, operation, random).within(residency.clone());
     let offer = Arc::clone(offer);
-    Ok(Route {
+    Ok(CallRoute {
         plan,
-        course,
+        steering_context,
         bounds,
         payers,
         offer,
         stream: call.stream(),
-        is_economized: false,
+        is_downgraded: false,
         region: home.clone(),
         at,
     })
 }
 
 /// An offer with the models of groups that score them in this call's order.
-fn ranked(
-    offer: &Arc<Offer>,
-    bounds: &[(usize, Bound)],
+fn rank_by_score(
+    offer: &Arc<ResolvedRoute>,
+    bounds: &[(usize, CostBound)],
     caller: &Caller,
-    scores: &Scores,
-    asking: Asking,
-) -> Arc<Offer> {
-    let ranked = offer.ranked(|scoring, models| {
+    scores: &ModelScores,
+    context: ScoreContext,
+) -> Arc<ResolvedRoute> {
+    let rank_by_score = offer.ranked(|scoring, models| {
         let usable: Vec<_> =
             models.iter().filter_map(|model| Some((model, bound_at(bounds, model)?))).collect();
-        *models = scores.rank(&usable, scoring, caller.principal().steering.emphasis.as_ref(), asking);
+        *models = scores.rank(&usable, scoring, caller.principal().steering.score_weights.as_ref(), context);
     });
-    ranked.map_or_else(|| Arc::clone(offer), Arc::new)
+    rank_by_score.map_or_else(|| Arc::clone(offer), Arc::new)
 }
 
-fn bound_at<'a>(bounds: &'a [(usize, Bound)], candidate: &Candidate) -> Option<&'a Bound> {
+fn bound_at<'a>(bounds: &'a [(usize, CostBound)], candidate: &ModelCandidate) -> Option<&'a CostBound> {
     bounds.iter().find(|(index, _)| *index == candidate.index).map(|(_, bound)| bound)
 }
 
 /// A budget that has no bound to hold.
-fn unpayable<'p>(model: usize, bound: &Bound, payers: &'p [Payer]) -> Option<&'p Budget> {
+fn unpayable<'p>(model: usize, bound: &CostBound, payers: &'p [PayingBudget]) -> Option<&'p Budget> {
     let mut budgets = payers.iter().filter(|payer| payer.pays_for(model)).map(|payer| payer.budget.as_ref());
     budgets.find(|budget| bound.amount(budget.unit).is_none())
 }
 
 /// Why no model can be paid for, told by the first.
-fn unbounded(offered: &[(&Arc<Candidate>, Bound)], payers: &[Payer]) -> Option<NoRoute> {
+fn unbounded_error(
+    offered: &[(&Arc<ModelCandidate>, CostBound)],
+    payers: &[PayingBudget],
+) -> Option<RouteError> {
     if offered.iter().any(|(candidate, bound)| unpayable(candidate.index, bound, payers).is_none()) {
         return None;
     }
     let (candidate, bound) = offered.first()?;
     let budget = unpayable(candidate.index, bound, payers)?;
-    let (model, lacks) = (candidate.model.name.clone(), bound.lacks(budget.unit));
-    Some(NoRoute::Unbounded { budget: budget.name.clone(), model, lacks })
+    let (model, lacks) = (candidate.model.name.clone(), bound.missing_bounds(budget.unit));
+    Some(RouteError::Unbounded { budget: budget.name.clone(), model, lacks })
 }
 
-impl Route {
+impl CallRoute {
     /// What each budget must hold: the most that it would pay, whichever of its models answers.
-    pub(crate) fn asks(&self) -> Vec<(BudgetId, Amount)> {
+    pub(crate) fn hold_amounts(&self) -> Vec<(BudgetId, Amount)> {
         let priced = if base::mutant!(FirstModelHeld) { 1 } else { self.bounds.len() };
-        let most = |payer: &Payer| {
+        let most = |payer: &PayingBudget| {
             let paid = self.bounds.iter().filter(|(model, _)| payer.pays_for(*model));
             paid.take(priced).filter_map(|(_, bound)| bound.amount(payer.budget.unit)).max()
         };
@@ -224,24 +233,25 @@ impl Route {
     }
 
     /// The model that is tried first, if not one of those `over` their limits; `None` when nothing can be reached.
-    pub(crate) fn first(&self, links: &Links, over: &[usize]) -> Option<Arc<Candidate>> {
-        let usable = |candidate: &Candidate| self.may_use(candidate) && !over.contains(&candidate.index);
+    pub(crate) fn first(&self, links: &NodeLinks, limited: &[usize]) -> Option<Arc<ModelCandidate>> {
+        let usable =
+            |candidate: &ModelCandidate| self.may_use(candidate) && !limited.contains(&candidate.index);
         self.plan.next(links, usable).map(|attempt| attempt.candidate)
     }
 
     /// Leaves out models.
-    pub(crate) fn leave_out_models(&mut self, models: &[usize]) {
+    pub(crate) fn exclude_models(&mut self, models: &[usize]) {
         self.bounds.retain(|(model, _bound)| !models.contains(model));
     }
 
     /// What pays for it.
-    pub(crate) fn payers(&self) -> &[Payer] {
+    pub(crate) fn payers(&self) -> &[PayingBudget] {
         &self.payers
     }
 
     /// Leaves out the models that a budget pays for which cannot. Whether others are left.
-    pub(crate) fn leave_out(&mut self, budget: BudgetId) -> bool {
-        let Some(payer) = self.payers.iter().find(|payer| payer.id() == budget && payer.is_of_models())
+    pub(crate) fn exclude_budget(&mut self, budget: BudgetId) -> bool {
+        let Some(payer) = self.payers.iter().find(|payer| payer.id() == budget && payer.is_model_specific())
         else {
             return false;
         };
@@ -254,15 +264,15 @@ impl Route {
     }
 
     /// Makes the call cheaper: a smaller cap goes on the wire, and only the cheapest models are left.
-    pub(crate) fn economize(&mut self, call: &Call, economy: &Economy) {
-        self.is_economized |= *economy != Economy::default();
-        let cap = economy.output_cap.filter(|_| call.operation().is_capped());
-        if cap.is_some() || !economy.off.is_empty() {
-            self.shrink(call, cap);
+    pub(crate) fn apply_downgrade(&mut self, call: &ParsedCall, downgrade: &Downgrade) {
+        self.is_downgraded |= *downgrade != Downgrade::default();
+        let cap = downgrade.output_cap.filter(|_| call.operation().is_capped());
+        if cap.is_some() || !downgrade.disabled_features.is_empty() {
+            self.recompute_bounds(call, cap);
         }
         // What is likely compares models that are bounded by other means.
         let least = self.bounds.iter().filter_map(|(_, bound)| bound.likely_cost).min();
-        if economy.cheapest
+        if downgrade.cheapest
             && let Some(least) = least
         {
             self.bounds.retain(|(_, bound)| bound.likely_cost == Some(least));
@@ -270,25 +280,25 @@ impl Route {
     }
 
     /// Whether thresholds have made the call cheaper.
-    pub(crate) const fn is_economized(&self) -> bool {
-        self.is_economized
+    pub(crate) const fn is_downgraded(&self) -> bool {
+        self.is_downgraded
     }
 
     /// What the call may go on to when every target has failed.
-    pub(crate) fn last_resort(&self) -> Option<&Arc<Offer>> {
+    pub(crate) fn fallback_model(&self) -> Option<&Arc<ResolvedRoute>> {
         self.offer.last_resort()
     }
 
     /// Bounds the call anew: as what it is by now, and with a smaller cap, if there is one.
-    fn shrink(&mut self, call: &Call, cap: Option<Tokens>) {
+    fn recompute_bounds(&mut self, call: &ParsedCall, cap: Option<Tokens>) {
         for (model, bound) in &mut self.bounds {
             let candidate = self.offer.candidates().find(|candidate| candidate.index == *model);
             let Some(candidate) = candidate else { continue };
             let size = call.size(&candidate.model);
             let smaller = cap.filter(|cap| size.cap.is_none_or(|given| given > *cap));
             let is_paid = self.payers.iter().any(|payer| payer.pays_for(*model));
-            let size = Size { cap: smaller.or(size.cap), ..size };
-            *bound = Bound::of(&size, call.operation(), &candidate.model, is_paid, self.at);
+            let size = CallSize { cap: smaller.or(size.cap), ..size };
+            *bound = CostBound::of(&size, call.operation(), &candidate.model, is_paid, self.at);
             // The caller gave none, or a larger one.
             bound.wire_cap = bound.wire_cap.or(smaller);
         }
@@ -305,34 +315,34 @@ impl Route {
     }
 
     /// The next attempt; `None` when nothing is left to try.
-    pub(crate) fn next(&mut self, links: &Links, regions: &Regions) -> Option<Leg> {
-        let Self { plan, course, bounds, .. } = self;
-        let bound = |candidate: &Candidate| bound_at(bounds, candidate);
+    pub(crate) fn next(&mut self, links: &NodeLinks, regions: &RegionSteering) -> Option<PlannedAttempt> {
+        let Self { plan, steering_context, bounds, .. } = self;
+        let bound = |candidate: &ModelCandidate| bound_at(bounds, candidate);
         plan.choose(
             links,
             |candidate| bound(candidate).is_some(),
             |candidate, paths, last_resort| {
-                regions.pick(course, candidate, bound(candidate)?, paths, last_resort)
+                regions.pick(steering_context, candidate, bound(candidate)?, paths, last_resort)
             },
         )
     }
 
     /// What steers it among regions.
-    pub(crate) const fn course(&self) -> &Course {
-        &self.course
+    pub(crate) const fn steering_context(&self) -> &SteeringContext {
+        &self.steering_context
     }
 
-    fn may_use(&self, candidate: &Candidate) -> bool {
+    fn may_use(&self, candidate: &ModelCandidate) -> bool {
         self.bounds.iter().any(|(index, _)| *index == candidate.index)
     }
 
     /// What the call can be and cost at most at a model of this route.
-    pub(crate) fn bound(&self, candidate: &Candidate) -> Option<&Bound> {
+    pub(crate) fn bound(&self, candidate: &ModelCandidate) -> Option<&CostBound> {
         bound_at(&self.bounds, candidate)
     }
 
     /// An attempt failed.
-    pub(crate) fn failed(&mut self, attempt: &Attempt, culprit: Culprit) {
-        self.plan.failed(attempt, culprit);
+    pub(crate) fn failed(&mut self, attempt: &TargetAttempt, culprit: FailureCause) {
+        self.plan.record_failure(attempt, culprit);
     }
 }

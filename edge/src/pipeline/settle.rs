@@ -22,76 +22,76 @@ use std::time::Duration;
 
 use base::{Blame, Code, ModelName, Mono, Name, Since, Usage};
 use bytes::Bytes;
-use dialect::Api;
-use dialect::canon::Losses;
-use edge_core::bound::Bound;
-use edge_core::plan::{Attempt, Candidate};
-use egress::{Failed, Left};
+use dialect::ClientApi;
+use dialect::canon::LossReport;
+use edge_core::bound::CostBound;
+use edge_core::plan::{ModelCandidate, TargetAttempt};
+use egress::{CallError, CallProgress};
 use http::{HeaderMap, HeaderValue};
-use telemetry::record::{Attempt as Told, Overhead};
-use wire::call::{Hop, Note, Tail};
+use telemetry::record::{AttemptRecord as Told, OverheadRecord};
+use wire::call::{AttemptNote, CallTail, Hop};
 use wire::ledger::{Outcome, Receipt};
 
 use crate::identity::Caller;
-use crate::limits::Limited;
-use crate::pipeline::admission::{self, Permit, thresholds};
+use crate::limits::LimitRefusal;
+use crate::pipeline::admission::{self, AdmissionPermit, thresholds};
 use crate::pipeline::arrival::Arrival;
-use crate::pipeline::convert::Call;
-use crate::pipeline::fallback::Stale;
+use crate::pipeline::convert::ParsedCall;
+use crate::pipeline::fallback::StaleResponse;
 use crate::pipeline::observe::{self, spans};
-use crate::pipeline::routing::Route;
+use crate::pipeline::routing::CallRoute;
 use crate::pipeline::services::Edge;
-use crate::regions::Flight;
-use crate::snapshot::budgets::Payer;
-use attempt::Trying;
-use bill::Bill;
-use metered::Metered;
-pub(crate) use metered::Stopped;
+use crate::regions::InFlightGuard;
+use crate::snapshot::budgets::PayingBudget;
+use attempt::AttemptTimer;
+use bill::CallBill;
+pub(crate) use metered::BudgetStop;
+use metered::CostMeter;
 use output::OutputText;
 
 /// Everything a call owes and is owed until it is closed. Dropped open, its caller is gone.
 #[derive(Debug)]
-pub(crate) struct Account(Option<Box<Open>>);
+pub(crate) struct CallState(Option<Box<OpenCall>>);
 
 /// An account that is open.
 #[derive(Debug)]
-pub(crate) struct Open {
+pub(crate) struct OpenCall {
     edge: Arc<Edge>,
     pub(crate) arrival: Arrival,
     pub(crate) caller: Caller,
-    pub(crate) permit: Permit,
-    pub(crate) asked: Option<ModelName>,
+    pub(crate) permit: AdmissionPermit,
+    pub(crate) requested_model: Option<ModelName>,
     pub(crate) stream: bool,
     /// Whether the client's stream ends with usage.
     pub(crate) expects_usage: bool,
     pub(crate) bytes_in: u64,
     /// Features that it went without.
-    pub(crate) off: Vec<&'static str>,
-    pub(crate) times: Times,
+    pub(crate) disabled_features: Vec<&'static str>,
+    pub(crate) times: CallTimes,
     /// The last attempt and its bound.
-    pub(crate) attempt: Option<(Attempt, Bound)>,
+    pub(crate) attempt: Option<(TargetAttempt, CostBound)>,
     /// While it is in progress.
-    trying: Option<Trying>,
+    current_attempt: Option<AttemptTimer>,
     /// What its region's router counts until it ends.
-    flight: Option<Flight>,
+    in_flight: Option<InFlightGuard>,
     /// How far it came, should the caller leave now.
-    left: Left,
+    progress: CallProgress,
     pub(crate) attempts: u16,
     /// What the last attempt's API could not carry of the call.
-    pub(crate) losses: Losses,
+    pub(crate) losses: LossReport,
     /// The provider's key that the last attempt was made with, as far as it was told.
     provider_key: Option<Name>,
     pub(crate) hops: Vec<Hop>,
     /// Failed attempts that providers may bill.
-    pub(crate) overhead: Vec<Overhead>,
+    pub(crate) overhead: Vec<OverheadRecord>,
     /// What upstreams said, each with its place among all hops.
-    notes: Vec<(usize, Note)>,
+    notes: Vec<(usize, AttemptNote)>,
     pub(crate) status: u16,
-    pub(crate) sent: Sent,
+    pub(crate) sent: SentBody,
     /// What of a session has receipts of its own.
-    paid: instalments::Paid,
+    paid: instalments::PaidInstalments,
     /// What its answer has cost so far, where that is watched.
-    metered: Option<Metered>,
+    meter: Option<CostMeter>,
     /// The answer's text so far, where the answer is text.
     output: Option<OutputText>,
     /// When its progress is next recorded in the intent log.
@@ -99,101 +99,107 @@ pub(crate) struct Open {
     /// Whether the upstream finished its answer after the client had left.
     finished_after_leaving: bool,
     /// Its answer was ended because a budget holds no more.
-    pub(crate) stopped: Option<Stopped>,
+    pub(crate) budget_stop: Option<BudgetStop>,
     /// What its caller gets in place of its failure.
-    pub(crate) stale: Option<Box<Stale>>,
+    pub(crate) stale: Option<Box<StaleResponse>>,
 }
 
 /// When what happened.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Times {
+pub(crate) struct CallTimes {
     pub(crate) identified: Option<Mono>,
     pub(crate) admitted: Option<Mono>,
     /// When it went on to its last resort.
-    pub(crate) begun_anew: Option<Mono>,
+    pub(crate) fallback_started: Option<Mono>,
     pub(crate) head: Option<Mono>,
     pub(crate) first_byte: Option<Mono>,
-    pub(crate) last_piece: Option<Mono>,
+    pub(crate) last_chunk: Option<Mono>,
     pub(crate) longest_gap: Option<Duration>,
     pub(crate) waited_for_credit: bool,
 }
 
 /// What was sent of the answer.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Sent {
-    pub(crate) pieces: u32,
+pub(crate) struct SentBody {
+    pub(crate) chunks: u32,
     pub(crate) bytes: u64,
 }
 
 /// How a call ended, as its record and its receipt need it.
 #[derive(Debug)]
-pub(crate) struct Closed<'a> {
-    pub(crate) open: &'a Open,
+pub(crate) struct SettledCall<'a> {
+    pub(crate) open: &'a OpenCall,
     pub(crate) receipt: &'a Receipt,
     pub(crate) ended: Mono,
 }
 
-impl Account {
+impl CallState {
     /// Opens the account of an admitted call.
-    pub(crate) fn open(
+    pub(crate) fn new(
         edge: &Arc<Edge>,
         arrival: Arrival,
         caller: Caller,
-        call: &Call,
-        permit: Permit,
-        times: Times,
+        call: &ParsedCall,
+        permit: AdmissionPermit,
+        times: CallTimes,
     ) -> Self {
-        Self(Some(Box::new(Open {
+        Self(Some(Box::new(OpenCall {
             edge: Arc::clone(edge),
-            asked: call.model().parse().ok(),
+            requested_model: call.model().parse().ok(),
             stream: call.stream(),
             expects_usage: call.operation().is_capped()
-                && (call.form().api != Api::Openai || call.form().include_usage),
+                && (call.form().api != ClientApi::Openai || call.form().include_usage),
             bytes_in: call.len() as u64,
-            off: thresholds::names(call.off()),
+            disabled_features: thresholds::feature_names(call.disabled_features()),
             arrival,
             caller,
             permit,
             times,
             attempt: None,
-            trying: None,
-            flight: None,
-            left: Left::untouched(),
+            current_attempt: None,
+            in_flight: None,
+            progress: CallProgress::not_started(),
             attempts: 0,
-            losses: Api::Openai.losses(),
+            losses: ClientApi::Openai.losses(),
             provider_key: None,
             hops: Vec::new(),
             overhead: Vec::new(),
             notes: Vec::new(),
             status: 0,
-            sent: Sent::default(),
-            paid: instalments::Paid::default(),
-            metered: None,
+            sent: SentBody::default(),
+            paid: instalments::PaidInstalments::default(),
+            meter: None,
             output: None,
             progress_due: Mono::ZERO,
             finished_after_leaving: false,
-            stopped: None,
+            budget_stop: None,
             stale: None,
         })))
     }
 
     /// The account while it is open.
-    pub(crate) fn view(&self) -> Option<&Open> {
+    pub(crate) fn view(&self) -> Option<&OpenCall> {
         self.0.as_deref()
     }
 
     /// The call goes to `model`, whose limits must let it pass.
     ///
     /// # Errors
-    /// [`Limited`] says when.
-    pub(crate) fn enter(&mut self, route: &Route, model: &Candidate) -> Result<(), Box<Limited>> {
+    /// [`LimitRefusal`] says when.
+    pub(crate) fn acquire_model_limit(
+        &mut self,
+        route: &CallRoute,
+        model: &ModelCandidate,
+    ) -> Result<(), Box<LimitRefusal>> {
         let Some(open) = &mut self.0 else { return Ok(()) };
-        let Some(wish) = admission::of_model(&open.caller, route, model) else { return Ok(()) };
-        open.permit.enter(wish, open.edge.host.now())
+        let Some(limit_request) = admission::model_limit_request(&open.caller, route, model) else {
+            return Ok(());
+        };
+        open.permit.switch_model(limit_request, open.edge.host.now())
     }
 
     /// An attempt begins.
-    pub(crate) fn attempt(&mut self, attempt: &Attempt, bound: Bound, losses: Losses) {
+    pub(crate) fn begin_attempt(&mut self, attempt: &TargetAttempt, bound: CostBound, losses: LossReport) {
         if let Some(open) = &mut self.0 {
             if open.attempt.is_none() || !base::mutant!(FirstModelBilled) {
                 open.attempt = Some((attempt.clone(), bound));
@@ -201,25 +207,25 @@ impl Account {
             open.attempts += 1;
             open.losses = losses;
             open.provider_key = None;
-            open.left = Left::untouched();
-            open.trying = Some(Trying::begin(open.edge.host.now(), open.hops.len()));
+            open.progress = CallProgress::not_started();
+            open.current_attempt = Some(AttemptTimer::begin(open.edge.host.now(), open.hops.len()));
         }
     }
 
     /// The attempt in progress has a connection to the node that it asks.
-    pub(crate) fn linked(&mut self, now: Mono) {
-        if let Some(trying) = self.0.as_mut().and_then(|open| open.trying.as_mut()) {
-            trying.linked(now);
+    pub(crate) fn on_connected(&mut self, now: Mono) {
+        if let Some(current_attempt) = self.0.as_mut().and_then(|open| open.current_attempt.as_mut()) {
+            current_attempt.connected(now);
         }
     }
 
     /// Where the attempt in progress leaves word of how far it came, while the account is open.
-    pub(crate) fn left(&mut self) -> Option<&mut Left> {
-        self.0.as_mut().map(|open| &mut open.left)
+    pub(crate) fn progress_mut(&mut self) -> Option<&mut CallProgress> {
+        self.0.as_mut().map(|open| &mut open.progress)
     }
 
     /// What upstreams said to the attempt in progress, whose hops are told later.
-    pub(crate) fn note(&mut self, notes: Vec<Note>) {
+    pub(crate) fn add_notes(&mut self, notes: Vec<AttemptNote>) {
         if let Some(open) = &mut self.0 {
             let before = open.hops.len();
             open.notes.extend(notes.into_iter().map(|note| (before + usize::from(note.hop), note)));
@@ -227,20 +233,20 @@ impl Account {
     }
 
     /// The attempt in progress is answered by its provider with this key.
-    pub(crate) fn keyed(&mut self, provider_key: Option<Name>) {
+    pub(crate) fn set_provider_key(&mut self, provider_key: Option<Name>) {
         if let Some(open) = &mut self.0 {
             open.provider_key = provider_key;
         }
     }
 
     /// The attempt in progress failed before its first byte.
-    pub(crate) fn failed(&mut self, failed: &Failed) {
-        self.note(failed.notes.clone());
+    pub(crate) fn on_attempt_failed(&mut self, failed: &CallError) {
+        self.add_notes(failed.notes.clone());
         if let Some(open) = &mut self.0 {
             let now = open.edge.host.now();
             let overhead = open.overhead_bill(failed, now);
-            open.tried(&failed.tail, now);
-            open.left = Left::Untold;
+            open.finish_attempt(&failed.tail, now);
+            open.progress = CallProgress::Unknown;
             if let Some(bill) = overhead {
                 open.pay_overhead(&bill, Outcome::Failed, Some(failed.failure.code));
             }
@@ -252,42 +258,43 @@ impl Account {
     }
 
     /// The attempt that answers weighs on its site until the account is closed.
-    pub(crate) fn flies(&mut self, flight: Option<Flight>) {
+    pub(crate) fn set_in_flight(&mut self, in_flight: Option<InFlightGuard>) {
         if let Some(open) = &mut self.0 {
-            open.flight = flight;
+            open.in_flight = in_flight;
         }
     }
 
     /// Every target has failed, and the call goes over `route` instead, with all the time that its models allow. Gives what its caller
     /// is told of its budgets now; `None` when they do not pay.
-    pub(crate) async fn start_anew(
+    pub(crate) async fn switch_route(
         &mut self,
-        call: &mut Call,
-        route: &mut Route,
+        call: &mut ParsedCall,
+        route: &mut CallRoute,
     ) -> Option<Vec<HeaderValue>> {
         let open = self.0.as_deref_mut()?;
-        open.permit.pay_anew(&open.edge, &open.caller, call, route).await.then_some(())?;
-        (open.off, open.times.begun_anew) = (thresholds::names(call.off()), Some(open.edge.host.now()));
+        open.permit.exchange_hold(&open.edge, &open.caller, call, route).await.then_some(())?;
+        (open.disabled_features, open.times.fallback_started) =
+            (thresholds::feature_names(call.disabled_features()), Some(open.edge.host.now()));
         Some(open.permit.notices.clone())
     }
 
     /// No model answered, and the caller is to get an old answer.
-    pub(crate) fn stands_in(&mut self, stale: Stale) {
+    pub(crate) fn set_stale_response(&mut self, stale: StaleResponse) {
         if let Some(open) = &mut self.0 {
-            open.sent.bytes = stale.replayed.answer.body.len() as u64;
+            open.sent.bytes = stale.cached.stored.body.len() as u64;
             open.stale = Some(Box::new(stale));
         }
     }
 
     /// An answer began.
-    pub(crate) fn answered(&mut self, status: u16, now: Mono) {
+    pub(crate) fn on_response_started(&mut self, status: u16, now: Mono) {
         if let Some(open) = &mut self.0 {
             open.status = status;
             open.times.head = Some(now);
             // No attempt follows, and the headers pin what the connection had read with them.
             open.arrival.headers = HeaderMap::new();
-            open.metered = Metered::of(open);
-            open.count(&[]);
+            open.meter = CostMeter::of(open);
+            open.count_output(&[]);
             if let Some((attempt, _)) = &open.attempt {
                 open.edge.metrics.answered(&attempt.path);
             }
@@ -295,93 +302,94 @@ impl Account {
     }
 
     /// A piece of the answer goes to the caller.
-    pub(crate) fn piece(&mut self, len: usize, now: Mono) {
+    pub(crate) fn on_chunk_sent(&mut self, len: usize, now: Mono) {
         let Some(open) = &mut self.0 else { return };
-        open.sent.pieces = open.sent.pieces.saturating_add(1);
+        open.sent.chunks = open.sent.chunks.saturating_add(1);
         open.sent.bytes = open.sent.bytes.saturating_add(len as u64);
         let times = &mut open.times;
-        match times.last_piece {
+        match times.last_chunk {
             Some(last) => times.longest_gap = times.longest_gap.max(Some(now.since(last))),
             None => times.first_byte = Some(now),
         }
-        times.last_piece = Some(now);
+        times.last_chunk = Some(now);
     }
 
     /// These events of the answer were written. The call is over when a strict budget holds no more for it.
-    pub(crate) fn writes(&mut self, events: &Bytes, now: Mono) -> Option<&Stopped> {
+    pub(crate) fn on_events(&mut self, events: &Bytes, now: Mono) -> Option<&BudgetStop> {
         let open = self.0.as_deref_mut()?;
-        open.count(events);
+        open.count_output(events);
         open.record_progress(now);
-        let metered = open.metered.as_mut().filter(|metered| metered.is_due())?;
+        let metered = open.meter.as_mut().filter(|metered| metered.is_due())?;
         let written = metered.written();
         let likely = open.attempt.as_ref().map(|(_, bound)| bound.likely).unwrap_or_default();
-        let usage = open.with_pieces(Usage::of_text(likely, written), now);
-        let passed = open.metered.as_ref()?.passed(&usage)?;
-        let payer = open.permit.payers.iter().find(|payer| payer.id() == passed)?;
-        open.stopped = Some(Stopped { budget: payer.budget.name.clone(), written });
-        open.stopped.as_ref()
+        let usage = open.complete_usage(Usage::of_text(likely, written), now);
+        let exceeded = open.meter.as_ref()?.exceeded_budget(&usage)?;
+        let payer = open.permit.payers.iter().find(|payer| payer.id() == exceeded)?;
+        open.budget_stop = Some(BudgetStop { budget: payer.budget.name.clone(), written });
+        open.budget_stop.as_ref()
     }
 
     /// Counts the text of a whole answer in the client's API, if `tail` has no final usage for it.
-    pub(crate) fn count_whole(&mut self, body: &[u8], tail: &Tail) {
+    pub(crate) fn count_buffered(&mut self, body: &[u8], tail: &CallTail) {
         let Some(open) = self.0.as_deref_mut().filter(|open| open.final_usage(tail).is_none()) else {
             return;
         };
         let mut output = open.new_output();
-        open.output = dialect::estimated::answer_texts(body, |text| output.add(text)).then_some(output);
+        open.output =
+            dialect::estimated::for_each_response_text(body, |text| output.add(text)).then_some(output);
     }
 
     /// The answer ended as `tail` says. Returns the usage that is charged if that is an estimate.
-    pub(crate) fn close(&mut self, tail: Tail) -> Option<Usage> {
+    pub(crate) fn settle(&mut self, tail: CallTail) -> Option<Usage> {
         let open = self.0.take()?;
         let ended = open.edge.host.now();
-        open.close(tail, ended)
+        open.settle(tail, ended)
     }
 
     /// There is no answer: the caller is told `code` with `status`.
-    pub(crate) fn fail(&mut self, code: Code, status: u16) {
+    pub(crate) fn settle_failure(&mut self, code: Code, status: u16) {
         if let Some(mut open) = self.0.take() {
             open.status = status;
             let now = open.edge.host.now();
-            open.close(ended(Outcome::Failed, code, false), now);
+            open.settle(ended(Outcome::Failed, code, false), now);
         }
     }
 }
 
-impl Drop for Account {
+impl Drop for CallState {
     fn drop(&mut self) {
         if let Some(open) = self.0.take() {
-            open.leave();
+            open.on_disconnect();
         }
     }
 }
 
-const fn ended(outcome: Outcome, code: Code, reached_upstream: bool) -> Tail {
-    Tail::without_usage(outcome, Some(code), reached_upstream, Vec::new())
+const fn ended(outcome: Outcome, code: Code, reached_upstream: bool) -> CallTail {
+    CallTail::without_usage(outcome, Some(code), reached_upstream, Vec::new())
 }
 
-impl Open {
+impl OpenCall {
     /// Counts the text in whole `events` of the target's stream.
-    fn count(&mut self, events: &[u8]) {
+    fn count_output(&mut self, events: &[u8]) {
         let Some((attempt, _)) = &self.attempt else { return };
         if !self.stream || !self.arrival.operation.is_capped() {
             return;
         }
         let target = egress::target_of(attempt.candidate.model.dialect);
         let mut output = self.output.take().unwrap_or_else(|| self.new_output());
-        target.written(events, |text| {
+        target.for_each_output_text(events, |text| {
             output.add(text);
-            self.metered.iter_mut().for_each(|metered| metered.add(text));
+            self.meter.iter_mut().for_each(|metered| metered.add(text));
         });
         self.output = Some(output);
     }
 
     /// The call ended at `ended` as `tail` says. Returns the usage that is charged if that is an estimate.
-    fn close(mut self: Box<Self>, tail: Tail, ended: Mono) -> Option<Usage> {
-        let mut bill = Bill::of(&self, &tail, ended);
+    fn settle(mut self: Box<Self>, tail: CallTail, ended: Mono) -> Option<Usage> {
+        let mut bill = CallBill::of(&self, &tail, ended);
         let risk = self.remaining_risk(&bill, &tail, ended);
         self.calibrate(&tail, ended);
-        self.tried(&tail, ended);
+        self.finish_attempt(&tail, ended);
         if let Some(risk) = risk {
             bill.actual.retain(|(budget, _)| risk.actual.iter().all(|(paid, _)| paid != budget));
             self.pay_overhead(&risk, tail.outcome, tail.code);
@@ -389,47 +397,48 @@ impl Open {
         let receipt = self.receipt(&bill, tail.outcome, tail.code);
         let Self { permit, overhead, paid, .. } = &mut *self;
         // Limits count overhead, too: they bound what one tenant's failing calls take from a provider's budgets.
-        let answered = bill.usage.input.saturating_add(bill.usage.output).saturating_add(paid.tokens);
-        permit.settle(overhead.iter().fold(answered, |sum, attempt| sum.saturating_add(attempt.tokens)));
+        let used = bill.usage.input.saturating_add(bill.usage.output).saturating_add(paid.tokens);
+        permit.settle(overhead.iter().fold(used, |sum, attempt| sum.saturating_add(attempt.tokens)));
         let hold = permit.hold.take()?;
         let receipt = hold.settle(receipt, &bill.actual);
-        let closed = Closed { open: &self, receipt: &receipt, ended };
-        self.make_known(&receipt);
-        self.edge.metrics.closed(&closed);
-        observe::keep(&self.edge, &closed);
-        spans::call(&self.edge, &closed);
+        let settled = SettledCall { open: &self, receipt: &receipt, ended };
+        self.notify_observers(&receipt);
+        self.edge.metrics.closed(&settled);
+        observe::record_settled(&self.edge, &settled);
+        spans::call(&self.edge, &settled);
         bill.estimated.then_some(bill.usage)
     }
 
     /// Tells how the call ended to what learns of it.
-    fn make_known(&self, receipt: &Receipt) {
+    fn notify_observers(&self, receipt: &Receipt) {
         if let Some(claim) = &self.arrival.claim {
-            claim.settled(receipt, self.sent.pieces > 0);
+            claim.on_settled(receipt, self.sent.chunks > 0);
         }
-        if let Some(slot) = self.arrival.slot.as_ref().filter(|_| receipt.outcome == Outcome::Complete) {
-            slot.completed();
+        if let Some(slot) = self.arrival.stale_slot.as_ref().filter(|_| receipt.outcome == Outcome::Complete)
+        {
+            slot.mark_complete();
         }
         let Some(attempt) = &self.attempt else { return };
         self.edge.dispatcher.regions().audit(attempt, receipt);
         if receipt.outcome == Outcome::Cut && receipt.code.is_none_or(|code| code.blame() == Blame::Upstream)
         {
-            self.edge.dispatcher.scores().broke(&attempt.0.candidate, &receipt.tenant);
+            self.edge.dispatcher.scores().record_truncation(&attempt.0.candidate, &receipt.tenant);
         }
     }
 
     /// Whether it is a stream that has waited for so long that its head may have gone ahead of its answer.
-    pub(crate) fn may_be_ahead(&self) -> bool {
+    pub(crate) fn may_have_sent_headers(&self) -> bool {
         let admitted = self.times.admitted.unwrap_or(self.arrival.started);
-        self.stream && self.edge.host.now() >= admitted + self.edge.guard.keep_alive
+        self.stream && self.edge.host.now() >= admitted + self.edge.node_limits.keep_alive
     }
 
     /// Hops as operators read them, with what upstreams said.
-    pub(crate) fn told<'a>(&self, hops: impl Iterator<Item = &'a Hop>) -> Vec<Told> {
+    pub(crate) fn hop_reports<'a>(&self, hops: impl Iterator<Item = &'a Hop>) -> Vec<Told> {
         let note = |at: usize| self.notes.iter().find(|(hop, _note)| *hop == at).map(|(_hop, note)| note);
         hops.enumerate().map(|(at, hop)| Told::new(hop, note(at))).collect()
     }
 
-    fn receipt(&self, bill: &Bill, outcome: Outcome, code: Option<Code>) -> Receipt {
+    fn receipt(&self, bill: &CallBill, outcome: Outcome, code: Option<Code>) -> Receipt {
         let principal = self.caller.principal();
         let model = self.attempt.as_ref().map(|(attempt, _)| &attempt.candidate.model);
         Receipt {
@@ -440,8 +449,8 @@ impl Open {
             app: principal.app.clone(),
             key: principal.key.clone(),
             scenario: self.scenario(),
-            user: self.arrival.behalf.named_user(),
-            model: model.map(|model| model.name.clone()).or_else(|| self.asked.clone()),
+            user: self.arrival.attribution.named_user(),
+            model: model.map(|model| model.name.clone()).or_else(|| self.requested_model.clone()),
             operation: Some(self.arrival.operation),
             region: self.edge.region.clone(),
             served_by: self.attempt.as_ref().map(|(attempt, _)| observe::served_by(&attempt.path)),
@@ -455,14 +464,14 @@ impl Open {
             outcome,
             code,
             charges: Vec::new(),
-            requested_model: Since(self.asked.clone()),
+            requested_model: Since(self.requested_model.clone()),
         }
     }
 
     /// The scenario, as receipts tell it.
     fn scenario(&self) -> Option<Name> {
-        let (edge, said) = (&self.edge, self.arrival.behalf.scenario.as_ref());
-        edge.scenarios.told(&self.caller.principal().tenant, said, edge.host.now())
+        let (edge, requested) = (&self.edge, self.arrival.attribution.scenario.as_ref());
+        edge.scenarios.receipt_name(&self.caller.principal().tenant, requested, edge.host.now())
     }
 
     /// The provider, when the last attempt went to one.
@@ -471,12 +480,12 @@ impl Open {
         attempt.candidate.model.provider.clone().filter(|_| attempt.path.is_provider())
     }
 
-    pub(super) fn asks(&self) -> &[(base::BudgetId, base::Amount)] {
-        &self.permit.asks
+    pub(super) fn hold_amounts(&self) -> &[(base::BudgetId, base::Amount)] {
+        &self.permit.hold_amounts
     }
 
     /// The budgets that pay for what the last attempt came to.
-    pub(super) fn payers(&self) -> impl Iterator<Item = &Payer> {
+    pub(super) fn payers(&self) -> impl Iterator<Item = &PayingBudget> {
         let attempt = self.attempt.as_ref().map(|(attempt, _)| attempt);
         self.permit.payers.iter().filter(move |payer| attempt.is_none_or(|attempt| payer.pays(attempt)))
     }

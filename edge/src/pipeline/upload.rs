@@ -8,9 +8,9 @@ use std::ops::Range;
 use std::time::Duration;
 
 use base::Code;
-use dialect::canon::Unfit;
-use dialect::framing::multipart::{BadForm, Head, Item, Parser};
-use egress::Room;
+use dialect::canon::ConversionError;
+use dialect::framing::multipart::{MultipartError, MultipartItem, MultipartParser, PartHeader};
+use egress::MemoryBudget;
 use http::HeaderMap;
 use http::header::{CONTENT_LENGTH, CONTENT_TYPE};
 use ring::digest::{Context, Digest, SHA256};
@@ -18,88 +18,89 @@ use runtime::Host;
 
 use crate::config::Config;
 use crate::identity::Caller;
-use crate::ingress::{BodyError, Upload};
+use crate::ingress::{BodyError, RequestBody};
 use crate::pipeline::services::Edge;
 use crate::pipeline::{convert, idempotency};
 use crate::rejection::Rejection;
-use temp_file::{Scratch, Stored, Writer};
+use temp_file::{StoredBytes, TempStorage, UploadWriter};
 
 /// Most parts of a form: an edit takes 16 images.
-const MOST_PARTS: usize = 64;
+const MAX_PARTS: usize = 64;
 
 /// Most bytes of all its fields that are no files: a prompt for an image may have 32,000 characters.
-const TEXT_BYTES: usize = 256 * 1024;
+const MAX_TEXT_BYTES: usize = 256 * 1024;
 
 /// The node's limits and temporary storage for multipart uploads.
 #[derive(Debug)]
 pub(crate) struct Uploads {
     max_bytes: usize,
     timeout: Duration,
-    pub(crate) scratch: Scratch,
+    pub(crate) scratch: TempStorage,
 }
 
 impl Uploads {
     /// Performs no I/O: the directory is created when the first upload needs it.
     pub(crate) fn new(host: &Host, config: &Config) -> Self {
         let dir = config.files.directory.clone().unwrap_or_else(|| config.data.join("files"));
-        let scratch = Scratch { host: host.clone(), dir, room: Room::new(config.files.uploading_bytes) };
-        Self { max_bytes: config.files.upload_bytes, timeout: config.files.upload_time, scratch }
+        let scratch =
+            TempStorage { host: host.clone(), dir, quota: MemoryBudget::new(config.files.uploading_bytes) };
+        Self { max_bytes: config.files.upload_bytes, timeout: config.files.upload_timeout, scratch }
     }
 }
 
 #[derive(Debug)]
-pub(crate) struct Multipart {
-    pub(crate) parts: Vec<Part>,
+pub(crate) struct MultipartForm {
+    pub(crate) parts: Vec<FormPart>,
     /// Their contents, one after the other.
-    pub(crate) stored: Stored,
+    pub(crate) stored: StoredBytes,
     /// Drawn here, so that no content holds it.
     pub(crate) boundary: String,
     digest: Option<Digest>,
 }
 
 #[derive(Debug)]
-pub(crate) struct Part {
-    pub(crate) head: Head,
+pub(crate) struct FormPart {
+    pub(crate) head: PartHeader,
     pub(crate) range: Range<u64>,
     /// Its content, unless it is a file.
     pub(crate) text: Option<String>,
 }
 
-struct Reading<'a> {
-    parts: Vec<Part>,
-    writer: Writer<'a>,
+struct FormReader<'a> {
+    parts: Vec<FormPart>,
+    writer: UploadWriter<'a>,
     digest: Option<Context>,
 }
 
-impl Multipart {
+impl MultipartForm {
     pub(crate) async fn read(
         edge: &Edge,
         caller: &Caller,
         headers: &HeaderMap,
-        body: Upload,
+        body: RequestBody,
     ) -> Result<Self, Rejection> {
-        convert::uncoded(headers)?;
-        let told = |name| headers.get(name)?.to_str().ok();
-        let parser = told(CONTENT_TYPE).and_then(Parser::new).ok_or_else(|| {
+        convert::check_unencoded(headers)?;
+        let header = |name| headers.get(name)?.to_str().ok();
+        let parser = header(CONTENT_TYPE).and_then(MultipartParser::new).ok_or_else(|| {
             Rejection::new(
                 Code::UnsupportedMediaType,
                 "The body must be `multipart/form-data` with a boundary, as `curl -F` sends it.",
             )
         })?;
-        let (limit, within) = (edge.uploads.max_bytes, edge.uploads.timeout);
-        if told(CONTENT_LENGTH)
+        let (limit, timeout) = (edge.uploads.max_bytes, edge.uploads.timeout);
+        if header(CONTENT_LENGTH)
             .is_some_and(|length| !length.parse().is_ok_and(|length: usize| length <= limit))
         {
             return Err(BodyError::TooLarge { limit }.into());
         }
         let digest = headers.contains_key(idempotency::HEADER).then(|| Context::new(&SHA256));
         let writer = edge.uploads.scratch.writer(&caller.principal().tenant);
-        let mut reading = Reading { parts: Vec::new(), writer, digest };
+        let mut reader = FormReader { parts: Vec::new(), writer, digest };
         edge.host
-            .timeout(within, reading.all(parser, body, limit))
+            .timeout(timeout, reader.read_all(parser, body, limit))
             .await
-            .map_err(|_late| BodyError::Slow(within))??;
-        reading.finish(format!("portolan{:032x}", edge.host.random_u128())).await
+            .map_err(|_late| BodyError::Timeout(timeout))??;
+        reader.finish(format!("portolan{:032x}", edge.host.random_u128())).await
     }
 
     /// Bytes of all contents.
@@ -113,62 +114,74 @@ impl Multipart {
     }
 
     /// A field that is no file, if it is there.
-    pub(crate) fn text(&self, name: &str) -> Result<Option<&str>, Unfit> {
-        self.only(name)?
+    pub(crate) fn text(&self, name: &str) -> Result<Option<&str>, ConversionError> {
+        self.unique_part(name)?
             .map(|part| {
-                part.text.as_deref().ok_or_else(|| Unfit::new(name, "is a file; send it without a filename"))
+                part.text
+                    .as_deref()
+                    .ok_or_else(|| ConversionError::new(name, "is a file; send it without a filename"))
             })
             .transpose()
     }
 
     /// A file that must be there.
-    pub(crate) fn file(&self, name: &str) -> Result<&Part, Unfit> {
-        let file = self.only(name)?.filter(|part| part.text.is_none() && part.size() > 0);
+    pub(crate) fn file(&self, name: &str) -> Result<&FormPart, ConversionError> {
+        let file = self.unique_part(name)?.filter(|part| part.text.is_none() && part.size() > 0);
         file.ok_or_else(|| {
-            Unfit::new(name, format!("is missing or empty; send a file, as `curl -F {name}=@PATH` does"))
+            ConversionError::new(
+                name,
+                format!("is missing or empty; send a file, as `curl -F {name}=@PATH` does"),
+            )
         })
     }
 
-    fn only(&self, name: &str) -> Result<Option<&Part>, Unfit> {
+    fn unique_part(&self, name: &str) -> Result<Option<&FormPart>, ConversionError> {
         let mut parts = self.parts.iter().filter(|part| part.head.name == name);
         match (parts.next(), parts.next()) {
             (only, None) => Ok(only),
-            _several => Err(Unfit::new(name, "is given more than once; send it once")),
+            _several => Err(ConversionError::new(name, "is given more than once; send it once")),
         }
     }
 }
 
-impl Part {
+impl FormPart {
     pub(crate) const fn size(&self) -> u64 {
         self.range.end - self.range.start
     }
 }
 
-impl Reading<'_> {
-    async fn all(&mut self, mut parser: Parser, mut body: Upload, limit: usize) -> Result<(), Rejection> {
-        let mut left = limit;
+impl FormReader<'_> {
+    async fn read_all(
+        &mut self,
+        mut parser: MultipartParser,
+        mut body: RequestBody,
+        limit: usize,
+    ) -> Result<(), Rejection> {
+        let mut remaining = limit;
         while let Some(read) = body.next().await? {
-            left = left.checked_sub(read.len()).ok_or(BodyError::TooLarge { limit })?;
+            remaining = remaining.checked_sub(read.len()).ok_or(BodyError::TooLarge { limit })?;
             parser.push(&read);
             while let Some(item) = parser.pop()? {
-                self.take(item).await?;
+                self.handle_item(item).await?;
             }
         }
-        if parser.is_whole() {
+        if parser.is_complete() {
             Ok(())
         } else {
-            Err(BadForm("it ends before its closing boundary; send all of it").into())
+            Err(MultipartError("it ends before its closing boundary; send all of it").into())
         }
     }
 
-    async fn take(&mut self, item: Item) -> Result<(), Rejection> {
+    async fn handle_item(&mut self, item: MultipartItem) -> Result<(), Rejection> {
         let (at, count) = (self.writer.size(), self.parts.len());
         match (item, self.parts.last_mut()) {
-            (Item::Head(_), _) if count >= MOST_PARTS => {
-                return Err(BadForm("it has more than 64 parts; send fewer").into());
+            (MultipartItem::PartHeader(_), _) if count >= MAX_PARTS => {
+                return Err(MultipartError("it has more than 64 parts; send fewer").into());
             }
-            (Item::Head(head), _) => self.parts.push(Part { head, range: at..at, text: None }),
-            (Item::Data(data), part) => {
+            (MultipartItem::PartHeader(head), _) => {
+                self.parts.push(FormPart { head, range: at..at, text: None })
+            }
+            (MultipartItem::Data(data), part) => {
                 self.digest.iter_mut().for_each(|digest| digest.update(&data));
                 part.into_iter().for_each(|part| part.range.end += data.len() as u64);
                 self.writer.push(&data).await?;
@@ -177,29 +190,29 @@ impl Reading<'_> {
         Ok(())
     }
 
-    async fn finish(self, boundary: String) -> Result<Multipart, Rejection> {
+    async fn finish(self, boundary: String) -> Result<MultipartForm, Rejection> {
         let Self { mut parts, writer, mut digest } = self;
-        let (stored, mut left) = (writer.finish().await?, TEXT_BYTES as u64);
+        let (stored, mut remaining) = (writer.finish().await?, MAX_TEXT_BYTES as u64);
         for part in &mut parts {
             digest
                 .iter_mut()
                 .for_each(|digest| digest.update(format!(" {} {}", part.head.name, part.size()).as_bytes()));
             if part.head.filename.is_none() {
                 let no_text = || {
-                    Unfit::new(
+                    ConversionError::new(
                         &part.head.name,
                         "is no text in UTF-8, or all texts exceed 256 KiB; give a file a filename",
                     )
                 };
-                left = left.checked_sub(part.size()).ok_or_else(no_text)?;
+                remaining = remaining.checked_sub(part.size()).ok_or_else(no_text)?;
                 part.text = Some(
-                    String::from_utf8(stored.start(part.range.clone(), TEXT_BYTES).await?.into())
+                    String::from_utf8(stored.read_prefix(part.range.clone(), MAX_TEXT_BYTES).await?.into())
                         .map_err(|_bytes| no_text())?,
                 );
                 // With another character set, a server would read another text.
                 part.head.media_type = None;
             }
         }
-        Ok(Multipart { parts, stored, boundary, digest: digest.map(Context::finish) })
+        Ok(MultipartForm { parts, stored, boundary, digest: digest.map(Context::finish) })
     }
 }

@@ -2,7 +2,9 @@
 
 use base::Code;
 use dialect::MAX_EVENT;
-use egress::transport::websocket::{self, CLOSE_WITHIN, CloseCode, CloseFrame, Message, Role, Socket};
+use egress::transport::websocket::{
+    self, CLOSE_TIMEOUT, CloseCode, CloseFrame, Message, Role, UpgradedSocket,
+};
 use futures_util::{SinkExt as _, StreamExt as _};
 use http::header::{
     CONNECTION, SEC_WEBSOCKET_ACCEPT, SEC_WEBSOCKET_KEY, SEC_WEBSOCKET_PROTOCOL, SEC_WEBSOCKET_VERSION,
@@ -12,26 +14,26 @@ use http::request::Parts;
 use http::{HeaderMap, HeaderValue, Method, Response, StatusCode, Version};
 
 use crate::identity;
-use crate::ingress::Answer;
+use crate::ingress::ResponseBody;
 use crate::pipeline::services::Edge;
 use crate::rejection::Rejection;
 
 /// The headers that accept a handshake.
 pub(crate) fn handshake(head: &Parts) -> Result<HeaderMap, Rejection> {
-    let says = |name, wanted: &[u8]| {
+    let header_is = |name, wanted: &[u8]| {
         head.headers.get(name).is_some_and(|value| value.as_bytes().eq_ignore_ascii_case(wanted))
     };
-    let is_one = head.version == Version::HTTP_11
+    let is_websocket = head.version == Version::HTTP_11
         && head.method == Method::GET
-        && says(UPGRADE, b"websocket")
-        && says(SEC_WEBSOCKET_VERSION, b"13");
-    let key = head.headers.get(SEC_WEBSOCKET_KEY).filter(|_key| is_one).ok_or_else(|| {
+        && header_is(UPGRADE, b"websocket")
+        && header_is(SEC_WEBSOCKET_VERSION, b"13");
+    let key = head.headers.get(SEC_WEBSOCKET_KEY).filter(|_key| is_websocket).ok_or_else(|| {
         Rejection::new(
             Code::InvalidRequest,
             "This path takes a WebSocket of version 13, opened over HTTP/1.1.",
         )
     })?;
-    let accept = websocket::accept(key.as_bytes());
+    let accept = websocket::accept_key(key.as_bytes());
     // A browser gives up unless one of its offers is taken.
     let protocol = identity::protocols(&head.headers).find(|offer| ["realtime", "chat"].contains(offer));
     let headers = [
@@ -47,12 +49,12 @@ pub(crate) fn handshake(head: &Parts) -> Result<HeaderMap, Rejection> {
 }
 
 /// The answer after which `session` has the socket.
-pub(crate) fn switch<F: Future<Output = ()> + Send + 'static>(
+pub(crate) fn upgrade<F: Future<Output = ()> + Send + 'static>(
     edge: &Edge,
-    session: impl FnOnce(Socket) -> F + Send + 'static,
-) -> Response<Answer> {
-    let limit = edge.guard.body_bytes.min(MAX_EVENT);
-    let mut response = Response::new(Answer::upgrade(move |upgraded| async move {
+    session: impl FnOnce(UpgradedSocket) -> F + Send + 'static,
+) -> Response<ResponseBody> {
+    let limit = edge.node_limits.body_bytes.min(MAX_EVENT);
+    let mut response = Response::new(ResponseBody::upgrade(move |upgraded| async move {
         session(websocket::socket(upgraded, Role::Server, limit).await).await;
     }));
     *response.status_mut() = StatusCode::SWITCHING_PROTOCOLS;
@@ -60,12 +62,12 @@ pub(crate) fn switch<F: Future<Output = ()> + Send + 'static>(
 }
 
 /// Closes a socket, after an error event where there is a reason `why`.
-pub(crate) async fn close(edge: &Edge, mut socket: Socket, why: Option<Rejection>) {
+pub(crate) async fn close(edge: &Edge, mut socket: UpgradedSocket, why: Option<Rejection>) {
     let code = match why.as_ref().map(Rejection::code) {
         None => CloseCode::Normal,
         Some(Code::Draining) => CloseCode::Away,
         Some(code) if code.status() < 500 => CloseCode::Policy,
-        Some(_of_ours) => CloseCode::Error,
+        Some(_server_error) => CloseCode::Error,
     };
     let error =
         why.as_ref().map(|why| websocket::text(dialect::openai::realtime::error(why.code(), why.message())));
@@ -79,11 +81,11 @@ pub(crate) async fn close(edge: &Edge, mut socket: Socket, why: Option<Rejection
         drop(socket.flush().await);
         while let Some(Ok(_unwanted)) = socket.next().await {}
     };
-    let (Ok(()) | Err(runtime::Late)) = edge.host.timeout(CLOSE_WITHIN, closing).await;
+    let (Ok(()) | Err(runtime::Elapsed)) = edge.host.timeout(CLOSE_TIMEOUT, closing).await;
 }
 
 /// What a caller says next; `None` when it closed. Cancel safe.
-pub(crate) async fn said<E>(
+pub(crate) async fn receive<E>(
     socket: &mut (impl futures_util::Stream<Item = Result<Message, E>> + Unpin),
 ) -> Result<Option<bytes::Bytes>, Rejection> {
     loop {

@@ -7,35 +7,39 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use base::{Mono, TenantName, Tokens};
-use edge_core::bound::Bound;
-use edge_core::plan::{Attempt, Path};
-use wire::catalog::{Alarm, Operation};
+use edge_core::bound::CostBound;
+use edge_core::plan::{TargetAttempt, UpstreamPath};
+use wire::catalog::{LatchAlarm, Operation};
 use wire::ledger::Receipt;
 use wire::regions::{Latch, SiteName};
 
-use super::Regions;
+use super::RegionSteering;
 
-/// So many calls raise the alarm, each within [`LATELY`] of the last.
-const ENOUGH: u8 = 3;
-const LATELY: Duration = Duration::from_secs(60);
+/// So many calls raise the alarm, each within [`ALARM_WINDOW`] of the last.
+const ALARM_THRESHOLD: u8 = 3;
+const ALARM_WINDOW: Duration = Duration::from_secs(60);
 
 #[derive(Debug, Default)]
-pub(super) struct Audit(BTreeMap<Latch, Suspicion>);
+pub(super) struct OverbillingAudit(BTreeMap<Latch, OverbillingCount>);
 
 /// Of calls that were overbilled.
 #[derive(Debug)]
-struct Suspicion {
+struct OverbillingCount {
     calls: u8,
     last: Mono,
     first_tenant: TenantName,
     has_others: bool,
 }
 
-impl Regions {
+impl RegionSteering {
     /// Holds what an upstream reported of a call against what bounds that.
-    pub(crate) fn audit(&self, (attempt, bound): &(Attempt, Bound), receipt: &Receipt) -> Option<()> {
+    pub(crate) fn audit(
+        &self,
+        (attempt, bound): &(TargetAttempt, CostBound),
+        receipt: &Receipt,
+    ) -> Option<()> {
         let model = Some(&attempt.candidate.model)
-            .filter(|model| model.serving.latch_on.contains(&Alarm::Overbilling))?;
+            .filter(|model| model.serving.latch_on.contains(&LatchAlarm::Overbilling))?;
         let operation =
             receipt.operation.filter(|_| !receipt.estimated && receipt.usage.input > Tokens(0))?;
         // Servers count a few tokens of their own, and round.
@@ -46,39 +50,40 @@ impl Regions {
             || (exceeds(receipt.usage.output, bound.output) && operation.is_capped());
         is_over.then_some(())?;
         let site = match &attempt.path {
-            Path::Local => SiteName::Region(self.home.clone()),
-            Path::Peer(link) => SiteName::Region(link.region.clone()),
-            Path::Central(_) | Path::Direct => SiteName::Provider(model.provider.clone()?),
+            UpstreamPath::Local => SiteName::Region(self.home.clone()),
+            UpstreamPath::Peer(link) => SiteName::Region(link.region.clone()),
+            UpstreamPath::Central(_) | UpstreamPath::Direct => SiteName::Provider(model.provider.clone()?),
         };
         let latch = Latch { site, model: model.name.clone(), replica: None };
-        self.audit.lock().note(latch, &receipt.tenant, self.host.now());
+        self.audit.lock().record(latch, &receipt.tenant, self.host.now());
         Some(())
     }
 }
 
-impl Audit {
-    fn note(&mut self, latch: Latch, tenant: &TenantName, now: Mono) {
-        self.forget(now);
-        let first = Suspicion { calls: 0, last: now, first_tenant: tenant.clone(), has_others: false };
-        let suspicion = self.0.entry(latch).or_insert(first);
-        (suspicion.calls, suspicion.last) = (suspicion.calls.saturating_add(1), now);
-        suspicion.has_others |= suspicion.first_tenant != *tenant;
+impl OverbillingAudit {
+    fn record(&mut self, latch: Latch, tenant: &TenantName, now: Mono) {
+        self.expire(now);
+        let first = OverbillingCount { calls: 0, last: now, first_tenant: tenant.clone(), has_others: false };
+        let count = self.0.entry(latch).or_insert(first);
+        (count.calls, count.last) = (count.calls.saturating_add(1), now);
+        count.has_others |= count.first_tenant != *tenant;
     }
 
     /// What is to be latched, in a mesh of so many tenants.
     pub(super) fn alarms(&mut self, tenants: usize, now: Mono) -> Vec<Latch> {
-        self.forget(now);
-        let raised = self.0.iter().filter(|(_, one)| one.calls >= ENOUGH && (one.has_others || tenants == 1));
+        self.expire(now);
+        let raised =
+            self.0.iter().filter(|(_, one)| one.calls >= ALARM_THRESHOLD && (one.has_others || tenants == 1));
         raised.map(|(latch, _)| latch.clone()).collect()
     }
 
     /// An operator has returned a site: what raised an alarm there before must not raise it again.
-    pub(super) fn acquit(&mut self, site: &SiteName) {
+    pub(super) fn reset_site(&mut self, site: &SiteName) {
         self.0.retain(|latch, _| latch.site != *site);
     }
 
-    fn forget(&mut self, now: Mono) {
-        self.0.retain(|_, suspicion| now < suspicion.last + LATELY);
+    fn expire(&mut self, now: Mono) {
+        self.0.retain(|_, count| now < count.last + ALARM_WINDOW);
     }
 }
 
@@ -91,10 +96,10 @@ mod tests {
     fn three_overbilled_calls_raise_the_alarm_unless_they_are_far_apart_or_one_tenants_among_others() {
         let latch = Latch { site: "eu".parse().unwrap(), model: "m".parse().unwrap(), replica: None };
         let raises = |(callers, gap_s, tenants): (&str, u64, usize)| {
-            let (mut audit, mut now) = (Audit::default(), Mono::ZERO);
+            let (mut audit, mut now) = (OverbillingAudit::default(), Mono::ZERO);
             for tenant in callers.split(' ') {
                 now = now + Duration::from_secs(gap_s);
-                audit.note(latch.clone(), &tenant.parse().unwrap(), now);
+                audit.record(latch.clone(), &tenant.parse().unwrap(), now);
             }
             !audit.alarms(tenants, now).is_empty()
         };
@@ -106,11 +111,11 @@ mod tests {
     fn the_return_of_one_site_clears_no_other() {
         let at =
             |site: &str| Latch { site: site.parse().unwrap(), model: "m".parse().unwrap(), replica: None };
-        let mut audit = Audit::default();
-        for site in ["eu", "us"].repeat(ENOUGH.into()) {
-            audit.note(at(site), &"a".parse().unwrap(), Mono::ZERO);
+        let mut audit = OverbillingAudit::default();
+        for site in ["eu", "us"].repeat(ALARM_THRESHOLD.into()) {
+            audit.record(at(site), &"a".parse().unwrap(), Mono::ZERO);
         }
-        audit.acquit(&at("eu").site);
+        audit.reset_site(&at("eu").site);
         assert_eq!(audit.alarms(1, Mono::ZERO), [at("us")]);
     }
 }

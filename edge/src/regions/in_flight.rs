@@ -4,44 +4,48 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use base::{Blame, Code, Mono, TenantName, Usage};
-use egress::Failed;
-use upstream::{Outcome, Speed};
+use egress::CallError;
+use upstream::{BreakerOutcome, ModelSpeed};
 use wire::call::CallHead;
 use wire::regions::Site;
 
-use super::pick::Steered;
-use super::routers::Pool;
-use super::{Leg, Regions};
+use super::pick::RouterDecision;
+use super::routers::ModelRouter;
+use super::{PlannedAttempt, RegionSteering};
 
 #[derive(Debug)]
-pub(crate) struct Flight(Box<Counted>);
+pub(crate) struct InFlightGuard(Box<InFlightAttempt>);
 
 #[derive(Debug)]
-struct Counted {
-    regions: Arc<Regions>,
-    pool: Arc<Pool>,
+struct InFlightAttempt {
+    regions: Arc<RegionSteering>,
+    pool: Arc<ModelRouter>,
     site: Site,
     tenant: TenantName,
     rtt: Duration,
     began: Mono,
     is_prompt: bool,
-    attempt: Option<steering::Attempt>,
+    attempt: Option<steering::SiteAttempt>,
 }
 
-impl Regions {
+impl RegionSteering {
     /// An attempt is sent; `None` where no router chose it.
-    pub(crate) fn begin(self: &Arc<Self>, leg: &Leg, head: &CallHead) -> Option<Flight> {
-        let Steered { pool, call, decision, .. } = leg.steered.as_deref()?;
-        let (site, began, is_prompt) = (decision.site, self.host.now(), head.is_prompt());
+    pub(crate) fn begin(
+        self: &Arc<Self>,
+        planned: &PlannedAttempt,
+        head: &CallHead,
+    ) -> Option<InFlightGuard> {
+        let RouterDecision { pool, call, decision, .. } = planned.steered.as_deref()?;
+        let (site, began, is_prompt) = (decision.site, self.host.now(), head.responds_early());
         let mut attempt = pool.router.lock().begin(call, *decision, began);
         if !is_prompt {
             attempt.ignore_time();
         }
-        if let Some(name) = self.chart.load().notice.legend.name(site) {
+        if let Some(name) = self.routers.load().notice.ids.name(site) {
             self.metrics.attempts(name.to_string(), decision.reason.as_str()).inc();
         }
-        let rtt = leg.attempt.path.node().and_then(|link| link.rtt).unwrap_or_default();
-        Some(Flight(Box::new(Counted {
+        let rtt = planned.attempt.path.node().and_then(|link| link.rtt).unwrap_or_default();
+        Some(InFlightGuard(Box::new(InFlightAttempt {
             regions: Arc::clone(self),
             pool: Arc::clone(pool),
             site,
@@ -54,24 +58,25 @@ impl Regions {
     }
 }
 
-impl Flight {
+impl InFlightGuard {
     /// Its answer has begun; `usage` is known of one that is whole.
-    pub(crate) fn answered(&mut self, usage: Option<&Usage>) {
-        let Counted { regions, pool, rtt, began, is_prompt, .. } = &*self.0;
-        pool.witnesses.lock().answered(&self.0.tenant, *began);
+    pub(crate) fn record_response(&mut self, usage: Option<&Usage>) {
+        let InFlightAttempt { regions, pool, rtt, began, is_prompt, .. } = &*self.0;
+        pool.witnesses.lock().served(&self.0.tenant, *began);
         let waited = regions.host.now().since(*began);
-        let first_byte =
-            match Speed::of(pool.serving.speed).first_token_of(waited.saturating_sub(*rtt), usage) {
-                _ if *is_prompt => waited,
-                Duration::ZERO => Duration::ZERO,
-                first_token => first_token + *rtt,
-            };
-        self.record(Some(Outcome::Answered(first_byte)));
+        let first_byte = match ModelSpeed::from_measured(pool.serving.speed)
+            .estimate_first_token(waited.saturating_sub(*rtt), usage)
+        {
+            _ if *is_prompt => waited,
+            Duration::ZERO => Duration::ZERO,
+            first_token => first_token + *rtt,
+        };
+        self.record(Some(BreakerOutcome::Responded(first_byte)));
     }
 
     /// Being full is no failure of a site, nor is one edge's or the caller's.
-    pub(crate) fn failed(&mut self, failed: &Failed) {
-        let Counted { regions, pool, site, .. } = &*self.0;
+    pub(crate) fn record_failure(&mut self, failed: &CallError) {
+        let InFlightAttempt { regions, pool, site, .. } = &*self.0;
         let outcome = match failed.failure.code {
             Code::UpstreamRateLimited => {
                 let wait = Duration::from_millis(failed.failure.retry_after_ms.unwrap_or(1_000).into());
@@ -79,30 +84,29 @@ impl Flight {
                 None
             }
             Code::ModelOverloaded | Code::QueueFull | Code::NoTarget if !failed.tail.reached_upstream => None,
-            Code::UpstreamTimeout => Some(Outcome::TimedOut),
-            code => {
-                (code.blame() == Blame::Upstream || code == Code::UpstreamAuth).then_some(Outcome::Failed)
-            }
+            Code::UpstreamTimeout => Some(BreakerOutcome::TimedOut),
+            code => (code.blame() == Blame::Upstream || code == Code::UpstreamAuth)
+                .then_some(BreakerOutcome::Failed),
         };
-        let counts = |_: &Outcome| {
+        let counts = |_: &BreakerOutcome| {
             !failed.tail.reached_upstream
-                || pool.witnesses.lock().accuses(site.index(), &self.0.tenant, regions.host.now())
+                || pool.witnesses.lock().record_failure(site.index(), &self.0.tenant, regions.host.now())
         };
         self.record(outcome.filter(counts));
     }
 
-    fn record(&mut self, outcome: Option<Outcome>) {
-        let Counted { regions, pool, attempt: Some(attempt), .. } = &mut *self.0 else { return };
+    fn record(&mut self, outcome: Option<BreakerOutcome>) {
+        let InFlightAttempt { regions, pool, attempt: Some(attempt), .. } = &mut *self.0 else { return };
         match outcome {
             Some(outcome) => {
-                pool.router.lock().record(attempt, outcome, regions.host.now(), regions.dice.draw());
+                pool.router.lock().record(attempt, outcome, regions.host.now(), regions.rng.next_u64());
             }
             None => attempt.ignore_time(),
         }
     }
 }
 
-impl Drop for Counted {
+impl Drop for InFlightAttempt {
     fn drop(&mut self) {
         if let Some(attempt) = self.attempt.take() {
             self.pool.router.lock().end(attempt, self.regions.host.now());

@@ -7,78 +7,78 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use base::{Priority, Tokens};
-use edge_core::bound::Bound;
-use edge_core::plan::{Attempt, Candidate, Path};
-use steering::{Call, Decision, Preferences, Refusal};
+use edge_core::bound::CostBound;
+use edge_core::plan::{ModelCandidate, TargetAttempt, UpstreamPath};
+use steering::{NoSiteError, SiteDecision, SteeringPreferences, SteeringRequest};
 use wire::call::CallHead;
 use wire::catalog::{Operation, Residency};
-use wire::regions::{Legend, Site, Sites};
+use wire::regions::{IdMap, Site, SiteSet};
 
-use super::Regions;
-use super::routers::Pool;
+use super::RegionSteering;
+use super::routers::ModelRouter;
 use crate::identity::Caller;
 
 /// What steers one call, whichever model it comes to.
 #[derive(Debug)]
-pub(crate) struct Course {
+pub(crate) struct SteeringContext {
     pub(crate) residency: Residency,
     /// A hash of its tenant and its conversation.
     pub(crate) session: Option<u64>,
     /// Why it was kept from a place that has its model, in words for its caller.
-    pub(crate) held_back: Option<&'static str>,
+    pub(crate) unavailable_reason: Option<&'static str>,
     priority: Priority,
-    preferences: Preferences,
+    preferences: SteeringPreferences,
     /// Models whose demand it was counted in.
     counted: Vec<usize>,
 }
 
 /// An attempt, and how it was decided.
 #[derive(Clone, Debug)]
-pub(crate) struct Leg {
-    pub(crate) attempt: Attempt,
-    pub(super) steered: Option<Box<Steered>>,
+pub(crate) struct PlannedAttempt {
+    pub(crate) attempt: TargetAttempt,
+    pub(super) steered: Option<Box<RouterDecision>>,
 }
 
 #[derive(Clone, Debug)]
-pub(super) struct Steered {
-    pub(super) pool: Arc<Pool>,
-    pub(super) call: Call,
-    pub(super) decision: Decision,
+pub(super) struct RouterDecision {
+    pub(super) pool: Arc<ModelRouter>,
+    pub(super) call: SteeringRequest,
+    pub(super) decision: SiteDecision,
     /// What it was chosen from, nearest first.
-    paths: Vec<(Option<Site>, Path)>,
+    paths: Vec<(Option<Site>, UpstreamPath)>,
 }
 
-impl Course {
+impl SteeringContext {
     pub(crate) fn new(caller: &Caller, priority: Priority, session: Option<u64>) -> Self {
-        let (principal, usual) = (caller.principal(), Preferences::default());
+        let (principal, defaults) = (caller.principal(), SteeringPreferences::default());
         Self {
             residency: caller.residency().clone(),
             session: session.map(|hash| {
                 hash ^ (u64::from(crc32c::crc32c(principal.tenant.as_str().as_bytes())) * 0x1_0000_0001)
             }),
-            held_back: None,
+            unavailable_reason: None,
             priority: principal.priority.max(priority),
-            preferences: Preferences {
-                money: principal.steering.second_worth.unwrap_or(usual.money),
-                ..usual
+            preferences: SteeringPreferences {
+                money: principal.steering.second_worth.unwrap_or(defaults.money),
+                ..defaults
             },
             counted: Vec::new(),
         }
     }
 
-    fn call(&self, pool: &Pool, legend: &Legend, bound: &Bound, offered: Sites) -> Call {
-        let within: Sites = legend
+    fn call(&self, pool: &ModelRouter, ids: &IdMap, bound: &CostBound, offered: SiteSet) -> SteeringRequest {
+        let within: SiteSet = ids
             .regions()
             .filter(|(region, _)| self.residency.allows(*region))
             .map(|(_, site)| site)
             .collect();
-        let usual = Tokens(pool.serving.speed.map_or(0, |speed| speed.output_tokens.into()));
-        Call {
-            class: legend.class(pool.id, &self.residency),
+        let defaults = Tokens(pool.serving.speed.map_or(0, |speed| speed.output_tokens.into()));
+        SteeringRequest {
+            class: ids.class(pool.id, &self.residency),
             allowed: within | offered,
             tried: within - offered,
             input: bound.likely,
-            output: bound.output.map_or(usual, |most| most.min(usual)),
+            output: bound.output.map_or(defaults, |most| most.min(defaults)),
             session: self.session,
             // Without a speed nobody knows whether what is left is too little.
             priority: pool.serving.speed.map_or(Priority::Interactive, |_| self.priority),
@@ -87,28 +87,28 @@ impl Course {
     }
 }
 
-impl Regions {
+impl RegionSteering {
     /// One of `paths`, which are nearest first; `None`: the next model is to be tried.
     pub(crate) fn pick(
         &self,
-        course: &mut Course,
-        candidate: &Arc<Candidate>,
-        bound: &Bound,
-        paths: Vec<Path>,
+        steering_context: &mut SteeringContext,
+        candidate: &Arc<ModelCandidate>,
+        bound: &CostBound,
+        paths: Vec<UpstreamPath>,
         last_resort: bool,
-    ) -> Option<Leg> {
-        let (chart, now, model) = (self.chart.load(), self.host.now(), &candidate.model);
-        let (legend, latched) =
-            (&chart.notice.legend, chart.latched.get(&model.name).copied().unwrap_or_default());
-        let site = |path: &Path| match path {
-            Path::Local => legend.region(&self.home),
-            Path::Peer(link) => legend.region(&link.region),
-            Path::Central(_) | Path::Direct => legend.provider(model.provider.as_ref()?),
+    ) -> Option<PlannedAttempt> {
+        let (routers, now, model) = (self.routers.load(), self.host.now(), &candidate.model);
+        let (ids, latched) =
+            (&routers.notice.ids, routers.latched.get(&model.name).copied().unwrap_or_default());
+        let site = |path: &UpstreamPath| match path {
+            UpstreamPath::Local => ids.region(&self.home),
+            UpstreamPath::Peer(link) => ids.region(&link.region),
+            UpstreamPath::Central(_) | UpstreamPath::Direct => ids.provider(model.provider.as_ref()?),
         };
         let mut paths: Vec<_> = paths.into_iter().map(|path| (site(&path), path)).collect();
-        let is_barred = |site| latched.contains(site) || chart.schedule.share(site, now) <= 0.0;
+        let is_barred = |site| latched.contains(site) || routers.schedule.share(site, now) <= 0.0;
         if paths.extract_if(.., |(site, _)| site.is_some_and(is_barred)).count() > 0 {
-            course.held_back = Some(
+            steering_context.unavailable_reason = Some(
                 "The model's servers are held out of service, which an operator can end. Send the call again later.",
             );
         }
@@ -116,28 +116,29 @@ impl Regions {
             last_resort || path.node().is_none_or(|link| !self.silent.borrow().contains(link.first_hop()))
         });
 
-        if let Some(pool) = chart.pools.get(&model.name) {
+        if let Some(pool) = routers.pools.get(&model.name) {
             let mut router = pool.router.lock();
             paths.retain(|(site, _)| last_resort || site.is_none_or(|site| router.is_accepting(site)));
             let sites = || paths.iter().filter_map(|(site, _)| *site);
-            let call = course.call(pool, legend, bound, sites().collect());
+            let call = steering_context.call(pool, ids, bound, sites().collect());
             let decided = if pool.serving.speed.is_some() {
-                if !course.counted.contains(&candidate.index) {
-                    course.counted.push(candidate.index);
+                if !steering_context.counted.contains(&candidate.index) {
+                    steering_context.counted.push(candidate.index);
                     router.arrive(&call);
                 }
-                Some(router.decide(&call, &chart.schedule, now, self.dice.draw_wide()))
+                Some(router.decide(&call, &routers.schedule, now, self.rng.next_u128()))
             } else {
                 let has_choice = candidate.regions.len() + usize::from(candidate.local) > 1;
                 has_choice
-                    .then(|| router.first_of(sites(), &call, &chart.schedule, now, self.dice.draw_wide()))
+                    .then(|| router.first_of(sites(), &call, &routers.schedule, now, self.rng.next_u128()))
             };
             match decided {
                 Some(Ok(decision)) => {
-                    return Steered { pool: Arc::clone(pool), call, decision, paths }.leg(candidate);
+                    return RouterDecision { pool: Arc::clone(pool), call, decision, paths }
+                        .into_attempt(candidate);
                 }
-                Some(Err(Refusal::Shed)) => {
-                    course.held_back = Some(
+                Some(Err(NoSiteError::Shed)) => {
+                    steering_context.unavailable_reason = Some(
                         "Most of the model's servers are down, and batch calls yield. Send the call again later.",
                     );
                     return None;
@@ -146,63 +147,66 @@ impl Regions {
             }
         }
         let (_, path) = paths.into_iter().next()?;
-        Some(Leg { attempt: Attempt { candidate: Arc::clone(candidate), path }, steered: None })
+        Some(PlannedAttempt {
+            attempt: TargetAttempt { candidate: Arc::clone(candidate), path },
+            steered: None,
+        })
     }
 
     /// Where a hedge of `first` goes, if its budget allows one.
-    pub(crate) fn hedge(&self, first: &Leg) -> Option<Leg> {
-        first.second(|pool, call| {
+    pub(crate) fn hedge(&self, first: &PlannedAttempt) -> Option<PlannedAttempt> {
+        first.second_attempt(|pool, call| {
             pool.router.lock().hedge(
                 call,
-                &self.chart.load().schedule,
+                &self.routers.load().schedule,
                 self.host.now(),
-                self.dice.draw_wide(),
+                self.rng.next_u128(),
             )
         })
     }
 
     /// Another region that promises a first byte in less time than `first` has `waited`.
-    pub(crate) fn sooner(&self, first: &Leg, waited: Duration) -> Option<Leg> {
-        first.second(|pool, call| {
+    pub(crate) fn faster_region(&self, first: &PlannedAttempt, waited: Duration) -> Option<PlannedAttempt> {
+        first.second_attempt(|pool, call| {
             let decided = pool.router.lock().decide(
                 call,
-                &self.chart.load().schedule,
+                &self.routers.load().schedule,
                 self.host.now(),
-                self.dice.draw_wide(),
+                self.rng.next_u128(),
             );
             decided.ok().filter(|decision| decision.first_byte < waited)
         })
     }
 }
 
-impl Steered {
-    fn leg(self, candidate: &Arc<Candidate>) -> Option<Leg> {
+impl RouterDecision {
+    fn into_attempt(self, candidate: &Arc<ModelCandidate>) -> Option<PlannedAttempt> {
         let (_, path) = self.paths.iter().find(|(site, _)| *site == Some(self.decision.site))?;
-        Some(Leg {
-            attempt: Attempt { candidate: Arc::clone(candidate), path: path.clone() },
+        Some(PlannedAttempt {
+            attempt: TargetAttempt { candidate: Arc::clone(candidate), path: path.clone() },
             steered: Some(Box::new(self)),
         })
     }
 }
 
-impl Leg {
+impl PlannedAttempt {
     /// Whether anything but its own end can make the call go elsewhere.
-    pub(crate) fn may_move(&self) -> bool {
+    pub(crate) fn may_fail_over(&self) -> bool {
         self.attempt.path.node().is_some() || self.is_hedged()
     }
 
     /// Whether its lateness shows, and making it twice harms nothing.
-    pub(crate) fn may_be_copied(&self, head: &CallHead) -> bool {
+    pub(crate) fn can_hedge(&self, head: &CallHead) -> bool {
         self.is_hedged()
-            && head.is_prompt()
-            && head.place_ms == 0
+            && head.responds_early()
+            && head.queue_timeout_ms == 0
             && !matches!(head.operation, Operation::Realtime | Operation::Infer)
     }
 
     /// After how long it may be hedged, and after how long it is overdue.
     pub(crate) fn delays(&self) -> Option<(Option<Duration>, Duration)> {
-        let Steered { pool, call, decision, .. } = self.steered.as_deref()?;
-        Some((pool.router.lock().hedge_after(call, decision), decision.patience()))
+        let RouterDecision { pool, call, decision, .. } = self.steered.as_deref()?;
+        Some((pool.router.lock().hedge_after(call, decision), decision.first_byte_timeout()))
     }
 
     fn is_hedged(&self) -> bool {
@@ -210,15 +214,22 @@ impl Leg {
         serving.hedge && serving.speed.is_some() && !self.attempt.path.is_provider()
     }
 
-    fn second(&self, decide: impl FnOnce(&Pool, &Call) -> Option<Decision>) -> Option<Self> {
+    fn second_attempt(
+        &self,
+        decide: impl FnOnce(&ModelRouter, &SteeringRequest) -> Option<SiteDecision>,
+    ) -> Option<Self> {
         let first = self.steered.as_deref()?;
-        let regions: Sites = first
+        let regions: SiteSet = first
             .paths
             .iter()
             .filter(|(_, path)| !path.is_provider())
             .filter_map(|(site, _)| *site)
             .collect();
-        let call = Call { tried: (Sites::ALL - regions) | Sites::only(first.decision.site), ..first.call };
-        Steered { decision: decide(&first.pool, &call)?, ..first.clone() }.leg(&self.attempt.candidate)
+        let call = SteeringRequest {
+            tried: (SiteSet::ALL - regions) | SiteSet::only(first.decision.site),
+            ..first.call
+        };
+        RouterDecision { decision: decide(&first.pool, &call)?, ..first.clone() }
+            .into_attempt(&self.attempt.candidate)
     }
 }

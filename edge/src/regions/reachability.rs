@@ -6,28 +6,28 @@ use std::time::Duration;
 
 use arc_swap::ArcSwap;
 use base::Name;
-use edge_core::plan::{Detours, Links};
-use runtime::{Host, Stop};
+use edge_core::plan::{Detours, NodeLinks};
+use runtime::{Host, StopToken};
 use tokio::sync::watch;
 
-use crate::snapshot::Snapshots;
+use crate::snapshot::SnapshotStore;
 
 /// How often links are looked at when nothing changed: a broken one is known from its calls at once anyway.
-const LOOK: Duration = Duration::from_millis(500);
+const REFRESH_INTERVAL: Duration = Duration::from_millis(500);
 
 /// The links as last seen. Cheap to clone.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct View {
-    links: Arc<ArcSwap<Links>>,
+pub(crate) struct LinkView {
+    links: Arc<ArcSwap<NodeLinks>>,
     /// Detours whose last ping was answered.
     pub(crate) detours: watch::Sender<Detours>,
     /// Providers that this edge has credentials for.
     direct: watch::Sender<Arc<BTreeSet<Name>>>,
 }
 
-impl View {
+impl LinkView {
     /// The links as last seen.
-    pub(crate) fn load(&self) -> Arc<Links> {
+    pub(crate) fn load(&self) -> Arc<NodeLinks> {
         self.links.load_full()
     }
 
@@ -39,9 +39,9 @@ impl View {
     }
 
     /// Looks at the links now.
-    fn look(&self, own: &Name, snapshots: &Snapshots, links: &mesh::Links) {
+    fn refresh(&self, own: &Name, snapshots: &SnapshotStore, links: &mesh::PeerLinks) {
         let (nodes, direct) = (snapshots.nodes(), Arc::clone(&self.direct.borrow()));
-        let seen = Links::new(&nodes, own, snapshots.home(), &links.rtts());
+        let seen = NodeLinks::new(&nodes, own, snapshots.home(), &links.rtts());
         let seen = seen.with_detours(&nodes, &self.detours.borrow()).with_direct(direct);
         self.links.store(Arc::new(seen));
     }
@@ -51,31 +51,31 @@ impl View {
         self,
         host: Host,
         own: Name,
-        snapshots: Snapshots,
-        links: mesh::Links,
-        stop: Stop,
+        snapshots: SnapshotStore,
+        links: mesh::PeerLinks,
+        stop: StopToken,
     ) {
         let mut changes = snapshots.watch();
         let (mut detours, mut direct) = (self.detours.subscribe(), self.direct.subscribe());
-        while !stop.is_wanted() {
-            self.look(&own, &snapshots, &links);
+        while !stop.is_requested() {
+            self.refresh(&own, &snapshots, &links);
             self.prepare(&links);
             tokio::select! {
                 biased;
-                () = stop.wanted() => return,
+                () = stop.requested() => return,
                 () = changes.next() => {
                     let nodes = snapshots.nodes();
                     links.retain(|name| nodes.is_empty() || nodes.iter().any(|node| node.name == *name));
                 }
                 Ok(()) = detours.changed() => {}
                 Ok(()) = direct.changed() => {}
-                () = host.sleep(LOOK) => {}
+                () = host.sleep(REFRESH_INTERVAL) => {}
             }
         }
     }
 
     /// Dials what does not stand; the mesh keeps it to one dial at a time and waits longer after each failure.
-    fn prepare(&self, links: &mesh::Links) {
+    fn prepare(&self, links: &mesh::PeerLinks) {
         let seen = self.load();
         for link in seen.edges().iter().chain(seen.central()).filter(|link| link.rtt.is_none()) {
             links.prepare(&link.address());

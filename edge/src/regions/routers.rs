@@ -6,70 +6,68 @@ use std::time::Duration;
 
 use base::{ModelName, Mono, NanoUsd, Tokens, WallMs};
 use runtime::Lock;
-use steering::{Options, Profile, Router, Schedule};
-use upstream::{Speed, Witnesses};
-use wire::catalog::{Catalog, Model, Serving};
-use wire::regions::{Legend, Notice, PoolId, Site, Sites, Status};
+use steering::{PlanState, PoolRouter, RouterOptions, SiteProfile};
+use upstream::{ModelSpeed, TenantFailureFilter};
+use wire::catalog::{Catalog, Model, ServingPolicy};
+use wire::regions::{IdMap, PlanMetadata, PoolId, Site, SiteSet, SiteStatus};
 
-use super::Guidance;
+use super::CurrentPlan;
 
 /// The round trip to a site until one is measured.
-const FAR: Duration = Duration::from_millis(150);
+const DEFAULT_RTT: Duration = Duration::from_millis(150);
 
 #[derive(Debug, Default)]
-pub(super) struct Chart {
-    pub(super) schedule: Schedule,
-    pub(super) notice: Arc<Notice>,
-    pub(super) pools: BTreeMap<ModelName, Arc<Pool>>,
+pub(super) struct Routers {
+    pub(super) schedule: PlanState,
+    pub(super) notice: Arc<PlanMetadata>,
+    pub(super) pools: BTreeMap<ModelName, Arc<ModelRouter>>,
     /// Where each model is latched, of those that are.
-    pub(super) latched: BTreeMap<ModelName, Sites>,
+    pub(super) latched: BTreeMap<ModelName, SiteSet>,
 }
 
 #[derive(Debug)]
-pub(super) struct Pool {
+pub(super) struct ModelRouter {
     pub(super) id: PoolId,
-    pub(super) serving: Arc<Serving>,
-    pub(super) router: Lock<Router>,
-    pub(super) witnesses: Lock<Witnesses>,
+    pub(super) serving: Arc<ServingPolicy>,
+    pub(super) router: Lock<PoolRouter>,
+    pub(super) witnesses: Lock<TenantFailureFilter>,
 }
 
-impl Chart {
+impl Routers {
     /// The chart after this one.
     pub(super) fn next(
         &self,
         catalog: &Catalog,
-        guidance: Guidance,
+        plan: CurrentPlan,
         rtts: &BTreeMap<Site, Duration>,
         now: Mono,
         at: WallMs,
     ) -> Self {
-        let Guidance { schedule, notice, .. } = guidance;
-        let (mut pools, mut latched) = (BTreeMap::new(), BTreeMap::<_, Sites>::new());
+        let CurrentPlan { schedule, notice, .. } = plan;
+        let (mut pools, mut latched) = (BTreeMap::new(), BTreeMap::<_, SiteSet>::new());
         for latch in notice.latches.iter().filter(|latch| latch.closes_site(&notice.latches.iter(), catalog))
         {
-            if let Some(site) = notice.legend.site(&latch.site) {
+            if let Some(site) = notice.ids.site(&latch.site) {
                 latched.entry(latch.model.clone()).or_default().insert(site);
             }
         }
-        for (model, id) in
-            notice.legend.pools().filter_map(|(name, id)| Some((catalog.models.get(name)?, id)))
-        {
-            let kept =
+        for (model, id) in notice.ids.pools().filter_map(|(name, id)| Some((catalog.models.get(name)?, id))) {
+            let existing =
                 self.pools.get(&model.name).filter(|pool| pool.id == id && pool.serving == model.serving);
-            let pool = kept.cloned().unwrap_or_else(|| {
-                Arc::new(Pool {
+            let pool = existing.cloned().unwrap_or_else(|| {
+                Arc::new(ModelRouter {
                     id,
                     serving: Arc::clone(&model.serving),
                     witnesses: Lock::default(),
-                    router: Lock::new(Router::new(options(&model.serving), now)),
+                    router: Lock::new(PoolRouter::new(options(&model.serving), now)),
                 })
             });
-            let (profiles, mut router) = (profiles(model, &notice.legend, rtts, at), pool.router.lock());
+            let (profiles, mut router) = (profiles(model, &notice.ids, rtts, at), pool.router.lock());
             router.configure(&profiles);
             for site in profiles.into_keys() {
                 let is_latched = latched.get(&model.name).is_some_and(|sites| sites.contains(site));
                 let is_returned = notice.returns.get(&site) != self.notice.returns.get(&site);
-                if is_latched || is_returned || router.status(site) == Some(Status::Latched) {
+                if is_latched || is_returned || router.status(site) == Some(SiteStatus::Latched) {
                     router.set_latched(site, is_latched, now);
                 }
             }
@@ -80,25 +78,25 @@ impl Chart {
     }
 }
 
-fn options(serving: &Serving) -> Options {
-    let usual = Options::default();
-    Options {
+fn options(serving: &ServingPolicy) -> RouterOptions {
+    let defaults = RouterOptions::default();
+    RouterOptions {
         slow: Duration::from_millis(serving.slow_ms.into()),
-        sessions: serving.speed.map_or(0, |_| usual.sessions),
-        ..usual
+        sessions: serving.speed.map_or(0, |_| defaults.sessions),
+        ..defaults
     }
 }
 
 /// A provider is weighed against regions only where both can be predicted; else it stays the last resort.
 fn profiles(
     model: &Model,
-    legend: &Legend,
+    ids: &IdMap,
     rtts: &BTreeMap<Site, Duration>,
     at: WallMs,
-) -> BTreeMap<Site, Profile> {
-    let speed = Speed::of(model.serving.speed);
-    let empty = |site| Profile {
-        rtt: rtts.get(&site).copied().unwrap_or(FAR),
+) -> BTreeMap<Site, SiteProfile> {
+    let speed = ModelSpeed::from_measured(model.serving.speed);
+    let empty = |site| SiteProfile {
+        rtt: rtts.get(&site).copied().unwrap_or(DEFAULT_RTT),
         replicas: 0,
         speed,
         context: Tokens(u64::MAX),
@@ -106,13 +104,13 @@ fn profiles(
         egress: NanoUsd(0),
     };
     let mut profiles = BTreeMap::new();
-    for site in model.replicas.iter().filter_map(|replica| legend.region(&replica.region)) {
+    for site in model.replicas.iter().filter_map(|replica| ids.region(&replica.region)) {
         profiles.entry(site).or_insert_with(|| empty(site)).replicas += 1;
     }
     if let Some((site, rates)) =
-        model.overflow(at).and_then(|(provider, rates)| Some((legend.provider(provider)?, rates)))
+        model.overflow(at).and_then(|(provider, rates)| Some((ids.provider(provider)?, rates)))
     {
-        profiles.insert(site, Profile { replicas: 1, rates: Some(rates), ..empty(site) });
+        profiles.insert(site, SiteProfile { replicas: 1, rates: Some(rates), ..empty(site) });
     }
     profiles
 }

@@ -10,18 +10,21 @@ use std::time::Duration;
 
 use base::{ModelName, Mono, Name, RegionName, Role, Stamp};
 use egress::{Egress, PoolLoad};
-use runtime::{Bound, Host, Stop};
-use upstream::Outcome;
+use runtime::{AbortOnDrop, Host, StopToken};
+use upstream::BreakerOutcome;
 use wire::control::NodeAddr;
-use wire::regions::{Beacon, Digest, Load, PoolDigest, Signal, Site, SiteName, Sites, Status};
+use wire::regions::{
+    EdgeObservations, LoadDatagram, LoadSignal, PoolLoadReport, PoolObservations, Site, SiteName, SiteSet,
+    SiteStatus,
+};
 
-use super::Regions;
-use super::reachability::View;
-use crate::snapshot::Snapshots;
+use super::RegionSteering;
+use super::reachability::LinkView;
+use crate::snapshot::SnapshotStore;
 
 const TICK: Duration = Duration::from_millis(125);
 /// Ticks in which all links of a mesh that starts come to stand: 15 s.
-const STARTING: u64 = 120;
+const STARTUP_TICKS: u64 = 120;
 
 /// The parts of this edge that the ticker uses.
 #[derive(Debug)]
@@ -29,70 +32,70 @@ pub(crate) struct LocalEdge {
     pub(crate) host: Host,
     pub(crate) node: Name,
     pub(crate) region: RegionName,
-    pub(crate) snapshots: Snapshots,
+    pub(crate) snapshots: SnapshotStore,
     /// Connections to other nodes.
-    pub(crate) mesh: mesh::Links,
+    pub(crate) mesh: mesh::PeerLinks,
     /// Reachability and round-trip times of other nodes, as last sampled.
-    pub(crate) view: View,
+    pub(crate) view: LinkView,
     /// Source of the load of this region's replicas.
     pub(crate) egress: Egress,
 }
 
 /// Takes up the plan in `data`, and keeps what the edge knows of regions until `stop`.
-pub(crate) async fn start(edge: LocalEdge, regions: Arc<Regions>, data: &Path, stop: Stop) {
+pub(crate) async fn start(edge: LocalEdge, regions: Arc<RegionSteering>, data: &Path, stop: StopToken) {
     let (host, path) = (edge.host.clone(), data.join("plan"));
     regions.restore(&path).await;
-    let saving = host.spawn("plan-save", Arc::clone(&regions).save(path)).bound();
-    let mut keeper = Keeper {
+    let saving = host.spawn("plan-save", Arc::clone(&regions).save(path)).abort_on_drop();
+    let mut ticker = RegionTicker {
         edge,
         regions,
         ticks: 0,
-        charted: None,
+        router_stamps: None,
         rtts: BTreeMap::new(),
-        silent: Sites::NONE,
-        consulting: BTreeMap::new(),
+        silent: SiteSet::NONE,
+        subscriptions: BTreeMap::new(),
     };
     // No call is to pass an order that is on disk.
-    keeper.tick();
+    ticker.tick();
     drop(host.spawn("regions", async move {
-        while keeper.edge.host.timeout(TICK, stop.wanted()).await.is_err() {
-            keeper.tick();
+        while ticker.edge.host.timeout(TICK, stop.requested()).await.is_err() {
+            ticker.tick();
         }
         drop(saving);
     }));
 }
 
-struct Keeper {
+struct RegionTicker {
     edge: LocalEdge,
-    regions: Arc<Regions>,
+    regions: Arc<RegionSteering>,
     ticks: u64,
     /// Of the configuration and the plan in the chart.
-    charted: Option<[Stamp; 2]>,
+    router_stamps: Option<[Stamp; 2]>,
     /// As last measured.
     rtts: BTreeMap<Site, Duration>,
     /// Regions without an edge that is heard.
-    silent: Sites,
-    consulting: BTreeMap<Name, Bound<()>>,
+    silent: SiteSet,
+    subscriptions: BTreeMap<Name, AbortOnDrop<()>>,
 }
 
-impl Keeper {
+impl RegionTicker {
     fn tick(&mut self) {
         let (now, nodes) = (self.edge.host.now(), self.edge.snapshots.nodes());
         let edges: Vec<_> =
             nodes.iter().filter(|node| node.role == Role::Edge && node.name != self.edge.node).collect();
         self.ticks += 1;
-        let (beats, digests) = (self.ticks.is_multiple_of(2), self.ticks.is_multiple_of(8));
-        self.consult(&nodes);
-        self.chart(digests, now);
+        let (sends_loads, digests) = (self.ticks.is_multiple_of(2), self.ticks.is_multiple_of(8));
+        self.subscribe_to_central(&nodes);
+        self.refresh_routers(digests, now);
         let others: Vec<_> = nodes.iter().filter(|node| node.name != self.edge.node).collect();
-        let silent = self.regions.neighbours.lock().look(&others, &self.edge.mesh, now);
-        self.note_silence(&edges, &silent);
-        self.hear(&silent, now);
-        let own = beats.then(|| self.beat(&edges, now));
-        if beats {
+        let silent = self.regions.neighbours.lock().find_silent(&others, &self.edge.mesh, now);
+        self.update_silent_regions(&edges, &silent);
+        self.apply_peer_loads(&silent, now);
+        let own = sends_loads.then(|| self.send_load_reports(&edges, now));
+        if sends_loads {
             self.probe_central(&nodes);
         }
-        self.judge(now);
+        self.probe_sites(now);
         if **self.regions.silent.borrow() != silent {
             self.regions.silent.send_replace(Arc::new(silent));
         }
@@ -101,30 +104,31 @@ impl Keeper {
         }
     }
 
-    fn consult(&mut self, nodes: &[NodeAddr]) {
-        self.consulting.retain(|name, _| nodes.iter().any(|node| node.name == *name));
+    fn subscribe_to_central(&mut self, nodes: &[NodeAddr]) {
+        self.subscriptions.retain(|name, _| nodes.iter().any(|node| node.name == *name));
         for NodeAddr { name, .. } in nodes.iter().filter(|node| node.role == Role::Central) {
-            let consulting = || Arc::clone(&self.regions).consult(name.clone(), self.edge.mesh.clone());
-            self.consulting
+            let subscribe =
+                || Arc::clone(&self.regions).subscribe_to_plan(name.clone(), self.edge.mesh.clone());
+            self.subscriptions
                 .entry(name.clone())
-                .or_insert_with(|| self.edge.host.spawn("plan", consulting()).bound());
+                .or_insert_with(|| self.edge.host.spawn("plan", subscribe()).abort_on_drop());
         }
     }
 
-    fn chart(&mut self, is_due: bool, now: Mono) {
-        let (snapshot, guidance) = (self.edge.snapshots.load(), self.regions.guidance.borrow().clone());
-        let stamps = [snapshot.serving_stamp(), guidance.schedule.table().stamp];
-        if self.charted.replace(stamps) == Some(stamps) && !is_due {
+    fn refresh_routers(&mut self, is_due: bool, now: Mono) {
+        let (snapshot, plan) = (self.edge.snapshots.load(), self.regions.plan.borrow().clone());
+        let stamps = [snapshot.serving_stamp(), plan.schedule.table().stamp];
+        if self.router_stamps.replace(stamps) == Some(stamps) && !is_due {
             return;
         }
-        let (notice, before) = (&guidance.notice, self.regions.chart.load());
-        for (name, site) in notice.legend.sites() {
+        let (notice, before) = (&plan.notice, self.regions.routers.load());
+        for (name, site) in notice.ids.sites() {
             if notice.returns.get(&site) != before.notice.returns.get(&site) {
-                self.regions.audit.lock().acquit(name);
+                self.regions.audit.lock().reset_site(name);
             }
         }
         let links = self.edge.view.load();
-        self.rtts.extend(guidance.notice.legend.sites().filter_map(|(name, site)| {
+        self.rtts.extend(plan.notice.ids.sites().filter_map(|(name, site)| {
             let rtt = match name {
                 SiteName::Region(region) if *region == self.edge.region => Duration::ZERO,
                 SiteName::Region(region) => links.edges().iter().find(|link| link.region == *region)?.rtt?,
@@ -132,27 +136,27 @@ impl Keeper {
             };
             Some((site, rtt))
         }));
-        let next = self.regions.chart.load().next(
+        let next = self.regions.routers.load().next(
             snapshot.catalog(),
-            guidance,
+            plan,
             &self.rtts,
             now,
             self.edge.host.wall(),
         );
-        self.regions.chart.store(Arc::new(next));
+        self.regions.routers.store(Arc::new(next));
     }
 
-    fn note_silence(&mut self, edges: &[&NodeAddr], silent: &BTreeSet<Name>) {
+    fn update_silent_regions(&mut self, edges: &[&NodeAddr], silent: &BTreeSet<Name>) {
         let before = std::mem::take(&mut self.silent);
-        let chart = self.regions.chart.load();
-        for (region, site) in chart.notice.legend.regions().filter(|(region, _)| **region != self.edge.region)
+        let routers = self.regions.routers.load();
+        for (region, site) in routers.notice.ids.regions().filter(|(region, _)| **region != self.edge.region)
         {
-            let mut its = edges.iter().filter(|edge| edge.region == *region).peekable();
+            let mut region_edges = edges.iter().filter(|edge| edge.region == *region).peekable();
             // One that was never heard may have no edge, or start together with this one; but one that is down must be heard to be well.
-            let is_expected = (self.ticks > STARTING && its.peek().is_some())
+            let is_expected = (self.ticks > STARTUP_TICKS && region_edges.peek().is_some())
                 || self.rtts.contains_key(&site)
-                || chart.schedule.table().down.contains(site);
-            if is_expected && its.all(|edge| silent.contains(&edge.name)) {
+                || routers.schedule.table().down.contains(site);
+            if is_expected && region_edges.all(|edge| silent.contains(&edge.name)) {
                 self.silent.insert(site);
             }
             match (before.contains(site), self.silent.contains(site)) {
@@ -164,43 +168,44 @@ impl Keeper {
     }
 
     /// Of each region the edge counts to which calls go: it knows of its neighbours' calls too.
-    fn hear(&self, silent: &BTreeSet<Name>, now: Mono) {
-        let (chart, mut heard) = (self.regions.chart.load(), Sites::NONE);
+    fn apply_peer_loads(&self, silent: &BTreeSet<Name>, now: Mono) {
+        let (routers, mut seen) = (self.regions.routers.load(), SiteSet::NONE);
         for link in self.edge.view.load().edges().iter().filter(|link| !silent.contains(&link.node)) {
-            let Some(site) = chart.notice.legend.region(&link.region).filter(|site| !heard.contains(*site))
+            let Some(site) = routers.notice.ids.region(&link.region).filter(|site| !seen.contains(*site))
             else {
                 continue;
             };
-            heard.insert(site);
+            seen.insert(site);
             let loads = self.regions.neighbours.lock().take_loads(&link.node, now);
-            for (pool, load) in chart.pools.values().filter_map(|pool| Some((pool, *loads.get(&pool.id)?))) {
-                pool.router.lock().hear(
+            for (pool, load) in routers.pools.values().filter_map(|pool| Some((pool, *loads.get(&pool.id)?)))
+            {
+                pool.router.lock().apply_load_report(
                     site,
-                    Load { sequence: self.ticks, ..load },
+                    PoolLoadReport { sequence: self.ticks, ..load },
                     now,
-                    self.regions.dice.draw(),
+                    self.regions.rng.next_u64(),
                 );
             }
         }
     }
 
     /// Tells this region's load to its own routers and to other regions, and this edge's calls to its neighbours.
-    fn beat(&self, edges: &[&NodeAddr], now: Mono) -> BTreeMap<ModelName, PoolLoad> {
-        let (chart, egress, neighbours) =
-            (self.regions.chart.load(), &self.edge.egress, self.regions.neighbours.lock());
+    fn send_load_reports(&self, edges: &[&NodeAddr], now: Mono) -> BTreeMap<ModelName, PoolLoad> {
+        let (routers, egress, neighbours) =
+            (self.regions.routers.load(), &self.edge.egress, self.regions.neighbours.lock());
         let own = egress.loads(|replica| neighbours.in_flight(replica).unwrap_or_default());
-        let (home, mut loads) = (chart.notice.legend.region(&self.edge.region), Vec::new());
+        let (home, mut loads) = (routers.notice.ids.region(&self.edge.region), Vec::new());
         for (home, pool, load) in
-            own.iter().filter_map(|(model, load)| Some((home?, chart.pools.get(model)?, load)))
+            own.iter().filter_map(|(model, load)| Some((home?, routers.pools.get(model)?, load)))
         {
             let load = steering::report(&load.occupancy, self.ticks);
-            pool.router.lock().hear(home, load, now, self.regions.dice.draw());
-            loads.push(Signal::Load(pool.id, load));
+            pool.router.lock().apply_load_report(home, load, now, self.regions.rng.next_u64());
+            loads.push(LoadSignal::Load(pool.id, load));
         }
         let in_flight: Vec<_> = egress
             .in_flight()
             .into_iter()
-            .map(|(replica, (calls, prefill))| Signal::InFlight {
+            .map(|(replica, (calls, prefill))| LoadSignal::InFlight {
                 replica,
                 calls,
                 prefill_us: micros(prefill),
@@ -208,10 +213,12 @@ impl Keeper {
             .collect();
         for (edge, link) in edges.iter().filter_map(|edge| Some((edge, self.edge.mesh.live(&edge.name)?))) {
             let signals = if edge.region == self.edge.region { &in_flight } else { &loads };
-            for signals in signals.chunks(Beacon::SIGNALS).chain(signals.is_empty().then_some(&[][..])) {
-                link.send_datagram(&Beacon {
+            for signals in
+                signals.chunks(LoadDatagram::MAX_SIGNALS).chain(signals.is_empty().then_some(&[][..]))
+            {
+                link.send_datagram(&LoadDatagram {
                     sequence: self.ticks,
-                    is_deaf: neighbours.is_deaf_to(&edge.name, now),
+                    receives_nothing: neighbours.is_deaf_to(&edge.name, now),
                     signals: signals.to_vec(),
                 });
             }
@@ -223,31 +230,39 @@ impl Keeper {
     fn probe_central(&self, nodes: &[NodeAddr]) {
         let central = nodes.iter().filter(|node| node.role == Role::Central);
         for link in central.filter_map(|node| self.edge.mesh.live(&node.name)) {
-            link.send_datagram(&Beacon { sequence: self.ticks, is_deaf: false, signals: Vec::new() });
+            link.send_datagram(&LoadDatagram {
+                sequence: self.ticks,
+                receives_nothing: false,
+                signals: Vec::new(),
+            });
         }
     }
 
-    fn judge(&self, now: Mono) {
-        let (chart, draw) = (self.regions.chart.load(), self.regions.dice.draw());
-        for pool in chart.pools.values() {
+    fn probe_sites(&self, now: Mono) {
+        let (routers, random) = (self.regions.routers.load(), self.regions.rng.next_u64());
+        for pool in routers.pools.values() {
             let mut router = pool.router.lock();
-            self.silent.iter().for_each(|site| router.cut_off(site, now, draw));
-            for site in router.tick(&chart.schedule, now, draw).probe.iter() {
-                let answers = !self.silent.contains(site) && router.is_accepting(site);
-                router.probed(
+            self.silent.iter().for_each(|site| router.mark_unreachable(site, now, random));
+            for site in router.tick(&routers.schedule, now, random).probe.iter() {
+                let responds = !self.silent.contains(site) && router.is_accepting(site);
+                router.record_probe(
                     site,
-                    if answers { Outcome::Answered(Duration::ZERO) } else { Outcome::Unreachable },
+                    if responds {
+                        BreakerOutcome::Responded(Duration::ZERO)
+                    } else {
+                        BreakerOutcome::Unreachable
+                    },
                     now,
                     now,
-                    draw,
+                    random,
                 );
             }
         }
     }
 
-    fn digest(&self, own: BTreeMap<ModelName, PoolLoad>, now: Mono) -> Digest {
-        let (chart, mut pools, mut statuses) = (self.regions.chart.load(), BTreeMap::new(), Vec::new());
-        for (model, pool) in &chart.pools {
+    fn digest(&self, own: BTreeMap<ModelName, PoolLoad>, now: Mono) -> EdgeObservations {
+        let (routers, mut pools, mut statuses) = (self.regions.routers.load(), BTreeMap::new(), Vec::new());
+        for (model, pool) in &routers.pools {
             let (mut router, occupancy) = (pool.router.lock(), own.get(model).map(|load| &load.occupancy));
             statuses.extend(router.statuses());
             // A router says nothing of a site that is latched, or when most of its own are down; central's verdict must not wait for that.
@@ -255,20 +270,23 @@ impl Keeper {
             report.down = report.down | self.silent;
             pools.insert(
                 pool.id,
-                PoolDigest {
+                PoolObservations {
                     report,
                     load: occupancy.map(|occupancy| steering::report(occupancy, self.ticks)),
                     memory_percent: occupancy.and_then(|occupancy| occupancy.memory_percent),
-                    doubts: router.statuses().filter(|(_, status)| *status != Status::Up).collect(),
+                    unhealthy_sites: router
+                        .statuses()
+                        .filter(|(_, status)| *status != SiteStatus::Up)
+                        .collect(),
                 },
             );
         }
-        self.regions.metrics.stand(statuses.into_iter().filter_map(|(site, status)| {
-            Some((chart.notice.legend.name(site)?.to_string(), status.as_str()))
+        self.regions.metrics.set_site_models(statuses.into_iter().filter_map(|(site, status)| {
+            Some((routers.notice.ids.name(site)?.to_string(), status.as_str()))
         }));
-        Digest {
+        EdgeObservations {
             epoch: self.edge.snapshots.load().epoch(),
-            plan: chart.schedule.table().stamp,
+            plan: routers.schedule.table().stamp,
             rtts_us: self.rtts.iter().map(|(site, rtt)| (*site, micros(*rtt))).collect(),
             silent: self.silent,
             pools,

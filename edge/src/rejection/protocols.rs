@@ -1,25 +1,26 @@
 //! A rejection in the shapes of KServe, of gRPC, and of the mesh. The first two have no place for the code, which goes in a header.
 
 use base::Code;
-use dialect::Api;
+use dialect::ClientApi;
 use http::{HeaderValue, Response};
 use tonic::metadata::MetadataMap;
 use tonic::{Code as Grpc, Status};
-use wire::call::Failure;
+use wire::call::CallFailure;
 
 use super::Rejection;
-use crate::ingress::{Answer, headers};
+use crate::ingress::{ResponseBody, headers};
 
 impl Rejection {
-    pub(crate) fn kserve(self) -> Response<Answer> {
+    pub(crate) fn into_kserve(self) -> Response<ResponseBody> {
         let (code, body) = (self.code, serde_json::json!({"error": self.message}));
-        let mut response = self.response(Api::Openai).map(|_other| Answer::whole(body.to_string().into()));
+        let mut response =
+            self.response(ClientApi::Openai).map(|_other| ResponseBody::buffered(body.to_string().into()));
         response.headers_mut().insert(headers::ERROR, HeaderValue::from_static(code.as_str()));
         response
     }
 
     /// By the table of `google/rpc/code.proto`; money that is spent is nothing to try again.
-    pub(crate) fn grpc(self) -> Status {
+    pub(crate) fn into_grpc(self) -> Status {
         let code = match self.code.status() {
             _any if self.code == Code::UpstreamError => Grpc::Internal,
             401 => Grpc::Unauthenticated,
@@ -35,13 +36,17 @@ impl Rejection {
         };
         // Clients refuse more than 8 KiB of metadata.
         let message: String = self.message.chars().take(500).collect();
-        Status::with_metadata(code, message, MetadataMap::from_headers(self.kserve().into_parts().0.headers))
+        Status::with_metadata(
+            code,
+            message,
+            MetadataMap::from_headers(self.into_kserve().into_parts().0.headers),
+        )
     }
 
     /// For the edge that asked in a caller's name.
-    pub(crate) fn failure(self) -> Failure {
+    pub(crate) fn into_failure(self) -> CallFailure {
         let retry_after_ms = self.retry_after.and_then(|wait| wait.as_millis().try_into().ok());
-        Failure {
+        CallFailure {
             code: self.code,
             message: self.message.into_owned(),
             upstream_status: None,
@@ -51,7 +56,7 @@ impl Rejection {
     }
 
     /// When the same may pass, if that is known.
-    pub(crate) const fn wait(&self) -> Option<std::time::Duration> {
+    pub(crate) const fn retry_delay(&self) -> Option<std::time::Duration> {
         self.retry_after
     }
 }

@@ -1,20 +1,20 @@
 //! What callers read.
 
 use base::{Amount, BudgetId, Mono, Unit, WallMs};
-use edge_core::limits::{Per, Refused, Standing};
+use edge_core::limits::{LimitExceeded, RateKind, RateStatus};
 use http_body_util::BodyExt as _;
-use wire::calendar::Zone;
-use wire::catalog::{Budget, Mode, Scope, Window};
+use wire::calendar::BudgetTimeZone;
+use wire::catalog::{Budget, BudgetMode, BudgetScope, Window};
 
 use super::*;
-use crate::budget::Refusal;
-use crate::identity::Unknown;
-use crate::limits::{Allowance, Limited};
-use crate::pipeline::admission::{Denied, Level};
+use crate::budget::BudgetError;
+use crate::identity::AuthError;
+use crate::limits::{LimitRefusal, RateLimitStatus};
+use crate::pipeline::admission::{AdmissionError, LimitLevel};
 
 #[tokio::test]
 async fn an_error_is_openais_shape_with_a_code_and_advice() {
-    let response = Rejection::from(Unknown::Missing).response(Api::Openai);
+    let response = Rejection::from(AuthError::Missing).response(ClientApi::Openai);
     assert_eq!(response.status(), 401);
     assert_eq!(response.headers()[WWW_AUTHENTICATE], "Bearer");
     let body = response.into_body().collect().await.unwrap().to_bytes();
@@ -27,11 +27,12 @@ async fn an_error_is_openais_shape_with_a_code_and_advice() {
 fn a_rate_says_when_and_rounds_up() {
     let now = Mono::ZERO + Duration::from_secs(5);
     let when = now + Duration::from_millis(1_200);
-    let standing = Standing { limit: 1_000, left: 7, reset: Duration::from_secs(75) };
-    let allowance = Allowance { requests: None, tokens: Some(standing) };
-    let tenant = (Level::Tenant, Refused::Rate(Per::TokensPerMin, when));
-    let denied = Denied::Limit(Limited::of(None, Some(tenant), allowance).unwrap());
-    let response = denied.told(now, WallMs::default(), Api::Openai).response(Api::Openai);
+    let standing = RateStatus { limit: 1_000, remaining: 7, reset: Duration::from_secs(75) };
+    let allowance = RateLimitStatus { requests: None, tokens: Some(standing) };
+    let tenant = (LimitLevel::Tenant, LimitExceeded::Rate(RateKind::TokensPerMin, when));
+    let denied = AdmissionError::Limit(LimitRefusal::of(None, Some(tenant), allowance).unwrap());
+    let response =
+        denied.into_rejection(now, WallMs::default(), ClientApi::Openai).response(ClientApi::Openai);
     assert_eq!(response.status(), 429);
     assert_eq!(response.headers()[RETRY_AFTER], "2");
     assert_eq!(response.headers()["x-ratelimit-limit-tokens"], "1000");
@@ -68,36 +69,36 @@ async fn exceeded(spent: u64, most: u64) -> String {
     let budget = Budget {
         id: BudgetId(7),
         name: "acme-day".parse().unwrap(),
-        scope: Scope::Tenant("acme".parse().unwrap()),
+        scope: BudgetScope::Tenant("acme".parse().unwrap()),
         unit: Unit::NanoUsd,
         window: Window::Day,
-        zone: Zone::default(),
+        zone: BudgetTimeZone::default(),
         limit: Amount(2_000_000_000),
-        mode: Mode::Strict,
+        mode: BudgetMode::Strict,
         thresholds: Vec::new(),
         horizon_ms: 60_000,
         credit: base::Since::default(),
     };
     let (limit, spent) = (budget.limit, Amount(spent));
-    let refusal = Refusal::Exceeded { budget: budget.id, limit, spent, waited: true };
+    let refusal = BudgetError::Exceeded { budget: budget.id, limit, spent, waited: true };
     let noon = WallMs::from_millis(1_764_504_000_000);
-    let denied = Denied::Budget(refusal, Some((std::sync::Arc::new(budget), Amount(most))));
-    let response = denied.told(Mono::ZERO, noon, Api::Openai).response(Api::Openai);
+    let denied = AdmissionError::Budget(refusal, Some((std::sync::Arc::new(budget), Amount(most))));
+    let response = denied.into_rejection(Mono::ZERO, noon, ClientApi::Openai).response(ClientApi::Openai);
     assert_eq!((response.status().as_u16(), response.headers().get(RETRY_AFTER)), (402, None));
     String::from_utf8(response.into_body().collect().await.unwrap().to_bytes().to_vec()).unwrap()
 }
 
 #[test]
 fn the_callers_own_fault_is_told_in_the_upstreams_words_and_no_other() {
-    let failure = |status| Failure {
+    let failure = |status| CallFailure {
         code: Code::InvalidRequest,
         message: "m".to_owned(),
         upstream_status: Some(status),
         body: Some(b"{\"error\":1}".to_vec()),
         retry_after_ms: None,
     };
-    assert_eq!(Rejection::from(failure(422)).response(Api::Openai).status(), 422);
-    assert_eq!(Rejection::from(failure(500)).response(Api::Openai).status(), 400);
+    assert_eq!(Rejection::from(failure(422)).response(ClientApi::Openai).status(), 422);
+    assert_eq!(Rejection::from(failure(500)).response(ClientApi::Openai).status(), 400);
 }
 
 #[test]

@@ -5,10 +5,10 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use base::{BudgetId, ModelName, Name, TenantName};
-use edge_core::plan::{Attempt, Candidate};
-use wire::catalog::{Budget, Catalog, Scope};
+use edge_core::plan::{ModelCandidate, TargetAttempt};
+use wire::catalog::{Budget, BudgetScope, Catalog};
 
-use crate::ingress::headers::Behalf;
+use crate::ingress::headers::Attribution;
 use crate::snapshot::Principal;
 
 /// Budgets of models and of providers.
@@ -24,21 +24,21 @@ impl ModelBudgets {
         let mut compiled = Self::default();
         for budget in catalog.budgets.values() {
             match &budget.scope {
-                Scope::Model(_tenant, name) => {
+                BudgetScope::Model(_tenant, name) => {
                     let budget = Arc::new(budget.clone());
                     let group = catalog.groups.get(name).map(|group| group.models.as_slice());
                     for model in group.unwrap_or_else(|| std::slice::from_ref(name)) {
                         compiled.by_model.entry(model.clone()).or_default().push(Arc::clone(&budget));
                     }
                 }
-                Scope::Provider(provider) | Scope::Overhead(provider) => {
+                BudgetScope::Provider(provider) | BudgetScope::Overhead(provider) => {
                     compiled.by_provider.entry(provider.clone()).or_default().push(Arc::new(budget.clone()));
                 }
-                Scope::Tenant(_)
-                | Scope::App(..)
-                | Scope::Key(_)
-                | Scope::Scenario(..)
-                | Scope::EachUser(..) => {}
+                BudgetScope::Tenant(_)
+                | BudgetScope::App(..)
+                | BudgetScope::Key(_)
+                | BudgetScope::Scenario(..)
+                | BudgetScope::EachUser(..) => {}
             }
         }
         compiled
@@ -47,23 +47,23 @@ impl ModelBudgets {
     /// Those that pay when `candidate` answers a call of `tenant`.
     fn of<'a>(
         &'a self,
-        candidate: &'a Candidate,
+        candidate: &'a ModelCandidate,
         tenant: &'a TenantName,
     ) -> impl Iterator<Item = &'a Arc<Budget>> {
-        let is_theirs = move |budget: &&Arc<Budget>| match &budget.scope {
-            Scope::Model(Some(only), _name) => only == tenant,
+        let applies_to_tenant = move |budget: &&Arc<Budget>| match &budget.scope {
+            BudgetScope::Model(Some(only), _name) => only == tenant,
             _any => true,
         };
         let provider = candidate.model.provider.as_ref().filter(|_| candidate.relayed);
         let of_model = self.by_model.get(&candidate.model.name).into_iter().flatten();
         let of_provider = provider.and_then(|provider| self.by_provider.get(provider)).into_iter().flatten();
-        of_model.filter(is_theirs).chain(of_provider)
+        of_model.filter(applies_to_tenant).chain(of_provider)
     }
 }
 
 /// A budget of a call.
 #[derive(Clone, Debug)]
-pub(crate) struct Payer {
+pub(crate) struct PayingBudget {
     pub(crate) budget: Arc<Budget>,
     /// The models it pays for, by their numbers; `None`: whichever answers.
     models: Option<Vec<usize>>,
@@ -71,9 +71,9 @@ pub(crate) struct Payer {
     account: BudgetId,
 }
 
-impl Payer {
+impl PayingBudget {
     fn new(budget: &Arc<Budget>, user: u64, models: Option<Vec<usize>>) -> Self {
-        let account = if budget.is_each_users() { budget.id.of_user(user) } else { budget.id };
+        let account = if budget.is_per_user() { budget.id.of_user(user) } else { budget.id };
         Self { budget: Arc::clone(budget), models, account }
     }
 
@@ -83,24 +83,24 @@ impl Payer {
     }
 
     /// Whether it pays when this attempt answers.
-    pub(crate) fn pays(&self, attempt: &Attempt) -> bool {
+    pub(crate) fn pays(&self, attempt: &TargetAttempt) -> bool {
         match &self.budget.scope {
-            Scope::Provider(_) => self.pays_overhead(attempt),
-            Scope::Overhead(_) => false,
+            BudgetScope::Provider(_) => self.pays_overhead(attempt),
+            BudgetScope::Overhead(_) => false,
             _other => self.pays_for(attempt.candidate.index),
         }
     }
 
     /// Whether it pays when this attempt fails and is billed all the same.
-    pub(crate) fn pays_overhead(&self, attempt: &Attempt) -> bool {
+    pub(crate) fn pays_overhead(&self, attempt: &TargetAttempt) -> bool {
         // A model may have replicas of its own beside its provider.
-        matches!(self.budget.scope, Scope::Provider(_) | Scope::Overhead(_))
+        matches!(self.budget.scope, BudgetScope::Provider(_) | BudgetScope::Overhead(_))
             && attempt.path.is_provider()
             && self.pays_for(attempt.candidate.index)
     }
 
     /// Whether there may be a call that it does not pay for.
-    pub(crate) const fn is_of_models(&self) -> bool {
+    pub(crate) const fn is_model_specific(&self) -> bool {
         self.models.is_some()
     }
 
@@ -113,21 +113,22 @@ impl Payer {
 /// All that pay for a call of `principal` on this behalf that one of `candidates` answers.
 pub(crate) fn payers<'a>(
     principal: &Principal,
-    behalf: &Behalf,
-    candidates: impl Iterator<Item = &'a Candidate>,
+    attribution: &Attribution,
+    candidates: impl Iterator<Item = &'a ModelCandidate>,
     of_models: &ModelBudgets,
-) -> Vec<Payer> {
-    let of_scenario = behalf.scenario.as_ref().and_then(|scenario| principal.scenarios.get(scenario));
+) -> Vec<PayingBudget> {
+    let of_scenario = attribution.scenario.as_ref().and_then(|scenario| principal.scenarios.get(scenario));
     let of_caller = principal.budgets.iter().chain(of_scenario.into_iter().flatten());
-    let mut payers: Vec<Payer> = of_caller.map(|budget| Payer::new(budget, behalf.user, None)).collect();
-    let whole = payers.len();
+    let mut payers: Vec<PayingBudget> =
+        of_caller.map(|budget| PayingBudget::new(budget, attribution.user, None)).collect();
+    let caller_count = payers.len();
     for candidate in candidates {
         for budget in of_models.of(candidate, &principal.tenant) {
-            let known = payers.iter_mut().skip(whole).find(|payer| payer.id() == budget.id);
+            let known = payers.iter_mut().skip(caller_count).find(|payer| payer.id() == budget.id);
             match known.and_then(|payer| payer.models.as_mut()) {
                 Some(models) => models.push(candidate.index),
                 None => {
-                    payers.push(Payer::new(budget, behalf.user, Some(vec![candidate.index])));
+                    payers.push(PayingBudget::new(budget, attribution.user, Some(vec![candidate.index])));
                 }
             }
         }

@@ -5,13 +5,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use base::{KeyHash, ModelName, Mono, Name, Priority, SharedMap, TenantName};
-use edge_core::limits::Gate;
+use edge_core::limits::Limiter;
 use runtime::Lock;
-use wire::catalog::{Budget, Catalog, Key, Limits, Scope, Steering};
-use wire::idempotency::Fallback;
+use wire::catalog::{Budget, BudgetScope, Catalog, Key, Limits, TenantSteering};
+use wire::idempotency::IdempotencyFallback;
 
 /// A gate that calls of many connections pass. Locked for a few instructions, never across an await.
-pub type SharedGate = Arc<Lock<Gate>>;
+pub type SharedLimiter = Arc<Lock<Limiter>>;
 
 /// The holder of a key.
 #[derive(Debug)]
@@ -29,72 +29,72 @@ pub struct Principal {
     /// The longest time its calls may be served from configuration that could not be refreshed.
     pub max_stale: Duration,
     /// What becomes of its calls with an idempotency key while central cannot be asked.
-    pub idempotency_fallback: Fallback,
+    pub idempotency_fallback: IdempotencyFallback,
     /// The tenant's share where calls wait.
     pub weight: u32,
     /// How pressing its calls are at most.
     pub priority: Priority,
     /// Where its calls may go.
-    pub steering: Arc<Steering>,
+    pub steering: Arc<TenantSteering>,
     /// Limits of the tenant's calls.
-    pub tenant_gate: SharedGate,
+    pub tenant_limiter: SharedLimiter,
     /// Limits of the application's calls.
-    pub app_gate: SharedGate,
+    pub app_limiter: SharedLimiter,
     /// Limits of the key's calls.
-    pub key_gate: SharedGate,
+    pub key_limiter: SharedLimiter,
     /// Budgets that pay for all of its calls: the tenant's, the application's, the key's, each end user's.
     pub budgets: Vec<Arc<Budget>>,
     /// Those that pay, too, for calls of one of the tenant's scenarios.
-    pub scenarios: Arc<Scenarios>,
+    pub scenarios: Arc<ScenarioBudgets>,
     models: Option<BTreeSet<ModelName>>,
 }
 
 impl Principal {
     /// Whether it may ask for this name.
     #[must_use]
-    pub fn may_ask(&self, name: &str) -> bool {
+    pub fn may_use_model(&self, name: &str) -> bool {
         self.models.as_ref().is_none_or(|models| models.contains(name) || base::mutant!(ListIgnored))
     }
 }
 
 /// Budgets of a tenant's scenarios.
-pub(crate) type Scenarios = BTreeMap<Name, Vec<Arc<Budget>>>;
+pub(crate) type ScenarioBudgets = BTreeMap<Name, Vec<Arc<Budget>>>;
 
 /// All holders, by the hash of their keys, and the indexes that tell which holders a change affects. Cheap to clone.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Callers {
+pub(super) struct PrincipalIndex {
     /// Comparing hashes early-out tells a guesser about the hash of the guess, never about a key.
     by_hash: SharedMap<KeyHash, Arc<Principal>>,
-    tenant_gates: SharedMap<TenantName, SharedGate>,
-    app_gates: SharedMap<(TenantName, Name), SharedGate>,
-    key_gates: SharedMap<Name, SharedGate>,
+    tenant_limiters: SharedMap<TenantName, SharedLimiter>,
+    app_limiters: SharedMap<(TenantName, Name), SharedLimiter>,
+    key_limiters: SharedMap<Name, SharedLimiter>,
     keys_of_tenant: SharedMap<TenantName, SharedMap<Name, ()>>,
     /// Budgets of tenants, apps, keys and end users, each list in order of names.
-    by_scope: SharedMap<Scope, Vec<Arc<Budget>>>,
-    scenarios: SharedMap<TenantName, Arc<Scenarios>>,
+    by_scope: SharedMap<BudgetScope, Vec<Arc<Budget>>>,
+    scenarios: SharedMap<TenantName, Arc<ScenarioBudgets>>,
 }
 
 /// The holders that must be compiled again.
 #[derive(Default)]
-struct Affected<'a> {
+struct AffectedPrincipals<'a> {
     tenants: BTreeSet<&'a TenantName>,
     keys: BTreeSet<&'a Name>,
 }
 
-impl Callers {
+impl PrincipalIndex {
     /// The holders of the consistent catalog `new`, given that these are the holders of `old`. Gates that stay are taken over
     /// with what is in progress.
     pub(super) fn successor(&self, old: &Catalog, new: &Catalog, now: Mono) -> Self {
-        let (mut next, mut affected) = (self.clone(), Affected::default());
+        let (mut next, mut affected) = (self.clone(), AffectedPrincipals::default());
         for tenant in old.tenants.diff(&new.tenants) {
-            set_gate(&mut next.tenant_gates, tenant.key, tenant.new.map(|new| new.limits), now);
+            set_limiter(&mut next.tenant_limiters, tenant.key, tenant.new.map(|new| new.limits), now);
             affected.tenants.insert(tenant.key);
         }
         for app in old.apps.diff(&new.apps) {
-            set_gate(&mut next.app_gates, app.key, app.new.map(|new| new.limits), now);
+            set_limiter(&mut next.app_limiters, app.key, app.new.map(|new| new.limits), now);
         }
         for key in old.keys.diff(&new.keys) {
-            set_gate(&mut next.key_gates, key.key, key.new.map(|new| new.limits), now);
+            set_limiter(&mut next.key_limiters, key.key, key.new.map(|new| new.limits), now);
             next.replace_key(key.old, key.new);
             affected.keys.insert(key.key);
         }
@@ -139,10 +139,15 @@ impl Callers {
     }
 
     /// Adds a budget to the list of its scope, or takes it out.
-    fn set_budget<'a>(&mut self, budget: &'a Budget, is_present: bool, affected: &mut Affected<'a>) {
+    fn set_budget<'a>(
+        &mut self,
+        budget: &'a Budget,
+        is_present: bool,
+        affected: &mut AffectedPrincipals<'a>,
+    ) {
         match &budget.scope {
-            Scope::Model(..) | Scope::Provider(_) | Scope::Overhead(_) => return,
-            Scope::Scenario(tenant, scenario) => {
+            BudgetScope::Model(..) | BudgetScope::Provider(_) | BudgetScope::Overhead(_) => return,
+            BudgetScope::Scenario(tenant, scenario) => {
                 affected.tenants.insert(tenant);
                 return update(&mut self.scenarios, tenant, |scenarios| {
                     let scenarios = Arc::make_mut(scenarios);
@@ -152,8 +157,8 @@ impl Callers {
                     !scenarios.is_empty()
                 });
             }
-            Scope::Key(key) => affected.keys.insert(key),
-            Scope::Tenant(tenant) | Scope::App(tenant, _) | Scope::EachUser(tenant, _) => {
+            BudgetScope::Key(key) => affected.keys.insert(key),
+            BudgetScope::Tenant(tenant) | BudgetScope::App(tenant, _) | BudgetScope::EachUser(tenant, _) => {
                 affected.tenants.insert(tenant)
             }
         };
@@ -173,22 +178,22 @@ impl Callers {
             weight: tenant.weight,
             steering: Arc::clone(&tenant.steering),
             priority: tenant.priority.max(key.priority),
-            tenant_gate: Arc::clone(self.tenant_gates.get(&key.tenant)?),
-            app_gate: Arc::clone(self.app_gates.get(&(key.tenant.clone(), key.app.clone()))?),
-            key_gate: Arc::clone(self.key_gates.get(&key.name)?),
-            budgets: self.paying(key),
+            tenant_limiter: Arc::clone(self.tenant_limiters.get(&key.tenant)?),
+            app_limiter: Arc::clone(self.app_limiters.get(&(key.tenant.clone(), key.app.clone()))?),
+            key_limiter: Arc::clone(self.key_limiters.get(&key.name)?),
+            budgets: self.paying_budgets(key),
             scenarios: self.scenarios.get(&key.tenant).cloned().unwrap_or_default(),
             models: key.models.as_ref().map(|models| models.iter().cloned().collect()),
         })
     }
 
-    fn paying(&self, key: &Key) -> Vec<Arc<Budget>> {
+    fn paying_budgets(&self, key: &Key) -> Vec<Arc<Budget>> {
         [
-            Scope::Tenant(key.tenant.clone()),
-            Scope::App(key.tenant.clone(), key.app.clone()),
-            Scope::Key(key.name.clone()),
-            Scope::EachUser(key.tenant.clone(), None),
-            Scope::EachUser(key.tenant.clone(), Some(key.app.clone())),
+            BudgetScope::Tenant(key.tenant.clone()),
+            BudgetScope::App(key.tenant.clone(), key.app.clone()),
+            BudgetScope::Key(key.name.clone()),
+            BudgetScope::EachUser(key.tenant.clone(), None),
+            BudgetScope::EachUser(key.tenant.clone(), Some(key.app.clone())),
         ]
         .iter()
         .filter_map(|scope| self.by_scope.get(scope))
@@ -220,35 +225,37 @@ fn set_listed(list: &mut Vec<Arc<Budget>>, budget: &Budget, is_present: bool) ->
 }
 
 /// Gives the gate of `name` new limits, creating it if need be; without limits the gate is removed.
-fn set_gate<N: Ord + Clone>(
-    gates: &mut SharedMap<N, SharedGate>,
+fn set_limiter<N: Ord + Clone>(
+    limiters: &mut SharedMap<N, SharedLimiter>,
     name: &N,
     limits: Option<Limits>,
     now: Mono,
 ) {
-    match (gates.get(name), limits) {
-        (Some(gate), Some(limits)) => gate.lock().set_limits(limits, now),
-        (None, Some(limits)) => drop(gates.insert(name.clone(), Arc::new(Lock::new(Gate::new(limits))))),
-        (_gate, None) => drop(gates.remove(name)),
+    match (limiters.get(name), limits) {
+        (Some(limiter), Some(limits)) => limiter.lock().set_limits(limits, now),
+        (None, Some(limits)) => {
+            drop(limiters.insert(name.clone(), Arc::new(Lock::new(Limiter::new(limits)))))
+        }
+        (_gate, None) => drop(limiters.remove(name)),
     }
 }
 
 /// The gates of what has limits now: those that were there before, with what is in progress, and new ones.
 pub(super) fn carry_over<N: Ord>(
     limits: impl Iterator<Item = (N, Limits)>,
-    before: &BTreeMap<N, SharedGate>,
+    before: &BTreeMap<N, SharedLimiter>,
     now: Mono,
-) -> BTreeMap<N, SharedGate> {
+) -> BTreeMap<N, SharedLimiter> {
     limits
         .map(|(name, limits)| {
-            let gate = match before.get(&name) {
-                Some(gate) => {
-                    gate.lock().set_limits(limits, now);
-                    Arc::clone(gate)
+            let limiter = match before.get(&name) {
+                Some(limiter) => {
+                    limiter.lock().set_limits(limits, now);
+                    Arc::clone(limiter)
                 }
-                None => Arc::new(Lock::new(Gate::new(limits))),
+                None => Arc::new(Lock::new(Limiter::new(limits))),
             };
-            (name, gate)
+            (name, limiter)
         })
         .collect()
 }

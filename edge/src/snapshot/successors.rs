@@ -3,7 +3,7 @@
 use base::{Amount, BudgetId, TenantName, Unit};
 use proptest::prelude::*;
 use proptest::test_runner::RngSeed;
-use wire::catalog::{App, Change, Key, Limits, Object, ObjectId, Tenant};
+use wire::catalog::{App, CatalogObject, Change, Key, Limits, ObjectId, Tenant};
 
 use super::*;
 use crate::tests::fixtures;
@@ -20,25 +20,25 @@ proptest! {
     fn a_series_of_changes_gives_the_holders_that_the_whole_configuration_gives(
         rounds in prop::collection::vec(prop::collection::vec((0u8..10, 0u8..4, any::<bool>(), 0u8..4), 1..4), 40),
     ) {
-        let (changed, mut catalog) = (Snapshots::new("eu".parse().unwrap()), base());
+        let (changed, mut catalog) = (SnapshotStore::new("eu".parse().unwrap()), base());
         for round in rounds {
-            for drawn in round {
-                catalog.apply(change(&catalog, drawn));
+            for random in round {
+                catalog.apply(change(&catalog, random));
             }
-            let describe = |snapshots: &Snapshots| {
+            let describe = |snapshots: &SnapshotStore| {
                 snapshots.install(Stamp::default(), catalog.clone(), Mono::ZERO);
                 let snapshot = snapshots.load();
                 let holders: Vec<_> = (0..HASHES).map(|hash| snapshot.principal(&KeyHash([hash; 32]))).collect();
                 format!("{holders:?} {:?}", snapshot.model_budgets())
             };
-            prop_assert_eq!(describe(&changed), describe(&Snapshots::new("eu".parse().unwrap())));
+            prop_assert_eq!(describe(&changed), describe(&SnapshotStore::new("eu".parse().unwrap())));
         }
     }
 }
 
 #[test]
 fn one_more_key_leaves_other_holders_and_offers_as_they_are() {
-    let (snapshots, mut catalog) = (Snapshots::new("eu".parse().unwrap()), base());
+    let (snapshots, mut catalog) = (SnapshotStore::new("eu".parse().unwrap()), base());
     catalog.apply(key(0, "t0", 0));
     snapshots.install(Stamp::default(), catalog.clone(), Mono::ZERO);
     let before = snapshots.load();
@@ -58,20 +58,20 @@ fn base() -> Catalog {
         let app =
             App { tenant: name.parse().unwrap(), name: "a".parse().unwrap(), limits: Limits::default() };
         catalog.apply(tenant(name, 1));
-        catalog.apply(Change::Put(Object::App(app)));
+        catalog.apply(Change::Put(CatalogObject::App(app)));
     }
     catalog
 }
 
 fn tenant(name: &str, weight: u32) -> Change {
     let template = fixtures::catalog().tenants.values().next().unwrap().clone();
-    Change::Put(Object::Tenant(Tenant { name: name.parse().unwrap(), weight, ..template }))
+    Change::Put(CatalogObject::Tenant(Tenant { name: name.parse().unwrap(), weight, ..template }))
 }
 
 fn key(number: u8, tenant: &str, hash: u8) -> Change {
     let template = fixtures::catalog().keys.values().next().unwrap().clone();
     let (name, tenant, app) = (name("k", number), tenant.parse().unwrap(), "a".parse().unwrap());
-    Change::Put(Object::Key(Key { name, tenant, app, hash: KeyHash([hash; 32]), ..template }))
+    Change::Put(CatalogObject::Key(Key { name, tenant, app, hash: KeyHash([hash; 32]), ..template }))
 }
 
 fn name(prefix: &str, number: u8) -> Name {
@@ -89,13 +89,13 @@ fn change(catalog: &Catalog, (kind, number, is_first, value): Drawn) -> Change {
             let is_free = |hash: &u8| catalog.keys.values().all(|key| key.hash != KeyHash([*hash; 32]));
             return key(number, owner, (0..HASHES).find(is_free).unwrap());
         }
-        5 => Scope::Tenant(of),
-        6 => Scope::App(of, "a".parse().unwrap()),
-        7 => Scope::Scenario(of, name("s", value % 2)),
-        8 => Scope::Model(None, "m".parse().unwrap()),
-        _ => Scope::Key(name("k", value)),
+        5 => BudgetScope::Tenant(of),
+        6 => BudgetScope::App(of, "a".parse().unwrap()),
+        7 => BudgetScope::Scenario(of, name("s", value % 2)),
+        8 => BudgetScope::Model(None, "m".parse().unwrap()),
+        _ => BudgetScope::Key(name("k", value)),
     };
     let template = fixtures::budget("b", Unit::Tokens);
     let (id, limit) = (BudgetId(number.into()), Amount(value.into()));
-    Change::Put(Object::Budget(Budget { id, name: name("b", number), scope, limit, ..template }))
+    Change::Put(CatalogObject::Budget(Budget { id, name: name("b", number), scope, limit, ..template }))
 }

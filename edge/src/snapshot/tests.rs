@@ -1,58 +1,58 @@
 //! Installing configurations over one another.
 
 use base::{Amount, BudgetId, Era, Priority, Revision, TenantName, Unit};
-use edge_core::limits::Ask;
-use wire::calendar::Zone;
-use wire::catalog::{App, Key, Limits, Mode, Scope, Tenant, Window};
+use edge_core::limits::Cost;
+use wire::calendar::BudgetTimeZone;
+use wire::catalog::{App, BudgetMode, BudgetScope, Key, Limits, Tenant, Window};
 
 use super::*;
 
 #[test]
 fn an_older_configuration_is_ignored_and_age_counts_from_the_last_proof() {
-    let snapshots = Snapshots::new("here".parse().unwrap());
+    let snapshots = SnapshotStore::new("here".parse().unwrap());
     let at = |s| Mono::ZERO + Duration::from_secs(s);
     assert_eq!(snapshots.age(at(1)), Duration::MAX);
     assert!(snapshots.restore(stamp(5), Catalog::default(), at(1), Duration::from_secs(60)));
     assert_eq!(snapshots.age(at(2)), Duration::from_secs(61));
     assert!(!snapshots.install(stamp(4), Catalog::default(), at(3)));
-    snapshots.refreshed(at(3));
+    snapshots.mark_current(at(3));
     assert_eq!(snapshots.age(at(4)), Duration::from_secs(1));
     assert_eq!(snapshots.load().stamp(), stamp(5));
 }
 
 #[test]
 fn a_key_leads_to_its_holder_its_budgets_and_a_gate_that_outlives_the_snapshot() {
-    let snapshots = Snapshots::new("here".parse().unwrap());
+    let snapshots = SnapshotStore::new("here".parse().unwrap());
     let mut catalog = catalog();
     snapshots.install(stamp(1), catalog.clone(), Mono::ZERO);
     let first = Arc::clone(snapshots.load().principal(&KeyHash([7; 32])).unwrap());
     assert_eq!((first.app.as_str(), first.budgets.len()), ("web", 1));
-    assert!(first.may_ask("anything"));
-    first.key_gate.lock().enter(Mono::ZERO, Ask { enters: true, ..Ask::default() });
+    assert!(first.may_use_model("anything"));
+    first.key_limiter.lock().acquire(Mono::ZERO, Cost { is_new_call: true, ..Cost::default() });
 
     catalog.keys.values_mut().for_each(|key| key.models = Some(vec!["small".parse().unwrap()]));
     snapshots.install(stamp(2), catalog, Mono::ZERO);
     let second = Arc::clone(snapshots.load().principal(&KeyHash([7; 32])).unwrap());
-    assert_eq!(second.key_gate.lock().in_progress(), (1, 0));
-    assert!(second.may_ask("small") && !second.may_ask("big"));
+    assert_eq!(second.key_limiter.lock().in_progress(), (1, 0));
+    assert!(second.may_use_model("small") && !second.may_use_model("big"));
     assert!(snapshots.load().principal(&KeyHash([8; 32])).is_none());
 }
 
 #[test]
 fn of_a_million_keys_only_those_in_the_configuration_have_a_gate() {
     let limits = Limits { requests_per_s: Some(10), ..Limits::default() };
-    let (mut gates, mut former) = (BTreeMap::new(), Vec::<std::sync::Weak<_>>::new());
+    let (mut limiters, mut former) = (BTreeMap::new(), Vec::<std::sync::Weak<_>>::new());
     for first in (0..1_000_000).step_by(1_000) {
-        gates = carry_over((first..first + 1_000).map(|key| (key, limits)), &gates, Mono::ZERO);
-        assert_eq!(gates.len(), 1_000);
-        assert!(former.iter().all(|gate| gate.strong_count() == 0), "gates go with their keys");
-        former = gates.values().map(Arc::downgrade).collect();
+        limiters = carry_over((first..first + 1_000).map(|key| (key, limits)), &limiters, Mono::ZERO);
+        assert_eq!(limiters.len(), 1_000);
+        assert!(former.iter().all(|limiter| limiter.strong_count() == 0), "gates go with their keys");
+        former = limiters.values().map(Arc::downgrade).collect();
     }
 }
 
 #[tokio::test]
 async fn watchers_hear_of_each_change() {
-    let snapshots = Snapshots::new("here".parse().unwrap());
+    let snapshots = SnapshotStore::new("here".parse().unwrap());
     let mut changes = snapshots.watch();
     snapshots.install_nodes(Vec::new());
     changes.next().await;
@@ -73,7 +73,7 @@ fn catalog() -> Catalog {
             name: tenant.clone(),
             limits: Limits::default(),
             max_stale_s: 60,
-            idempotency_fallback: wire::idempotency::Fallback::Refuse,
+            idempotency_fallback: wire::idempotency::IdempotencyFallback::Refuse,
             weight: 1,
             priority: Priority::Interactive,
             steering: Arc::default(),
@@ -99,7 +99,9 @@ fn catalog() -> Catalog {
             priority: Priority::Interactive,
         },
     );
-    for (number, scope) in [(1, Scope::App(tenant, app)), (2, Scope::Key("other".parse().unwrap()))] {
+    for (number, scope) in
+        [(1, BudgetScope::App(tenant, app)), (2, BudgetScope::Key("other".parse().unwrap()))]
+    {
         let name: Name = format!("b{number}").parse().unwrap();
         let budget = Budget {
             id: BudgetId(number),
@@ -107,9 +109,9 @@ fn catalog() -> Catalog {
             scope,
             unit: Unit::Requests,
             window: Window::Day,
-            zone: Zone::default(),
+            zone: BudgetTimeZone::default(),
             limit: Amount(1),
-            mode: Mode::Strict,
+            mode: BudgetMode::Strict,
             thresholds: Vec::new(),
             horizon_ms: 60_000,
             credit: base::Since::default(),

@@ -4,17 +4,18 @@ use std::time::Duration;
 
 use base::{NanoUsd, Price, Rates, Unit};
 
-use super::caller::{ALL, Over};
-use super::server::{Act, Server};
-use super::world::World;
+use super::caller::{ALL, Transport};
+use super::server::{Behaviour, MockServer};
+use super::world::TestEdge;
 use crate::tests::fixtures;
 
 const CHAT: &str = r#"{"model":"tiny","messages":[{"role":"user","content":"hi"}]}"#;
 
 #[tokio::test]
 async fn bodies_that_are_no_calls_are_told_what_is_wrong() {
-    let server = Server::start(&runtime::Host::real(), Act::Complete).await;
-    let world = World::start(&server.url, |config, _| config.guard.body_bytes = 12 * 1024 * 1024).await;
+    let server = MockServer::start(&runtime::Host::real(), Behaviour::Complete).await;
+    let world =
+        TestEdge::start(&server.url, |config, _| config.node_limits.body_bytes = 12 * 1024 * 1024).await;
     let caller = world.caller();
     let nested = format!(r#"{{"model":"tiny","messages":{}{}}}"#, "[".repeat(5 << 20), "]".repeat(5 << 20));
     for (body, expected) in [
@@ -38,8 +39,8 @@ async fn bodies_that_are_no_calls_are_told_what_is_wrong() {
 
 #[tokio::test]
 async fn keys_that_are_missing_wrong_or_revoked_are_refused_over_every_version() {
-    let server = Server::start(&runtime::Host::real(), Act::Complete).await;
-    let world = World::start(&server.url, |_, _| {}).await;
+    let server = MockServer::start(&runtime::Host::real(), Behaviour::Complete).await;
+    let world = TestEdge::start(&server.url, |_, _| {}).await;
     for (key, expected) in
         [("", "missing_api_key"), ("sk-no", "invalid_api_key"), ("sk-revoked", "invalid_api_key")]
     {
@@ -49,15 +50,15 @@ async fn keys_that_are_missing_wrong_or_revoked_are_refused_over_every_version()
             assert_eq!(answer.error(), (401, expected.to_owned()), "{over:?}");
             assert_eq!(answer.headers["www-authenticate"], "Bearer");
         }
-        assert_eq!(caller.over(Over::Plain1, caller.get("/v1/models")).await.status, 401);
+        assert_eq!(caller.over(Transport::Plain1, caller.get("/v1/models")).await.status, 401);
     }
     assert!(server.asked().is_empty());
 }
 
 #[tokio::test]
 async fn a_body_over_the_limit_is_refused_announced_or_not_over_every_version() {
-    let server = Server::start(&runtime::Host::real(), Act::Complete).await;
-    let world = World::start(&server.url, |config, _| config.guard.body_bytes = 1_024).await;
+    let server = MockServer::start(&runtime::Host::real(), Behaviour::Complete).await;
+    let world = TestEdge::start(&server.url, |config, _| config.node_limits.body_bytes = 1_024).await;
     let caller = world.caller();
     for over in ALL {
         let answer = caller.over(over, caller.post("/v1/chat/completions", vec![b' '; 4_096])).await;
@@ -74,28 +75,31 @@ async fn a_body_over_the_limit_is_refused_announced_or_not_over_every_version() 
 
 #[tokio::test]
 async fn wrong_types_paths_and_methods_are_told_apart() {
-    let server = Server::start(&runtime::Host::real(), Act::Complete).await;
-    let world = World::start(&server.url, |_, _| {}).await;
+    let server = MockServer::start(&runtime::Host::real(), Behaviour::Complete).await;
+    let world = TestEdge::start(&server.url, |_, _| {}).await;
     let caller = world.caller();
     let mut text = caller.post("/v1/chat/completions", CHAT);
     text.headers_mut().insert("content-type", "text/plain".parse().unwrap());
-    assert_eq!(caller.over(Over::Plain1, text).await.error(), (415, "unsupported_media_type".to_owned()));
+    assert_eq!(
+        caller.over(Transport::Plain1, text).await.error(),
+        (415, "unsupported_media_type".to_owned())
+    );
     let mut packed = caller.post("/v1/chat/completions", CHAT);
     packed.headers_mut().insert("content-encoding", "gzip".parse().unwrap());
-    assert_eq!(caller.over(Over::Plain1, packed).await.error().0, 415);
-    let absent = caller.over(Over::Plain1, caller.post("/v1/nothing", CHAT)).await;
+    assert_eq!(caller.over(Transport::Plain1, packed).await.error().0, 415);
+    let absent = caller.over(Transport::Plain1, caller.post("/v1/nothing", CHAT)).await;
     assert_eq!(absent.error(), (404, "not_found".to_owned()));
-    let wrong = caller.over(Over::Plain1, caller.get("/v1/chat/completions")).await;
+    let wrong = caller.over(Transport::Plain1, caller.get("/v1/chat/completions")).await;
     assert_eq!(wrong.error(), (405, "method_not_allowed".to_owned()));
     assert_eq!(wrong.headers["allow"], "POST");
-    let hidden = caller.over(Over::Secure2, caller.get("/metrics")).await;
+    let hidden = caller.over(Transport::Secure2, caller.get("/metrics")).await;
     assert_eq!(hidden.status, 404, "this listener does not serve metrics");
 }
 
 #[tokio::test]
 async fn a_strict_budget_that_cannot_be_asked_or_bounded_refuses_and_spends_nothing() {
-    let server = Server::start(&runtime::Host::real(), Act::Complete).await;
-    let world = World::start(&server.url, |_, catalog| {
+    let server = MockServer::start(&runtime::Host::real(), Behaviour::Complete).await;
+    let world = TestEdge::start(&server.url, |_, catalog| {
         let budget = fixtures::budget("acme-day", Unit::NanoUsd);
         catalog.budgets.insert(budget.name.clone(), budget);
         let mut priced = fixtures::model("priced", "http://127.0.0.1:1");
@@ -117,10 +121,10 @@ async fn a_strict_budget_that_cannot_be_asked_or_bounded_refuses_and_spends_noth
 
 #[tokio::test]
 async fn no_more_connections_are_open_than_the_node_takes_and_places_come_back() {
-    let server = Server::start(&runtime::Host::real(), Act::Complete).await;
-    let world = World::start(&server.url, |config, _| config.guard.connections = 2).await;
+    let server = MockServer::start(&runtime::Host::real(), Behaviour::Complete).await;
+    let world = TestEdge::start(&server.url, |config, _| config.node_limits.connections = 2).await;
     let caller = world.caller();
-    let held = (caller.stream(Over::Plain1).await, caller.stream(Over::Plain1).await);
+    let held = (caller.stream(Transport::Plain1).await, caller.stream(Transport::Plain1).await);
     let refused = caller.raw(b"GET /healthz HTTP/1.1\r\nhost: x\r\n\r\n", Duration::from_secs(2)).await;
     assert_eq!(refused, "");
     drop(held);
@@ -133,16 +137,16 @@ async fn no_more_connections_are_open_than_the_node_takes_and_places_come_back()
 
 #[tokio::test]
 async fn a_renewed_certificate_is_served_without_a_restart() {
-    let server = Server::start(&runtime::Host::real(), Act::Complete).await;
-    let world = World::start(&server.url, |_, _| {}).await;
+    let server = MockServer::start(&runtime::Host::real(), Behaviour::Complete).await;
+    let world = TestEdge::start(&server.url, |_, _| {}).await;
     let old = world.caller();
-    assert_eq!(old.over(Over::Secure1, old.get("/healthz")).await.status, 200);
+    assert_eq!(old.over(Transport::Secure1, old.get("/healthz")).await.status, 200);
     let new = world.renew_certificate().await;
     let served = async {
-        while !new.trusts(Over::Secure1).await {
+        while !new.trusts(Transport::Secure1).await {
             world.host.sleep(Duration::from_millis(50)).await;
         }
     };
     world.host.timeout(Duration::from_secs(12), served).await.expect("the new one is in force");
-    assert_eq!(new.over(Over::Secure3, new.get("/healthz")).await.status, 200);
+    assert_eq!(new.over(Transport::Secure3, new.get("/healthz")).await.status, 200);
 }

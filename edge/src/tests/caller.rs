@@ -21,7 +21,7 @@ use crate::ingress::quic;
 
 /// Which HTTP, over what.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Over {
+pub(super) enum Transport {
     Plain1,
     Plain2,
     Secure1,
@@ -29,17 +29,18 @@ pub(super) enum Over {
     Secure3,
 }
 
-pub(super) const ALL: [Over; 5] = [Over::Plain1, Over::Plain2, Over::Secure1, Over::Secure2, Over::Secure3];
+pub(super) const ALL: [Transport; 5] =
+    [Transport::Plain1, Transport::Plain2, Transport::Secure1, Transport::Secure2, Transport::Secure3];
 
 /// An answer, read whole.
 #[derive(Clone, Debug)]
-pub(super) struct Answered {
+pub(super) struct TestResponse {
     pub(super) status: StatusCode,
     pub(super) headers: HeaderMap,
     pub(super) body: Bytes,
 }
 
-impl Answered {
+impl TestResponse {
     pub(super) fn json(&self) -> serde_json::Value {
         serde_json::from_slice(&self.body)
             .unwrap_or_else(|error| panic!("{error} in {:?}", String::from_utf8_lossy(&self.body)))
@@ -61,7 +62,7 @@ impl Answered {
 
 /// A caller.
 #[derive(Clone, Debug)]
-pub(super) struct Caller {
+pub(super) struct TestClient {
     host: Host,
     plain: SocketAddr,
     secure: SocketAddr,
@@ -69,7 +70,7 @@ pub(super) struct Caller {
     key: &'static str,
 }
 
-impl Caller {
+impl TestClient {
     pub(super) fn new(host: &Host, plain: SocketAddr, secure: SocketAddr, authority: &str) -> Self {
         let mut roots = rustls::RootCertStore::empty();
         roots.add(CertificateDer::from_pem_slice(authority.as_bytes()).unwrap()).unwrap();
@@ -91,15 +92,15 @@ impl Caller {
         tls
     }
 
-    pub(super) async fn stream(&self, over: Over) -> ByteStream {
+    pub(super) async fn stream(&self, over: Transport) -> ByteStream {
         self.try_stream(over).await.unwrap()
     }
 
-    async fn try_stream(&self, over: Over) -> std::io::Result<ByteStream> {
+    async fn try_stream(&self, over: Transport) -> std::io::Result<ByteStream> {
         let (at, alpn) = match over {
-            Over::Plain1 | Over::Plain2 => (self.plain, None),
-            Over::Secure1 => (self.secure, Some(&b"http/1.1"[..])),
-            Over::Secure2 | Over::Secure3 => (self.secure, Some(&b"h2"[..])),
+            Transport::Plain1 | Transport::Plain2 => (self.plain, None),
+            Transport::Secure1 => (self.secure, Some(&b"http/1.1"[..])),
+            Transport::Secure2 | Transport::Secure3 => (self.secure, Some(&b"h2"[..])),
         };
         let stream = self.host.connect(&at.ip().to_string(), at.port()).await?;
         match alpn {
@@ -113,13 +114,13 @@ impl Caller {
     }
 
     /// Whether the node shows a certificate that this caller trusts.
-    pub(super) async fn trusts(&self, over: Over) -> bool {
+    pub(super) async fn trusts(&self, over: Transport) -> bool {
         self.try_stream(over).await.is_ok()
     }
 
     /// Posts a chat call and reads the answer.
-    pub(super) async fn chat(&self, body: impl Into<Bytes>) -> Answered {
-        self.over(Over::Plain1, self.post("/v1/chat/completions", body)).await
+    pub(super) async fn chat(&self, body: impl Into<Bytes>) -> TestResponse {
+        self.over(Transport::Plain1, self.post("/v1/chat/completions", body)).await
     }
 
     pub(super) fn post(&self, path: &str, body: impl Into<Bytes>) -> Request<Full<Bytes>> {
@@ -140,26 +141,30 @@ impl Caller {
     }
 
     /// Sends a request on a connection of its own and reads the whole answer.
-    pub(super) async fn over(&self, over: Over, request: Request<Full<Bytes>>) -> Answered {
-        if over == Over::Secure3 {
+    pub(super) async fn over(&self, over: Transport, request: Request<Full<Bytes>>) -> TestResponse {
+        if over == Transport::Secure3 {
             return self.over_http3(request).await;
         }
         let (head, body) = self.open(over, request).await.into_parts();
         let body = body.collect().await.unwrap().to_bytes();
-        Answered { status: head.status, headers: head.headers, body }
+        TestResponse { status: head.status, headers: head.headers, body }
     }
 
     /// Sends a request and gives the answer's head and its open body.
-    pub(super) async fn open(&self, over: Over, mut request: Request<Full<Bytes>>) -> Response<Incoming> {
+    pub(super) async fn open(
+        &self,
+        over: Transport,
+        mut request: Request<Full<Bytes>>,
+    ) -> Response<Incoming> {
         match over {
-            Over::Plain1 | Over::Secure1 => {
+            Transport::Plain1 | Transport::Secure1 => {
                 let io = TokioIo::new(self.stream(over).await);
                 request.headers_mut().insert("host", "localhost".parse().unwrap());
                 let (mut sender, connection) = hyper::client::conn::http1::handshake(io).await.unwrap();
                 drop(self.host.spawn("caller", async move { drop(connection.with_upgrades().await) }));
                 sender.send_request(request).await.unwrap()
             }
-            Over::Plain2 | Over::Secure2 | Over::Secure3 => {
+            Transport::Plain2 | Transport::Secure2 | Transport::Secure3 => {
                 *request.uri_mut() = format!("http://localhost{}", request.uri()).parse().unwrap();
                 self.http2(over).await.send_request(request).await.unwrap()
             }
@@ -167,7 +172,7 @@ impl Caller {
     }
 
     /// A connection over HTTP/2.
-    pub(super) async fn http2<B>(&self, over: Over) -> http2::SendRequest<B>
+    pub(super) async fn http2<B>(&self, over: Transport) -> http2::SendRequest<B>
     where
         B: Body<Data: Send, Error: std::error::Error + Send + Sync> + Send + Unpin + 'static,
     {
@@ -177,14 +182,14 @@ impl Caller {
         sender
     }
 
-    async fn over_http3(&self, request: Request<Full<Bytes>>) -> Answered {
+    async fn over_http3(&self, request: Request<Full<Bytes>>) -> TestResponse {
         let (mut stream, _connection) = self.begin_http3(request).await;
         let response = stream.recv_response().await.unwrap();
         let mut body = Vec::new();
         while let Some(mut data) = stream.recv_data().await.unwrap() {
             body.extend_from_slice(&data.copy_to_bytes(data.remaining()));
         }
-        Answered { status: response.status(), headers: response.headers().clone(), body: body.into() }
+        TestResponse { status: response.status(), headers: response.headers().clone(), body: body.into() }
     }
 
     /// Sends a request over HTTP/3 and gives its stream; the connection lives as long as what comes with it.
@@ -209,18 +214,18 @@ impl Caller {
         let crypto = QuicClientConfig::try_from(self.tls(b"h3")).unwrap();
         let config = quinn::ClientConfig::new(Arc::new(crypto));
         let connection = endpoint.connect_with(config, self.secure, "localhost").unwrap().await.unwrap();
-        let quic = quic::Connection::new(connection, quic::Signals::default());
+        let quic = quic::H3Connection::new(connection, quic::StreamStopSignals::default());
         let (mut driver, sender) =
             h3::client::builder().send_grease(false).build::<_, _, Bytes>(quic).await.unwrap();
         let driving = self
             .host
             .spawn("caller", async move { drop(std::future::poll_fn(|cx| driver.poll_close(cx)).await) });
-        (sender, Box::new((driving.bound(), endpoint)))
+        (sender, Box::new((driving.abort_on_drop(), endpoint)))
     }
 
     /// Sends bytes on a fresh cleartext connection and reads until the node closes it, which it must `within` a time.
     pub(super) async fn raw(&self, bytes: &[u8], within: Duration) -> String {
-        let mut stream = self.stream(Over::Plain1).await;
+        let mut stream = self.stream(Transport::Plain1).await;
         // The node may close before it has them all.
         drop(stream.write_all(bytes).await);
         let mut read = Vec::new();
@@ -234,7 +239,7 @@ impl Caller {
 
     /// Sends bytes on a fresh cleartext connection and reads the first head that comes back.
     pub(super) async fn first_head(&self, bytes: &[u8]) -> String {
-        let mut stream = self.stream(Over::Plain1).await;
+        let mut stream = self.stream(Transport::Plain1).await;
         stream.write_all(bytes).await.unwrap();
         read_head(&mut stream).await
     }
@@ -262,6 +267,6 @@ pub(super) async fn read_head(stream: &mut ByteStream) -> String {
     String::from_utf8(read).unwrap()
 }
 
-pub(super) type Http3 = h3::client::RequestStream<quic::Duplex<Bytes>, Bytes>;
+pub(super) type Http3 = h3::client::RequestStream<quic::H3BidiStream<Bytes>, Bytes>;
 
-pub(super) type Sender3 = h3::client::SendRequest<quic::Opener, Bytes>;
+pub(super) type Sender3 = h3::client::SendRequest<quic::StreamOpener, Bytes>;

@@ -4,9 +4,9 @@ use std::time::Duration;
 
 use serde_json::Value;
 
-use super::caller::Over;
-use super::server::{Act, Server};
-use super::world::World;
+use super::caller::Transport;
+use super::server::{Behaviour, MockServer};
+use super::world::TestEdge;
 
 const ASKED: &str = "/v1/chat/completions?debug=true";
 const CHAT: &str = r#"{"model":"tiny","messages":[{"role":"user","content":"hi"}]}"#;
@@ -14,34 +14,34 @@ const STREAM: &str = r#"{"model":"tiny","messages":[{"role":"user","content":"hi
 
 #[tokio::test]
 async fn a_key_that_may_debug_is_told_hops_attempts_and_timings() {
-    let server = Server::start(&runtime::Host::real(), Act::Complete).await;
-    let world = World::start(&server.url, |_, _| {}).await;
+    let server = MockServer::start(&runtime::Host::real(), Behaviour::Complete).await;
+    let world = TestEdge::start(&server.url, |_, _| {}).await;
     let caller = world.caller();
-    let asked = caller.over(Over::Plain1, caller.post(ASKED, CHAT)).await;
+    let asked = caller.over(Transport::Plain1, caller.post(ASKED, CHAT)).await;
     let told = header(&asked.headers).unwrap();
     assert_eq!((&told["served_by"], &told["attempts"]), (&"local".into(), &1.into()));
     assert_eq!(told["hops"][0]["status"], 200);
     assert_eq!(header(&caller.chat(CHAT).await.headers), None);
 
-    server.does(Act::Words(&["a"]));
+    server.does(Behaviour::Words(&["a"]));
     let mut request = caller.post("/v1/chat/completions", STREAM);
     request.headers_mut().insert("x-portolan-debug", "true".parse().unwrap());
-    let stream = caller.over(Over::Plain1, request).await;
+    let stream = caller.over(Transport::Plain1, request).await;
     assert!(header(&stream.headers).is_some());
     assert_eq!(comment(&stream.text()).unwrap()["hops"][0]["upstream"], "tiny-1");
 }
 
 #[tokio::test]
 async fn a_failed_call_is_told_of_as_one_that_succeeds() {
-    let server = Server::start(
+    let server = MockServer::start(
         &runtime::Host::real(),
-        Act::Fail(500, r#"{"error":{"message":"kaboom with sk-secret"}}"#),
+        Behaviour::Fail(500, r#"{"error":{"message":"kaboom with sk-secret"}}"#),
     )
     .await;
-    let world = World::start(&server.url, |_, _| {}).await;
+    let world = TestEdge::start(&server.url, |_, _| {}).await;
     let caller = world.caller();
     for body in [CHAT, STREAM] {
-        let failed = caller.over(Over::Plain1, caller.post(ASKED, body)).await;
+        let failed = caller.over(Transport::Plain1, caller.post(ASKED, body)).await;
         let told = header(&failed.headers).unwrap();
         assert_eq!((failed.status.as_u16(), &told["served_by"]), (502, &"local".into()));
         assert_eq!(
@@ -59,7 +59,7 @@ async fn a_failed_call_is_told_of_as_one_that_succeeds() {
             (&500.into(), &"upstream_error".into(), &"kaboom with [redacted]".into())
         );
     }
-    let unknown = caller.over(Over::Plain1, caller.post(ASKED, CHAT.replace("tiny", "nonsense"))).await;
+    let unknown = caller.over(Transport::Plain1, caller.post(ASKED, CHAT.replace("tiny", "nonsense"))).await;
     let told = header(&unknown.headers).unwrap();
     assert_eq!((unknown.status.as_u16(), &told["node"]), (404, &"edge-here".into()));
     assert!(told["identified_us"].is_u64() && told["admitted_us"].is_null(), "{told}");
@@ -67,14 +67,14 @@ async fn a_failed_call_is_told_of_as_one_that_succeeds() {
 
 #[tokio::test]
 async fn a_failure_after_the_head_is_told_of_in_a_comment() {
-    let server = Server::start(&runtime::Host::real(), Act::Silent).await;
-    let world = World::start(&server.url, |config, catalog| {
-        config.guard.keep_alive = Duration::from_millis(20);
+    let server = MockServer::start(&runtime::Host::real(), Behaviour::Silent).await;
+    let world = TestEdge::start(&server.url, |config, catalog| {
+        config.node_limits.keep_alive = Duration::from_millis(20);
         catalog.models.values_mut().next().unwrap().timeouts.first_byte_ms = 100;
     })
     .await;
     let caller = world.caller();
-    let text = caller.over(Over::Plain1, caller.post(ASKED, STREAM)).await.text();
+    let text = caller.over(Transport::Plain1, caller.post(ASKED, STREAM)).await.text();
     assert_eq!(comment(&text).unwrap()["hops"][0]["code"], "upstream_timeout", "{text}");
     assert!(text.contains("\"code\":\"upstream_timeout\""), "{text}");
     assert_eq!(comment(&caller.chat(STREAM).await.text()), None);
@@ -82,23 +82,24 @@ async fn a_failure_after_the_head_is_told_of_in_a_comment() {
 
 #[tokio::test]
 async fn a_key_that_may_not_debug_is_told_nothing_whatever_becomes_of_its_call() {
-    let server = Server::start(&runtime::Host::real(), Act::Complete).await;
-    let world = World::start(&server.url, |config, catalog| {
-        config.guard.keep_alive = Duration::from_millis(20);
+    let server = MockServer::start(&runtime::Host::real(), Behaviour::Complete).await;
+    let world = TestEdge::start(&server.url, |config, catalog| {
+        config.node_limits.keep_alive = Duration::from_millis(20);
         catalog.models.values_mut().next().unwrap().timeouts.first_byte_ms = 100;
         catalog.keys.values_mut().for_each(|key| key.debug = false);
     })
     .await;
     let caller = world.caller();
-    for act in [Act::Complete, Act::Words(&["a"]), Act::Fail(500, "{}"), Act::Silent] {
+    for act in [Behaviour::Complete, Behaviour::Words(&["a"]), Behaviour::Fail(500, "{}"), Behaviour::Silent]
+    {
         server.does(act.clone());
         for body in [CHAT.to_owned(), STREAM.to_owned(), CHAT.replace("tiny", "nonsense")] {
-            let answer = caller.over(Over::Plain1, caller.post(ASKED, body)).await;
+            let answer = caller.over(Transport::Plain1, caller.post(ASKED, body)).await;
             assert_eq!((header(&answer.headers), comment(&answer.text())), (None, None), "{act:?}");
         }
     }
     let nobody = world.caller().with_key("sk-unknown");
-    let answer = nobody.over(Over::Plain1, nobody.post(ASKED, CHAT)).await;
+    let answer = nobody.over(Transport::Plain1, nobody.post(ASKED, CHAT)).await;
     assert_eq!((answer.status.as_u16(), header(&answer.headers)), (401, None));
 }
 

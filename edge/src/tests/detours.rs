@@ -9,9 +9,9 @@ use mesh::pki;
 use runtime::Host;
 use wire::control::NodeAddr;
 
-use super::caller::Over;
-use super::server::{Act, COMPLETION, Server};
-use super::world::World;
+use super::caller::Transport;
+use super::server::{Behaviour, COMPLETION, MockServer};
+use super::world::TestEdge;
 use crate::tests::fixtures;
 
 const CHAT: &str = r#"{"model":"remote","messages":[{"role":"user","content":"hi"}]}"#;
@@ -20,10 +20,10 @@ const PATIENCE: Duration = Duration::from_secs(20);
 
 #[tokio::test]
 async fn a_call_takes_a_detour_in_one_attempt_with_its_stream_and_usage() {
-    let triangle = Triangle::start(Act::Complete).await;
+    let triangle = Triangle::start(Behaviour::Complete).await;
     let caller = triangle.here.caller();
     assert_eq!(caller.chat(CHAT).await.text(), COMPLETION);
-    triangle.server.does(Act::Words(&["far", "away"]));
+    triangle.server.does(Behaviour::Words(&["far", "away"]));
     let stream = caller.chat(STREAM).await.text();
     assert!(stream.contains("\"away\"") && stream.ends_with("data: [DONE]\n\n"), "{stream}");
     for record in triangle.here.records(2).await {
@@ -35,16 +35,17 @@ async fn a_call_takes_a_detour_in_one_attempt_with_its_stream_and_usage() {
 
 #[tokio::test]
 async fn a_caller_that_leaves_cancels_the_upstream_through_the_detour() {
-    let triangle = Triangle::start(Act::Silent).await;
+    let triangle = Triangle::start(Behaviour::Silent).await;
     let (host, caller) = (&triangle.here.host, triangle.here.caller());
     let asking = caller.clone();
-    let call = host.spawn("call", async move { asking.chat(CHAT).await }).bound();
+    let call = host.spawn("call", async move { asking.chat(CHAT).await }).abort_on_drop();
     triangle.server.open(1).await;
     drop(call);
     host.timeout(PATIENCE, triangle.server.open(0)).await.expect("cancelled before the first byte");
 
-    triangle.server.does(Act::Hang(&["one"]));
-    let mut body = caller.open(Over::Secure2, caller.post("/v1/chat/completions", STREAM)).await.into_body();
+    triangle.server.does(Behaviour::Hang(&["one"]));
+    let mut body =
+        caller.open(Transport::Secure2, caller.post("/v1/chat/completions", STREAM)).await.into_body();
     body.frame().await.unwrap().unwrap();
     drop(body);
     host.timeout(PATIENCE, triangle.server.open(0)).await.expect("cancelled within the stream");
@@ -53,9 +54,10 @@ async fn a_caller_that_leaves_cancels_the_upstream_through_the_detour() {
 #[tokio::test]
 async fn a_stream_ends_with_an_error_when_the_destination_of_its_detour_goes_away() {
     let Triangle { here, there, _middle, server: _server, _black_hole } =
-        Triangle::start(Act::Hang(&["one"])).await;
+        Triangle::start(Behaviour::Hang(&["one"])).await;
     let caller = here.caller();
-    let mut body = caller.open(Over::Plain1, caller.post("/v1/chat/completions", STREAM)).await.into_body();
+    let mut body =
+        caller.open(Transport::Plain1, caller.post("/v1/chat/completions", STREAM)).await.into_body();
     body.frame().await.unwrap().unwrap();
     there.running.abandon().await;
     let rest = here.host.timeout(PATIENCE, body.collect()).await.unwrap().unwrap().to_bytes();
@@ -65,25 +67,25 @@ async fn a_stream_ends_with_an_error_when_the_destination_of_its_detour_goes_awa
 
 /// Model `remote` is served by `there`, to which `here` has an address that drops every packet.
 struct Triangle {
-    here: World,
-    there: World,
-    _middle: World,
-    server: Server,
+    here: TestEdge,
+    there: TestEdge,
+    _middle: TestEdge,
+    server: MockServer,
     _black_hole: Arc<dyn quinn::AsyncUdpSocket>,
 }
 
 impl Triangle {
-    async fn start(act: Act) -> Self {
+    async fn start(act: Behaviour) -> Self {
         let host = Host::real();
         let mesh =
             pki::create_authority(&host, &"test".parse().unwrap(), Duration::from_secs(3_600)).unwrap();
-        let server = Server::start(&host, act).await;
+        let server = MockServer::start(&host, act).await;
         let mut remote = fixtures::model("remote", &server.url);
         remote.replicas.iter_mut().for_each(|replica| replica.region = "there".parse().unwrap());
         let mut catalog = fixtures::catalog();
         catalog.models.clear();
         catalog.models.insert(remote.name.clone(), remote);
-        let join = async |region: &str| World::join(&mesh, region, catalog.clone(), |_, _| {}).await;
+        let join = async |region: &str| TestEdge::join(&mesh, region, catalog.clone(), |_, _| {}).await;
         let (here, middle, there) = (join("here").await, join("middle").await, join("there").await);
         let black_hole = host.datagram(([127, 0, 0, 1], 0).into()).unwrap();
         let cut = NodeAddr { mesh: black_hole.local_addr().unwrap(), ..there.address.clone() };

@@ -5,13 +5,13 @@ use std::time::Duration;
 use base::{Amount, Code, NanoUsd, Tokens, Unit};
 use http_body_util::BodyExt as _;
 use runtime::Host;
-use wire::catalog::{Action, Budget, Catalog, Scope, Threshold};
+use wire::catalog::{Budget, BudgetScope, Catalog, Threshold, ThresholdAction};
 use wire::ledger::Outcome;
 
-use super::caller::{Answered, Over};
-use super::server::{Act, COMPLETION, Server};
+use super::caller::{TestResponse, Transport};
+use super::server::{Behaviour, COMPLETION, MockServer};
 use super::stage::{self, PRICE, until, with};
-use super::world::World;
+use super::world::TestEdge;
 use crate::config::Config;
 use crate::ingress::headers;
 use crate::tests::fixtures;
@@ -19,12 +19,12 @@ use crate::tests::fixtures;
 const PATH: &str = "/v1/chat/completions";
 const CHAT: &str = r#"{"model":"smart","messages":[{"role":"user","content":"hi"}]}"#;
 const STREAM: &str = r#"{"model":"smart","messages":[{"role":"user","content":"hi"}],"stream":true}"#;
-const OOPS: Act = Act::Fail(500, r#"{"error":{"message":"oops"}}"#);
+const OOPS: Behaviour = Behaviour::Fail(500, r#"{"error":{"message":"oops"}}"#);
 const BOTH: &str = "stale_if_error_s: 60, last_resort: small";
 
 #[tokio::test]
 async fn the_ladder_goes_from_an_old_answer_over_the_last_resort_to_the_first_failure() {
-    let Ladder { world, big, small } = Ladder::start(BOTH, |_| {}).await;
+    let FallbackSetup { world, big, small } = FallbackSetup::start(BOTH, |_| {}).await;
     let (caller, budget) = (world.caller(), fixtures::budget("all", Unit::NanoUsd));
     let _central = world.fund(&budget);
     let first = caller.chat(CHAT).await;
@@ -38,7 +38,7 @@ async fn the_ladder_goes_from_an_old_answer_over_the_last_resort_to_the_first_fa
 
     let other = CHAT.replace("hi", "ho");
     assert_eq!(mark(&caller.chat(other.clone()).await), (200, Some("last-resort")));
-    small.does(Act::Fail(401, "{}"));
+    small.does(Behaviour::Fail(401, "{}"));
     assert_eq!(
         caller.chat(other).await.error(),
         (502, "upstream_error".into()),
@@ -57,21 +57,23 @@ async fn the_ladder_goes_from_an_old_answer_over_the_last_resort_to_the_first_fa
         (&record["status"], record["replay_of"].as_str()),
         (&200.into(), first.headers["x-request-id"].to_str().ok())
     );
-    let page = caller.over(Over::Plain1, caller.get("/metrics")).await.text();
+    let page = caller.over(Transport::Plain1, caller.get("/metrics")).await.text();
     assert!(page.contains("portolan_fallbacks_total{to=\"cached\"} 1"), "{page}");
 }
 
 #[tokio::test]
 async fn an_old_answer_goes_only_to_the_key_that_got_it_and_wants_it() {
-    let Ladder { world, big, .. } = Ladder::start("stale_if_error_s: 60", |_| {}).await;
+    let FallbackSetup { world, big, .. } = FallbackSetup::start("stale_if_error_s: 60", |_| {}).await;
     let (caller, unkept) = (world.caller(), CHAT.replace("hi", "private"));
     let directed = async |body: &str, directives| {
-        caller.over(Over::Plain1, with(caller.post(PATH, body.to_owned()), "cache-control", directives)).await
+        caller
+            .over(Transport::Plain1, with(caller.post(PATH, body.to_owned()), "cache-control", directives))
+            .await
     };
     assert_eq!(directed(CHAT, "no-cache").await.status, 200);
     assert_eq!(directed(&unkept, "max-age=0, No-Store").await.status, 200);
 
-    big.does(Act::Fail(400, r#"{"error":{"message":"bad"}}"#));
+    big.does(Behaviour::Fail(400, r#"{"error":{"message":"bad"}}"#));
     assert_eq!(mark(&caller.chat(CHAT).await), (400, None), "a caller's fault is no outage");
     big.does(OOPS);
     assert!(caller.with_key("sk-other").chat(CHAT).await.status.is_server_error());
@@ -82,7 +84,7 @@ async fn an_old_answer_goes_only_to_the_key_that_got_it_and_wants_it() {
 
 #[tokio::test]
 async fn an_upload_never_gets_the_answer_to_another() {
-    let Ladder { world, big, .. } = Ladder::start("stale_if_error_s: 60", |_| {}).await;
+    let FallbackSetup { world, big, .. } = FallbackSetup::start("stale_if_error_s: 60", |_| {}).await;
     let upload = async |sound: &str| {
         let part = |name, content| {
             format!("--B\r\ncontent-disposition: form-data; name={name}\r\n\r\n{content}\r\n")
@@ -91,10 +93,10 @@ async fn an_upload_never_gets_the_answer_to_another() {
         let request = world.caller().post("/v1/audio/transcriptions", form);
         world
             .caller()
-            .over(Over::Plain1, with(request, "content-type", "multipart/form-data; boundary=B"))
+            .over(Transport::Plain1, with(request, "content-type", "multipart/form-data; boundary=B"))
             .await
     };
-    big.does(Act::Fail(200, r#"{"text":"one"}"#));
+    big.does(Behaviour::Fail(200, r#"{"text":"one"}"#));
     assert_eq!(upload("ID3 one").await.json()["text"], "one");
     big.does(OOPS);
     assert_eq!(mark(&upload("ID3 two").await), (502, None));
@@ -102,12 +104,12 @@ async fn an_upload_never_gets_the_answer_to_another() {
 
 #[tokio::test]
 async fn only_a_whole_stream_is_kept() {
-    let Ladder { world, big, .. } = Ladder::start(BOTH, |_| {}).await;
+    let FallbackSetup { world, big, .. } = FallbackSetup::start(BOTH, |_| {}).await;
     let caller = world.caller();
-    big.does(Act::Words(&["whole"]));
+    big.does(Behaviour::Words(&["whole"]));
     let whole = caller.chat(STREAM).await.text();
-    big.does(Act::Break(&["half"]));
-    let mut body = caller.open(Over::Plain1, caller.post(PATH, STREAM)).await.into_body();
+    big.does(Behaviour::Break(&["half"]));
+    let mut body = caller.open(Transport::Plain1, caller.post(PATH, STREAM)).await.into_body();
     body.frame().await.unwrap().unwrap();
     big.go_on();
     body.collect().await.unwrap();
@@ -120,19 +122,19 @@ async fn only_a_whole_stream_is_kept() {
 
 #[tokio::test]
 async fn no_old_answer_is_given_behind_a_head_that_cannot_say_so() {
-    let Ladder { world, big, small } =
-        Ladder::start(BOTH, |config| config.guard.keep_alive = Duration::from_millis(100)).await;
-    big.does(Act::Words(&["whole"]));
+    let FallbackSetup { world, big, small } =
+        FallbackSetup::start(BOTH, |config| config.node_limits.keep_alive = Duration::from_millis(100)).await;
+    big.does(Behaviour::Words(&["whole"]));
     world.caller().chat(STREAM).await;
-    big.does(Act::Silent);
-    small.does(Act::Words(&["small"]));
+    big.does(Behaviour::Silent);
+    small.does(Behaviour::Words(&["small"]));
     assert!(world.caller().chat(STREAM).await.text().contains("\"small\""));
 }
 
 #[tokio::test]
 async fn a_budget_that_refuses_the_targets_is_not_passed_by_the_last_resort() {
-    let Ladder { world, small, .. } = Ladder::start(BOTH, |_| {}).await;
-    let _central = limit(&world, Scope::Model(None, "big".parse().unwrap()), 1).await;
+    let FallbackSetup { world, small, .. } = FallbackSetup::start(BOTH, |_| {}).await;
+    let _central = limit(&world, BudgetScope::Model(None, "big".parse().unwrap()), 1).await;
     assert_eq!(world.caller().chat(CHAT).await.error(), (402, "budget_exceeded".into()));
     assert!(small.asked().is_empty());
 }
@@ -140,8 +142,8 @@ async fn a_budget_that_refuses_the_targets_is_not_passed_by_the_last_resort() {
 #[tokio::test]
 async fn a_last_resort_is_held_for_only_when_it_is_needed_and_never_beyond_a_budget() {
     for (most, then) in [(1_000, (502, None)), (1_000_000, (200, Some("last-resort")))] {
-        let Ladder { world, big, small } = Ladder::start("last_resort: small", |_| {}).await;
-        let _central = limit(&world, Scope::Tenant("acme".parse().unwrap()), most).await;
+        let FallbackSetup { world, big, small } = FallbackSetup::start("last_resort: small", |_| {}).await;
+        let _central = limit(&world, BudgetScope::Tenant("acme".parse().unwrap()), most).await;
         let first =
             until(async || Some(world.caller().chat(CHAT).await).filter(|answer| answer.status != 503)).await;
         assert_eq!(mark(&first), (200, None), "the last resort's 8,000 tokens do not count");
@@ -155,16 +157,16 @@ async fn a_last_resort_is_held_for_only_when_it_is_needed_and_never_beyond_a_bud
 
 #[tokio::test]
 async fn a_last_resort_has_its_own_time_when_the_targets_used_up_theirs() {
-    let Ladder { world, big, .. } = Ladder::start(BOTH, |_| {}).await;
+    let FallbackSetup { world, big, .. } = FallbackSetup::start(BOTH, |_| {}).await;
     change(&world, |catalog| catalog.models.values_mut().for_each(|model| model.timeouts.total_ms = 1_500))
         .await;
-    big.does(Act::Silent);
+    big.does(Behaviour::Silent);
     assert_eq!(mark(&world.caller().chat(CHAT).await), (200, Some("last-resort")));
 }
 
 #[tokio::test]
 async fn a_model_that_is_withdrawn_takes_its_answers_along() {
-    let Ladder { world, small, .. } = Ladder::start("stale_if_error_s: 60", |_| {}).await;
+    let FallbackSetup { world, small, .. } = FallbackSetup::start("stale_if_error_s: 60", |_| {}).await;
     world.caller().chat(CHAT).await;
     change(&world, |catalog| {
         catalog.routes.get_mut("smart").unwrap().targets[0].model = "small".parse().unwrap();
@@ -176,9 +178,9 @@ async fn a_model_that_is_withdrawn_takes_its_answers_along() {
 
 #[tokio::test]
 async fn an_answer_that_a_threshold_made_cheaper_is_not_kept() {
-    let downgrade = Action::Downgrade { output_cap: Some(Tokens(1)), cheapest: false };
-    for (action, then) in [(Action::Warn, (200, Some("cached"))), (downgrade, (502, None))] {
-        let Ladder { world, big, .. } = Ladder::start("stale_if_error_s: 60", |_| {}).await;
+    let downgrade = ThresholdAction::Downgrade { output_cap: Some(Tokens(1)), cheapest: false };
+    for (action, then) in [(ThresholdAction::Warn, (200, Some("cached"))), (downgrade, (502, None))] {
+        let FallbackSetup { world, big, .. } = FallbackSetup::start("stale_if_error_s: 60", |_| {}).await;
         let threshold =
             Threshold { at_per_mille: 0, action, except_keys: Vec::new(), except_tenants: Vec::new() };
         let budget = Budget { thresholds: vec![threshold], ..fixtures::budget("some", Unit::NanoUsd) };
@@ -195,35 +197,37 @@ async fn an_answer_that_a_threshold_made_cheaper_is_not_kept() {
     }
 }
 
-async fn change(world: &World, how: impl FnOnce(&mut Catalog)) {
+async fn change(world: &TestEdge, how: impl FnOnce(&mut Catalog)) {
     let mut catalog = world.edge.snapshots.load().catalog().clone();
     how(&mut catalog);
     world.install(2, catalog).await;
 }
 
 /// A strict budget of so many nano-dollars.
-async fn limit(world: &World, scope: Scope, most: u64) -> runtime::Bound<()> {
+async fn limit(world: &TestEdge, scope: BudgetScope, most: u64) -> runtime::AbortOnDrop<()> {
     fund(world, Budget { scope, limit: Amount(most), ..fixtures::budget("some", Unit::NanoUsd) }).await
 }
 
-async fn fund(world: &World, budget: Budget) -> runtime::Bound<()> {
+async fn fund(world: &TestEdge, budget: Budget) -> runtime::AbortOnDrop<()> {
     change(world, |catalog| drop(catalog.budgets.insert(budget.name.clone(), budget.clone()))).await;
     world.fund(&budget)
 }
 
 /// The route `smart` to the model `big`, and the model `small`.
-struct Ladder {
-    world: World,
-    big: Server,
-    small: Server,
+struct FallbackSetup {
+    world: TestEdge,
+    big: MockServer,
+    small: MockServer,
 }
 
-impl Ladder {
+impl FallbackSetup {
     async fn start(route: &str, adjust: impl FnOnce(&mut Config)) -> Self {
         let host = Host::real();
-        let (big, small) =
-            (Server::start(&host, Act::Complete).await, Server::start(&host, Act::Complete).await);
-        let model = |name, cap, server: &Server| {
+        let (big, small) = (
+            MockServer::start(&host, Behaviour::Complete).await,
+            MockServer::start(&host, Behaviour::Complete).await,
+        );
+        let model = |name, cap, server: &MockServer| {
             format!(
                 "{{name: {name}, {PRICE}, output_cap: {cap}, operations: [chat, transcriptions], audio: {{tokens_per_s: 1, most_tokens: 9}}, \
                  timeouts: {{first_byte_ms: 2000}}, \
@@ -236,7 +240,7 @@ impl Ladder {
             model("big", 8, &big),
             model("small", 8_000, &small)
         );
-        let world = World::start(&big.url, |config, catalog| {
+        let world = TestEdge::start(&big.url, |config, catalog| {
             adjust(config);
             *catalog = stage::catalog(&yaml);
         });
@@ -244,6 +248,6 @@ impl Ladder {
     }
 }
 
-fn mark(answer: &Answered) -> (u16, Option<&str>) {
+fn mark(answer: &TestResponse) -> (u16, Option<&str>) {
     (answer.status.as_u16(), answer.headers.get("x-portolan-fallback").map(|mark| mark.to_str().unwrap()))
 }

@@ -1,10 +1,10 @@
 //! What unit tests share: a configuration with two keys and a model.
 
 use base::{Amount, BudgetId, KeyHash, Name, Priority, TenantName, Tokens, Unit};
-use wire::calendar::Zone;
+use wire::calendar::BudgetTimeZone;
 use wire::catalog::{
-    App, Budget, Catalog, Dialect, Key, Limits, Mode, Model, Operation, Replica, Scope, Tenant, Timeouts,
-    Window,
+    App, Budget, BudgetMode, BudgetScope, Catalog, Dialect, Key, Limits, Model, Operation, Replica, Tenant,
+    Timeouts, Window,
 };
 
 /// The hash under which a key is known.
@@ -23,7 +23,7 @@ pub(crate) fn catalog() -> Catalog {
             name: tenant.clone(),
             limits,
             max_stale_s: 3_600,
-            idempotency_fallback: wire::idempotency::Fallback::Refuse,
+            idempotency_fallback: wire::idempotency::IdempotencyFallback::Refuse,
             weight: 1,
             priority: Priority::Interactive,
             steering: std::sync::Arc::default(),
@@ -93,12 +93,12 @@ pub(crate) fn budget(name: &str, unit: Unit) -> Budget {
     Budget {
         id: BudgetId(1),
         name: name.parse().unwrap(),
-        scope: Scope::Tenant("acme".parse().unwrap()),
+        scope: BudgetScope::Tenant("acme".parse().unwrap()),
         unit,
         window: Window::Day,
-        zone: Zone::default(),
+        zone: BudgetTimeZone::default(),
         limit: Amount(1_000),
-        mode: Mode::Strict,
+        mode: BudgetMode::Strict,
         thresholds: Vec::new(),
         horizon_ms: 60_000,
         credit: base::Since::default(),

@@ -9,9 +9,9 @@ use http_body_util::{BodyExt as _, StreamBody};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::sync::mpsc;
 
-use super::caller::{ALL, Over, send_http3};
-use super::server::{Act, COMPLETION, Server};
-use super::world::World;
+use super::caller::{ALL, Transport, send_http3};
+use super::server::{Behaviour, COMPLETION, MockServer};
+use super::world::TestEdge;
 
 const CHAT: &str = r#"{"model":"tiny","messages":[{"role":"user","content":"hi"}]}"#;
 
@@ -24,8 +24,8 @@ const HEAD: &str = "POST /v1/chat/completions HTTP/1.1\r\nhost: x\r\nauthorizati
 
 #[tokio::test]
 async fn b119_a_request_of_two_lengths_is_read_by_its_chunks_and_nothing_is_smuggled_behind_it() {
-    let server = Server::start(&runtime::Host::real(), Act::Complete).await;
-    let world = World::start(&server.url, |_, _| {}).await;
+    let server = MockServer::start(&runtime::Host::real(), Behaviour::Complete).await;
+    let world = TestEdge::start(&server.url, |_, _| {}).await;
     let chunks = format!("{:x}\r\n{CHAT}\r\n0\r\n\r\n", CHAT.len());
     let smuggled = format!("{HEAD}content-length: {}\r\n\r\n{CHAT}", CHAT.len());
     for (calls, length) in [(1, chunks.len() + smuggled.len()), (2, 3)] {
@@ -44,8 +44,8 @@ async fn b119_a_request_of_two_lengths_is_read_by_its_chunks_and_nothing_is_smug
 
 #[tokio::test]
 async fn a_request_whose_length_is_doubtful_is_refused_and_its_connection_closed() {
-    let server = Server::start(&runtime::Host::real(), Act::Complete).await;
-    let world = World::start(&server.url, |_, _| {}).await;
+    let server = MockServer::start(&runtime::Host::real(), Behaviour::Complete).await;
+    let world = TestEdge::start(&server.url, |_, _| {}).await;
     for doubtful in [
         "content-length: 5\r\ncontent-length: 6\r\n",
         "content-length: 5, 6\r\n",
@@ -67,8 +67,8 @@ async fn a_request_whose_length_is_doubtful_is_refused_and_its_connection_closed
 
 #[tokio::test]
 async fn b120_a_refused_upload_is_never_asked_to_continue_and_a_good_one_is() {
-    let server = Server::start(&runtime::Host::real(), Act::Complete).await;
-    let world = World::start(&server.url, |_, _| {}).await;
+    let server = MockServer::start(&runtime::Host::real(), Behaviour::Complete).await;
+    let world = TestEdge::start(&server.url, |_, _| {}).await;
     let head = |key: &str, len: usize| {
         let head = HEAD.replace("sk-test", key);
         format!("{head}content-length: {len}\r\nexpect: 100-continue\r\n\r\n")
@@ -82,10 +82,10 @@ async fn b120_a_refused_upload_is_never_asked_to_continue_and_a_good_one_is() {
 
 #[tokio::test]
 async fn requests_that_crawl_are_closed_in_time() {
-    let server = Server::start(&runtime::Host::real(), Act::Complete).await;
-    let world = World::start(&server.url, |config, _| {
-        config.guard.header_time = Duration::from_millis(100);
-        config.guard.body_time = Duration::from_millis(100);
+    let server = MockServer::start(&runtime::Host::real(), Behaviour::Complete).await;
+    let world = TestEdge::start(&server.url, |config, _| {
+        config.node_limits.header_timeout = Duration::from_millis(100);
+        config.node_limits.body_timeout = Duration::from_millis(100);
     })
     .await;
     let caller = world.caller();
@@ -102,8 +102,8 @@ async fn requests_that_crawl_are_closed_in_time() {
 
 #[tokio::test]
 async fn headers_beyond_the_limit_are_refused_with_a_code_over_every_version() {
-    let server = Server::start(&runtime::Host::real(), Act::Complete).await;
-    let world = World::start(&server.url, |config, _| config.guard.header_bytes = 8 * 1024).await;
+    let server = MockServer::start(&runtime::Host::real(), Behaviour::Complete).await;
+    let world = TestEdge::start(&server.url, |config, _| config.node_limits.header_bytes = 8 * 1024).await;
     let caller = world.caller();
     for over in ALL {
         for (size, allowed) in [(7 * 1024, true), (9 * 1024, false)] {
@@ -121,7 +121,7 @@ async fn headers_beyond_the_limit_are_refused_with_a_code_over_every_version() {
             request.headers_mut().insert(name, "a".repeat(20).parse().unwrap());
         }
         // hyper takes 100 over HTTP/1.1.
-        if !matches!(over, Over::Plain1 | Over::Secure1) {
+        if !matches!(over, Transport::Plain1 | Transport::Secure1) {
             assert_eq!(caller.over(over, request).await.error().0, 431, "{over:?}: many small ones");
         }
     }
@@ -133,18 +133,18 @@ async fn headers_beyond_the_limit_are_refused_with_a_code_over_every_version() {
 
 #[tokio::test]
 async fn a_body_that_breaks_off_is_no_call_and_costs_nothing_over_every_version() {
-    let server = Server::start(&runtime::Host::real(), Act::Complete).await;
-    let world = World::start(&server.url, |_, _| {}).await;
+    let server = MockServer::start(&runtime::Host::real(), Behaviour::Complete).await;
+    let world = TestEdge::start(&server.url, |_, _| {}).await;
     let caller = world.caller();
-    let mut short = caller.stream(Over::Plain1).await;
+    let mut short = caller.stream(Transport::Plain1).await;
     short.write_all(format!("{HEAD}content-length: 100\r\n\r\n{CHAT}").as_bytes()).await.unwrap();
     short.shutdown().await.unwrap();
     let mut told = String::new();
     drop(short.read_to_string(&mut told).await);
     assert!(told.starts_with("HTTP/1.1 400 ") && told.contains("invalid_request"), "{told}");
 
-    for over in [Over::Plain2, Over::Secure2] {
-        let (pieces, body) = mpsc::channel::<Result<Frame<Bytes>, std::io::Error>>(2);
+    for over in [Transport::Plain2, Transport::Secure2] {
+        let (chunks, body) = mpsc::channel::<Result<Frame<Bytes>, std::io::Error>>(2);
         let body = futures_util::stream::unfold(body, async |mut body| Some((body.recv().await?, body)));
         let body = StreamBody::new(Box::pin(body));
         let request = caller.post("/v1/chat/completions", "").map(|_| body);
@@ -154,10 +154,10 @@ async fn a_body_that_breaks_off_is_no_call_and_costs_nothing_over_every_version(
         let answer = world
             .host
             .spawn("call", async move { sender.send_request(Request::from_parts(head, body)).await });
-        pieces.send(Ok(Frame::data(CHAT.into()))).await.unwrap();
+        chunks.send(Ok(Frame::data(CHAT.into()))).await.unwrap();
         world.busy().await;
         // The caller resets its stream.
-        pieces.send(Err(std::io::ErrorKind::Interrupted.into())).await.unwrap();
+        chunks.send(Err(std::io::ErrorKind::Interrupted.into())).await.unwrap();
         assert!(answer.await.unwrap().is_err(), "{over:?}");
         world.quiet().await;
     }
@@ -178,16 +178,16 @@ async fn a_body_that_breaks_off_is_no_call_and_costs_nothing_over_every_version(
     }
     world.quiet().await;
     assert!(server.asked().is_empty());
-    assert_eq!(world.edge.purse.open_calls(), 0);
+    assert_eq!(world.edge.budgets.open_calls(), 0);
 }
 
 #[tokio::test]
 async fn a_connection_carries_as_many_calls_at_once_as_it_may_and_the_next_waits() {
-    let server = Server::start(&runtime::Host::real(), Act::Break(&["one"])).await;
-    let world = World::start(&server.url, |config, _| config.guard.streams_per_connection = 2).await;
+    let server = MockServer::start(&runtime::Host::real(), Behaviour::Break(&["one"])).await;
+    let world = TestEdge::start(&server.url, |config, _| config.node_limits.streams_per_connection = 2).await;
     let caller = world.caller();
 
-    let mut sender = caller.http2(Over::Secure2).await;
+    let mut sender = caller.http2(Transport::Secure2).await;
     // By its first answer the caller knows the limit; a stream begun before would be refused, not wait.
     let mut first = caller.get("/healthz");
     *first.uri_mut() = "http://localhost/healthz".parse().unwrap();
@@ -198,12 +198,12 @@ async fn a_connection_carries_as_many_calls_at_once_as_it_may_and_the_next_waits
         *request.uri_mut() = "http://localhost/v1/chat/completions".parse().unwrap();
         let mut sender = sender.clone();
         let call = async move { drop(sender.send_request(request).await.unwrap().collect().await) };
-        calls.push(world.host.spawn("call", call).bound());
+        calls.push(world.host.spawn("call", call).abort_on_drop());
     }
     two_and_then_the_third(&world, &server, || server.go_on()).await;
     drop((calls, sender));
     server.open(0).await;
-    server.does(Act::Silent);
+    server.does(Behaviour::Silent);
 
     let (mut sender, connection) = caller.http3().await;
     let request = || caller.post("/v1/chat/completions", CHAT);
@@ -213,7 +213,7 @@ async fn a_connection_carries_as_many_calls_at_once_as_it_may_and_the_next_waits
     let third = world.host.spawn("call", async move {
         drop(send_http3(&mut sender, third).await.recv_response().await);
     });
-    let third = third.bound();
+    let third = third.abort_on_drop();
     let leave = || first.stop_sending(h3::error::Code::H3_REQUEST_CANCELLED);
     two_and_then_the_third(&world, &server, leave).await;
     drop((second, third, connection));
@@ -221,11 +221,11 @@ async fn a_connection_carries_as_many_calls_at_once_as_it_may_and_the_next_waits
 }
 
 /// Two calls are with the server, the third is not, until one of the two has ended.
-async fn two_and_then_the_third(world: &World, server: &Server, end_one: impl FnOnce()) {
+async fn two_and_then_the_third(world: &TestEdge, server: &MockServer, end_one: impl FnOnce()) {
     server.open(2).await;
     let before = server.asked().len();
     // Long enough for the third: another connection's whole call.
-    server.does(Act::Complete);
+    server.does(Behaviour::Complete);
     assert_eq!(world.caller().chat(CHAT).await.status, 200);
     assert_eq!(server.asked().len(), before + 1);
     end_one();

@@ -6,12 +6,12 @@ use wire::codec;
 
 #[test]
 fn released_journal_records_keep_their_bytes() {
-    check::<edge_core::wallet::Record>(include_str!("../../../tests/compat/level-1/journal.hex"));
+    check::<edge_core::wallet::JournalRecord>(include_str!("../../../tests/compat/level-1/journal.hex"));
 }
 
 #[test]
 fn released_spool_records_keep_their_bytes() {
-    check::<crate::budget::spool::Entry>(include_str!("../../../tests/compat/level-1/spool.hex"));
+    check::<crate::budget::spool::SpoolEntry>(include_str!("../../../tests/compat/level-1/spool.hex"));
 }
 
 fn check<T: Serialize + DeserializeOwned>(lines: &str) {

@@ -3,27 +3,27 @@
 use std::time::Duration;
 
 use base::Priority;
-use runtime::Bound;
+use runtime::AbortOnDrop;
 use wire::catalog::Replica;
 
-use super::caller::{Answered, Caller, Over};
-use super::server::{Act, Server};
-use super::world::World;
+use super::caller::{TestClient, TestResponse, Transport};
+use super::server::{Behaviour, MockServer};
+use super::world::TestEdge;
 use crate::tests::fixtures;
 
 const CHAT: &str = r#"{"model":"tiny","messages":[{"role":"user","content":"hi"}]}"#;
-const OOPS: Act = Act::Fail(500, r#"{"error":{"message":"oops"}}"#);
+const OOPS: Behaviour = Behaviour::Fail(500, r#"{"error":{"message":"oops"}}"#);
 
 #[tokio::test]
 async fn a_server_is_out_after_three_failures_and_one_call_at_a_time_finds_out_whether_it_is_back() {
     let pair = Pair::start().await;
     pair.sick.does(OOPS);
     pair.until_asked(3).await;
-    assert_eq!(pair.world.edge.dispatcher.instances_out(), 1);
+    assert_eq!(pair.world.edge.dispatcher.ejected_instances(), 1);
     pair.others_go_elsewhere(10).await;
 
     // After its pause, one call finds out; while it does, others go elsewhere.
-    pair.sick.does(Act::Silent);
+    pair.sick.does(Behaviour::Silent);
     let probe = pair.probe().await;
     pair.others_go_elsewhere(3).await;
 
@@ -36,33 +36,33 @@ async fn a_server_is_out_after_three_failures_and_one_call_at_a_time_finds_out_w
     assert!(pair.world.host.now().since(freed) < Duration::from_millis(400), "no pause passed meanwhile");
 
     // It failed: still out, and for longer.
-    assert_eq!(pair.world.edge.dispatcher.instances_out(), 1);
+    assert_eq!(pair.world.edge.dispatcher.ejected_instances(), 1);
     pair.others_go_elsewhere(10).await;
 
-    pair.sick.does(Act::Complete);
+    pair.sick.does(Behaviour::Complete);
     pair.until_asked(6).await;
-    assert_eq!(pair.world.edge.dispatcher.instances_out(), 0, "its answer brought it back");
+    assert_eq!(pair.world.edge.dispatcher.ejected_instances(), 0, "its answer brought it back");
     pair.until_asked(8).await;
     let page = pair.world.caller();
-    let page = page.over(Over::Plain1, page.get("/metrics")).await.text();
+    let page = page.over(Transport::Plain1, page.get("/metrics")).await.text();
     assert!(page.contains("portolan_upstreams_out 0"), "{page}");
 }
 
 #[tokio::test]
 async fn a_call_waits_for_a_place_when_every_server_is_full() {
     let host = runtime::Host::real();
-    let server = Server::start(&host, Act::Silent).await;
-    let world = World::start(&server.url, |_, catalog| {
+    let server = MockServer::start(&host, Behaviour::Silent).await;
+    let world = TestEdge::start(&server.url, |_, catalog| {
         for replica in &mut catalog.models.values_mut().next().unwrap().replicas {
             replica.concurrency = Some(1);
         }
     })
     .await;
     let (caller, held) = (world.caller(), world.caller());
-    let holding = host.spawn("holding", async move { held.chat(CHAT).await }).bound();
+    let holding = host.spawn("holding", async move { held.chat(CHAT).await }).abort_on_drop();
     server.open(1).await;
     let waiting = host.spawn("waiting", async move { caller.chat(CHAT).await });
-    server.does(Act::Complete);
+    server.does(Behaviour::Complete);
     drop(holding);
     let answer = waiting.await.unwrap();
     assert_eq!(answer.status, 200, "{}", answer.text());
@@ -71,10 +71,12 @@ async fn a_call_waits_for_a_place_when_every_server_is_full() {
 #[tokio::test]
 async fn a_server_over_its_rate_is_passed_over() {
     let host = runtime::Host::real();
-    let (slow, other) =
-        (Server::start(&host, Act::Complete).await, Server::start(&host, Act::Complete).await);
+    let (slow, other) = (
+        MockServer::start(&host, Behaviour::Complete).await,
+        MockServer::start(&host, Behaviour::Complete).await,
+    );
     let url = other.url.clone();
-    let world = World::start(&slow.url, |_, catalog| {
+    let world = TestEdge::start(&slow.url, |_, catalog| {
         let tiny = catalog.models.values_mut().next().unwrap();
         let second = Replica { name: "tiny-2".parse().unwrap(), url, ..tiny.replicas[0].clone() };
         tiny.replicas[0].requests_per_min = Some(1);
@@ -90,8 +92,8 @@ async fn a_server_over_its_rate_is_passed_over() {
 #[tokio::test]
 async fn batch_work_yields_to_whoever_waits_for_an_answer_and_a_key_may_be_for_batch_work_alone() {
     let host = runtime::Host::real();
-    let server = Server::start(&host, Act::Silent).await;
-    let world = World::start(&server.url, |_, catalog| {
+    let server = MockServer::start(&host, Behaviour::Silent).await;
+    let world = TestEdge::start(&server.url, |_, catalog| {
         catalog.models.values_mut().for_each(|model| model.replicas[0].concurrency = Some(1));
         let mut nightly = catalog.keys.values().next().unwrap().clone();
         (nightly.name, nightly.hash) = ("nightly".parse().unwrap(), fixtures::hash("sk-nightly"));
@@ -99,16 +101,16 @@ async fn batch_work_yields_to_whoever_waits_for_an_answer_and_a_key_may_be_for_b
         catalog.keys.insert(nightly.name.clone(), nightly);
     })
     .await;
-    let call = |caller: Caller, who: &str, priority: Option<&'static str>| {
+    let call = |caller: TestClient, who: &str, priority: Option<&'static str>| {
         let body = CHAT.replace("hi", who);
         let mut request = caller.post("/v1/chat/completions", body);
         if let Some(priority) = priority {
             request.headers_mut().insert("x-portolan-priority", priority.parse().unwrap());
         }
         let host = world.host.clone();
-        host.spawn("call", async move { caller.over(Over::Plain1, request).await.status })
+        host.spawn("call", async move { caller.over(Transport::Plain1, request).await.status })
     };
-    let held = call(world.caller(), "held", None).bound();
+    let held = call(world.caller(), "held", None).abort_on_drop();
     server.open(1).await;
     let lowered = call(world.caller(), "lowered", Some("batch"));
     waiting(&world, "batch", 1).await;
@@ -119,7 +121,7 @@ async fn batch_work_yields_to_whoever_waits_for_an_answer_and_a_key_may_be_for_b
     let malformed = call(world.caller(), "malformed", Some("vip"));
     assert_eq!(malformed.await.unwrap(), 400);
 
-    server.does(Act::Complete);
+    server.does(Behaviour::Complete);
     drop(held);
     for call in [lowered, nightly, pressing] {
         assert_eq!(call.await.unwrap(), 200);
@@ -128,17 +130,17 @@ async fn batch_work_yields_to_whoever_waits_for_an_answer_and_a_key_may_be_for_b
     let order: Vec<_> = asked.iter().map(|body| body["messages"][0]["content"].as_str().unwrap()).collect();
     assert_eq!(order, ["held", "pressing", "lowered", "nightly"]);
     let caller = world.caller();
-    let page = caller.over(Over::Plain1, caller.get("/metrics")).await.text();
+    let page = caller.over(Transport::Plain1, caller.get("/metrics")).await.text();
     let counted = r#"portolan_queue_wait_seconds_count{queue="server",priority="batch"} 2"#;
     assert!(page.contains(counted), "{page}");
 }
 
 /// Waits until so many calls wait for a server.
-pub(super) async fn waiting(world: &World, priority: &str, many: u32) {
+pub(super) async fn waiting(world: &TestEdge, priority: &str, many: u32) {
     let line = format!("portolan_queue_depth{{queue=\"server\",priority=\"{priority}\"}} {many}\n");
     let seen = async {
         let caller = world.caller();
-        while !caller.over(Over::Plain1, caller.get("/metrics")).await.text().contains(&line) {
+        while !caller.over(Transport::Plain1, caller.get("/metrics")).await.text().contains(&line) {
             world.host.sleep(Duration::from_millis(2)).await;
         }
     };
@@ -147,18 +149,20 @@ pub(super) async fn waiting(world: &World, priority: &str, many: u32) {
 
 /// One model on two servers, one of which is well.
 struct Pair {
-    world: World,
-    sick: Server,
-    well: Server,
+    world: TestEdge,
+    sick: MockServer,
+    well: MockServer,
 }
 
 impl Pair {
     async fn start() -> Self {
         let host = runtime::Host::real();
-        let (sick, well) =
-            (Server::start(&host, Act::Complete).await, Server::start(&host, Act::Complete).await);
+        let (sick, well) = (
+            MockServer::start(&host, Behaviour::Complete).await,
+            MockServer::start(&host, Behaviour::Complete).await,
+        );
         let url = well.url.clone();
-        let world = World::start(&sick.url, |_, catalog| {
+        let world = TestEdge::start(&sick.url, |_, catalog| {
             let tiny = catalog.models.values_mut().next().unwrap();
             let second = Replica { name: "tiny-2".parse().unwrap(), url, ..tiny.replicas[0].clone() };
             tiny.replicas.push(second);
@@ -167,7 +171,7 @@ impl Pair {
         Self { world, sick, well }
     }
 
-    async fn call(&self) -> Answered {
+    async fn call(&self) -> TestResponse {
         let answer = self.world.caller().chat(CHAT).await;
         assert_eq!(answer.status, 200, "{}", answer.text());
         answer
@@ -193,12 +197,12 @@ impl Pair {
     }
 
     /// Calls until one is with the sick server, and gives that one.
-    async fn probe(&self) -> Bound<Answered> {
+    async fn probe(&self) -> AbortOnDrop<TestResponse> {
         let probing = async {
             loop {
                 let caller = self.world.caller();
                 let call = self.world.host.spawn("call", async move { caller.chat(CHAT).await });
-                let mut call = call.bound();
+                let mut call = call.abort_on_drop();
                 tokio::select! {
                     biased;
                     () = self.sick.open(1) => return Some(call),

@@ -6,15 +6,15 @@ use http::Method;
 use serde_json::{Value, json};
 use wire::ledger::Outcome;
 
-use super::caller::{Answered, Over};
+use super::caller::{TestResponse, Transport};
 use super::server::COMPLETION;
-use super::stage::{EVENTS, JSON, Opened, PRICE, Saying, Stage, until, with};
+use super::stage::{EVENTS, JSON, OpenResponse, PRICE, TwoEdgeSetup, UpstreamBody, until, with};
 
 const CHAT: &str = "/v1/chat/completions";
 
 #[tokio::test]
 async fn a_stream_goes_on_at_another_edge_without_gap_or_repeat_and_is_charged_once() {
-    let stage = Stage::start(PRICE).await;
+    let stage = TwoEdgeSetup::start(PRICE).await;
     let (mut first, saying, id) = begin(&stage).await;
     saying.say(word("two"));
     first.until("two").await;
@@ -32,7 +32,7 @@ async fn a_stream_goes_on_at_another_edge_without_gap_or_repeat_and_is_charged_o
 
 #[tokio::test]
 async fn only_the_last_1024_events_are_kept() {
-    let stage = Stage::start("price: {input: 0, output: 0}").await;
+    let stage = TwoEdgeSetup::start("price: {input: 0, output: 0}").await;
     let (mut first, saying, id) = begin(&stage).await;
     saying.say(word("a").repeat(1_024) + &word("last"));
     first.until("last").await;
@@ -44,9 +44,10 @@ async fn only_the_last_1024_events_are_kept() {
 
 #[tokio::test]
 async fn a_stream_that_nobody_resumes_is_cancelled() {
-    let stage =
-        Stage::with(PRICE, "http", 1 << 40, |config| config.guard.resume_time = Duration::from_millis(8))
-            .await;
+    let stage = TwoEdgeSetup::with(PRICE, "http", 1 << 40, |config| {
+        config.node_limits.resume_timeout = Duration::from_millis(8)
+    })
+    .await;
     let (first, saying, id) = begin(&stage).await;
     drop(first);
     saying.cancelled().await;
@@ -58,15 +59,15 @@ async fn a_stream_that_nobody_resumes_is_cancelled() {
 
 #[tokio::test]
 async fn a_file_is_its_applications_alone_and_takes_room_until_it_is_deleted() {
-    let stage = Stage::with(PRICE, "http", 1, |config| config.files.tenant_bytes = 1 << 20).await;
+    let stage = TwoEdgeSetup::with(PRICE, "http", 1, |config| config.files.tenant_bytes = 1 << 20).await;
     let content = "0123456".repeat(100_000);
     let file = upload(&stage, &content).await.json();
     let path = format!("/v1/files/{}", file["id"].as_str().unwrap());
     assert!(ask(&stage, Method::GET, &format!("{path}/content"), "").await.body == content);
     assert_eq!(ask(&stage, Method::GET, "/v1/files", "").await.json()["data"], json!([file]));
     let other = stage.there.caller().with_key("sk-other");
-    assert_eq!(other.over(Over::Plain1, other.get(&path)).await.status, 404);
-    assert_eq!(other.over(Over::Plain1, other.get("/v1/files")).await.json()["data"], json!([]));
+    assert_eq!(other.over(Transport::Plain1, other.get(&path)).await.status, 404);
+    assert_eq!(other.over(Transport::Plain1, other.get("/v1/files")).await.json()["data"], json!([]));
     assert_eq!(upload(&stage, &content).await.status, 413);
     for status in [200, 404] {
         assert_eq!(ask(&stage, Method::DELETE, &path, "").await.status, status);
@@ -77,7 +78,7 @@ async fn a_file_is_its_applications_alone_and_takes_room_until_it_is_deleted() {
 #[tokio::test]
 async fn a_batch_waits_where_its_budget_ends_and_every_line_has_one_result() {
     let stage =
-        Stage::with("price: {input: 0, output: 0, call: 0.000001}", "http", 1_000, |_config| {}).await;
+        TwoEdgeSetup::with("price: {input: 0, output: 0, call: 0.000001}", "http", 1_000, |_config| {}).await;
     let batch =
         submit(&stage, &[line("a", "nobody"), line("b", "m"), "\r".into(), line("c", "m")].join("\n")).await;
     stage.asked().await.answer(JSON).1.say(COMPLETION);
@@ -112,7 +113,8 @@ async fn a_batch_waits_where_its_budget_ends_and_every_line_has_one_result() {
 #[tokio::test]
 async fn outside_its_hours_a_batch_makes_no_call() {
     let night = u8::try_from((runtime::Host::real().wall().as_millis() / 3_600_000 + 12) % 24).unwrap();
-    let stage = Stage::with(PRICE, "http", 1, |config| config.files.batch_hours = Some(vec![night])).await;
+    let stage =
+        TwoEdgeSetup::with(PRICE, "http", 1, |config| config.files.batch_hours = Some(vec![night])).await;
     let batch = submit(&stage, &line("a", "nobody")).await;
     comes_to(&stage, &batch, "status", json!("in_progress")).await;
     // A whole other batch comes and goes meanwhile.
@@ -122,7 +124,7 @@ async fn outside_its_hours_a_batch_makes_no_call() {
 
 #[tokio::test]
 async fn a_bad_file_fails_its_batch_whole_and_names_its_lines() {
-    let stage = Stage::start(PRICE).await;
+    let stage = TwoEdgeSetup::start(PRICE).await;
     let batch = submit(
         &stage,
         &[line("a", "m"), String::new(), line("a", "m"), "{".into(), line("b", "m").replace("chat/", "")]
@@ -141,7 +143,7 @@ async fn a_bad_file_fails_its_batch_whole_and_names_its_lines() {
 }
 
 /// A resumable stream after its first event, and the id of that.
-async fn begin(stage: &Stage) -> (Opened, Saying, String) {
+async fn begin(stage: &TwoEdgeSetup) -> (OpenResponse, UpstreamBody, String) {
     let request = stage.post(
         CHAT,
         r#"{"model":"m","max_tokens":50,"stream":true,"messages":[{"role":"user","content":"hi"}]}"#,
@@ -156,9 +158,9 @@ async fn begin(stage: &Stage) -> (Opened, Saying, String) {
     (told, saying, id)
 }
 
-async fn resume(stage: &Stage, key: &'static str, id: &str) -> Opened {
+async fn resume(stage: &TwoEdgeSetup, key: &'static str, id: &str) -> OpenResponse {
     let caller = stage.there.caller().with_key(key);
-    Opened(caller.open(Over::Plain1, with(caller.get("/v1/streams"), "last-event-id", id)).await)
+    OpenResponse(caller.open(Transport::Plain1, with(caller.get("/v1/streams"), "last-event-id", id)).await)
 }
 
 fn word(text: &str) -> String {
@@ -169,7 +171,7 @@ fn line(id: &str, model: &str) -> String {
     json!({"custom_id": id, "method": "POST", "url": CHAT, "body": {"model": model, "messages": [{"role": "user", "content": "hi"}]}}).to_string()
 }
 
-async fn upload(stage: &Stage, content: &str) -> Answered {
+async fn upload(stage: &TwoEdgeSetup, content: &str) -> TestResponse {
     stage
         .ask(stage.form("/v1/files", &[("file; filename=a", content.as_bytes()), ("purpose", b"batch")]))
         .await
@@ -178,7 +180,7 @@ async fn upload(stage: &Stage, content: &str) -> Answered {
 /// The path of a new batch.
 #[tokio::test]
 async fn a_line_that_no_budget_holds_lets_the_next_go_first() {
-    let stage = Stage::with(&format!("{PRICE}, output_cap: 9"), "http", 10_000, |_config| {}).await;
+    let stage = TwoEdgeSetup::with(&format!("{PRICE}, output_cap: 9"), "http", 10_000, |_config| {}).await;
     let mut dear: Value = line("a", "m").parse().unwrap();
     dear["body"]["n"] = json!(100_000);
     let batch = submit(&stage, &format!("{dear}\n{}", line("b", "m"))).await;
@@ -188,8 +190,10 @@ async fn a_line_that_no_budget_holds_lets_the_next_go_first() {
 
 #[tokio::test]
 async fn old_batches_make_room_for_new_ones() {
-    let (stage, mut batches) =
-        (Stage::with(PRICE, "http", 1, |config| config.files.tenant_bytes = 2 << 20).await, Vec::new());
+    let (stage, mut batches) = (
+        TwoEdgeSetup::with(PRICE, "http", 1, |config| config.files.tenant_bytes = 2 << 20).await,
+        Vec::new(),
+    );
     for nth in 0..3 {
         batches.push(submit(&stage, "no line").await);
         comes_to(&stage, &batches[nth], "status", json!("failed")).await;
@@ -199,7 +203,7 @@ async fn old_batches_make_room_for_new_ones() {
     }
 }
 
-async fn submit(stage: &Stage, content: &str) -> String {
+async fn submit(stage: &TwoEdgeSetup, content: &str) -> String {
     let order = json!({"input_file_id": upload(stage, content).await.json()["id"], "endpoint": CHAT, "completion_window": "24h"});
     format!(
         "/v1/batches/{}",
@@ -207,13 +211,13 @@ async fn submit(stage: &Stage, content: &str) -> String {
     )
 }
 
-async fn comes_to(stage: &Stage, batch: &str, field: &str, value: Value) -> Value {
+async fn comes_to(stage: &TwoEdgeSetup, batch: &str, field: &str, value: Value) -> Value {
     until(async || Some(ask(stage, Method::GET, batch, "").await.json()).filter(|told| told[field] == value))
         .await
 }
 
-async fn ask(stage: &Stage, method: Method, path: &str, body: &str) -> Answered {
+async fn ask(stage: &TwoEdgeSetup, method: Method, path: &str, body: &str) -> TestResponse {
     let mut request = with(stage.post(path, body.to_owned()), "x-portolan-user", "ann");
     *request.method_mut() = method;
-    stage.there.caller().over(Over::Plain1, request).await
+    stage.there.caller().over(Transport::Plain1, request).await
 }

@@ -4,34 +4,34 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use base::{Amount, Unit};
-use runtime::{Bound, Boxed, Host, Parts, Tasks};
+use runtime::{AbortOnDrop, BoxFuture, Host, HostParts, TaskSpawner};
 use tokio::task::AbortHandle;
 use wire::catalog::{Budget, Catalog, Window};
 use wire::ledger::{Outcome, Receipt};
 
-use super::caller::Answered;
+use super::caller::TestResponse;
 use super::instances::waiting;
 use super::peering::Pair;
-use super::server::{Act, Server};
-use super::world::World;
+use super::server::{Behaviour, MockServer};
+use super::world::TestEdge;
 use crate::tests::fixtures;
 
 #[tokio::test]
 async fn who_leaves_the_line_of_a_model_server_here_pays_nothing() {
-    let server = Server::start(&Host::real(), Act::Silent).await;
-    let world = World::start(&server.url, |_, catalog| one_place(catalog)).await;
+    let server = MockServer::start(&Host::real(), Behaviour::Silent).await;
+    let world = TestEdge::start(&server.url, |_, catalog| one_place(catalog)).await;
     leave_the_line(&world, &world, &server, "tiny").await;
 }
 
 #[tokio::test]
 async fn who_leaves_the_line_of_a_model_server_of_another_region_pays_nothing() {
-    let pair = Pair::with(Act::Silent, one_place).await;
+    let pair = Pair::with(Behaviour::Silent, one_place).await;
     leave_the_line(&pair.here, &pair.there, &pair.server, "remote").await;
 }
 
 /// Callers of `here` leave: one whose call waits in line at `there`, the one before it, whose call the model server has, and
 /// one whose call waited and then came to the server.
-async fn leave_the_line(here: &World, there: &World, server: &Server, model: &str) {
+async fn leave_the_line(here: &TestEdge, there: &TestEdge, server: &MockServer, model: &str) {
     let _central = here.fund(&budget());
     let working = calls(here, model);
     server.open(1).await;
@@ -55,15 +55,15 @@ async fn leave_the_line(here: &World, there: &World, server: &Server, model: &st
     server.open(0).await;
 
     here.quiet().await;
-    let ended = here.host.timeout(Duration::from_secs(1), here.edge.left.ended()).await;
+    let ended = here.host.timeout(Duration::from_secs(1), here.edge.pending_settlements.wait()).await;
     ended.expect("nobody waits for word of a call any more");
-    assert_eq!(here.edge.purse.open_calls(), 0, "every hold is back");
+    assert_eq!(here.edge.budgets.open_calls(), 0, "every hold is back");
     assert_eq!((here.receipts(3).await.len(), server.asked().len()), (3, 2));
 }
 
 #[tokio::test]
 async fn a_drain_waits_for_word_of_the_calls_that_were_left() {
-    let pair = Pair::with(Act::Silent, one_place).await;
+    let pair = Pair::with(Behaviour::Silent, one_place).await;
     let Pair { mut here, there, server } = pair;
     let _central = [here.fund(&budget()), there.fund(&budget())];
     let _working = calls(&there, "remote");
@@ -73,7 +73,7 @@ async fn a_drain_waits_for_word_of_the_calls_that_were_left() {
     drop(leaver);
     here.draining.stop();
     here.host.timeout(Duration::from_secs(4), here.running.drain()).await.expect("it drains");
-    assert_eq!(here.edge.purse.open_calls(), 0, "no account is open");
+    assert_eq!(here.edge.budgets.open_calls(), 0, "no account is open");
     free(&here.receipts(1).await[0]);
 }
 
@@ -82,31 +82,32 @@ async fn a_call_of_which_nobody_can_be_heard_is_charged_an_estimate_and_once() {
     for crowded in [false, true] {
         let host = Host::real();
         let tasks = Arc::new(Ending(Arc::clone(&host.parts().tasks)));
-        let ending = Host::from_parts(Parts { tasks, ..host.parts().clone() });
-        let pair = Pair::on(if crowded { host } else { ending }, Act::Silent, one_place).await;
+        let ending = Host::from_parts(HostParts { tasks, ..host.parts().clone() });
+        let pair = Pair::on(if crowded { host } else { ending }, Behaviour::Silent, one_place).await;
         let Pair { here, there, server } = pair;
         let _central = [here.fund(&budget()), there.fund(&budget())];
         let _working = calls(&there, "remote");
         server.open(1).await;
         // As many wait for word as may, or the task that waits is dropped.
-        let places: Option<Vec<_>> = crowded.then(|| std::iter::from_fn(|| here.edge.left.enter()).collect());
+        let places: Option<Vec<_>> =
+            crowded.then(|| std::iter::from_fn(|| here.edge.pending_settlements.try_enter()).collect());
         let leaver = calls(&here, "remote");
         waiting(&there, "interactive", 1).await;
         drop(leaver);
         here.quiet().await;
         held(&here.receipts(1).await[0]);
         waiting(&there, "interactive", 0).await;
-        assert_eq!((here.receipts(1).await.len(), here.edge.purse.open_calls()), (1, 0));
+        assert_eq!((here.receipts(1).await.len(), here.edge.budgets.open_calls()), (1, 0));
         drop(places);
     }
 }
 
 /// A node's tasks, of which those that wait for word of a call are dropped, as when the node ends.
 #[derive(Debug)]
-struct Ending(Arc<dyn Tasks>);
+struct Ending(Arc<dyn TaskSpawner>);
 
-impl Tasks for Ending {
-    fn spawn(&self, name: &'static str, task: Boxed<'static, ()>) -> AbortHandle {
+impl TaskSpawner for Ending {
+    fn spawn(&self, name: &'static str, task: BoxFuture<'static, ()>) -> AbortHandle {
         let task = if name == "left" { Box::pin(std::future::ready(())) } else { task };
         self.0.spawn(name, task)
     }
@@ -132,10 +133,10 @@ fn charged(receipt: &Receipt) -> Amount {
 }
 
 /// A caller of a model, who leaves when it is dropped.
-fn calls(world: &World, model: &str) -> Bound<Answered> {
+fn calls(world: &TestEdge, model: &str) -> AbortOnDrop<TestResponse> {
     let caller = world.caller();
     let body = format!(r#"{{"model":"{model}","messages":[{{"role":"user","content":"hi"}}]}}"#);
-    world.host.spawn("call", async move { caller.chat(body).await }).bound()
+    world.host.spawn("call", async move { caller.chat(body).await }).abort_on_drop()
 }
 
 /// Every model server takes one call at a time, and a budget pays for calls.

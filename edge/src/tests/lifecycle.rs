@@ -7,9 +7,9 @@ use base::Unit;
 use http_body_util::BodyExt as _;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
-use super::caller::Over;
-use super::server::{Act, Server};
-use super::world::World;
+use super::caller::Transport;
+use super::server::{Behaviour, MockServer};
+use super::world::TestEdge;
 use crate::tests::fixtures;
 
 const CHAT: &str = r#"{"model":"tiny","messages":[{"role":"user","content":"hi"}]}"#;
@@ -17,13 +17,13 @@ const STREAM: &str = r#"{"model":"tiny","messages":[{"role":"user","content":"hi
 
 #[tokio::test]
 async fn a_caller_that_leaves_before_the_head_cancels_its_call_over_every_version() {
-    let server = Server::start(&runtime::Host::real(), Act::Silent).await;
-    let world = World::start(&server.url, |_, _| {}).await;
+    let server = MockServer::start(&runtime::Host::real(), Behaviour::Silent).await;
+    let world = TestEdge::start(&server.url, |_, _| {}).await;
     let caller = world.caller();
-    for over in [Over::Plain1, Over::Plain2, Over::Secure1, Over::Secure2] {
+    for over in [Transport::Plain1, Transport::Plain2, Transport::Secure1, Transport::Secure2] {
         let asking = caller.clone();
         let request = caller.post("/v1/chat/completions", CHAT);
-        let call = world.host.spawn("call", async move { asking.over(over, request).await }).bound();
+        let call = world.host.spawn("call", async move { asking.over(over, request).await }).abort_on_drop();
         server.open(1).await;
         drop(call);
         gone(&world, &server).await;
@@ -44,10 +44,10 @@ async fn a_caller_that_leaves_before_the_head_cancels_its_call_over_every_versio
 
 #[tokio::test]
 async fn a_caller_that_leaves_mid_stream_cancels_the_upstream() {
-    let server = Server::start(&runtime::Host::real(), Act::Hang(&["one"])).await;
-    let world = World::start(&server.url, |_, _| {}).await;
+    let server = MockServer::start(&runtime::Host::real(), Behaviour::Hang(&["one"])).await;
+    let world = TestEdge::start(&server.url, |_, _| {}).await;
     let caller = world.caller();
-    for over in [Over::Plain1, Over::Secure2] {
+    for over in [Transport::Plain1, Transport::Secure2] {
         let request = caller.post("/v1/chat/completions", STREAM);
         let mut body = caller.open(over, request).await.into_body();
         body.frame().await.unwrap().unwrap();
@@ -75,21 +75,21 @@ async fn a_caller_that_leaves_mid_stream_cancels_the_upstream() {
 
 #[tokio::test]
 async fn a_caller_that_leaves_while_its_call_waits_for_credit_holds_nothing() {
-    let server = Server::start(&runtime::Host::real(), Act::Complete).await;
+    let server = MockServer::start(&runtime::Host::real(), Behaviour::Complete).await;
     let budgets: BTreeMap<_, _> =
         [fixtures::budget("acme-day", Unit::Requests)].map(|budget| (budget.name.clone(), budget)).into();
-    let world = World::start(&server.url, |_, catalog| catalog.budgets.extend(budgets.clone())).await;
-    world.edge.purse.install(&budgets);
+    let world = TestEdge::start(&server.url, |_, catalog| catalog.budgets.extend(budgets.clone())).await;
+    world.edge.budgets.install(&budgets);
     let caller = world.caller();
-    for over in [Over::Plain1, Over::Secure2] {
+    for over in [Transport::Plain1, Transport::Secure2] {
         let (asking, request) = (caller.clone(), caller.post("/v1/chat/completions", CHAT));
-        let call = world.host.spawn("call", async move { asking.over(over, request).await }).bound();
-        while world.edge.purse.open_calls() == 0 {
+        let call = world.host.spawn("call", async move { asking.over(over, request).await }).abort_on_drop();
+        while world.edge.budgets.open_calls() == 0 {
             world.host.sleep(Duration::from_millis(1)).await;
         }
         drop(call);
         gone(&world, &server).await;
-        assert_eq!(world.edge.purse.open_calls(), 0, "{over:?}");
+        assert_eq!(world.edge.budgets.open_calls(), 0, "{over:?}");
     }
     assert_eq!(caller.chat(CHAT).await.error(), (503, "budget_unavailable".to_owned()));
     let codes: Vec<_> = world.records(3).await.into_iter().map(|record| record["code"].clone()).collect();
@@ -99,25 +99,25 @@ async fn a_caller_that_leaves_while_its_call_waits_for_credit_holds_nothing() {
 
 #[tokio::test]
 async fn a_drain_ends_no_stream_takes_nothing_new_and_says_so() {
-    let server = Server::start(&runtime::Host::real(), Act::Hang(&["one"])).await;
-    let world = World::start(&server.url, |_, _| {}).await;
+    let server = MockServer::start(&runtime::Host::real(), Behaviour::Hang(&["one"])).await;
+    let world = TestEdge::start(&server.url, |_, _| {}).await;
     let caller = world.caller();
     let ready = async {
-        while caller.over(Over::Plain1, caller.get("/readyz")).await.text() != "ready\n" {
+        while caller.over(Transport::Plain1, caller.get("/readyz")).await.text() != "ready\n" {
             world.host.sleep(Duration::from_millis(5)).await;
         }
     };
     world.host.timeout(Duration::from_secs(15), ready).await.expect("it gets ready");
-    let mut asking = caller.stream(Over::Plain1).await;
+    let mut asking = caller.stream(Transport::Plain1).await;
     asking.write_all(b"GET /readyz HTTP/1.1\r\nhost: x\r\n").await.unwrap();
-    let silent = caller.stream(Over::Plain1).await;
+    let silent = caller.stream(Transport::Plain1).await;
     let resting = {
         let (mut http3, connection) = caller.begin_http3(caller.get("/healthz")).await;
         http3.recv_response().await.unwrap();
         connection
     };
     let mut bodies = Vec::new();
-    for over in [Over::Plain1, Over::Secure2] {
+    for over in [Transport::Plain1, Transport::Secure2] {
         let request = caller.post("/v1/chat/completions", STREAM);
         let mut body = caller.open(over, request).await.into_body();
         body.frame().await.unwrap().unwrap();
@@ -127,13 +127,13 @@ async fn a_drain_ends_no_stream_takes_nothing_new_and_says_so() {
     http3.recv_response().await.unwrap();
     http3.recv_data().await.unwrap();
     server.open(3).await;
-    let World { host, plain, draining, mut running, edge, .. } = world;
+    let TestEdge { host, plain, draining, mut running, edge, .. } = world;
     draining.stop();
     let drained = host.spawn("drain", async move { running.drain().await });
     while host.connect(&plain.ip().to_string(), plain.port()).await.is_ok() {
         host.sleep(Duration::from_millis(2)).await;
     }
-    assert_eq!(edge.gate.lock().in_progress().0, 3, "calls in progress go on");
+    assert_eq!(edge.limiter.lock().in_progress().0, 3, "calls in progress go on");
     assert!(!drained.is_finished());
     // A request that had begun to come in is answered.
     asking.write_all(b"\r\n").await.unwrap();
@@ -148,16 +148,17 @@ async fn a_drain_ends_no_stream_takes_nothing_new_and_says_so() {
 
 #[tokio::test]
 async fn a_drain_has_a_deadline() {
-    let server = Server::start(&runtime::Host::real(), Act::Hang(&["one"])).await;
-    let mut world = World::start(&server.url, |config, _| config.drain = Duration::from_millis(50)).await;
+    let server = MockServer::start(&runtime::Host::real(), Behaviour::Hang(&["one"])).await;
+    let mut world = TestEdge::start(&server.url, |config, _| config.drain = Duration::from_millis(50)).await;
     let caller = world.caller();
-    let mut body = caller.open(Over::Plain1, caller.post("/v1/chat/completions", STREAM)).await.into_body();
+    let mut body =
+        caller.open(Transport::Plain1, caller.post("/v1/chat/completions", STREAM)).await.into_body();
     body.frame().await.unwrap().unwrap();
     world.draining.stop();
     world.host.timeout(Duration::from_secs(3), world.running.drain()).await.expect("the deadline ends it");
 }
 
-async fn gone(world: &World, server: &Server) {
+async fn gone(world: &TestEdge, server: &MockServer) {
     let cancelled = async {
         server.open(0).await;
         world.quiet().await;

@@ -5,14 +5,14 @@ use std::time::Duration;
 use base::{Amount, Code, Unit};
 use http::{Method, Request};
 use http_body_util::Full;
-use runtime::Bound;
+use runtime::AbortOnDrop;
 use serde_json::{Value, json};
 use wire::catalog::{Budget, Limits, Window};
 use wire::ledger::Outcome;
 
-use super::caller::{ALL, Answered, Caller, Over};
-use super::server::{Act, Server};
-use super::world::World;
+use super::caller::{ALL, TestClient, TestResponse, Transport};
+use super::server::{Behaviour, MockServer};
+use super::world::TestEdge;
 use crate::tests::fixtures;
 
 const MESSAGES: &str = "/v1/messages";
@@ -35,19 +35,19 @@ fn with(mut body: Value, more: &Value) -> String {
     body.to_string()
 }
 
-async fn world(act: Act) -> (Server, World, Caller) {
-    let server = Server::start(&runtime::Host::real(), act).await;
-    let world = World::start(&server.url, |_, _| {}).await;
+async fn world(act: Behaviour) -> (MockServer, TestEdge, TestClient) {
+    let server = MockServer::start(&runtime::Host::real(), act).await;
+    let world = TestEdge::start(&server.url, |_, _| {}).await;
     let caller = world.caller();
     (server, world, caller)
 }
 
 /// The same with a budget that pays, so that calls leave receipts.
-async fn paid(act: Act) -> (Server, World, Caller, Bound<()>) {
-    let server = Server::start(&runtime::Host::real(), act).await;
+async fn paid(act: Behaviour) -> (MockServer, TestEdge, TestClient, AbortOnDrop<()>) {
+    let server = MockServer::start(&runtime::Host::real(), act).await;
     let limit = Amount(1_000_000);
     let budget = Budget { window: Window::Total, limit, ..fixtures::budget("acme-day", Unit::Tokens) };
-    let world = World::start(&server.url, |_, catalog| {
+    let world = TestEdge::start(&server.url, |_, catalog| {
         catalog.budgets.insert(budget.name.clone(), budget.clone());
     })
     .await;
@@ -55,15 +55,15 @@ async fn paid(act: Act) -> (Server, World, Caller, Bound<()>) {
     (server, world, caller, central)
 }
 
-async fn ask(caller: &Caller, path: &str, body: impl Into<bytes::Bytes>) -> Answered {
-    caller.over(Over::Plain1, caller.post(path, body)).await
+async fn ask(caller: &TestClient, path: &str, body: impl Into<bytes::Bytes>) -> TestResponse {
+    caller.over(Transport::Plain1, caller.post(path, body)).await
 }
 
 #[tokio::test]
 async fn both_apis_are_answered_in_their_own_shape_over_every_http_version() {
-    let (server, world, caller, _central) = paid(Act::Complete).await;
+    let (server, world, caller, _central) = paid(Behaviour::Complete).await;
     for over in ALL {
-        server.does(Act::Complete);
+        server.does(Behaviour::Complete);
         let told = caller.over(over, caller.post(MESSAGES, message(&json!({})))).await;
         let body = told.json();
         assert_eq!((told.status.as_u16(), &body["type"]), (200, &"message".into()), "{over:?}: {body}");
@@ -77,7 +77,7 @@ async fn both_apis_are_answered_in_their_own_shape_over_every_http_version() {
         assert_eq!(body["usageMetadata"]["totalTokenCount"], 10);
         assert!(told.headers.get("request-id").is_none());
 
-        server.does(Act::Words(&["hel", "lo"]));
+        server.does(Behaviour::Words(&["hel", "lo"]));
         let stream = caller.over(over, caller.post(MESSAGES, message(&json!({"stream": true})))).await;
         let text = stream.text();
         assert!(text.starts_with("event: message_start\n") && text.contains("\"hel\""), "{over:?}: {text}");
@@ -103,7 +103,7 @@ async fn both_apis_are_answered_in_their_own_shape_over_every_http_version() {
 
 #[tokio::test]
 async fn the_model_is_asked_in_its_own_api_and_tools_and_losses_are_told() {
-    let (server, world, caller) = world(Act::Complete).await;
+    let (server, world, caller) = world(Behaviour::Complete).await;
     let tool = json!({"name": "f", "description": "d", "input_schema": {"type": "object"}});
     let asked = json!({"tools": [tool], "top_k": 5, "system": "be brief", "x_é": 1});
     let told = ask(&caller, MESSAGES, message(&asked)).await;
@@ -117,7 +117,7 @@ async fn the_model_is_asked_in_its_own_api_and_tools_and_losses_are_told() {
     assert!(record["lost"].to_string().contains("x_é"), "{record}");
 
     let said = r#"{"id":"c","object":"chat.completion","created":1,"model":"tiny","choices":[{"index":0,"message":{"role":"assistant","content":null,"tool_calls":[{"id":"call_1","type":"function","function":{"name":"f","arguments":"{\"a\":1}"}}]},"finish_reason":"tool_calls"}],"usage":{"prompt_tokens":7,"completion_tokens":3,"total_tokens":10}}"#;
-    server.does(Act::Fail(200, said));
+    server.does(Behaviour::Fail(200, said));
     let told = ask(&caller, MESSAGES, message(&json!({"tools": [tool]}))).await.json();
     let expected = json!({"type": "tool_use", "id": "call_1", "name": "f", "input": {"a": 1}});
     assert_eq!((&told["content"][0], &told["stop_reason"]), (&expected, &"tool_use".into()), "{told}");
@@ -132,7 +132,7 @@ async fn the_model_is_asked_in_its_own_api_and_tools_and_losses_are_told() {
 
 #[tokio::test]
 async fn gemini_embeds_one_and_many() {
-    let (server, _world, caller) = world(Act::Complete).await;
+    let (server, _world, caller) = world(Behaviour::Complete).await;
     let one = json!({"content": {"parts": [{"text": "hi"}]}});
     let told = ask(&caller, "/v1beta/models/tiny:embedContent", one.to_string()).await;
     assert_eq!(told.json()["embedding"]["values"], json!([0.5]), "{told:?}");
@@ -144,8 +144,8 @@ async fn gemini_embeds_one_and_many() {
 
 #[tokio::test]
 async fn every_refusal_is_told_in_the_callers_shape() {
-    let (server, world, caller) = world(Act::Complete).await;
-    let told = |answer: &Answered| {
+    let (server, world, caller) = world(Behaviour::Complete).await;
+    let told = |answer: &TestResponse| {
         let body = answer.json();
         assert!(body["error"]["message"].as_str().is_some_and(|words| !words.is_empty()), "{body}");
         (answer.status.as_u16(), body)
@@ -170,10 +170,13 @@ async fn every_refusal_is_told_in_the_callers_shape() {
     assert_eq!((status, &body["error"]["status"]), (404, &"NOT_FOUND".into()));
     let (status, body) = told(&ask(&caller, "/v1/messages/batches", "{}").await);
     assert_eq!((status, &body["error"]["type"]), (404, &"not_found_error".into()));
-    let wrong = caller.over(Over::Plain1, caller.get(GENERATE)).await;
+    let wrong = caller.over(Transport::Plain1, caller.get(GENERATE)).await;
     assert_eq!((told(&wrong).0, &wrong.headers["allow"]), (405, &"POST".parse().unwrap()));
 
-    server.does(Act::Fail(400, r#"{"error":{"message":"no such thing","type":"invalid_request_error"}}"#));
+    server.does(Behaviour::Fail(
+        400,
+        r#"{"error":{"message":"no such thing","type":"invalid_request_error"}}"#,
+    ));
     let (status, body) = told(&ask(&caller, MESSAGES, message(&json!({}))).await);
     assert_eq!(
         (status, &body["type"], &body["error"]["message"]),
@@ -186,8 +189,8 @@ async fn every_refusal_is_told_in_the_callers_shape() {
 
 #[tokio::test]
 async fn limits_are_told_as_each_api_tells_them() {
-    let server = Server::start(&runtime::Host::real(), Act::Complete).await;
-    let world = World::start(&server.url, |_, catalog| {
+    let server = MockServer::start(&runtime::Host::real(), Behaviour::Complete).await;
+    let world = TestEdge::start(&server.url, |_, catalog| {
         let limits = Limits { requests_per_min: Some(2), ..Limits::default() };
         catalog.tenants.values_mut().for_each(|tenant| tenant.limits = limits);
     })
@@ -216,7 +219,7 @@ async fn limits_are_told_as_each_api_tells_them() {
 
 #[tokio::test]
 async fn streams_that_fail_end_in_their_own_shape_and_never_as_finished() {
-    let (_server, world, caller, _central) = paid(Act::Events(&[BEGUN])).await;
+    let (_server, world, caller, _central) = paid(Behaviour::Events(&[BEGUN])).await;
     let text = ask(&caller, MESSAGES, message(&json!({"stream": true}))).await.text();
     assert!(text.contains("event: error\n") && text.contains("upstream_cut"), "{text}");
     assert!(!text.contains("message_stop"), "{text}");
@@ -232,9 +235,9 @@ async fn streams_that_fail_end_in_their_own_shape_and_never_as_finished() {
 
 #[tokio::test]
 async fn a_caller_that_hangs_up_cancels_the_model_and_leaves_one_receipt() {
-    let (server, world, caller, _central) = paid(Act::Hang(&["hel"])).await;
+    let (server, world, caller, _central) = paid(Behaviour::Hang(&["hel"])).await;
     for (path, body) in [(MESSAGES, message(&json!({"stream": true}))), (STREAM, contents(&json!({})))] {
-        let answer = caller.open(Over::Plain1, caller.post(path, body)).await;
+        let answer = caller.open(Transport::Plain1, caller.post(path, body)).await;
         server.open(1).await;
         drop(answer);
         server.open(0).await;
@@ -246,9 +249,9 @@ async fn a_caller_that_hangs_up_cancels_the_model_and_leaves_one_receipt() {
 
 #[tokio::test]
 async fn silence_before_the_first_event_is_filled_as_the_framing_allows_and_a_failure_is_told_in_it() {
-    let server = Server::start(&runtime::Host::real(), Act::Silent).await;
-    let world = World::start(&server.url, |config, catalog| {
-        config.guard.keep_alive = Duration::from_millis(20);
+    let server = MockServer::start(&runtime::Host::real(), Behaviour::Silent).await;
+    let world = TestEdge::start(&server.url, |config, catalog| {
+        config.node_limits.keep_alive = Duration::from_millis(20);
         let model = catalog.models.get_mut("tiny").unwrap();
         model.timeouts.first_byte_ms = 300;
     })
@@ -265,7 +268,7 @@ async fn silence_before_the_first_event_is_filled_as_the_framing_allows_and_a_fa
 
 #[tokio::test]
 async fn tokens_are_counted_without_a_call_and_without_a_charge() {
-    let (server, world, caller, _central) = paid(Act::Complete).await;
+    let (server, world, caller, _central) = paid(Behaviour::Complete).await;
     let body =
         json!({"model": "tiny", "messages": [{"role": "user", "content": "hi there, you"}]}).to_string();
     let told = ask(&caller, "/v1/messages/count_tokens", body).await;
@@ -286,13 +289,13 @@ async fn tokens_are_counted_without_a_call_and_without_a_charge() {
 
 #[tokio::test]
 async fn models_are_listed_in_each_apis_shape() {
-    let (_server, _world, caller) = world(Act::Complete).await;
+    let (_server, _world, caller) = world(Behaviour::Complete).await;
     let get = async |path: &str, header: Option<&'static str>| {
         let mut request = caller.get(path);
         if let Some(name) = header {
             request.headers_mut().insert(name, "2023-06-01".parse().unwrap());
         }
-        caller.over(Over::Plain1, request).await.json()
+        caller.over(Transport::Plain1, request).await.json()
     };
     let list = get("/v1/models", Some("anthropic-version")).await;
     assert_eq!(
@@ -311,7 +314,7 @@ async fn models_are_listed_in_each_apis_shape() {
 /// Case B112.
 #[tokio::test]
 async fn b112_no_credential_of_a_caller_reaches_a_model_or_a_record() {
-    let (server, world, caller) = world(Act::Complete).await;
+    let (server, world, caller) = world(Behaviour::Complete).await;
     let others = ["api-key", "xi-api-key", "cookie", "proxy-authorization", "x-internal-secret"];
     let request = |path: &str, body: String, carrier: &'static str| {
         let request =
@@ -325,13 +328,13 @@ async fn b112_no_credential_of_a_caller_reaches_a_model_or_a_record() {
         request(GENERATE, contents(&json!({})), "x-goog-api-key"),
         request(&format!("{GENERATE}?key=sk-test"), contents(&json!({})), ""),
     ] {
-        assert_eq!(caller.over(Over::Plain1, request).await.status, 200);
+        assert_eq!(caller.over(Transport::Plain1, request).await.status, 200);
     }
     let differs = request(&format!("{GENERATE}?key=sk-other"), contents(&json!({})), "x-goog-api-key");
-    assert_eq!(caller.over(Over::Plain1, differs).await.json()["error"]["code"], 401);
+    assert_eq!(caller.over(Transport::Plain1, differs).await.json()["error"]["code"], 401);
     // Of an API that has no keys in its URLs, one is none.
     let no_key = request(&format!("{MESSAGES}?key=sk-test"), message(&json!({})), "");
-    assert_eq!(caller.over(Over::Plain1, no_key).await.status, 401);
+    assert_eq!(caller.over(Transport::Plain1, no_key).await.status, 401);
     let seen = format!("{:?}{:?}{:?}", server.headers(), server.asked(), world.records(5).await);
     assert!(!seen.contains("sk-test") && !seen.contains("hidden-of-ours"), "{seen}");
 }

@@ -6,13 +6,13 @@ use serde_json::{Value, json};
 use wire::ledger::Outcome;
 
 use super::server::COMPLETION;
-use super::stage::{EVENTS, JSON, PRICE, Stage, with};
+use super::stage::{EVENTS, JSON, PRICE, TwoEdgeSetup, with};
 
 const CHAT: &str = r#"{"model":"m","max_tokens":5,"messages":[{"role":"user","content":"hi"}]}"#;
 
 #[tokio::test]
 async fn unknown_fields_survive_and_each_operation_is_charged_by_its_own_usage() {
-    let stage = Stage::start("upstream_model: up, operations: [completions, moderations, rerank, images], output_cap: 50, price: {input: 0.001, output: 0.01, image: 0.000001}").await;
+    let stage = TwoEdgeSetup::start("upstream_model: up, operations: [completions, moderations, rerank, images], output_cap: 50, price: {input: 0.001, output: 0.01, image: 0.000001}").await;
     for (nth, (path, fields, answer, cost)) in (1..).zip([
         (
             "/v1/completions",
@@ -55,7 +55,7 @@ async fn unknown_fields_survive_and_each_operation_is_charged_by_its_own_usage()
 
 #[tokio::test]
 async fn what_multiplies_a_call_multiplies_its_hold() {
-    let stage = Stage::with(
+    let stage = TwoEdgeSetup::with(
         &format!("{PRICE}, context: 100, operations: [completions, rerank, embeddings]"),
         "http",
         2_000,
@@ -73,7 +73,7 @@ async fn what_multiplies_a_call_multiplies_its_hold() {
 
 #[tokio::test]
 async fn speech_flows_as_it_comes_is_charged_by_its_characters_and_shows_a_cut() {
-    let stage = Stage::start("operations: [speech], price: {input: 0.001}").await;
+    let stage = TwoEdgeSetup::start("operations: [speech], price: {input: 0.001}").await;
     let serving = async {
         let (_sent, saying) = stage.asked().await.answer("audio/mpeg");
         saying.say("ID3");
@@ -90,7 +90,7 @@ async fn speech_flows_as_it_comes_is_charged_by_its_characters_and_shows_a_cut()
 
 #[tokio::test]
 async fn b010_b013_b121_large_events_pass_whole_and_half_of_one_never_does() {
-    let stage = Stage::start("operations: [images], price: {input: 0}").await;
+    let stage = TwoEdgeSetup::start("operations: [images], price: {input: 0}").await;
     let partial = format!(
         "data: {}\n\n",
         json!({"type": "image_generation.partial_image", "b64_json": "A".repeat(3 << 20)})
@@ -112,7 +112,7 @@ async fn b010_b013_b121_large_events_pass_whole_and_half_of_one_never_does() {
 async fn a_mapped_api_speaks_in_base64_cut_anywhere() {
     let mapping =
         "{call: {say: '{{input}}'}, stream: {framing: ndjson, always: true, text: /b, end_mark: END}}";
-    let stage = Stage::start(&format!("dialect: mapped, operations: [speech], price: {{input: 0}}, request: {{paths: {{speech: /tts}}}}, mapping: {mapping}")).await;
+    let stage = TwoEdgeSetup::start(&format!("dialect: mapped, operations: [speech], price: {{input: 0}}, request: {{paths: {{speech: /tts}}}}, mapping: {mapping}")).await;
     let request = stage.post("/v1/audio/speech", r#"{"model":"m","input":"hi","voice":"v"}"#);
     let (told, sent) =
         stage.exchange(request, JSON, "{\"b\":\"YQ==\"}\n{\"b\":\"Ym\"}\n{\"b\":\"NkZQ\"}\nEND\n").await;
@@ -132,7 +132,8 @@ async fn b084_an_adapted_apis_vectors_come_in_the_encoding_that_was_asked_for() 
         ("ollama", "/api/embed", r#"{"embeddings":[[1.0,-2.0,0.5]],"prompt_eval_count":2}"#),
         (mapped, "/e", r#"{"v":[[1,-2,0.5]],"n":2}"#),
     ] {
-        let stage = Stage::start(&format!("{PRICE}, operations: [embeddings], dialect: {dialect}")).await;
+        let stage =
+            TwoEdgeSetup::start(&format!("{PRICE}, operations: [embeddings], dialect: {dialect}")).await;
         let (told, sent) = stage
             .exchange(
                 stage.post("/v1/embeddings", r#"{"model":"m","input":"x","encoding_format":"base64"}"#),
@@ -150,7 +151,7 @@ async fn b084_an_adapted_apis_vectors_come_in_the_encoding_that_was_asked_for() 
 #[tokio::test]
 async fn what_only_anthropics_api_can_say_passes_byte_for_byte_both_ways() {
     let stage =
-        Stage::start(&format!("{PRICE}, dialect: anthropic, upstream_model: up, output_cap: 9, context: 99, request: {{allow: [web_search]}}"))
+        TwoEdgeSetup::start(&format!("{PRICE}, dialect: anthropic, upstream_model: up, output_cap: 9, context: 99, request: {{allow: [web_search]}}"))
             .await;
     let body = |model, cap| {
         format!(
@@ -169,7 +170,7 @@ async fn what_only_anthropics_api_can_say_passes_byte_for_byte_both_ways() {
 
 #[tokio::test]
 async fn geminis_responses_pass_as_they_came_in_either_framing() {
-    let stage = Stage::start(&format!("{PRICE}, dialect: gemini, output_cap: 9, context: 99")).await;
+    let stage = TwoEdgeSetup::start(&format!("{PRICE}, dialect: gemini, output_cap: 9, context: 99")).await;
     let event = r#"{"candidates":[{"content":{"parts":[{"text":"a"}]},"finishReason":"STOP","groundingMetadata":{"x":1.50}}],"usageMetadata":{"promptTokenCount":1}}"#;
     for (query, expected) in [("?alt=sse", format!("data:{event}")), ("", format!("[{event}]"))] {
         let request = stage.post(
@@ -187,7 +188,7 @@ async fn geminis_responses_pass_as_they_came_in_either_framing() {
 
 #[tokio::test]
 async fn nothing_passes_that_breaks_a_models_schema() {
-    let stage = Stage::start(&format!("{PRICE}, schema: {{request: {{properties: {{max_tokens: {{maximum: 5}}}}}}, response: {{required: [score]}}}}")).await;
+    let stage = TwoEdgeSetup::start(&format!("{PRICE}, schema: {{request: {{properties: {{max_tokens: {{maximum: 5}}}}}}, response: {{required: [score]}}}}")).await;
     let refused = stage.ask(stage.post("/v1/chat/completions", CHAT.replace('5', "6"))).await;
     assert!(
         refused.status == 400 && refused.text().contains("/max_tokens") && stage.is_unasked().await,
@@ -199,7 +200,7 @@ async fn nothing_passes_that_breaks_a_models_schema() {
 
 #[tokio::test]
 async fn b060_no_address_in_a_call_is_fetched() {
-    let stage = Stage::start(&format!("{PRICE}, dialect: bedrock, context: 99")).await;
+    let stage = TwoEdgeSetup::start(&format!("{PRICE}, dialect: bedrock, context: 99")).await;
     let body =
         CHAT.replace("\"hi\"", r#"[{"type":"image_url","image_url":{"url":"http://169.254.169.254/"}}]"#);
     let told = stage.ask(stage.post("/v1/chat/completions", body)).await;
@@ -212,7 +213,7 @@ async fn b060_no_address_in_a_call_is_fetched() {
 
 #[tokio::test]
 async fn b071_a_filtered_prompt_is_no_fault_of_the_server() {
-    let stage = Stage::start(PRICE).await;
+    let stage = TwoEdgeSetup::start(PRICE).await;
     let by_code = json!({"code": "content_filter"});
     let by_inner = json!({"innererror": {"code": "ResponsibleAIPolicyViolation"}});
     let by_words = json!({"message": "filtered by Azure OpenAI’s content management policy"});
@@ -227,7 +228,7 @@ async fn b071_a_filtered_prompt_is_no_fault_of_the_server() {
 
 #[tokio::test]
 async fn b114_b115_no_answer_is_cached() {
-    let stage = Stage::start(PRICE).await;
+    let stage = TwoEdgeSetup::start(PRICE).await;
     for (key, words) in [("sk-test", "one"), ("sk-test", "two"), ("sk-other", "three")] {
         let request = stage.here.caller().with_key(key).post("/v1/chat/completions", CHAT);
         let (told, _sent) = stage.exchange(request, JSON, COMPLETION.replace("hello", words)).await;
@@ -237,7 +238,7 @@ async fn b114_b115_no_answer_is_cached() {
 
 #[tokio::test]
 async fn b116_b117_b119_bodies_are_uncompressed_and_have_their_own_lengths() {
-    let stage = Stage::start(PRICE).await;
+    let stage = TwoEdgeSetup::start(PRICE).await;
     for (coding, status) in [("identity", 200), ("br", 502)] {
         let serving = async {
             let (sent, saying) =
@@ -264,7 +265,8 @@ async fn b116_b117_b119_bodies_are_uncompressed_and_have_their_own_lengths() {
 #[tokio::test]
 async fn nothing_passes_that_a_server_might_read_in_place_of_what_was_held() {
     let stage =
-        Stage::with(&format!("{PRICE}, dialect: gemini, output_cap: 9"), "http", 20_000, |_config| {}).await;
+        TwoEdgeSetup::with(&format!("{PRICE}, dialect: gemini, output_cap: 9"), "http", 20_000, |_config| {})
+            .await;
     let (gemini, chat) =
         ("/v1beta/models/m:generateContent", |more| CHAT.replacen('{', &format!("{{\"{more}\":9,"), 1));
     let narrowed = json!({
@@ -288,7 +290,7 @@ async fn nothing_passes_that_a_server_might_read_in_place_of_what_was_held() {
 
 #[tokio::test]
 async fn who_asks_for_nothing_does_not_take_a_server_out() {
-    let stage = Stage::start(&format!("{PRICE}, operations: [rerank, completions, embeddings]")).await;
+    let stage = TwoEdgeSetup::start(&format!("{PRICE}, operations: [rerank, completions, embeddings]")).await;
     let body =
         r#"{"model":"m","query":"a","documents":["b"],"top_n":0,"prompt":[],"input":[ ],"max_tokens":1}"#;
     assert_eq!(stage.exchange(stage.post("/v1/rerank", body), JSON, r#"{"results":[]}"#).await.0.status, 200);

@@ -6,12 +6,12 @@ use http_body_util::BodyExt as _;
 use mesh::pki;
 use runtime::Host;
 use serde_json::{Value, json};
-use wire::catalog::{Catalog, Group};
+use wire::catalog::{Catalog, ModelGroup};
 
-use super::caller::Over;
-use super::server::{Act, COMPLETION, Server};
+use super::caller::Transport;
+use super::server::{Behaviour, COMPLETION, MockServer};
 use super::stage::until;
-use super::world::World;
+use super::world::TestEdge;
 use crate::tests::fixtures;
 
 const CHAT: &str = r#"{"model":"remote","messages":[{"role":"user","content":"hi"}]}"#;
@@ -19,9 +19,9 @@ const STREAM: &str = r#"{"model":"remote","messages":[{"role":"user","content":"
 
 #[tokio::test]
 async fn a_model_of_another_region_is_served_through_its_edge_and_no_hop_is_lost() {
-    let pair = Pair::start(Act::Complete).await;
+    let pair = Pair::start(Behaviour::Complete).await;
     let caller = pair.here.caller();
-    let answer = caller.over(Over::Plain1, caller.post("/v1/chat/completions?debug=true", CHAT)).await;
+    let answer = caller.over(Transport::Plain1, caller.post("/v1/chat/completions?debug=true", CHAT)).await;
     assert_eq!(answer.text(), COMPLETION);
     assert_eq!(answer.headers["content-length"], COMPLETION.len().to_string());
     let told: Value = serde_json::from_slice(answer.headers["x-portolan-debug"].as_bytes()).unwrap();
@@ -29,7 +29,7 @@ async fn a_model_of_another_region_is_served_through_its_edge_and_no_hop_is_lost
     let hop = &told["hops"][0];
     assert_eq!((&hop["node"], &hop["upstream"]), (&"edge-there".into(), &"remote-1".into()));
 
-    pair.server.does(Act::Words(&["far", "away"]));
+    pair.server.does(Behaviour::Words(&["far", "away"]));
     let stream = caller.chat(STREAM).await.text();
     assert!(stream.contains("\"away\"") && stream.ends_with("data: [DONE]\n\n"), "{stream}");
     for record in pair.here.records(2).await {
@@ -39,17 +39,21 @@ async fn a_model_of_another_region_is_served_through_its_edge_and_no_hop_is_lost
 
 #[tokio::test]
 async fn a_caller_that_leaves_cancels_the_upstream_of_the_other_region() {
-    let pair = Pair::start(Act::Silent).await;
+    let pair = Pair::start(Behaviour::Silent).await;
     let caller = pair.here.caller();
     let (asking, request) = (caller.clone(), caller.post("/v1/chat/completions", CHAT));
-    let call = pair.here.host.spawn("call", async move { asking.over(Over::Plain1, request).await }).bound();
+    let call = pair
+        .here
+        .host
+        .spawn("call", async move { asking.over(Transport::Plain1, request).await })
+        .abort_on_drop();
     pair.server.open(1).await;
     drop(call);
     pair.gone().await;
 
-    pair.server.does(Act::Hang(&["one"]));
+    pair.server.does(Behaviour::Hang(&["one"]));
     let request = caller.post("/v1/chat/completions", STREAM);
-    let mut body = caller.open(Over::Secure2, request).await.into_body();
+    let mut body = caller.open(Transport::Secure2, request).await.into_body();
     body.frame().await.unwrap().unwrap();
     drop(body);
     pair.gone().await;
@@ -63,7 +67,7 @@ async fn a_caller_that_leaves_cancels_the_upstream_of_the_other_region() {
 
 #[tokio::test]
 async fn a_call_whose_other_region_goes_away_before_the_first_byte_is_answered_here_and_tells_of_both() {
-    let pair = Pair::start(Act::Silent).await;
+    let pair = Pair::start(Behaviour::Silent).await;
     let caller = pair.here.caller();
     let (asking, request) = (caller.clone(), CHAT.replace("remote", "any"));
     let call = pair.here.host.spawn("call", async move { asking.chat(request).await });
@@ -82,10 +86,10 @@ async fn a_call_whose_other_region_goes_away_before_the_first_byte_is_answered_h
 
 #[tokio::test]
 async fn a_region_that_goes_away_mid_stream_leaves_its_hop() {
-    let pair = Pair::start(Act::Hang(&["one"])).await;
+    let pair = Pair::start(Behaviour::Hang(&["one"])).await;
     let caller = pair.here.caller();
     let request = caller.post("/v1/chat/completions?debug=true", STREAM);
-    let answer = caller.open(Over::Plain1, request).await;
+    let answer = caller.open(Transport::Plain1, request).await;
     let told: Value = serde_json::from_slice(answer.headers()["x-portolan-debug"].as_bytes()).unwrap();
     assert_eq!(
         (&told["hops"][0]["upstream"], &told["hops"][0]["status"]),
@@ -106,7 +110,7 @@ async fn a_region_that_goes_away_mid_stream_leaves_its_hop() {
 
 #[tokio::test]
 async fn what_the_other_regions_model_server_said_stands_in_the_record_here() {
-    let pair = Pair::start(Act::Fail(500, r#"{"error":{"message":"kaboom"}}"#)).await;
+    let pair = Pair::start(Behaviour::Fail(500, r#"{"error":{"message":"kaboom"}}"#)).await;
     let answer = pair.here.caller().chat(CHAT).await;
     assert_eq!(answer.error(), (502, "upstream_error".to_owned()));
     assert!(!answer.text().contains("kaboom"), "{}", answer.text());
@@ -118,7 +122,7 @@ async fn what_the_other_regions_model_server_said_stands_in_the_record_here() {
 
 #[tokio::test]
 async fn a_region_that_has_not_heard_of_a_model_is_asked_once_more() {
-    let pair = Pair::start(Act::Complete).await;
+    let pair = Pair::start(Behaviour::Complete).await;
     let mut behind = pair.there.edge.snapshots.load().catalog().clone();
     behind.groups.clear();
     behind.models.remove("remote");
@@ -145,13 +149,13 @@ fn told(hop: &Value) -> (&str, &str, Value) {
 
 #[tokio::test]
 async fn a_region_that_drains_ends_its_stream_and_sends_new_calls_elsewhere_with_a_word() {
-    let pair = Pair::start(Act::Hang(&["one"])).await;
+    let pair = Pair::start(Behaviour::Hang(&["one"])).await;
     let caller = pair.here.caller();
     let request = caller.post("/v1/chat/completions", STREAM);
-    let mut body = caller.open(Over::Plain1, request).await.into_body();
+    let mut body = caller.open(Transport::Plain1, request).await.into_body();
     body.frame().await.unwrap().unwrap();
     let Pair { here, there, server } = pair;
-    let World { draining, mut running, .. } = there;
+    let TestEdge { draining, mut running, .. } = there;
     draining.stop();
     let drained = here.host.spawn("drain", async move { running.drain().await });
 
@@ -170,30 +174,30 @@ async fn a_region_that_drains_ends_its_stream_and_sends_new_calls_elsewhere_with
 
 /// Edges of the regions `here` and `there`; model `remote` is served there, `near` here, the group `any` is both.
 pub(super) struct Pair {
-    pub(super) here: World,
-    pub(super) there: World,
-    pub(super) server: Server,
+    pub(super) here: TestEdge,
+    pub(super) there: TestEdge,
+    pub(super) server: MockServer,
 }
 
 impl Pair {
-    async fn start(act: Act) -> Self {
+    async fn start(act: Behaviour) -> Self {
         Self::with(act, |_catalog| {}).await
     }
 
-    pub(super) async fn with(act: Act, adjust: impl FnOnce(&mut Catalog)) -> Self {
+    pub(super) async fn with(act: Behaviour, adjust: impl FnOnce(&mut Catalog)) -> Self {
         Self::on(Host::real(), act, adjust).await
     }
 
     /// A pair whose edge here has this host.
-    pub(super) async fn on(host: Host, act: Act, adjust: impl FnOnce(&mut Catalog)) -> Self {
+    pub(super) async fn on(host: Host, act: Behaviour, adjust: impl FnOnce(&mut Catalog)) -> Self {
         let mesh =
             pki::create_authority(&host, &"test".parse().unwrap(), Duration::from_secs(3_600)).unwrap();
-        let server = Server::start(&host, act).await;
-        let near = Server::start(&host, Act::Complete).await;
+        let server = MockServer::start(&host, act).await;
+        let near = MockServer::start(&host, Behaviour::Complete).await;
         let mut catalog = catalog(&server, &near);
         adjust(&mut catalog);
-        let here = World::join_on(host.clone(), &mesh, "here", catalog.clone(), |_, _| {}).await;
-        let there = World::join(&mesh, "there", catalog, |_, _| {}).await;
+        let here = TestEdge::join_on(host.clone(), &mesh, "here", catalog.clone(), |_, _| {}).await;
+        let there = TestEdge::join(&mesh, "there", catalog, |_, _| {}).await;
         for world in [&here, &there] {
             world.edge.snapshots.install_nodes(vec![here.address.clone(), there.address.clone()]);
         }
@@ -212,7 +216,7 @@ impl Pair {
     }
 }
 
-fn catalog(there: &Server, here: &Server) -> Catalog {
+fn catalog(there: &MockServer, here: &MockServer) -> Catalog {
     let mut catalog = fixtures::catalog();
     catalog.models.clear();
     let mut remote = fixtures::model("remote", &there.url);
@@ -221,7 +225,7 @@ fn catalog(there: &Server, here: &Server) -> Catalog {
         catalog.models.insert(model.name.clone(), model);
     }
     let models = vec!["remote".parse().unwrap(), "near".parse().unwrap()];
-    let any = Group { name: "any".parse().unwrap(), models, scoring: None };
+    let any = ModelGroup { name: "any".parse().unwrap(), models, scoring: None };
     catalog.groups.insert(any.name.clone(), any);
     catalog
 }

@@ -4,9 +4,9 @@ use std::time::Duration;
 
 use http_body_util::BodyExt as _;
 
-use super::caller::Over;
-use super::server::{Act, Server};
-use super::world::World;
+use super::caller::Transport;
+use super::server::{Behaviour, MockServer};
+use super::world::TestEdge;
 
 const STREAM: &str = r#"{"model":"tiny","messages":[{"role":"user","content":"hi"}],"stream":true}"#;
 
@@ -17,11 +17,11 @@ const HELD: usize = 32 * 1024 * 1024;
 
 #[tokio::test]
 async fn a_caller_that_takes_nothing_holds_the_model_back_and_is_cut_over_every_version() {
-    let server = Server::start(&runtime::Host::real(), Act::Flood).await;
+    let server = MockServer::start(&runtime::Host::real(), Behaviour::Flood).await;
     let stall = Duration::from_millis(400);
-    let world = World::start(&server.url, |config, _| config.guard.stall_time = stall).await;
+    let world = TestEdge::start(&server.url, |config, _| config.node_limits.stall_timeout = stall).await;
     let caller = world.caller();
-    for over in [Over::Plain1, Over::Plain2, Over::Secure1, Over::Secure2] {
+    for over in [Transport::Plain1, Transport::Plain2, Transport::Secure1, Transport::Secure2] {
         let (before, asked) = (server.flooded(), world.host.now());
         let unread = caller.open(over, caller.post("/v1/chat/completions", STREAM)).await.into_body();
         cut(&world, &server, before).await;
@@ -44,11 +44,11 @@ async fn a_caller_that_takes_nothing_holds_the_model_back_and_is_cut_over_every_
 
 #[tokio::test]
 async fn a_caller_that_reads_slowly_is_not_cut() {
-    let server = Server::start(&runtime::Host::real(), Act::Flood).await;
+    let server = MockServer::start(&runtime::Host::real(), Behaviour::Flood).await;
     let stall = Duration::from_millis(400);
-    let world = World::start(&server.url, |config, _| config.guard.stall_time = stall).await;
+    let world = TestEdge::start(&server.url, |config, _| config.node_limits.stall_timeout = stall).await;
     let caller = world.caller();
-    for over in [Over::Plain1, Over::Secure2] {
+    for over in [Transport::Plain1, Transport::Secure2] {
         let begun = world.host.now();
         let mut body = caller.open(over, caller.post("/v1/chat/completions", STREAM)).await.into_body();
         let mut read = 0;
@@ -66,7 +66,7 @@ async fn a_caller_that_reads_slowly_is_not_cut() {
 }
 
 /// Waits until the node gave the call up; meanwhile the model could send no more than a bound.
-async fn cut(world: &World, server: &Server, before: usize) {
+async fn cut(world: &TestEdge, server: &MockServer, before: usize) {
     let ended = async {
         server.open(0).await;
         world.quiet().await;

@@ -2,10 +2,10 @@
 
 mod fields;
 
-use base::{NanoUsd, Price, PriceVersion, Rates, Tier, Tokens, WallMs};
+use base::{LongInputTier, NanoUsd, Price, PriceVersion, Rates, Tokens, WallMs};
 
-use super::server::{Act, Server};
-use super::world::World;
+use super::server::{Behaviour, MockServer};
+use super::world::TestEdge;
 
 const STREAM: &str = r#"{"model":"tiny","messages":[{"role":"user","content":[{"type":"text","text":"hi"},
     {"type":"image_url","image_url":{"url":"https://x.example/1"}}]}],"stream":true}"#;
@@ -17,14 +17,15 @@ const DONE: &str = "data: [DONE]\n\n";
 
 #[tokio::test]
 async fn kinds_tiers_and_pieces_are_charged_at_the_version_in_force() {
-    let server = Server::start(&runtime::Host::real(), Act::Events(&[TEXT, STOP, COUNT, DONE])).await;
-    let world = World::start(&server.url, |_, catalog| {
+    let server =
+        MockServer::start(&runtime::Host::real(), Behaviour::Events(&[TEXT, STOP, COUNT, DONE])).await;
+    let world = TestEdge::start(&server.url, |_, catalog| {
         let tiny = catalog.models.get_mut("tiny").unwrap();
         tiny.price = Some(price());
     })
     .await;
     assert_eq!(world.caller().chat(STREAM).await.status, 200);
-    server.does(Act::Events(&[TEXT, STOP, LONG, DONE]));
+    server.does(Behaviour::Events(&[TEXT, STOP, LONG, DONE]));
     assert_eq!(world.caller().chat(STREAM).await.status, 200);
     let records = world.records(2).await;
     let usage = &records[0]["usage"];
@@ -38,8 +39,8 @@ async fn kinds_tiers_and_pieces_are_charged_at_the_version_in_force() {
 
 #[tokio::test]
 async fn time_is_charged_by_the_millisecond_and_no_longer_than_the_call_may_take() {
-    let server = Server::start(&runtime::Host::real(), Act::Complete).await;
-    let world = World::start(&server.url, |_, catalog| {
+    let server = MockServer::start(&runtime::Host::real(), Behaviour::Complete).await;
+    let world = TestEdge::start(&server.url, |_, catalog| {
         let tiny = catalog.models.get_mut("tiny").unwrap();
         tiny.price = Some(Price::flat(Rates { second: NanoUsd(1_000), ..Rates::default() }));
     })
@@ -62,7 +63,7 @@ fn price() -> Price {
         image: NanoUsd(1_000),
         ..Rates::default()
     };
-    let tier = Tier { above: Tokens(1_000), rates: Rates { input: each(15), ..rates } };
+    let tier = LongInputTier { above: Tokens(1_000), rates: Rates { input: each(15), ..rates } };
     let now =
         PriceVersion { from: WallMs::from_millis(1), rates, tiers: vec![tier], ..PriceVersion::default() };
     let later = PriceVersion { from: WallMs::from_millis(u64::MAX), ..PriceVersion::default() };

@@ -6,19 +6,19 @@ use base::Unit;
 use serde_json::{Value, json};
 use wire::catalog::Limits;
 
-use super::caller::Over;
-use super::server::{Act, Server};
-use super::world::World;
+use super::caller::Transport;
+use super::server::{Behaviour, MockServer};
+use super::world::TestEdge;
 use crate::tests::fixtures;
 
 const CHAT: &str = r#"{"model":"tiny","messages":[{"role":"user","content":"hi"}]}"#;
 
 #[tokio::test]
 async fn the_record_of_a_refused_call_tells_what_was_asked_and_what_refused_it() {
-    let server = Server::start(&runtime::Host::real(), Act::Complete).await;
+    let server = MockServer::start(&runtime::Host::real(), Behaviour::Complete).await;
     let budgets: BTreeMap<_, _> =
         [fixtures::budget("acme-day", Unit::Requests)].map(|budget| (budget.name.clone(), budget)).into();
-    let world = World::start(&server.url, |_, catalog| {
+    let world = TestEdge::start(&server.url, |_, catalog| {
         catalog.budgets.extend(budgets.clone());
         let mut limited = catalog.keys.values().next().unwrap().clone();
         limited.name = "limited".parse().unwrap();
@@ -27,7 +27,7 @@ async fn the_record_of_a_refused_call_tells_what_was_asked_and_what_refused_it()
         catalog.keys.insert(limited.name.clone(), limited);
     })
     .await;
-    world.edge.purse.install(&budgets);
+    world.edge.budgets.install(&budgets);
     let caller = world.caller();
     for (asking, body, code) in [
         (world.caller(), CHAT.to_owned(), "budget_unavailable"),
@@ -49,7 +49,7 @@ async fn the_record_of_a_refused_call_tells_what_was_asked_and_what_refused_it()
     assert_eq!(records[0]["bytes_in"], json!(CHAT.len()));
     assert!(records[0]["identified_us"].is_u64(), "{}", records[0]);
 
-    let page = caller.over(Over::Plain1, caller.get("/metrics")).await.text();
+    let page = caller.over(Transport::Plain1, caller.get("/metrics")).await.text();
     for line in [
         r#"portolan_calls_total{model="tiny",operation="chat",outcome="failed"} 2"#,
         r#"portolan_calls_total{model="(none)",operation="chat",outcome="failed"} 2"#,
@@ -62,13 +62,13 @@ async fn the_record_of_a_refused_call_tells_what_was_asked_and_what_refused_it()
 
 #[tokio::test]
 async fn a_part_that_nothing_bounds_is_named_with_what_would_bound_it() {
-    let server = Server::start(&runtime::Host::real(), Act::Complete).await;
+    let server = MockServer::start(&runtime::Host::real(), Behaviour::Complete).await;
     let budget = fixtures::budget("acme-tokens", Unit::Tokens);
-    let world = World::start(&server.url, |_, catalog| {
+    let world = TestEdge::start(&server.url, |_, catalog| {
         catalog.budgets.insert(budget.name.clone(), budget.clone());
     })
     .await;
-    for (part, mend) in [
+    for (part, hint) in [
         (r#"{"type":"input_audio","input_audio":{"data":"AAAA"}}"#, "no `audio` or `context`"),
         (r#"{"type":"file","file":{"file_id":"f"}}"#, "no `file_tokens` or `context`"),
         (r#"{"type":"video","video":1}"#, "no `context`"),
@@ -77,16 +77,16 @@ async fn a_part_that_nothing_bounds_is_named_with_what_would_bound_it() {
         let refused = world.caller().chat(body).await;
         assert_eq!(refused.error(), (400, "unbounded_cost".to_owned()), "{part}");
         let said = refused.text();
-        assert!(said.contains("acme-tokens") && said.contains(mend), "{said}");
+        assert!(said.contains("acme-tokens") && said.contains(hint), "{said}");
     }
     assert!(server.asked().is_empty());
 }
 
 #[tokio::test]
 async fn a_budget_that_cannot_bound_a_call_is_named_in_its_record() {
-    let server = Server::start(&runtime::Host::real(), Act::Complete).await;
+    let server = MockServer::start(&runtime::Host::real(), Behaviour::Complete).await;
     let budget = fixtures::budget("acme-money", Unit::NanoUsd);
-    let world = World::start(&server.url, |_, catalog| {
+    let world = TestEdge::start(&server.url, |_, catalog| {
         catalog.budgets.insert(budget.name.clone(), budget.clone());
         // Without a price nothing bounds what a call costs.
         catalog.models.values_mut().for_each(|model| model.price = None);

@@ -15,24 +15,24 @@ use hyper_util::rt::TokioIo;
 use runtime::{Host, Lock};
 use tokio::sync::watch;
 
-use crate::ingress::{Answer, End, Flows, Outlet};
+use crate::ingress::{BodyEnd, BodySender, ResponseBody, StallMonitor};
 
 /// What the next calls get.
 #[derive(Clone, Debug)]
-pub(super) enum Act {
+pub(super) enum Behaviour {
     /// A whole chat completion.
     Complete,
     /// An event stream of these words, a finish, usage and the end mark.
     Words(&'static [&'static str]),
     /// These words, then silence.
     Hang(&'static [&'static str]),
-    /// These words; once told to [`Server::go_on`], the connection breaks.
+    /// These words; once told to [`MockServer::go_on`], the connection breaks.
     Break(&'static [&'static str]),
-    /// A whole chat completion, once told to [`Server::go_on`].
+    /// A whole chat completion, once told to [`MockServer::go_on`].
     Late,
     /// These events and the end.
     Events(&'static [&'static str]),
-    /// The first events; once told to [`Server::go_on`], the second ones and the end.
+    /// The first events; once told to [`MockServer::go_on`], the second ones and the end.
     Paused(Vec<String>, Vec<String>),
     /// Events without end, as fast as they are taken.
     Flood,
@@ -44,14 +44,14 @@ pub(super) enum Act {
 
 /// The server.
 #[derive(Clone, Debug)]
-pub(super) struct Server {
+pub(super) struct MockServer {
     pub(super) url: String,
     state: Arc<State>,
 }
 
 #[derive(Debug)]
 struct State {
-    act: Lock<Act>,
+    act: Lock<Behaviour>,
     asked: Lock<Vec<Bytes>>,
     headers: Lock<Vec<http::HeaderMap>>,
     open: watch::Sender<u32>,
@@ -59,8 +59,8 @@ struct State {
     go_on: watch::Sender<bool>,
 }
 
-impl Server {
-    pub(super) async fn start(host: &Host, act: Act) -> Self {
+impl MockServer {
+    pub(super) async fn start(host: &Host, act: Behaviour) -> Self {
         let listener = host.listen(SocketAddr::from(([127, 0, 0, 1], 0))).await.unwrap();
         let url = format!("http://{}", listener.local_addr().unwrap());
         let state = Arc::new(State {
@@ -83,7 +83,7 @@ impl Server {
         Self { url, state }
     }
 
-    pub(super) fn does(&self, act: Act) {
+    pub(super) fn does(&self, act: Behaviour) {
         *self.state.act.lock() = act;
     }
 
@@ -119,64 +119,64 @@ impl Server {
 }
 
 /// Counts an answer while it is in progress.
-struct Open(Arc<State>);
+struct OpenResponseGuard(Arc<State>);
 
-impl Open {
+impl OpenResponseGuard {
     fn new(state: &Arc<State>) -> Self {
         state.open.send_modify(|open| *open += 1);
         Self(Arc::clone(state))
     }
 }
 
-impl Drop for Open {
+impl Drop for OpenResponseGuard {
     fn drop(&mut self) {
         self.0.open.send_modify(|open| *open -= 1);
     }
 }
 
-async fn serve(state: Arc<State>, request: Request<Incoming>) -> Result<Response<Answer>, Infallible> {
-    let open = Open::new(&state);
+async fn serve(state: Arc<State>, request: Request<Incoming>) -> Result<Response<ResponseBody>, Infallible> {
+    let open = OpenResponseGuard::new(&state);
     let (head, body) = request.into_parts();
     state.headers.lock().push(head.headers);
     let body = body.collect().await.unwrap().to_bytes();
     state.asked.lock().push(body);
     let act = state.act.lock().clone();
     Ok(match act {
-        Act::Complete if head.uri.path().ends_with("embeddings") => json(200, EMBEDDING),
-        Act::Complete => json(200, COMPLETION),
-        Act::Late => {
+        Behaviour::Complete if head.uri.path().ends_with("embeddings") => json(200, EMBEDDING),
+        Behaviour::Complete => json(200, COMPLETION),
+        Behaviour::Late => {
             open.0.go_on.subscribe().wait_for(|go_on| *go_on).await.unwrap();
             json(200, COMPLETION)
         }
-        Act::Fail(status, body) => json(status, body),
-        Act::Silent => {
+        Behaviour::Fail(status, body) => json(status, body),
+        Behaviour::Silent => {
             let _open = open;
             std::future::pending().await
         }
-        Act::Events(given) => flow(open, |_state, outlet| async move {
+        Behaviour::Events(given) => flow(open, |_state, sender| async move {
             for event in given {
-                outlet.send(Bytes::from_static(event.as_bytes())).await;
+                sender.send(Bytes::from_static(event.as_bytes())).await;
             }
-            End::Whole
+            BodyEnd::Complete
         }),
-        Act::Paused(first, second) => flow(open, |state, outlet| async move {
-            outlet.send(first.concat().into()).await;
+        Behaviour::Paused(first, second) => flow(open, |state, sender| async move {
+            sender.send(first.concat().into()).await;
             state.go_on.subscribe().wait_for(|go_on| *go_on).await.unwrap();
             for event in second {
-                outlet.send(event.into()).await;
+                sender.send(event.into()).await;
             }
-            End::Whole
+            BodyEnd::Complete
         }),
-        Act::Flood => flow(open, |state, outlet| async move {
+        Behaviour::Flood => flow(open, |state, sender| async move {
             let event: Bytes = word(&"x".repeat(16 * 1024)).into();
             loop {
-                outlet.send(event.clone()).await;
+                sender.send(event.clone()).await;
                 state.flooded.fetch_add(event.len(), Ordering::Relaxed);
             }
         }),
-        Act::Words(words) => events(open, words, Ending::Whole),
-        Act::Hang(words) => events(open, words, Ending::Hang),
-        Act::Break(words) => events(open, words, Ending::Break),
+        Behaviour::Words(words) => events(open, words, Ending::Whole),
+        Behaviour::Hang(words) => events(open, words, Ending::Hang),
+        Behaviour::Break(words) => events(open, words, Ending::Break),
     })
 }
 
@@ -196,9 +196,9 @@ enum Ending {
     Break,
 }
 
-fn json(status: u16, body: &'static str) -> Response<Answer> {
+fn json(status: u16, body: &'static str) -> Response<ResponseBody> {
     let response = Response::builder().status(status).header("content-type", "application/json");
-    response.body(Answer::whole(Bytes::from_static(body.as_bytes()))).unwrap()
+    response.body(ResponseBody::buffered(Bytes::from_static(body.as_bytes()))).unwrap()
 }
 
 pub(super) fn word(word: &str) -> String {
@@ -207,34 +207,37 @@ pub(super) fn word(word: &str) -> String {
     )
 }
 
-fn events(open: Open, words: &'static [&'static str], ending: Ending) -> Response<Answer> {
-    flow(open, move |state, outlet| async move {
+fn events(open: OpenResponseGuard, words: &'static [&'static str], ending: Ending) -> Response<ResponseBody> {
+    flow(open, move |state, sender| async move {
         for text in words {
-            outlet.send(word(text).into()).await;
+            sender.send(word(text).into()).await;
         }
         match ending {
             Ending::Whole => {
                 for event in LAST {
-                    outlet.send(Bytes::from_static(event.as_bytes())).await;
+                    sender.send(Bytes::from_static(event.as_bytes())).await;
                 }
-                End::Whole
+                BodyEnd::Complete
             }
             Ending::Hang => std::future::pending().await,
             Ending::Break => {
                 state.go_on.subscribe().wait_for(|go_on| *go_on).await.unwrap();
-                End::Broken
+                BodyEnd::Aborted
             }
         }
     })
 }
 
 /// An event stream that `produce` makes; the answer is open as long as it is produced.
-fn flow<F>(open: Open, produce: impl FnOnce(Arc<State>, Outlet) -> F) -> Response<Answer>
+fn flow<F>(
+    open: OpenResponseGuard,
+    produce: impl FnOnce(Arc<State>, BodySender) -> F,
+) -> Response<ResponseBody>
 where
-    F: Future<Output = End> + Send + 'static,
+    F: Future<Output = BodyEnd> + Send + 'static,
 {
-    let answer = Answer::flow(&Flows::default(), move |outlet| {
-        let producing = produce(Arc::clone(&open.0), outlet);
+    let answer = ResponseBody::streaming(&StallMonitor::default(), move |sender| {
+        let producing = produce(Arc::clone(&open.0), sender);
         async move {
             let _open = open;
             producing.await

@@ -7,10 +7,10 @@ use serde_json::{Value, json};
 use wire::catalog::{Catalog, Dialect};
 use wire::ledger::{Outcome, ReceiptKind};
 
-use super::caller::Over;
+use super::caller::Transport;
 use super::peering::Pair;
-use super::server::{Act, LAST, Server, word};
-use super::world::World;
+use super::server::{Behaviour, LAST, MockServer, word};
+use super::world::TestEdge;
 use crate::tests::fixtures;
 
 const HI: &str = r#""messages":[{"role":"user","content":"hi"}]"#;
@@ -24,7 +24,7 @@ async fn a_client_that_closes_at_the_finish_or_at_done_pays_the_reported_usage_o
         for is_remote in [false, true] {
             let events: Vec<String> = [word("hi")].into_iter().chain(LAST.map(str::to_owned)).collect();
             let (first, second) = events.split_at(1 + sent);
-            let pair = Pair::with(Act::Paused(first.to_vec(), second.to_vec()), large).await;
+            let pair = Pair::with(Behaviour::Paused(first.to_vec(), second.to_vec()), large).await;
             let world = if is_remote { &pair.here } else { &pair.there };
             close_at(world, marker).await;
             pair.server.go_on();
@@ -53,7 +53,8 @@ async fn a_client_that_closes_mid_stream_pays_the_last_report_and_the_text_since
         (Dialect::Openai, openai, (INPUT, 2, true)),
     ] {
         let events = events.iter().map(|event| format!("data: {event}\n\n")).collect();
-        let pair = Pair::with(Act::Paused(events, Vec::new()), |catalog| speaks(catalog, dialect)).await;
+        let pair =
+            Pair::with(Behaviour::Paused(events, Vec::new()), |catalog| speaks(catalog, dialect)).await;
         for world in [&pair.there, &pair.here] {
             close_at(world, "there").await;
             let record = world.records(1).await.remove(0);
@@ -69,12 +70,12 @@ async fn a_client_that_closes_mid_stream_pays_the_last_report_and_the_text_since
 
 #[tokio::test]
 async fn a_client_that_leaves_before_the_first_byte_pays_for_the_time_and_not_for_the_cap() {
-    let pair = Pair::with(Act::Silent, large).await;
+    let pair = Pair::with(Behaviour::Silent, large).await;
     for world in [&pair.there, &pair.here] {
         for (made, stream) in [(1, false), (2, true)] {
             let (caller, begun) = (world.caller(), world.host.now());
             let body = format!(r#"{{"model":"remote","stream":{stream},{HI}}}"#);
-            let call = world.host.spawn("call", async move { caller.chat(body).await }).bound();
+            let call = world.host.spawn("call", async move { caller.chat(body).await }).abort_on_drop();
             pair.server.open(1).await;
             drop(call);
             let (input, output, estimated) = charged(&world.records(made).await.pop().unwrap());
@@ -88,16 +89,17 @@ async fn a_client_that_leaves_before_the_first_byte_pays_for_the_time_and_not_fo
 
 #[tokio::test]
 async fn an_answer_without_usage_is_counted_and_its_client_is_told_in_its_own_api() {
-    let server = Server::start(&Host::real(), Act::Complete).await;
-    let world = World::start(&server.url, |_, catalog| large(catalog)).await;
+    let server = MockServer::start(&Host::real(), Behaviour::Complete).await;
+    let world = TestEdge::start(&server.url, |_, catalog| large(catalog)).await;
     let (caller, mut made) = (world.caller(), 0);
-    let streamed = Act::Events([&*word("one").leak(), word(" two").leak(), LAST[0], LAST[2]].to_vec().leak());
+    let streamed =
+        Behaviour::Events([&*word("one").leak(), word(" two").leak(), LAST[0], LAST[2]].to_vec().leak());
     for (act, stream) in
-        [(Act::Fail(200, NO_USAGE), false), (Act::Fail(200, NO_USAGE), true), (streamed, true)]
+        [(Behaviour::Fail(200, NO_USAGE), false), (Behaviour::Fail(200, NO_USAGE), true), (streamed, true)]
     {
         server.does(act);
         for (path, body, [usage, input, output]) in requests(stream) {
-            let answer = caller.over(Over::Plain1, caller.post(&path, body)).await;
+            let answer = caller.over(Transport::Plain1, caller.post(&path, body)).await;
             let text = answer.text();
             let mut payloads = text.lines().filter_map(|line| line.trim_start_matches("data: ").parse().ok());
             let last: Value =
@@ -119,13 +121,13 @@ async fn an_answer_without_usage_is_counted_and_its_client_is_told_in_its_own_ap
 #[tokio::test]
 async fn estimates_follow_what_the_model_reported_for_other_requests() {
     // The server counts 7 for the input and 2 for four words.
-    let server = Server::start(&Host::real(), Act::Words(&["a", " b", " c", " d"])).await;
-    let world = World::start(&server.url, |_, _| {}).await;
+    let server = MockServer::start(&Host::real(), Behaviour::Words(&["a", " b", " c", " d"])).await;
+    let world = TestEdge::start(&server.url, |_, _| {}).await;
     let body = format!(r#"{{"model":"tiny","stream":true,{HI}}}"#);
     for _reported in 0..5 {
         world.caller().chat(body.clone()).await;
     }
-    server.does(Act::Events([&*word("a b c d e f").leak(), LAST[0], LAST[2]].to_vec().leak()));
+    server.does(Behaviour::Events([&*word("a b c d e f").leak(), LAST[0], LAST[2]].to_vec().leak()));
     world.caller().chat(body).await;
     assert_eq!(charged(&world.records(6).await.pop().unwrap()), (7, 3, true));
 }
@@ -133,8 +135,8 @@ async fn estimates_follow_what_the_model_reported_for_other_requests() {
 #[tokio::test]
 async fn usage_of_a_failed_attempt_is_recorded_and_costs_the_client_nothing() {
     const FAILED: &str = r#"{"status":"failed","error":{"code":"server_error","message":"no"},"output":[],"usage":{"input_tokens":90,"output_tokens":30}}"#;
-    let server = Server::start(&Host::real(), Act::Fail(200, FAILED)).await;
-    let world = World::start(&server.url, |_, catalog| speaks(catalog, Dialect::Responses)).await;
+    let server = MockServer::start(&Host::real(), Behaviour::Fail(200, FAILED)).await;
+    let world = TestEdge::start(&server.url, |_, catalog| speaks(catalog, Dialect::Responses)).await;
     let _central = world.fund(&fixtures::budget("unused", Unit::Requests));
     assert_eq!(world.caller().chat(format!(r#"{{"model":"tiny",{HI}}}"#)).await.status, 502);
     let record = world.records(1).await.remove(0);
@@ -149,10 +151,10 @@ async fn usage_of_a_failed_attempt_is_recorded_and_costs_the_client_nothing() {
 }
 
 /// Streams the model `remote`, reads up to `marker` and closes.
-async fn close_at(world: &World, marker: &str) {
+async fn close_at(world: &TestEdge, marker: &str) {
     let caller = world.caller();
     let request = caller.post("/v1/chat/completions", format!(r#"{{"model":"remote","stream":true,{HI}}}"#));
-    let (mut body, mut read) = (caller.open(Over::Secure2, request).await.into_body(), String::new());
+    let (mut body, mut read) = (caller.open(Transport::Secure2, request).await.into_body(), String::new());
     while !read.contains(marker) {
         let data = body.frame().await.unwrap().unwrap().into_data().unwrap();
         read.push_str(str::from_utf8(&data).unwrap());
@@ -161,7 +163,7 @@ async fn close_at(world: &World, marker: &str) {
     // The tenant's slot is free as soon as the edge notices, before the usage is known.
     let snapshot = world.edge.snapshots.load();
     let principal = snapshot.principal(&fixtures::hash("sk-test")).unwrap();
-    while principal.tenant_gate.lock().in_progress().0 > 0 {
+    while principal.tenant_limiter.lock().in_progress().0 > 0 {
         world.host.sleep(std::time::Duration::from_millis(1)).await;
     }
 }

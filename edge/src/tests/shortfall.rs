@@ -5,12 +5,12 @@ use std::time::Duration;
 
 use base::{Amount, NanoUsd, Price, Rates, Since, Tokens, Unit};
 use futures_util::future::join_all;
-use runtime::Bound;
+use runtime::AbortOnDrop;
 use wire::catalog::{Budget, CreditPolicy, WhenShort, Window};
 
-use super::caller::Answered;
-use super::server::{Act, Server};
-use super::world::World;
+use super::caller::TestResponse;
+use super::server::{Behaviour, MockServer};
+use super::world::TestEdge;
 use crate::tests::fixtures;
 
 const CHAT: &str = r#"{"model":"tiny","messages":[{"role":"user","content":"hi"}]}"#;
@@ -38,7 +38,7 @@ async fn calls_that_queue_for_long_or_may_not_queue_share_the_budget_with_lower_
 
 #[tokio::test]
 async fn a_budget_smaller_than_one_hold_lowers_the_cap_and_says_so() {
-    let server = Server::start(&runtime::Host::real(), Act::Complete).await;
+    let server = MockServer::start(&runtime::Host::real(), Behaviour::Complete).await;
     let (world, _central) = world(&server, DOLLAR / 2, WhenShort::Auto).await;
     let answer = world.caller().chat(CHAT).await;
     assert_eq!(
@@ -51,7 +51,7 @@ async fn a_budget_smaller_than_one_hold_lowers_the_cap_and_says_so() {
 
 #[tokio::test]
 async fn a_budget_refuses_only_when_it_pays_for_no_useful_answer() {
-    let server = Server::start(&runtime::Host::real(), Act::Complete).await;
+    let server = MockServer::start(&runtime::Host::real(), Behaviour::Complete).await;
     let (world, _central) = world(&server, 70 * TOKEN, WhenShort::Auto).await;
     let caller = world.caller();
     for served in 1..=3 {
@@ -64,7 +64,7 @@ async fn a_budget_refuses_only_when_it_pays_for_no_useful_answer() {
 
 #[tokio::test]
 async fn a_budget_that_only_queues_never_lowers_a_cap() {
-    let server = Server::start(&runtime::Host::real(), Act::Complete).await;
+    let server = MockServer::start(&runtime::Host::real(), Behaviour::Complete).await;
     let (world, _central) = world(&server, DOLLAR / 2, WhenShort::Queue).await;
     assert_eq!(world.caller().chat(CHAT).await.error(), (402, "budget_exceeded".to_owned()));
 }
@@ -75,12 +75,12 @@ async fn burst(
     policy: WhenShort,
     started: usize,
     is_wanted: impl Fn(usize) -> bool,
-) -> (Vec<Answered>, Vec<u64>) {
-    let server = Server::start(&runtime::Host::real(), Act::Late).await;
+) -> (Vec<TestResponse>, Vec<u64>) {
+    let server = MockServer::start(&runtime::Host::real(), Behaviour::Late).await;
     let (world, _central) = world(&server, limit, policy).await;
     let caller = world.caller();
     let release = async {
-        let waiting = || world.edge.purse.room(base::BudgetId(1), world.host.now()).waiting;
+        let waiting = || world.edge.budgets.capacity(base::BudgetId(1), world.host.now()).waiting;
         while server.asked().len() < started || !is_wanted(waiting()) {
             world.host.sleep(Duration::from_millis(5)).await;
         }
@@ -90,14 +90,14 @@ async fn burst(
     (world.host.timeout(Duration::from_secs(30), calls).await.unwrap(), caps(&server))
 }
 
-async fn world(server: &Server, limit: u64, when_short: WhenShort) -> (World, Bound<()>) {
+async fn world(server: &MockServer, limit: u64, when_short: WhenShort) -> (TestEdge, AbortOnDrop<()>) {
     let budget = Budget {
         window: Window::Total,
         limit: Amount(limit),
         credit: Since(CreditPolicy { when_short, standing_ms: None }),
         ..fixtures::budget("all", Unit::NanoUsd)
     };
-    let world = World::start(&server.url, |_, catalog| {
+    let world = TestEdge::start(&server.url, |_, catalog| {
         catalog.budgets.insert(budget.name.clone(), budget.clone());
         let model = catalog.models.get_mut("tiny").unwrap();
         model.output_cap = Some(Tokens(64_000));
@@ -108,10 +108,10 @@ async fn world(server: &Server, limit: u64, when_short: WhenShort) -> (World, Bo
     (world, central)
 }
 
-fn caps(server: &Server) -> Vec<u64> {
+fn caps(server: &MockServer) -> Vec<u64> {
     server.asked().iter().map(|asked| asked["max_tokens"].as_u64().unwrap()).collect()
 }
 
-fn notice(answer: &Answered) -> Option<&str> {
+fn notice(answer: &TestResponse) -> Option<&str> {
     answer.headers.get("x-portolan-budget").map(|value| value.to_str().unwrap())
 }

@@ -1,10 +1,10 @@
 //! Chat and Realtime sessions over a WebSocket, and a model that is behind one.
 
-use egress::transport::websocket::{self, CloseCode, Message, Role, Socket};
+use egress::transport::websocket::{self, CloseCode, Message, Role, UpgradedSocket};
 use futures_util::{SinkExt as _, StreamExt as _};
 use serde_json::{Value, json};
 
-use super::stage::{EVENTS, PRICE, Stage, soon, with};
+use super::stage::{EVENTS, PRICE, TwoEdgeSetup, soon, with};
 
 const WORD: &str = "data: {\"choices\":[{\"delta\":{\"content\":\"a\"}}]}\n\n";
 
@@ -13,7 +13,7 @@ const LIVE: &str = "operations: [realtime], context: 100, output_cap: 10";
 
 #[tokio::test]
 async fn each_call_of_a_socket_has_one_last_message_and_a_drain_waits_for_it() {
-    let stage = Stage::start("price: {input: 0, output: 0}").await;
+    let stage = TwoEdgeSetup::start("price: {input: 0, output: 0}").await;
     let mut caller = connect(&stage, "/v1/chat/completions").await;
     for model in ["nobody", "m", "m", "m"] {
         say(&mut caller, json!({"model": model, "messages": [{"role": "user", "content": "hi"}]})).await;
@@ -42,7 +42,7 @@ async fn each_call_of_a_socket_has_one_last_message_and_a_drain_waits_for_it() {
 
 #[tokio::test]
 async fn a_session_pays_response_by_response_until_its_budget_holds_no_other() {
-    let stage = Stage::with(&format!("{PRICE}, {LIVE}"), "http", 450, |_config| {}).await;
+    let stage = TwoEdgeSetup::with(&format!("{PRICE}, {LIVE}"), "http", 450, |_config| {}).await;
     let (mut caller, mut server) = tokio::join!(connect(&stage, "/v1/realtime?model=m"), accept(&stage));
     for _eager in 0..5 {
         say(&mut caller, json!({"type": "response.create"})).await;
@@ -63,7 +63,7 @@ async fn a_session_pays_response_by_response_until_its_budget_holds_no_other() {
 #[tokio::test]
 async fn who_hangs_up_on_a_response_pays_what_it_used_or_else_an_estimate() {
     for is_told in [true, false] {
-        let stage = Stage::start(&format!("{PRICE}, {LIVE}")).await;
+        let stage = TwoEdgeSetup::start(&format!("{PRICE}, {LIVE}")).await;
         let (mut caller, mut server) = tokio::join!(connect(&stage, "/v1/realtime?model=m"), accept(&stage));
         say(&mut server, created()).await;
         hear(&mut caller).await;
@@ -84,7 +84,7 @@ async fn who_hangs_up_on_a_response_pays_what_it_used_or_else_an_estimate() {
 
 #[tokio::test]
 async fn a_session_keeps_its_model_and_pays_for_a_transcript_that_it_leaves() {
-    let stage = Stage::start(&format!("{PRICE}, {LIVE}")).await;
+    let stage = TwoEdgeSetup::start(&format!("{PRICE}, {LIVE}")).await;
     let (mut caller, mut server) = tokio::join!(connect(&stage, "/v1/realtime?model=m"), accept(&stage));
     say(&mut caller, json!({"type": "session.update", "session": {"model": "dear", "x": 1}})).await;
     assert_eq!(hear(&mut server).await["session"], json!({"x": 1}));
@@ -103,7 +103,7 @@ fn assert_is_estimate(receipt: &wire::ledger::Receipt) {
 #[tokio::test]
 async fn a_model_behind_a_socket_is_whole_only_where_it_says_so() {
     let mapping = "{call: ['{{prompt}}', '{{max_tokens}}'], stream: {framing: messages, always: true, text: /t, finish: /f}, finish: {eos: stop}}";
-    let stage = Stage::with(
+    let stage = TwoEdgeSetup::with(
         &format!("{PRICE}, dialect: mapped, request: {{chat_path: /}}, mapping: {mapping}"),
         "ws",
         1 << 40,
@@ -127,7 +127,7 @@ async fn a_model_behind_a_socket_is_whole_only_where_it_says_so() {
 }
 
 /// As a browser does, with the key of RFC 6455 §1.3.
-async fn connect(stage: &Stage, path: &str) -> Socket {
+async fn connect(stage: &TwoEdgeSetup, path: &str) -> UpgradedSocket {
     let headers = [
         ("connection", "Upgrade"),
         ("upgrade", "websocket"),
@@ -147,21 +147,21 @@ async fn connect(stage: &Stage, path: &str) -> Socket {
     websocket::socket(hyper::upgrade::on(response).await.unwrap(), Role::Client, 1 << 20).await
 }
 
-async fn accept(stage: &Stage) -> Socket {
+async fn accept(stage: &TwoEdgeSetup) -> UpgradedSocket {
     let asked = stage.asked().await;
     assert!(!format!("{:?}", asked.request).contains("sk-test"));
-    let accept = websocket::accept(asked.request.headers()["sec-websocket-key"].as_bytes());
+    let accept = websocket::accept_key(asked.request.headers()["sec-websocket-key"].as_bytes());
     let (request, _no_body) = asked
         .head(101, &[("connection", "Upgrade"), ("upgrade", "websocket"), ("sec-websocket-accept", &accept)]);
     websocket::socket(hyper::upgrade::on(request).await.unwrap(), Role::Server, 1 << 20).await
 }
 
-async fn say(socket: &mut Socket, event: Value) {
+async fn say(socket: &mut UpgradedSocket, event: Value) {
     socket.send(format!("{event:#}").into()).await.unwrap();
 }
 
 /// An event, or the code that the socket is closed with.
-async fn hear(socket: &mut Socket) -> Value {
+async fn hear(socket: &mut UpgradedSocket) -> Value {
     loop {
         match soon(socket.next()).await.unwrap().unwrap() {
             Message::Text(event) => return event.parse().unwrap(),

@@ -3,14 +3,14 @@
 use std::time::Duration;
 
 use base::{Amount, Code, Unit};
-use runtime::Bound;
+use runtime::AbortOnDrop;
 use tokens::Tokenizer;
 use wire::catalog::{Budget, Dialect, Window};
 use wire::ledger::{Outcome, Receipt};
 
-use super::caller::Over;
-use super::server::{Act, Server};
-use super::world::World;
+use super::caller::Transport;
+use super::server::{Behaviour, MockServer};
+use super::world::TestEdge;
 use crate::tests::fixtures;
 
 const STREAM: &str = r#"{"model":"tiny","messages":[{"role":"user","content":"hi"}],"stream":true}"#;
@@ -25,10 +25,10 @@ const LINE: &str = " the pilot walked down to the pier";
 #[tokio::test]
 async fn a_model_that_ignores_its_cap_is_cancelled_and_the_rest_is_not_paid() {
     for tokenizer in [Some("o200k_base"), None] {
-        let server = Server::start(&runtime::Host::real(), Act::Hang(TOO_MUCH)).await;
+        let server = MockServer::start(&runtime::Host::real(), Behaviour::Hang(TOO_MUCH)).await;
         let (world, _central) = world(&server, Unit::OutputTokens, tokenizer).await;
         let caller = world.caller();
-        for over in [Over::Plain1, Over::Secure2, Over::Secure3] {
+        for over in [Transport::Plain1, Transport::Secure2, Transport::Secure3] {
             let answer = caller.over(over, caller.post("/v1/chat/completions", STREAM)).await.text();
             let (last, written) =
                 (answer.trim_end().rsplit("\n\n").next().unwrap(), answer.matches(LINE).count());
@@ -76,7 +76,7 @@ async fn a_model_of_another_api_is_cancelled_too() {
     {
         let events: Vec<&'static str> =
             begin.into_iter().chain(vec![line; 80]).map(|event| &*event.leak()).collect();
-        let server = Server::start(&runtime::Host::real(), Act::Events(events.leak())).await;
+        let server = MockServer::start(&runtime::Host::real(), Behaviour::Events(events.leak())).await;
         let of = (Unit::OutputTokens, Some("o200k_base"), dialect);
         let (world, _central) = world_of(&server, of).await;
         let answer = world.caller().chat(STREAM).await.text();
@@ -94,13 +94,13 @@ async fn a_model_of_another_api_is_cancelled_too() {
 
 #[tokio::test]
 async fn b108_a_stream_that_ends_early_pays_for_more_than_its_first_report() {
-    for (lines, charged) in [(1, 1 + tokens::Estimate::of(LINE).0), (10, 64)] {
+    for (lines, charged) in [(1, 1 + tokens::TokenEstimator::estimate_text(LINE).0), (10, 64)] {
         let events = [
             serde_json::json!({"type": "message_start", "message": {"usage": {"input_tokens": 5, "output_tokens": 1}}}),
             serde_json::json!({"type": "content_block_start", "index": 0, "content_block": {"type": "text", "text": LINE.repeat(lines)}}),
         ];
         let events = events.map(|event| &*format!("data: {event}\n\n").leak()).to_vec();
-        let server = Server::start(&runtime::Host::real(), Act::Events(events.leak())).await;
+        let server = MockServer::start(&runtime::Host::real(), Behaviour::Events(events.leak())).await;
         let (world, _central) = world_of(&server, (Unit::OutputTokens, None, Dialect::Anthropic)).await;
         world.caller().chat(STREAM).await;
         world.quiet().await;
@@ -114,7 +114,7 @@ async fn b108_a_stream_that_ends_early_pays_for_more_than_its_first_report() {
 async fn a_model_that_keeps_to_its_cap_is_never_ended() {
     for unit in [Unit::OutputTokens, Unit::Tokens] {
         for tokenizer in [Some("o200k_base"), Some("cl100k_base"), None] {
-            let server = Server::start(&runtime::Host::real(), Act::Words(ENOUGH)).await;
+            let server = MockServer::start(&runtime::Host::real(), Behaviour::Words(ENOUGH)).await;
             let (world, _central) = world(&server, unit, tokenizer).await;
             let answer = world.caller().chat(STREAM).await.text();
             assert!(answer.ends_with("data: [DONE]\n\n") && !answer.contains("error"), "{answer}");
@@ -126,24 +126,24 @@ async fn a_model_that_keeps_to_its_cap_is_never_ended() {
 
 #[tokio::test]
 async fn without_a_strict_budget_a_stream_runs_as_long_as_its_model_writes() {
-    let server = Server::start(&runtime::Host::real(), Act::Words(TOO_MUCH)).await;
-    let world = World::start(&server.url, |_, _| {}).await;
+    let server = MockServer::start(&runtime::Host::real(), Behaviour::Words(TOO_MUCH)).await;
+    let world = TestEdge::start(&server.url, |_, _| {}).await;
     let answer = world.caller().chat(STREAM).await.text();
     assert_eq!((answer.matches(LINE).count(), answer.ends_with("data: [DONE]\n\n")), (80, true));
 }
 
 /// A node with credit of a strict budget in `unit`, and whose model is asked for 64 tokens.
-async fn world(server: &Server, unit: Unit, tokenizer: Option<&str>) -> (World, Bound<()>) {
+async fn world(server: &MockServer, unit: Unit, tokenizer: Option<&str>) -> (TestEdge, AbortOnDrop<()>) {
     world_of(server, (unit, tokenizer, Dialect::Openai)).await
 }
 
 async fn world_of(
-    server: &Server,
+    server: &MockServer,
     (unit, tokenizer, dialect): (Unit, Option<&str>, Dialect),
-) -> (World, Bound<()>) {
+) -> (TestEdge, AbortOnDrop<()>) {
     let limit = Amount(1_000_000);
     let budget = Budget { window: Window::Total, limit, ..fixtures::budget("acme-day", unit) };
-    let world = World::start(&server.url, |_, catalog| {
+    let world = TestEdge::start(&server.url, |_, catalog| {
         catalog.budgets.insert(budget.name.clone(), budget.clone());
         let model = catalog.models.get_mut("tiny").unwrap();
         (model.tokenizer, model.dialect) = (tokenizer.map(ToOwned::to_owned), dialect);
@@ -151,8 +151,8 @@ async fn world_of(
     .await;
     let central = world.fund(&budget);
     for tokenizer in &Tokenizer::BUILT_IN {
-        world.edge.counting.build(&world.host, tokenizer);
-        while !world.edge.counting.is_built(tokenizer) {
+        world.edge.token_counter.build(&world.host, tokenizer);
+        while !world.edge.token_counter.is_built(tokenizer) {
             world.host.sleep(Duration::from_millis(5)).await;
         }
     }

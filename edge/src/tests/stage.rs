@@ -16,13 +16,13 @@ use hyper::body::Incoming;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use hyper_util::server::conn::auto;
-use runtime::{Bound, Host};
+use runtime::{AbortOnDrop, Host};
 use tokio::sync::{Mutex, mpsc, oneshot};
 use wire::catalog::{Budget, Catalog, Change, Window};
 use wire::ledger::Receipt;
 
-use super::caller::{Answered, Over};
-use super::world::World;
+use super::caller::{TestResponse, Transport};
+use super::world::TestEdge;
 use crate::config::Config;
 use crate::tests::fixtures;
 
@@ -33,23 +33,23 @@ pub(super) const EVENTS: &str = "text/event-stream";
 
 type Body = StreamBody<BoxStream<'static, io::Result<Frame<Bytes>>>>;
 
-pub(super) struct Stage {
-    pub(super) here: World,
-    pub(super) there: World,
-    asked: Mutex<mpsc::UnboundedReceiver<Asked>>,
-    _central: Bound<()>,
+pub(super) struct TwoEdgeSetup {
+    pub(super) here: TestEdge,
+    pub(super) there: TestEdge,
+    asked: Mutex<mpsc::UnboundedReceiver<UpstreamRequest>>,
+    _central: AbortOnDrop<()>,
 }
 
 /// A request at the model's server.
-pub(super) struct Asked {
+pub(super) struct UpstreamRequest {
     pub(super) request: Request<Bytes>,
     reply: oneshot::Sender<Response<Body>>,
 }
 
 /// An answer's body; it ends in good order when this is dropped.
-pub(super) struct Saying(pub(super) mpsc::UnboundedSender<io::Result<Frame<Bytes>>>);
+pub(super) struct UpstreamBody(pub(super) mpsc::UnboundedSender<io::Result<Frame<Bytes>>>);
 
-impl Stage {
+impl TwoEdgeSetup {
     /// `model`: its fields, as in a file.
     pub(super) async fn start(model: &str) -> Self {
         Self::with(model, "http", u64::MAX / 4, |_config| {}).await
@@ -72,8 +72,8 @@ impl Stage {
         catalog.budgets.insert(budget.name.clone(), budget.clone());
         let mesh =
             mesh::pki::create_authority(&host, &"test".parse().unwrap(), Duration::from_secs(3_600)).unwrap();
-        let here = World::join(&mesh, "here", catalog.clone(), |config, _| adjust(config)).await;
-        let there = World::join(&mesh, "there", catalog, |_, _| {}).await;
+        let here = TestEdge::join(&mesh, "here", catalog.clone(), |config, _| adjust(config)).await;
+        let there = TestEdge::join(&mesh, "there", catalog, |_, _| {}).await;
         for world in [&here, &there] {
             world.edge.snapshots.install_nodes(vec![here.address.clone(), there.address.clone()]);
         }
@@ -103,25 +103,26 @@ impl Stage {
         with(self.post(path, body), "content-type", "multipart/form-data; boundary=B0")
     }
 
-    pub(super) async fn ask(&self, request: Request<Full<Bytes>>) -> Answered {
+    pub(super) async fn ask(&self, request: Request<Full<Bytes>>) -> TestResponse {
         soon(self.open(request)).await.read().await
     }
 
     /// A disk that is slow to put credit to use refuses a call, which is then made again.
-    pub(super) async fn open(&self, request: Request<Full<Bytes>>) -> Opened {
-        self.open_over(Over::Plain1, request).await
+    pub(super) async fn open(&self, request: Request<Full<Bytes>>) -> OpenResponse {
+        self.open_over(Transport::Plain1, request).await
     }
 
-    pub(super) async fn open_over(&self, over: Over, request: Request<Full<Bytes>>) -> Opened {
+    pub(super) async fn open_over(&self, over: Transport, request: Request<Full<Bytes>>) -> OpenResponse {
         until(async || {
             let response = self.here.caller().open(over, request.clone()).await;
-            (response.headers().get("retry-after").is_none_or(|wait| wait != "1")).then_some(Opened(response))
+            (response.headers().get("retry-after").is_none_or(|wait| wait != "1"))
+                .then_some(OpenResponse(response))
         })
         .await
     }
 
     /// The next request at the server.
-    pub(super) async fn asked(&self) -> Asked {
+    pub(super) async fn asked(&self) -> UpstreamRequest {
         soon(self.asked.lock().await.recv()).await.unwrap()
     }
 
@@ -135,7 +136,7 @@ impl Stage {
         request: Request<Full<Bytes>>,
         kind: &str,
         answer: impl Into<Bytes>,
-    ) -> (Answered, Request<Bytes>) {
+    ) -> (TestResponse, Request<Bytes>) {
         let serving = async {
             let (request, saying) = self.asked().await.answer(kind);
             saying.say(answer);
@@ -147,21 +148,21 @@ impl Stage {
     /// From 1.
     pub(super) async fn receipt(&self, nth: usize) -> Receipt {
         until(async || {
-            self.here.edge.purse.batch(base::Incarnation(1), 0, 100)?.receipts.get(nth - 1).cloned()
+            self.here.edge.budgets.batch(base::Incarnation(1), 0, 100)?.receipts.get(nth - 1).cloned()
         })
         .await
     }
 }
 
 /// An answer whose head is here.
-pub(super) struct Opened(pub(super) Response<Incoming>);
+pub(super) struct OpenResponse(pub(super) Response<Incoming>);
 
-impl Opened {
-    pub(super) async fn read(self) -> Answered {
+impl OpenResponse {
+    pub(super) async fn read(self) -> TestResponse {
         let (mut head, body) = self.0.into_parts();
         let body = soon(body.collect()).await.unwrap();
         head.headers.extend(body.trailers().cloned().unwrap_or_default());
-        Answered { status: head.status, headers: head.headers, body: body.to_bytes() }
+        TestResponse { status: head.status, headers: head.headers, body: body.to_bytes() }
     }
 
     /// Reads on until there is `wanted`.
@@ -175,12 +176,12 @@ impl Opened {
     }
 }
 
-impl Asked {
-    pub(super) fn answer(self, kind: &str) -> (Request<Bytes>, Saying) {
+impl UpstreamRequest {
+    pub(super) fn answer(self, kind: &str) -> (Request<Bytes>, UpstreamBody) {
         self.head(200, &[("content-type", kind)])
     }
 
-    pub(super) fn head(self, status: u16, headers: &[(&str, &str)]) -> (Request<Bytes>, Saying) {
+    pub(super) fn head(self, status: u16, headers: &[(&str, &str)]) -> (Request<Bytes>, UpstreamBody) {
         let (saying, mut said) = mpsc::unbounded_channel();
         let head = headers
             .iter()
@@ -188,11 +189,11 @@ impl Asked {
         drop(self.reply.send(
             head.body(StreamBody::new(stream::poll_fn(move |cx| said.poll_recv(cx)).boxed())).unwrap(),
         ));
-        (self.request, Saying(saying))
+        (self.request, UpstreamBody(saying))
     }
 }
 
-impl Saying {
+impl UpstreamBody {
     pub(super) fn say(&self, bytes: impl Into<Bytes>) -> &Self {
         drop(self.0.send(Ok(Frame::data(bytes.into()))));
         self
@@ -245,7 +246,7 @@ pub(super) fn catalog(yaml: &str) -> Catalog {
     catalog
 }
 
-async fn serve(host: &Host) -> (SocketAddr, mpsc::UnboundedReceiver<Asked>) {
+async fn serve(host: &Host) -> (SocketAddr, mpsc::UnboundedReceiver<UpstreamRequest>) {
     let (listener, (asking, asked)) =
         (host.listen(SocketAddr::from(([127, 0, 0, 1], 0))).await.unwrap(), mpsc::unbounded_channel());
     let (address, own) = (listener.local_addr().unwrap(), host.clone());
@@ -253,7 +254,7 @@ async fn serve(host: &Host) -> (SocketAddr, mpsc::UnboundedReceiver<Asked>) {
         let (asking, (head, body), (reply, replied)) =
             (asking.clone(), request.into_parts(), oneshot::channel());
         async move {
-            drop(asking.send(Asked {
+            drop(asking.send(UpstreamRequest {
                 request: Request::from_parts(head, body.collect().await.unwrap().to_bytes()),
                 reply,
             }));

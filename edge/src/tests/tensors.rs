@@ -3,16 +3,16 @@
 use std::io::Write as _;
 
 use bytes::Bytes;
-use dialect::Api;
-use dialect::framing::prefixed::{Prefix, Splitter};
-use dialect::kserve::proto::{Envelope, StreamResponse};
-use dialect::kserve::{Side, grpc, rest};
+use dialect::ClientApi;
+use dialect::framing::prefixed::{LengthPrefix, PrefixedSplitter};
+use dialect::kserve::proto::{InferHeader, ModelStreamInferResponse};
+use dialect::kserve::{InferDirection, grpc, rest};
 use http_body::Frame;
 use prost::Message as _;
 use serde_json::{Value, json};
 
-use super::caller::{Answered, Over};
-use super::stage::{JSON, PRICE, Saying, Stage, with};
+use super::caller::{TestResponse, Transport};
+use super::stage::{JSON, PRICE, TwoEdgeSetup, UpstreamBody, with};
 
 const INFER: &str = "/v2/models/m/infer";
 const BINARY: &[u8] = b"{\"inputs\":[{\"name\":\"x\",\"shape\":[2],\"datatype\":\"INT32\",\"parameters\":{\"binary_data_size\":8}}]}\x01\0\0\0\x02\0\0\0";
@@ -22,11 +22,13 @@ const CHAT: &str =
 #[tokio::test]
 async fn b126_binary_tensors_reach_a_server_of_json_and_wrong_lengths_reach_none() {
     let stage =
-        Stage::start("dialect: kserve, upstream_model: 'up:2', price: {input: 0, call: 0.000001}").await;
-    let request = |body: &'static [u8], length| with(stage.post(INFER, body), rest::JSON_LENGTH, length);
+        TwoEdgeSetup::start("dialect: kserve, upstream_model: 'up:2', price: {input: 0, call: 0.000001}")
+            .await;
+    let request =
+        |body: &'static [u8], length| with(stage.post(INFER, body), rest::JSON_LENGTH_HEADER, length);
     let (told, sent) = stage.exchange(request(BINARY, "92"), JSON, words("a").to_string()).await;
     assert_eq!(
-        (told.json(), sent.uri().path(), sent.headers().get(rest::JSON_LENGTH)),
+        (told.json(), sent.uri().path(), sent.headers().get(rest::JSON_LENGTH_HEADER)),
         (words("a"), "/v2/models/up/versions/2/infer", None)
     );
     assert_eq!(sent.body(), r#"{"inputs":[{"datatype":"INT32","name":"x","shape":[2],"data":[1,2]}]}"#);
@@ -47,7 +49,7 @@ async fn b126_binary_tensors_reach_a_server_of_json_and_wrong_lengths_reach_none
 
 #[tokio::test]
 async fn declared_tensors_are_told_and_held_to_both_ways() {
-    let stage = Stage::start("dialect: triton, price: {input: 0}, schema: {inputs: [{name: x, datatype: INT32, shape: [-1]}], outputs: [{name: y, datatype: BOOL, shape: []}]}").await;
+    let stage = TwoEdgeSetup::start("dialect: triton, price: {input: 0}, schema: {inputs: [{name: x, datatype: INT32, shape: [-1]}], outputs: [{name: y, datatype: BOOL, shape: []}]}").await;
     assert_eq!(
         stage.ask(stage.here.caller().get("/v2/models/m")).await.json()["inputs"],
         json!([{"name": "x", "datatype": "INT32", "shape": [-1]}])
@@ -57,7 +59,11 @@ async fn declared_tensors_are_told_and_held_to_both_ways() {
         .await;
     assert_eq!(refused.json()["error"], "`inputs[0]` is FP32 [1], and the model's x is INT32 [-1]");
     let (told, sent) = stage
-        .exchange(with(stage.post(INFER, BINARY), rest::JSON_LENGTH, "92"), JSON, words("a").to_string())
+        .exchange(
+            with(stage.post(INFER, BINARY), rest::JSON_LENGTH_HEADER, "92"),
+            JSON,
+            words("a").to_string(),
+        )
         .await;
     assert_eq!((told.status.as_u16(), sent.body().as_ref()), (502, BINARY));
 
@@ -74,16 +80,17 @@ async fn b123_the_trailers_decide_whatever_came_before_them() {
     for (theirs, status, ours) in
         [("0", 200, "0"), ("3", 400, "3"), ("4", 504, "4"), ("8", 429, "8"), ("10", 502, "13")]
     {
-        let stage = Stage::with("dialect: kserve-grpc, price: {input: 0}", "grpc", 1, |_config| {}).await;
+        let stage =
+            TwoEdgeSetup::with("dialect: kserve-grpc, price: {input: 0}", "grpc", 1, |_config| {}).await;
         let serving = async {
             loop {
                 end(
                     stage
                         .asked()
                         .await
-                        .answer(grpc::FRAMED)
+                        .answer(grpc::FRAMED_MEDIA_TYPE)
                         .1
-                        .say(Prefix::Grpc.frame(&encoded(Side::Response, &words("a")))),
+                        .say(LengthPrefix::Grpc.frame(&encoded(InferDirection::Response, &words("a")))),
                     theirs,
                 );
             }
@@ -106,12 +113,12 @@ async fn b123_the_trailers_decide_whatever_came_before_them() {
 
 #[tokio::test]
 async fn b123_b125_each_request_of_a_stream_ends_by_itself() {
-    let stage = Stage::with("dialect: triton-grpc, price: {input: 0}", "grpc", 1, |_config| {}).await;
+    let stage = TwoEdgeSetup::with("dialect: triton-grpc, price: {input: 0}", "grpc", 1, |_config| {}).await;
     let serving = async {
         for _request in 0..3 {
-            let (sent, saying) = stage.asked().await.answer(grpc::FRAMED);
-            let sent: Envelope = grpc::decode(&sent.body().slice(5..)).unwrap();
-            assert!(sent.flag(grpc::WANTS_FINAL));
+            let (sent, saying) = stage.asked().await.answer(grpc::FRAMED_MEDIA_TYPE);
+            let sent: InferHeader = grpc::decode(&sent.body().slice(5..)).unwrap();
+            assert!(sent.flag(grpc::EMPTY_FINAL_RESPONSE_PARAM));
             match sent.id() {
                 "good" => end(saying.say(response("a")).say(last("")), "0"),
                 "cut" => end(saying.say(response("a")), "10"),
@@ -120,10 +127,10 @@ async fn b123_b125_each_request_of_a_stream_ends_by_itself() {
         }
     };
     let (told, ()) = tokio::join!(call(&stage, "ModelStreamInfer", &["good", "cut", "bad"]), serving);
-    let mut frames = Splitter::new(Prefix::Grpc, 1_000);
+    let mut frames = PrefixedSplitter::new(LengthPrefix::Grpc, 1_000);
     frames.push(&told.body);
     let mut errors: Vec<_> = std::iter::from_fn(|| frames.pop().unwrap())
-        .map(|frame| StreamResponse::decode(frame.payload).unwrap().error)
+        .map(|frame| ModelStreamInferResponse::decode(frame.payload).unwrap().error)
         .collect();
     errors.sort();
     assert_eq!(
@@ -141,10 +148,11 @@ async fn b123_b125_each_request_of_a_stream_ends_by_itself() {
 #[tokio::test]
 async fn b123_b125_b128_a_conversation_ends_with_the_final_response_with_an_error_or_with_its_caller() {
     let stage =
-        Stage::with(&format!("{PRICE}, preset: triton-decoupled"), "grpc", 1 << 40, |_config| {}).await;
+        TwoEdgeSetup::with(&format!("{PRICE}, preset: triton-decoupled"), "grpc", 1 << 40, |_config| {})
+            .await;
     let begin = async || {
         let serving = async {
-            let (sent, saying) = stage.asked().await.answer(grpc::FRAMED);
+            let (sent, saying) = stage.asked().await.answer(grpc::FRAMED_MEDIA_TYPE);
             assert!(sent.headers().contains_key("grpc-timeout"));
             saying.say(response("one")).say(response("two"));
             saying
@@ -168,39 +176,48 @@ async fn b123_b125_b128_a_conversation_ends_with_the_final_response_with_an_erro
 }
 
 /// Requests of these ids by a method.
-async fn call(stage: &Stage, method: &str, ids: &[&str]) -> Answered {
-    let framed =
-        |id| Prefix::Grpc.frame(&encoded(Side::Request, &json!({"model_name": "m", "id": id, "inputs": []})));
-    let request =
-        stage.post(&format!("{}{method}", grpc::SERVICE), ids.iter().flat_map(framed).collect::<Bytes>());
-    stage.open_over(Over::Plain2, with(request, "content-type", grpc::FRAMED)).await.read().await
+async fn call(stage: &TwoEdgeSetup, method: &str, ids: &[&str]) -> TestResponse {
+    let framed = |id| {
+        LengthPrefix::Grpc
+            .frame(&encoded(InferDirection::Request, &json!({"model_name": "m", "id": id, "inputs": []})))
+    };
+    let request = stage
+        .post(&format!("{}{method}", grpc::SERVICE_PREFIX), ids.iter().flat_map(framed).collect::<Bytes>());
+    stage
+        .open_over(Transport::Plain2, with(request, "content-type", grpc::FRAMED_MEDIA_TYPE))
+        .await
+        .read()
+        .await
 }
 
 fn words(text: &str) -> Value {
     json!({"outputs": [{"name": "text_output", "datatype": "BYTES", "shape": [1], "data": [text]}]})
 }
 
-fn encoded(side: Side, message: &Value) -> Bytes {
+fn encoded(side: InferDirection, message: &Value) -> Bytes {
     grpc::write(
         side,
-        &rest::read(side, &message.to_string().into(), None, &mut Api::Openai.losses()).unwrap(),
+        &rest::read(side, &message.to_string().into(), None, &mut ClientApi::Openai.losses()).unwrap(),
     )
     .concat()
     .into()
 }
 
 fn response(text: &str) -> Bytes {
-    Prefix::Grpc.frame(
-        &StreamResponse { error: String::new(), response: encoded(Side::Response, &words(text)) }
-            .encode_to_vec(),
+    LengthPrefix::Grpc.frame(
+        &ModelStreamInferResponse {
+            error: String::new(),
+            response: encoded(InferDirection::Response, &words(text)),
+        }
+        .encode_to_vec(),
     )
 }
 
 fn last(error: &str) -> Bytes {
-    Prefix::Grpc.frame(&grpc::last("", &[], error.to_owned()))
+    LengthPrefix::Grpc.frame(&grpc::final_message("", &[], error.to_owned()))
 }
 
-fn end(saying: &Saying, status: &str) {
+fn end(saying: &UpstreamBody, status: &str) {
     drop(saying.0.send(Ok(Frame::trailers(
         [("grpc-status".parse().unwrap(), status.parse().unwrap())].into_iter().collect(),
     ))));

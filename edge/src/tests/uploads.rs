@@ -3,8 +3,8 @@
 use bytes::Bytes;
 use memchr::memmem::find;
 
-use super::caller::Over;
-use super::stage::{EVENTS, JSON, Stage};
+use super::caller::Transport;
+use super::stage::{EVENTS, JSON, TwoEdgeSetup};
 
 const PATH: &str = "/v1/audio/transcriptions";
 const FILE: &str = "file; filename=a.wav";
@@ -12,7 +12,7 @@ const HEARS: &str = "operations: [transcriptions], upstream_model: up, price: {i
 
 #[tokio::test]
 async fn b061_the_model_may_follow_a_large_file_which_is_sent_again_where_an_attempt_fails() {
-    let (stage, file) = (Stage::start(HEARS).await, wav(&[7, 8, 9].repeat(1_760_000)));
+    let (stage, file) = (TwoEdgeSetup::start(HEARS).await, wav(&[7, 8, 9].repeat(1_760_000)));
     let serving = async {
         drop(stage.asked().await.head(503, &[]));
         let (sent, saying) = stage.asked().await.answer(JSON);
@@ -20,19 +20,19 @@ async fn b061_the_model_may_follow_a_large_file_which_is_sent_again_where_an_att
         sent.into_body()
     };
     let request = stage.form(PATH, &[(FILE, &file), ("model", b"m"), ("x[]", b"kept")]);
-    let (told, sent) = tokio::join!(stage.open_over(Over::Plain2, request), serving);
+    let (told, sent) = tokio::join!(stage.open_over(Transport::Plain2, request), serving);
     assert_eq!(told.read().await.json()["text"], "hi");
     for part in [&file[..], b"name=\"model\"\r\n\r\nup\r\n", b"name=\"x[]\"\r\n\r\nkept\r\n"] {
         assert!(find(&sent, part).is_some());
     }
     assert_eq!(stage.receipt(1).await.cost.0, 13);
     let scratch = &stage.here.edge.uploads.scratch;
-    assert_eq!((scratch.room.held(), stage.here.host.disk().list(&scratch.dir).await.unwrap()), (0, vec![]));
+    assert_eq!((scratch.quota.used(), stage.here.host.disk().list(&scratch.dir).await.unwrap()), (0, vec![]));
 }
 
 #[tokio::test]
 async fn a_recording_is_converted_and_without_usage_charged_by_its_length() {
-    let stage = Stage::start(&format!("{HEARS}, schema: {{wav: {{sample: s16}}}}")).await;
+    let stage = TwoEdgeSetup::start(&format!("{HEARS}, schema: {{wav: {{sample: s16}}}}")).await;
     let request = stage
         .form(PATH, &[("model", b"m"), (FILE, &wav(&[0, 128, 192].repeat(100_000))), ("stream", b"true")]);
     let (told, sent) = stage.exchange(request, "text/plain", "hi").await;
@@ -49,7 +49,7 @@ async fn a_recording_is_converted_and_without_usage_charged_by_its_length() {
 
 #[tokio::test]
 async fn a_compressed_recording_without_usage_is_charged_the_longest_that_it_can_be() {
-    let stage = Stage::start(HEARS).await;
+    let stage = TwoEdgeSetup::start(HEARS).await;
     let request = stage.form(PATH, &[("model", b"m"), ("prompt", b"a"), (FILE, &[1; 9_000])]);
     stage.exchange(request, JSON, r#"{"text":"hi"}"#).await;
     assert_eq!(stage.receipt(1).await.cost.0, 101, "9 s, one for rounding, and the prompt");
@@ -58,7 +58,8 @@ async fn a_compressed_recording_without_usage_is_charged_the_longest_that_it_can
 #[tokio::test]
 async fn a_mapped_api_gets_the_recording_in_base64() {
     let mapped = "dialect: mapped, request: {paths: {transcriptions: /asr}}, mapping: {call: {w: '{{audio}}'}, answer: {text: /t}}";
-    let stage = Stage::start(&format!("operations: [transcriptions], price: {{input: 0}}, {mapped}")).await;
+    let stage =
+        TwoEdgeSetup::start(&format!("operations: [transcriptions], price: {{input: 0}}, {mapped}")).await;
     let request = stage.form(PATH, &[("model", b"m"), (FILE, ("abc".repeat(500_000) + "d").as_bytes())]);
     let (told, sent) = stage.exchange(request, JSON, r#"{"t":"hi"}"#).await;
     assert!(told.text() == r#"{"text":"hi"}"# && sent.headers()["content-type"] == JSON);
@@ -69,7 +70,7 @@ async fn a_mapped_api_gets_the_recording_in_base64() {
 async fn bad_forms_are_refused_with_their_mend_before_anything_is_sent() {
     let model = format!("{HEARS}, schema: {{wav: {{sample: s16, rate: 16000, channels: 1}}}}");
     let (stage, good) = (
-        Stage::with(&model, "http", 1 << 40, |config| config.files.upload_bytes = 2_048).await,
+        TwoEdgeSetup::with(&model, "http", 1 << 40, |config| config.files.upload_bytes = 2_048).await,
         wav(&[0; 9]),
     );
     let model = ("model", &b"m"[..]);

@@ -5,9 +5,9 @@ use std::time::Duration;
 use bytes::Bytes;
 use wire::catalog::Catalog;
 
-use super::caller::Over;
-use super::server::{Act, Server};
-use super::world::World;
+use super::caller::Transport;
+use super::server::{Behaviour, MockServer};
+use super::world::TestEdge;
 use crate::tests::fixtures;
 
 const STREAM: &str = r#"{"model":"tiny","messages":[{"role":"user","content":"hi"}],"stream":true"#;
@@ -24,15 +24,15 @@ const DONE: &str = "data: [DONE]\n\n";
 
 #[tokio::test]
 async fn usage_is_asked_for_counted_and_kept_from_callers_who_did_not_ask() {
-    let server = Server::start(&runtime::Host::real(), Act::Complete).await;
-    let world = World::start(&server.url, |_, _| {}).await;
+    let server = MockServer::start(&runtime::Host::real(), Behaviour::Complete).await;
+    let world = TestEdge::start(&server.url, |_, _| {}).await;
     let caller = world.caller();
     let mut calls = 0;
     for (events, hidden) in [
         (&[TEXT, STOP, COUNT, DONE][..], [TEXT, STOP, DONE].concat()),
         (&[TEXT, END, DONE][..], [TEXT, HIDDEN, DONE].concat()),
     ] {
-        server.does(Act::Events(events));
+        server.does(Behaviour::Events(events));
         for (options, asked) in [
             ("", false),
             (r#","stream_options":{"include_usage":false}"#, false),
@@ -48,10 +48,10 @@ async fn usage_is_asked_for_counted_and_kept_from_callers_who_did_not_ask() {
             assert_eq!(usage, (&7.into(), &2.into()), "{options}: {record}");
         }
     }
-    server.does(Act::Complete);
+    server.does(Behaviour::Complete);
     caller
         .over(
-            Over::Plain1,
+            Transport::Plain1,
             caller.post("/v1/chat/completions", format!("{}}}", STREAM.replace("true", "false"))),
         )
         .await;
@@ -64,12 +64,14 @@ async fn usage_is_asked_for_counted_and_kept_from_callers_who_did_not_ask() {
 #[tokio::test]
 async fn what_a_model_bills_beyond_what_its_calls_say_is_measured_and_alarms() {
     const SAYS_TOO_MUCH: &str = "data: {\"choices\":[],\"usage\":{\"prompt_tokens\":1000,\"completion_tokens\":2,\"total_tokens\":1002}}\n\n";
-    let server = Server::start(&runtime::Host::real(), Act::Events(&[TEXT, STOP, COUNT, DONE])).await;
-    let world = World::start(&server.url, |_, catalog| {
+    let server =
+        MockServer::start(&runtime::Host::real(), Behaviour::Events(&[TEXT, STOP, COUNT, DONE])).await;
+    let world = TestEdge::start(&server.url, |_, catalog| {
         catalog.models.get_mut("tiny").unwrap().tokenizer = Some("o200k_base".to_owned());
     })
     .await;
-    let metrics = async || world.caller().over(Over::Plain1, world.caller().get("/metrics")).await.text();
+    let metrics =
+        async || world.caller().over(Transport::Plain1, world.caller().get("/metrics")).await.text();
     let call = async || assert_eq!(world.caller().chat(format!("{STREAM}}}")).await.status, 200);
     for _call in 0..20 {
         call().await;
@@ -80,7 +82,7 @@ async fn what_a_model_bills_beyond_what_its_calls_say_is_measured_and_alarms() {
         calm.contains("portolan_input_deviates{model=\"tiny\"} 0"),
         "7 for `hi` and OpenAI's template are 8"
     );
-    server.does(Act::Events(&[TEXT, STOP, SAYS_TOO_MUCH, DONE]));
+    server.does(Behaviour::Events(&[TEXT, STOP, SAYS_TOO_MUCH, DONE]));
     call().await;
     world.records(21).await;
     let alarmed = metrics().await;
@@ -90,27 +92,32 @@ async fn what_a_model_bills_beyond_what_its_calls_say_is_measured_and_alarms() {
 
 #[tokio::test]
 async fn a_tokenizer_that_a_node_lacks_is_told_and_fails_no_call() {
-    let server = Server::start(&runtime::Host::real(), Act::Complete).await;
+    let server = MockServer::start(&runtime::Host::real(), Behaviour::Complete).await;
     let by_file = |catalog: &mut Catalog| {
         catalog.models.get_mut("tiny").unwrap().tokenizer = Some("tiny".to_owned());
     };
-    let world = World::start(&server.url, |_, catalog| by_file(catalog)).await;
+    let world = TestEdge::start(&server.url, |_, catalog| by_file(catalog)).await;
     let call = async || {
         let body = format!("{}}}", STREAM.replace("true", "false"));
-        world.caller().over(Over::Plain1, world.caller().post("/v1/chat/completions", body)).await.status
+        world.caller().over(Transport::Plain1, world.caller().post("/v1/chat/completions", body)).await.status
     };
     let missing = async |count: u8| {
         let line = format!("portolan_tokenizers_missing {count}\n");
-        while !world.caller().over(Over::Plain1, world.caller().get("/metrics")).await.text().contains(&line)
+        while !world
+            .caller()
+            .over(Transport::Plain1, world.caller().get("/metrics"))
+            .await
+            .text()
+            .contains(&line)
         {
             world.host.sleep(Duration::from_millis(5)).await;
         }
     };
     missing(1).await;
-    let told = world.edge.counting.missing();
+    let told = world.edge.token_counter.missing();
     assert_eq!((told.len(), told[0].name.as_str()), (1, "tiny"), "{told:?}");
     assert!(
-        told[0].why.starts_with("it cannot be read: ") && told[0].mend.contains("tokenizers/tiny.json"),
+        told[0].error.starts_with("it cannot be read: ") && told[0].hint.contains("tokenizers/tiny.json"),
         "{told:?}"
     );
     assert_eq!(call().await, 200);
@@ -127,8 +134,8 @@ async fn a_tokenizer_that_a_node_lacks_is_told_and_fails_no_call() {
 
 #[tokio::test]
 async fn a_cap_beyond_the_models_is_lowered_on_the_wire_and_a_smaller_one_passes() {
-    let server = Server::start(&runtime::Host::real(), Act::Complete).await;
-    let world = World::start(&server.url, |_, _| {}).await;
+    let server = MockServer::start(&runtime::Host::real(), Behaviour::Complete).await;
+    let world = TestEdge::start(&server.url, |_, _| {}).await;
     for (given, sent) in [
         (r#""max_tokens":100000"#, r#""max_tokens":64"#),
         (r#""max_completion_tokens": 65,"n":2"#, r#""max_completion_tokens": 64,"n":2"#),

@@ -9,38 +9,38 @@ use std::time::Duration;
 use base::{Era, Incarnation, Name, Revision, Role, Stamp};
 use bytes::Bytes;
 use central_core::LogMs;
-use central_core::ledger::{Ledger, Registered};
-use mesh::{Identity, pki};
-use runtime::{Bound, Host, Stopper, write_atomic};
-use telemetry::record::{Sampling, Sink};
+use central_core::ledger::{Ledger, RegisterOutcome};
+use mesh::{NodeIdentity, pki};
+use runtime::{AbortOnDrop, Host, StopHandle, write_atomic};
+use telemetry::record::{RecordSampling, RecordSink};
 use tempfile::TempDir;
 use wire::catalog::{Budget, Catalog};
 use wire::control::{NodeAddr, Welcome};
 use wire::ledger::Receipt;
 
-use super::caller::Caller;
-use crate::config::{Config, Files, Guard, Ingress, Mesh, Record, Tls};
-use crate::node::{Node, Running};
+use super::caller::TestClient;
+use crate::config::{Config, FilesConfig, IngressConfig, MeshConfig, NodeLimits, RecordConfig, TlsFiles};
+use crate::node::{BoundEdge, RunningEdge};
 use crate::pipeline::services::Edge;
 use crate::tests::fixtures;
 
 /// A running edge.
-pub(super) struct World {
+pub(super) struct TestEdge {
     pub(super) host: Host,
     pub(super) edge: Arc<Edge>,
     pub(super) plain: SocketAddr,
     pub(super) secure: SocketAddr,
     pub(super) address: NodeAddr,
-    pub(super) draining: Stopper,
-    pub(super) running: Running,
+    pub(super) draining: StopHandle,
+    pub(super) running: RunningEdge,
     pub(super) authority: String,
     pub(super) dir: TempDir,
-    _rest: Stopper,
+    _rest: StopHandle,
 }
 
 const HOUR: Duration = Duration::from_secs(3_600);
 
-impl World {
+impl TestEdge {
     /// An edge of region `here` whose model `tiny` is served at `url`.
     pub(super) async fn start(url: &str, adjust: impl FnOnce(&mut Config, &mut Catalog)) -> Self {
         let host = Host::real();
@@ -53,7 +53,7 @@ impl World {
 
     /// An edge of a mesh, alone in its region.
     pub(super) async fn join(
-        mesh: &pki::Issued,
+        mesh: &pki::IssuedCertificate,
         region: &str,
         catalog: Catalog,
         adjust: impl FnOnce(&mut Config, &mut Catalog),
@@ -64,7 +64,7 @@ impl World {
     /// The same on a host of its own.
     pub(super) async fn join_on(
         host: Host,
-        mesh: &pki::Issued,
+        mesh: &pki::IssuedCertificate,
         region: &str,
         mut catalog: Catalog,
         adjust: impl FnOnce(&mut Config, &mut Catalog),
@@ -73,7 +73,7 @@ impl World {
         let mut config = config(dir.path());
         adjust(&mut config, &mut catalog);
         let authority = credentials(&host, dir.path(), mesh, region).await;
-        let node = Node::bind(host.clone(), config).await.unwrap();
+        let node = BoundEdge::bind(host.clone(), config).await.unwrap();
         let address = NodeAddr {
             name: format!("edge-{region}").parse().unwrap(),
             role: Role::Edge,
@@ -81,8 +81,8 @@ impl World {
             mesh: node.mesh_address().unwrap(),
         };
         let [plain, secure] = node.addresses()[..] else { panic!("two listeners") };
-        let (draining, drain) = Stopper::new();
-        let (rest, until_rest) = Stopper::new();
+        let (draining, drain) = StopHandle::new();
+        let (rest, until_rest) = StopHandle::new();
         let running = node.start(&drain, &until_rest).await.unwrap();
         let edge = Arc::clone(&running.edge);
         let world =
@@ -105,13 +105,13 @@ impl World {
     }
 
     /// Replaces the listener's certificate by one of another authority; gives a caller that trusts only that.
-    pub(super) async fn renew_certificate(&self) -> Caller {
+    pub(super) async fn renew_certificate(&self) -> TestClient {
         let authority = listener(&self.host, self.dir.path()).await;
-        Caller::new(&self.host, self.plain, self.secure, &authority)
+        TestClient::new(&self.host, self.plain, self.secure, &authority)
     }
 
-    pub(super) fn caller(&self) -> Caller {
-        Caller::new(&self.host, self.plain, self.secure, &self.authority)
+    pub(super) fn caller(&self) -> TestClient {
+        TestClient::new(&self.host, self.plain, self.secure, &self.authority)
     }
 
     /// Records written so far, at least `wanted` of them.
@@ -137,33 +137,33 @@ impl World {
     }
 
     /// Plays central for one budget: grants what the node asks for, for as long as the guard lives.
-    pub(super) fn fund(&self, budget: &Budget) -> Bound<()> {
+    pub(super) fn fund(&self, budget: &Budget) -> AbortOnDrop<()> {
         let edge: Name = "edge-here".parse().unwrap();
         let mut ledger = Ledger::default();
         ledger.set_budget(budget);
         let registered = ledger.register(&edge, 1, None, None);
-        let Registered::Welcome { incarnation, .. } = registered else { panic!("{registered:?}") };
-        let (host, purse) = (self.host.clone(), self.edge.purse.clone());
-        purse.install(&BTreeMap::from([(budget.name.clone(), budget.clone())]));
-        purse.welcome(&Welcome { level: wire::LEVEL, era: Era(0), incarnation });
+        let RegisterOutcome::Welcome { incarnation, .. } = registered else { panic!("{registered:?}") };
+        let (host, budgets) = (self.host.clone(), self.edge.budgets.clone());
+        budgets.install(&BTreeMap::from([(budget.name.clone(), budget.clone())]));
+        budgets.welcome(&Welcome { level: wire::LEVEL, era: Era(0), incarnation });
         let granting = async move {
             loop {
                 host.sleep(Duration::from_millis(5)).await;
-                let Some(report) = purse.report() else { continue };
+                let Some(report) = budgets.report() else { continue };
                 let now = (host.wall(), LogMs::default());
                 for (_edge, grants) in ledger.report(now, &[(edge.clone(), report)]) {
-                    purse.granted(&grants);
+                    budgets.granted(&grants);
                 }
             }
         };
-        self.host.spawn("central", granting).bound()
+        self.host.spawn("central", granting).abort_on_drop()
     }
 
     /// Receipts on the disk, once there are as many as wanted.
     pub(super) async fn receipts(&self, wanted: usize) -> Vec<Receipt> {
         let written = async {
             loop {
-                let batch = self.edge.purse.batch(Incarnation(1), 0, 100);
+                let batch = self.edge.budgets.batch(Incarnation(1), 0, 100);
                 if let Some(batch) = batch.filter(|batch| batch.receipts.len() >= wanted) {
                     return batch.receipts;
                 }
@@ -175,7 +175,7 @@ impl World {
 
     /// Calls in progress at the node.
     pub(super) fn in_progress(&self) -> u32 {
-        self.edge.gate.lock().in_progress().0
+        self.edge.limiter.lock().in_progress().0
     }
 
     /// Waits until a call is in progress.
@@ -201,21 +201,21 @@ impl World {
 
 fn config(dir: &Path) -> Config {
     let listen = SocketAddr::from(([127, 0, 0, 1], 0));
-    let plain = Ingress { listen, tls: None, http3: false, public_port: None, metrics: true };
-    let tls = Tls { certificate: dir.join("listener.pem"), key: dir.join("listener.key") };
+    let plain = IngressConfig { listen, tls: None, http3: false, public_port: None, metrics: true };
+    let tls = TlsFiles { certificate: dir.join("listener.pem"), key: dir.join("listener.key") };
     Config {
         data: dir.join("data"),
         central: vec![SocketAddr::from(([127, 0, 0, 1], 1)).into()],
-        mesh: Mesh { listen, advertise: None, credentials: dir.join("credentials") },
-        ingress: vec![plain.clone(), Ingress { tls: Some(tls), http3: true, metrics: false, ..plain }],
-        guard: Guard { body_bytes: 64 * 1024, ..Guard::default() },
-        record: Record {
-            sink: Sink::Directory { path: dir.join("calls"), keep: 1 },
-            sampling: Sampling { success_per_mille: 1_000, slow: HOUR },
+        mesh: MeshConfig { listen, advertise: None, credentials: dir.join("credentials") },
+        ingress: vec![plain.clone(), IngressConfig { tls: Some(tls), http3: true, metrics: false, ..plain }],
+        node_limits: NodeLimits { body_bytes: 64 * 1024, ..NodeLimits::default() },
+        record: RecordConfig {
+            sink: RecordSink::Directory { path: dir.join("calls"), keep: 1 },
+            sampling: RecordSampling { success_per_mille: 1_000, slow: HOUR },
         },
-        files: Files::default(),
+        files: FilesConfig::default(),
         traces: None,
-        upstream_authorities: None,
+        upstream_ca_file: None,
         drain: Duration::from_secs(5),
         tokenizers: dir.join("tokenizers"),
         lame_duck: Duration::ZERO,
@@ -227,8 +227,8 @@ fn config(dir: &Path) -> Config {
 }
 
 /// Writes the node's and the listener's credentials; gives the listener's authority.
-async fn credentials(host: &Host, dir: &Path, authority: &pki::Issued, region: &str) -> String {
-    let identity = Identity {
+async fn credentials(host: &Host, dir: &Path, authority: &pki::IssuedCertificate, region: &str) -> String {
+    let identity = NodeIdentity {
         mesh: "test".parse().unwrap(),
         role: Role::Edge,
         region: region.parse().unwrap(),
@@ -238,9 +238,9 @@ async fn credentials(host: &Host, dir: &Path, authority: &pki::Issued, region: &
     let credentials = dir.join("credentials");
     host.disk().create_dir_all(&credentials).await.unwrap();
     for (path, text) in [
-        (credentials.join(mesh::CERTIFICATE), &node.certificate),
-        (credentials.join(mesh::KEY), &node.key),
-        (credentials.join(mesh::AUTHORITIES), &authority.certificate),
+        (credentials.join(mesh::CERTIFICATE_FILE), &node.certificate),
+        (credentials.join(mesh::KEY_FILE), &node.key),
+        (credentials.join(mesh::CA_FILE), &authority.certificate),
     ] {
         write_atomic(&**host.disk(), &path, Bytes::from(text.to_string())).await.unwrap();
     }

@@ -6,71 +6,71 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use base::tokenizer::Reference;
-use runtime::{Host, Stop};
+use base::tokenizer::TokenizerRef;
+use runtime::{Host, StopToken};
 use telemetry::metrics::EdgeMetrics;
-use tokens::{Digest, Tokenizer, Unusable, Vocabulary};
+use tokens::{ContentDigest, FileTokenizer, Tokenizer, TokenizerLoadError};
 use wire::catalog::Catalog;
 use wire::control::MissingTokenizer;
 
-use super::{Counting, sha256};
-use crate::snapshot::Snapshots;
+use super::{TokenCounter, sha256};
+use crate::snapshot::SnapshotStore;
 
 /// How often a file is looked for that is missing or wrong.
-const AGAIN: Duration = Duration::from_secs(30);
+const RETRY_INTERVAL: Duration = Duration::from_secs(30);
 
 /// Larger than any that is published: Gemma's has 33 MB.
-const LARGEST: usize = 128 * 1024 * 1024;
+const MAX_FILE_BYTES: usize = 128 * 1024 * 1024;
 
 /// What became of each file that models name, by the name that they give it.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Files(BTreeMap<String, Result<Tokenizer, Missing>>);
+pub(super) struct TokenizerFiles(BTreeMap<String, Result<Tokenizer, TokenizerFileError>>);
 
 /// Why a tokenizer is not at hand.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-enum Missing {
+enum TokenizerFileError {
     #[error("it is no name of a tokenizer")]
-    Name,
+    InvalidName,
     #[error("it cannot be read: {0}")]
-    Unread(String),
-    #[error("it is larger than {LARGEST} bytes")]
-    Large,
+    Io(String),
+    #[error("it is larger than {MAX_FILE_BYTES} bytes")]
+    TooLarge,
     #[error("it is another file than the configuration names")]
-    Other,
+    DigestMismatch,
     #[error("it cannot be used: {0}")]
-    Unusable(Unusable),
+    Unusable(TokenizerLoadError),
     #[error("reading it was given up")]
-    GivenUp,
+    Aborted,
 }
 
-impl Missing {
+impl TokenizerFileError {
     /// What helps.
-    fn mend(&self, name: &str, dir: &Path) -> String {
+    fn hint(&self, name: &str, dir: &Path) -> String {
         let name = name.split('@').next().unwrap_or_default();
         let file = dir.join(format!("{name}.json"));
         let file = file.display();
         match self {
-            Self::Name => {
+            Self::InvalidName => {
                 "correct `tokenizer` of its models: it is the name of a file, or of a tokenizer built in"
                     .to_owned()
             }
-            Self::Unread(_why) => {
+            Self::Io(_why) => {
                 format!("put the model's tokenizer.json there, readable by the node: {file}")
             }
-            Self::Other => format!(
+            Self::DigestMismatch => format!(
                 "put the file of that digest there, or name the digest of this one in its models: {file}"
             ),
-            Self::Large | Self::Unusable(_) => {
+            Self::TooLarge | Self::Unusable(_) => {
                 format!(
                     "check it with `portolan config tokenizer` and replace it: {file}; else take `tokenizer` from its models"
                 )
             }
-            Self::GivenUp => "nothing: it is read again".to_owned(),
+            Self::Aborted => "nothing: it is read again".to_owned(),
         }
     }
 }
 
-impl Files {
+impl TokenizerFiles {
     pub(super) fn find(&self, name: &str) -> Option<Tokenizer> {
         self.0.get(name)?.as_ref().ok().cloned()
     }
@@ -80,36 +80,36 @@ impl Files {
         missing
             .map(|(name, error)| MissingTokenizer {
                 name: name.clone(),
-                why: error.to_string(),
-                mend: error.mend(name, dir),
+                error: error.to_string(),
+                hint: error.hint(name, dir),
             })
             .collect()
     }
 }
 
-impl Counting {
+impl TokenCounter {
     /// Keeps the tokenizers at hand that models name, from files in `dir`, until `stop`.
-    pub(crate) async fn follow(
+    pub(crate) async fn watch_files(
         self,
         host: Host,
         dir: PathBuf,
-        snapshots: Snapshots,
+        snapshots: SnapshotStore,
         metrics: EdgeMetrics,
-        stop: Stop,
+        stop: StopToken,
     ) {
         let mut changes = snapshots.watch();
-        while !stop.is_wanted() {
+        while !stop.is_requested() {
             let missing = self.read_files(&host, &dir, snapshots.load().catalog()).await;
             metrics.tokenizers_missing.set(i64::try_from(missing).unwrap_or(i64::MAX));
             let again = async {
                 match missing {
                     0 => std::future::pending().await,
-                    _some => host.sleep(AGAIN).await,
+                    _some => host.sleep(RETRY_INTERVAL).await,
                 }
             };
             tokio::select! {
                 biased;
-                () = stop.wanted() => return,
+                () = stop.requested() => return,
                 () = changes.next() => {}
                 () = again => {}
             }
@@ -125,14 +125,14 @@ impl Counting {
     pub(crate) async fn read_files(&self, host: &Host, dir: &Path, catalog: &Catalog) -> usize {
         let before = self.0.files.load_full();
         let named = catalog.models.values().filter_map(|model| model.tokenizer.as_deref());
-        let mut files = Files::default();
-        for name in named.filter(|name| Tokenizer::named(name).is_none()) {
+        let mut files = TokenizerFiles::default();
+        for name in named.filter(|name| Tokenizer::from_name(name).is_none()) {
             let file = match (files.0.get(name), before.0.get(name)) {
                 (Some(_twice), _) => continue,
                 (None, Some(Ok(known))) => Ok(known.clone()),
                 (None, known) => {
                     let read = read(host, dir, name, &before).await;
-                    tell(name, dir, &read, known);
+                    log_change(name, dir, &read, known);
                     read
                 }
             };
@@ -147,41 +147,52 @@ impl Counting {
 }
 
 /// Tells what is new of a file.
-fn tell(
+fn log_change(
     name: &str,
     dir: &Path,
-    read: &Result<Tokenizer, Missing>,
-    before: Option<&Result<Tokenizer, Missing>>,
+    read: &Result<Tokenizer, TokenizerFileError>,
+    before: Option<&Result<Tokenizer, TokenizerFileError>>,
 ) {
     match read {
         Ok(_tokenizer) => tracing::info!(tokenizer = name, "a tokenizer was read"),
         Err(error) if before.is_none_or(|before| before != read) => tracing::warn!(
-            tokenizer = name, mend = error.mend(name, dir), %error,
+            tokenizer = name, mend = error.hint(name, dir), %error,
             "a tokenizer is not at hand: bytes bound the calls of its models"
         ),
-        Err(_told) => {}
+        Err(_logged) => {}
     }
 }
 
-async fn read(host: &Host, dir: &Path, name: &str, known: &Files) -> Result<Tokenizer, Missing> {
-    let Ok(Reference::File { name, digest }) = name.parse() else { return Err(Missing::Name) };
+async fn read(
+    host: &Host,
+    dir: &Path,
+    name: &str,
+    known: &TokenizerFiles,
+) -> Result<Tokenizer, TokenizerFileError> {
+    let Ok(TokenizerRef::File { name, digest }) = name.parse() else {
+        return Err(TokenizerFileError::InvalidName);
+    };
     let path = dir.join(format!("{name}.json"));
-    let json = host.disk().read(&path).await.map_err(|error| Missing::Unread(error.to_string()))?;
-    if json.len() > LARGEST {
-        return Err(Missing::Large);
+    let json = host.disk().read(&path).await.map_err(|error| TokenizerFileError::Io(error.to_string()))?;
+    if json.len() > MAX_FILE_BYTES {
+        return Err(TokenizerFileError::TooLarge);
     }
     let same: Vec<_> = known.0.values().filter_map(|file| file.as_ref().ok().cloned()).collect();
     let reading = host.compute(move || vocabulary(&json, digest, &same));
-    reading.await.unwrap_or(Err(Missing::GivenUp))
+    reading.await.unwrap_or(Err(TokenizerFileError::Aborted))
 }
 
-fn vocabulary(json: &[u8], wanted: Option<Digest>, known: &[Tokenizer]) -> Result<Tokenizer, Missing> {
+fn vocabulary(
+    json: &[u8],
+    wanted: Option<ContentDigest>,
+    known: &[Tokenizer],
+) -> Result<Tokenizer, TokenizerFileError> {
     let digest = sha256(json);
     if wanted.is_some_and(|wanted| wanted != digest) {
-        return Err(Missing::Other);
+        return Err(TokenizerFileError::DigestMismatch);
     }
     // Two names of one file.
-    let same = known.iter().find(|known| known.id() == tokens::Id::File(digest));
-    let read = || Vocabulary::read(json, digest).map(|read| Tokenizer::File(Arc::new(read)));
-    same.cloned().map_or_else(read, Ok).map_err(Missing::Unusable)
+    let same = known.iter().find(|known| known.id() == tokens::TokenizerId::File(digest));
+    let read = || FileTokenizer::read(json, digest).map(|read| Tokenizer::File(Arc::new(read)));
+    same.cloned().map_or_else(read, Ok).map_err(TokenizerFileError::Unusable)
 }

@@ -10,11 +10,11 @@ use std::time::{Duration, Instant};
 use base::{Mono, NanoUsd, Tokens};
 use criterion::Criterion;
 use fastrand::Rng;
-use steering::{Call, Options, Profile, Router, Schedule};
-use upstream::{Outcome, Speed};
-use wire::regions::{ClassId, Load, Row, Site, Sites, Table};
+use steering::{PlanState, PoolRouter, RouterOptions, SiteProfile, SteeringRequest};
+use upstream::{BreakerOutcome, ModelSpeed};
+use wire::regions::{ClassId, ClassWeights, PoolLoadReport, Site, SiteSet, TrafficTable};
 
-const SITES: Sites = Sites(0xFFF);
+const SITES: SiteSet = SiteSet(0xFFF);
 const CLASSES: u16 = 200;
 const NOW: Mono = Mono::from_nanos(1_000_000_000);
 
@@ -37,32 +37,32 @@ fn main() {
     println!("one by one, with the clock's own cost: p50 {:?}, p99 {:?}", times[100_000], times[198_000]);
 }
 
-fn call(rng: &mut Rng) -> Call {
-    Call {
+fn call(rng: &mut Rng) -> SteeringRequest {
+    SteeringRequest {
         session: Some(rng.u64(..256)),
-        ..Call::new(ClassId(rng.u16(..CLASSES)), SITES, Tokens(rng.u64(..4_000)), Tokens(200))
+        ..SteeringRequest::new(ClassId(rng.u16(..CLASSES)), SITES, Tokens(rng.u64(..4_000)), Tokens(200))
     }
 }
 
-fn schedule() -> Schedule {
-    let weights = |sites: Sites| sites.iter().map(|site| (site, 83)).collect();
-    let row = Row {
+fn schedule() -> PlanState {
+    let weights = |sites: SiteSet| sites.iter().map(|site| (site, 83)).collect();
+    let row = ClassWeights {
         weights: weights(SITES),
-        backups: SITES.iter().map(|lost| (lost, weights(SITES - Sites::only(lost)))).collect(),
+        backups: SITES.iter().map(|lost| (lost, weights(SITES - SiteSet::only(lost)))).collect(),
     };
-    let mut table = Table {
+    let mut table = TrafficTable {
         rows: (0..CLASSES).map(|class| (ClassId(class), row.clone())).collect(),
-        down: Sites(8),
-        ..Table::default()
+        down: SiteSet(8),
+        ..TrafficTable::default()
     };
     table.stamp.revision.0 = 1;
-    let mut schedule = Schedule::default();
+    let mut schedule = PlanState::default();
     schedule.install(table, Duration::ZERO, NOW);
     schedule
 }
 
-fn router(schedule: &Schedule, rng: &mut Rng) -> Router {
-    let speed = Speed {
+fn router(schedule: &PlanState, rng: &mut Rng) -> PoolRouter {
+    let speed = ModelSpeed {
         prefill_us: 35_000,
         token_ns: 55_000,
         square_ps: 5_500,
@@ -71,7 +71,7 @@ fn router(schedule: &Schedule, rng: &mut Rng) -> Router {
         call_ms: 10_000,
     };
     let rtt = |site: Site| Duration::from_millis(2 + 20 * site.index() as u64);
-    let profile = |site| Profile {
+    let profile = |site| SiteProfile {
         rtt: rtt(site),
         replicas: 4,
         speed,
@@ -79,12 +79,17 @@ fn router(schedule: &Schedule, rng: &mut Rng) -> Router {
         rates: None,
         egress: NanoUsd(80_000),
     };
-    let mut router = Router::new(Options::default(), NOW);
+    let mut router = PoolRouter::new(RouterOptions::default(), NOW);
     router.configure(&SITES.iter().map(|site| (site, profile(site))).collect());
     for site in SITES.iter() {
-        router.hear(
+        router.apply_load_report(
             site,
-            Load { replicas: 4, calls: rng.u32(..256), waits_ms: [rng.u32(..300); 4], ..Load::default() },
+            PoolLoadReport {
+                replicas: 4,
+                calls: rng.u32(..256),
+                waits_ms: [rng.u32(..300); 4],
+                ..PoolLoadReport::default()
+            },
             NOW,
             0,
         );
@@ -94,7 +99,7 @@ fn router(schedule: &Schedule, rng: &mut Rng) -> Router {
         let call = call(rng);
         if let Ok(decision) = router.decide(&call, schedule, NOW, rng.u128(..)) {
             let mut attempt = router.begin(&call, decision, NOW);
-            router.record(&mut attempt, Outcome::Answered(decision.first_byte), NOW, 0);
+            router.record(&mut attempt, BreakerOutcome::Responded(decision.first_byte), NOW, 0);
             router.end(attempt, NOW);
         }
     }

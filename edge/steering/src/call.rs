@@ -3,17 +3,17 @@
 use std::time::Duration;
 
 use base::{NanoUsd, Priority, Tokens};
-use wire::regions::{ClassId, Site, Sites};
+use wire::regions::{ClassId, Site, SiteSet};
 
 /// A call, as far as the choice of a site needs it.
 #[derive(Clone, Copy, Debug)]
-pub struct Call {
+pub struct SteeringRequest {
     /// Its row of the plan.
     pub class: ClassId,
     /// Where it may go by residency, the tenant's list and quotas. Nothing ever widens this.
-    pub allowed: Sites,
+    pub allowed: SiteSet,
     /// Where it failed or still runs.
-    pub tried: Sites,
+    pub tried: SiteSet,
     /// Its input, estimated.
     pub input: Tokens,
     /// Its output, expected.
@@ -23,28 +23,28 @@ pub struct Call {
     /// Batch calls are shed in a panic.
     pub priority: Priority,
     /// Its tenant's.
-    pub preferences: Preferences,
+    pub preferences: SteeringPreferences,
 }
 
-impl Call {
+impl SteeringRequest {
     /// An interactive call without a session, not yet tried, with the default preferences.
     #[must_use]
-    pub fn new(class: ClassId, allowed: Sites, input: Tokens, output: Tokens) -> Self {
+    pub fn new(class: ClassId, allowed: SiteSet, input: Tokens, output: Tokens) -> Self {
         let (priority, preferences) = Default::default();
-        Self { class, allowed, tried: Sites::NONE, input, output, session: None, priority, preferences }
+        Self { class, allowed, tried: SiteSet::NONE, input, output, session: None, priority, preferences }
     }
 }
 
 /// What a tenant gives for one second less until the first byte (RTE-6).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Preferences {
+pub struct SteeringPreferences {
     /// So much more time for the rest of the answer; a minute by default.
     pub decode: Duration,
     /// So much money, for tokens and for traffic; a cent by default. 0 asks for the cheapest.
     pub money: NanoUsd,
 }
 
-impl Default for Preferences {
+impl Default for SteeringPreferences {
     fn default() -> Self {
         Self { decode: Duration::from_secs(60), money: NanoUsd(10_000_000) }
     }
@@ -52,11 +52,11 @@ impl Default for Preferences {
 
 /// Where a call goes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Decision {
+pub struct SiteDecision {
     /// One of the call's allowed sites.
     pub site: Site,
     /// Why this one.
-    pub reason: Reason,
+    pub reason: ChoiceReason,
     /// Predicted time to the first byte, the round trip included.
     pub first_byte: Duration,
     /// The site's part of that, before the learned correction.
@@ -64,10 +64,10 @@ pub struct Decision {
     pub(crate) prefill: Duration,
 }
 
-impl Decision {
+impl SiteDecision {
     /// After how long without a first byte the call should move, if another site takes it.
     #[must_use]
-    pub fn patience(&self) -> Duration {
+    pub fn first_byte_timeout(&self) -> Duration {
         self.first_byte.saturating_mul(3).max(Duration::from_secs(2))
     }
 
@@ -79,7 +79,7 @@ impl Decision {
 
 /// Why a site was chosen.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Reason {
+pub enum ChoiceReason {
     /// The better of two draws from the plan, or by proximity where the plan says nothing.
     Drawn,
     /// A near site that is clearly better now.
@@ -92,7 +92,7 @@ pub enum Reason {
     Nearest,
 }
 
-impl Reason {
+impl ChoiceReason {
     /// As metrics spell it.
     #[must_use]
     pub const fn as_str(self) -> &'static str {
@@ -108,7 +108,7 @@ impl Reason {
 
 /// Why a call goes nowhere.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum Refusal {
+pub enum NoSiteError {
     /// Residency or the tenant's list leaves no site of the pool.
     #[error("the model is served nowhere the call may go")]
     NotAllowed,

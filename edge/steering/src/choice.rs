@@ -7,77 +7,86 @@
 use std::time::Duration;
 
 use base::{Mono, Priority, Tokens};
-use wire::regions::{Site, Sites};
+use wire::regions::{Site, SiteSet};
 
-use crate::load::EXPIRED;
-use crate::target::{Bid, Target};
-use crate::{Call, Decision, Freshness, Reason, Refusal, Router, Schedule, Status};
+use crate::load::REPORT_TTL;
+use crate::target::{ScoredSite, SiteTarget};
+use crate::{
+    ChoiceReason, NoSiteError, PlanFreshness, PlanState, PoolRouter, SiteDecision, SiteStatus,
+    SteeringRequest,
+};
 
 /// What a challenger must gain, in seconds: for each second of its report's age, at most, and once the report has
 /// expired. Found in the planet simulation.
 const MARGIN: f64 = 0.040;
-const WIDEST_MARGIN: f64 = 0.080;
-const BLIND_MARGIN: f64 = 0.500;
+const MAX_MARGIN: f64 = 0.080;
+const EXPIRED_MARGIN: f64 = 0.500;
 
 /// A call that would wait so long at the best site so far gets one more challenger.
-const QUEUED: Duration = Duration::from_millis(50);
+const QUEUE_THRESHOLD: Duration = Duration::from_millis(50);
 
 /// Shares of calls that may explore a region, and a provider.
-const EXPLORE: f64 = 0.01;
-const EXPLORE_PRICED: f64 = 0.002;
+const EXPLORE_SHARE: f64 = 0.01;
+const EXPLORE_SHARE_PROVIDER: f64 = 0.002;
 
-impl Router {
+impl PoolRouter {
     /// Where a call goes. `drawn` is a random number, a new one for each attempt. Scores at most six sites and
     /// allocates nothing.
     ///
     /// # Errors
-    /// [`Refusal`] says why it may go nowhere.
+    /// [`NoSiteError`] says why it may go nowhere.
     pub fn decide(
         &self,
-        call: &Call,
-        schedule: &Schedule,
+        call: &SteeringRequest,
+        schedule: &PlanState,
         now: Mono,
-        drawn: u128,
-    ) -> Result<Decision, Refusal> {
-        let [gate, fade, explore, first, second, third, fourth, fifth] = fractions(drawn);
-        let fit = self.fit(call)?;
-        let open = self.open(call, fit, schedule, gate, now)?;
+        random: u128,
+    ) -> Result<SiteDecision, NoSiteError> {
+        let [sample, fade, explore, first, second, third, fourth, fifth] = fractions(random);
+        let eligible = self.eligible(call)?;
+        let open = self.available(call, eligible, schedule, sample, now)?;
         let weights = match schedule.freshness(now) {
-            Freshness::Fading(share) if fade < share => &[],
-            Freshness::Fresh | Freshness::Held | Freshness::Fading(_) => weights(schedule, call, fit - open),
+            PlanFreshness::Fading(share) if fade < share => &[],
+            PlanFreshness::Fresh | PlanFreshness::Held | PlanFreshness::Fading(_) => {
+                weights(schedule, call, eligible - open)
+            }
         };
         let planned = |fraction| {
             let weights = weights.iter().filter(|(site, _)| open.contains(*site));
             let site = pick(weights.map(|(site, weight)| (*site, f64::from(*weight))), fraction);
-            site.and_then(|site| self.target(site)).or_else(|| self.near(open, fraction)).ok_or(Refusal::Down)
+            site.and_then(|site| self.target(site))
+                .or_else(|| self.pick_by_proximity(open, fraction))
+                .ok_or(NoSiteError::Down)
         };
         let warm =
             call.session.and_then(|key| self.sessions.get(key, now)).filter(|(site, _)| open.contains(*site));
-        let bid = |target: &Target, reason| {
+        let score = |target: &SiteTarget, reason| {
             let cached =
                 warm.filter(|(site, _)| *site == target.site).map_or(Tokens(0), |(_, tokens)| tokens);
-            target.bid(call, cached.min(call.input), reason, now)
+            target.score(call, cached.min(call.input), reason, now)
         };
         let (first, second) = (planned(first)?, planned(second)?);
-        let mut best = bid(first, Reason::Drawn);
+        let mut best = score(first, ChoiceReason::Drawn);
         if second.site != first.site {
-            best = cheaper(best, bid(second, Reason::Drawn));
+            best = cheaper(best, score(second, ChoiceReason::Drawn));
         }
         if let Some(target) = warm.and_then(|(site, _)| self.target(site)) {
-            best = cheaper(bid(target, Reason::Affinity), best);
+            best = cheaper(score(target, ChoiceReason::Affinity), best);
         }
-        let mut rest = open - Sites::only(first.site) - Sites::only(second.site);
-        for (fraction, from) in [(third, Duration::ZERO), (fourth, Duration::ZERO), (fifth, QUEUED)] {
-            let Some(target) = (best.decision.queue() >= from).then(|| self.near(rest, fraction)).flatten()
+        let mut rest = open - SiteSet::only(first.site) - SiteSet::only(second.site);
+        for (fraction, from) in [(third, Duration::ZERO), (fourth, Duration::ZERO), (fifth, QUEUE_THRESHOLD)]
+        {
+            let Some(target) =
+                (best.decision.queue() >= from).then(|| self.pick_by_proximity(rest, fraction)).flatten()
             else {
                 break;
             };
-            if warm.is_none() && explores(target, explore, now) {
-                return Ok(bid(target, Reason::Exploration).decision);
+            if warm.is_none() && should_explore(target, explore, now) {
+                return Ok(score(target, ChoiceReason::Exploration).decision);
             }
-            let mut challenger = bid(target, Reason::Challenger);
+            let mut challenger = score(target, ChoiceReason::Challenger);
             challenger.cost += margin(target, now);
-            (best, rest) = (cheaper(best, challenger), rest - Sites::only(target.site));
+            (best, rest) = (cheaper(best, challenger), rest - SiteSet::only(target.site));
         }
         Ok(best.decision)
     }
@@ -85,34 +94,34 @@ impl Router {
     /// The first of `sites` that takes a call: for a pool whose speed is not known, so that nothing can be predicted.
     ///
     /// # Errors
-    /// [`Refusal`] says why it may go nowhere.
+    /// [`NoSiteError`] says why it may go nowhere.
     pub fn first_of(
         &self,
         mut sites: impl Iterator<Item = Site>,
-        call: &Call,
-        schedule: &Schedule,
+        call: &SteeringRequest,
+        schedule: &PlanState,
         now: Mono,
-        drawn: u128,
-    ) -> Result<Decision, Refusal> {
-        let [gate, ..] = fractions(drawn);
-        let open = self.open(call, self.fit(call)?, schedule, gate, now)?;
+        random: u128,
+    ) -> Result<SiteDecision, NoSiteError> {
+        let [sample, ..] = fractions(random);
+        let open = self.available(call, self.eligible(call)?, schedule, sample, now)?;
         let target = sites
             .find(|site| open.contains(*site))
             .and_then(|site| self.target(site))
-            .ok_or(Refusal::Down)?;
-        Ok(target.bid(call, Tokens(0), Reason::Nearest, now).decision)
+            .ok_or(NoSiteError::Down)?;
+        Ok(target.score(call, Tokens(0), ChoiceReason::Nearest, now).decision)
     }
 
     /// The hard filters. All that follows only takes sites away from these.
-    fn fit(&self, call: &Call) -> Result<Sites, Refusal> {
-        self.among(call.allowed).next().ok_or(Refusal::NotAllowed)?;
-        let fit = self.those(|target| call.input <= target.profile.context) & call.allowed;
-        if fit.is_empty() {
-            Err(Refusal::TooLong)
-        } else if (fit - call.tried).is_empty() {
-            Err(Refusal::Exhausted)
+    fn eligible(&self, call: &SteeringRequest) -> Result<SiteSet, NoSiteError> {
+        self.among(call.allowed).next().ok_or(NoSiteError::NotAllowed)?;
+        let eligible = self.sites_where(|target| call.input <= target.profile.context) & call.allowed;
+        if eligible.is_empty() {
+            Err(NoSiteError::TooLong)
+        } else if (eligible - call.tried).is_empty() {
+            Err(NoSiteError::Exhausted)
         } else {
-            Ok(fit)
+            Ok(eligible)
         }
     }
 
@@ -120,68 +129,68 @@ impl Router {
     ///
     /// With less than half of the capacity trusted there is *panic*: doubts are ignored, and only what cannot be reached
     /// stays out. Those too are a last resort for an edge that suspects itself. Orders and latches always hold.
-    fn open(
+    fn available(
         &self,
-        call: &Call,
-        fit: Sites,
-        schedule: &Schedule,
-        gate: f64,
+        call: &SteeringRequest,
+        eligible: SiteSet,
+        schedule: &PlanState,
+        sample: f64,
         now: Mono,
-    ) -> Result<Sites, Refusal> {
-        let [mut permitted, mut reachable, mut ordered, mut trusted, mut live] = [Sites::NONE; 5];
+    ) -> Result<SiteSet, NoSiteError> {
+        let [mut permitted, mut reachable, mut ordered, mut trusted, mut live] = [SiteSet::NONE; 5];
         let (mut all, mut healthy, mut down) = (0.0, 0.0, 0.0);
-        for target in self.among(fit) {
-            let (order, share) = (schedule.share(target.site, now), target.failover.share(now));
-            if order <= 0.0 || target.failover.status() == Status::Latched {
+        for target in self.among(eligible) {
+            let (order, share) = (schedule.share(target.site, now), target.breaker.share(now));
+            if order <= 0.0 || target.breaker.status() == SiteStatus::Latched {
                 continue;
             }
             let replicas = f64::from(target.profile.replicas);
             all += replicas;
             healthy += replicas * share;
             down += if share > 0.0 { 0.0 } else { replicas };
-            let add = |sites: &mut Sites, holds: bool| {
-                *sites = *sites | if holds { Sites::only(target.site) } else { Sites::NONE }
+            let add = |sites: &mut SiteSet, holds: bool| {
+                *sites = *sites | if holds { SiteSet::only(target.site) } else { SiteSet::NONE }
             };
             add(&mut permitted, true);
             add(&mut live, share > 0.0);
-            add(&mut reachable, share > 0.0 || target.failover.is_reachable());
-            add(&mut ordered, gate < order && now >= target.paced_until);
-            add(&mut trusted, gate < share);
+            add(&mut reachable, share > 0.0 || target.breaker.is_reachable());
+            add(&mut ordered, sample < order && now >= target.paced_until);
+            add(&mut trusted, sample < share);
         }
         if down * 2.0 > all && call.priority == Priority::Batch && !live.is_empty() {
-            return Err(Refusal::Shed);
+            return Err(NoSiteError::Shed);
         }
         let usual = if healthy * 2.0 < all { reachable } else { trusted };
-        let untried = |sites: Sites| Some(sites - call.tried).filter(|left| !left.is_empty());
+        let untried = |sites: SiteSet| Some(sites - call.tried).filter(|left| !left.is_empty());
         let open = [usual & ordered, live & ordered, live, reachable].into_iter().find_map(untried);
-        open.or_else(|| untried(permitted).filter(|_| self.suspects_itself())).ok_or(Refusal::Down)
+        open.or_else(|| untried(permitted).filter(|_| self.suspects_itself())).ok_or(NoSiteError::Down)
     }
 
-    fn near(&self, sites: Sites, fraction: f64) -> Option<&Target> {
-        pick(self.among(sites).map(|target| (target, target.pull)), fraction)
+    fn pick_by_proximity(&self, sites: SiteSet, fraction: f64) -> Option<&SiteTarget> {
+        pick(self.among(sites).map(|target| (target, target.proximity_weight)), fraction)
     }
 }
 
 /// The call's weights; where sites are `closed`, the backup for the one that matters most.
-fn weights<'a>(schedule: &'a Schedule, call: &Call, closed: Sites) -> &'a [(Site, u16)] {
+fn weights<'a>(schedule: &'a PlanState, call: &SteeringRequest, closed: SiteSet) -> &'a [(Site, u16)] {
     let Some(row) = schedule.table().rows.get(&call.class) else { return &[] };
     let weight = |site| row.weights.iter().find(|(other, _)| *other == site).map(|(_, weight)| *weight);
     let backups = closed.iter().filter_map(|site| Some((weight(site), row.backups.get(&site)?)));
     backups.max_by_key(|(weight, _)| *weight).map_or(&row.weights, |(_, backup)| backup)
 }
 
-fn explores(target: &Target, fraction: f64, now: Mono) -> bool {
-    let share = if target.profile.rates.is_some() { EXPLORE_PRICED } else { EXPLORE };
-    fraction < share && target.failover.status() == Status::Up && !target.correction.is_recent(now)
+fn should_explore(target: &SiteTarget, fraction: f64, now: Mono) -> bool {
+    let share = if target.profile.rates.is_some() { EXPLORE_SHARE_PROVIDER } else { EXPLORE_SHARE };
+    fraction < share && target.breaker.status() == SiteStatus::Up && !target.correction.is_recent(now)
 }
 
-fn margin(challenger: &Target, now: Mono) -> f64 {
+fn margin(challenger: &SiteTarget, now: Mono) -> f64 {
     let age = challenger.load.age(now).unwrap_or_default();
 
-    if age >= EXPIRED { BLIND_MARGIN } else { (MARGIN * age.as_secs_f64()).min(WIDEST_MARGIN) }
+    if age >= REPORT_TTL { EXPIRED_MARGIN } else { (MARGIN * age.as_secs_f64()).min(MAX_MARGIN) }
 }
 
-fn cheaper(first: Bid, second: Bid) -> Bid {
+fn cheaper(first: ScoredSite, second: ScoredSite) -> ScoredSite {
     if second.cost < first.cost { second } else { first }
 }
 
@@ -195,6 +204,6 @@ fn pick<T>(mut weighted: impl Iterator<Item = (T, f64)> + Clone, fraction: f64) 
 }
 
 /// Eight numbers from 0 to below 1, of 16 bits each.
-fn fractions(drawn: u128) -> [f64; 8] {
-    std::array::from_fn(|index| f64::from(((drawn >> (16 * index)) & 0xFFFF) as u32) / f64::from(1 << 16))
+fn fractions(random: u128) -> [f64; 8] {
+    std::array::from_fn(|index| f64::from(((random >> (16 * index)) & 0xFFFF) as u32) / f64::from(1 << 16))
 }

@@ -10,36 +10,36 @@ use std::time::Duration;
 
 use base::Mono;
 
-use crate::Decision;
+use crate::SiteDecision;
 
 /// Weight of a sample in the factor.
-const LEARN: f64 = 0.05;
+const EWMA_WEIGHT: f64 = 0.05;
 
 /// Seconds that a failure is counted as, since failing fast must not look fast (Linkerd's default).
-const PENALTY: f64 = 5.0;
+const FAILURE_PENALTY_S: f64 = 5.0;
 
 /// Seconds in which the factor and the failures fade to a half.
-const FACTOR_FADES: f64 = 120.0;
-const FAILURES_FADE: f64 = 5.0;
+const FACTOR_DECAY_S: f64 = 120.0;
+const FAILURE_DECAY_S: f64 = 5.0;
 
 /// How long a sample is recent.
 const RECENT: Duration = Duration::from_secs(10);
 
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Correction {
+pub(crate) struct LatencyCorrection {
     /// The factor less one.
     excess: f64,
     failures: f64,
     sampled: Option<Mono>,
     /// The least time to a first byte by its bare prefill, in the last span of five seconds and in this one.
     quickest: [f64; 2],
-    span_ends: Mono,
+    window_ends: Mono,
 }
 
-impl Correction {
+impl LatencyCorrection {
     /// Observed by predicted time, 0.2 to 30.
     pub(crate) fn factor(&self, now: Mono) -> f64 {
-        1.0 + self.excess * self.kept(FACTOR_FADES, now)
+        1.0 + self.excess * self.decay(FACTOR_DECAY_S, now)
     }
 
     /// The part of the factor that no queue explains.
@@ -49,40 +49,40 @@ impl Correction {
 
     /// Seconds that failures add to a call's cost.
     pub(crate) fn penalty(&self, now: Mono) -> f64 {
-        PENALTY * self.failures * self.kept(FAILURES_FADE, now)
+        FAILURE_PENALTY_S * self.failures * self.decay(FAILURE_DECAY_S, now)
     }
 
     pub(crate) fn is_recent(&self, now: Mono) -> bool {
         self.sampled.is_some_and(|at| now < at + RECENT)
     }
 
-    pub(crate) fn answered(&mut self, observed: Duration, decision: &Decision, now: Mono) {
+    pub(crate) fn record_response(&mut self, observed: Duration, decision: &SiteDecision, now: Mono) {
         self.count(0.0, now);
         if observed.is_zero() || decision.prefill.is_zero() {
             return;
         }
-        let by =
+        let ratio_to =
             |span: Duration| observed.div_duration_f64(span.max(Duration::from_millis(1))).clamp(0.2, 30.0);
         let factor = self.factor(now);
-        self.excess = factor * (by(decision.nominal) / factor).powf(LEARN) - 1.0;
-        if now >= self.span_ends {
-            (self.quickest, self.span_ends) = ([self.quickest[1], f64::MAX], now + RECENT / 2);
+        self.excess = factor * (ratio_to(decision.nominal) / factor).powf(EWMA_WEIGHT) - 1.0;
+        if now >= self.window_ends {
+            (self.quickest, self.window_ends) = ([self.quickest[1], f64::MAX], now + RECENT / 2);
         }
-        self.quickest[1] = self.quickest[1].min(by(decision.prefill));
+        self.quickest[1] = self.quickest[1].min(ratio_to(decision.prefill));
     }
 
-    pub(crate) fn failed(&mut self, now: Mono) {
+    pub(crate) fn record_failure(&mut self, now: Mono) {
         self.count(1.0, now);
     }
 
     fn count(&mut self, failure: f64, now: Mono) {
-        self.excess *= self.kept(FACTOR_FADES, now);
-        self.failures *= self.kept(FAILURES_FADE, now);
+        self.excess *= self.decay(FACTOR_DECAY_S, now);
+        self.failures *= self.decay(FAILURE_DECAY_S, now);
         self.failures += (failure - self.failures) / 100.0;
         self.sampled = Some(now);
     }
 
-    fn kept(&self, half: f64, now: Mono) -> f64 {
+    fn decay(&self, half: f64, now: Mono) -> f64 {
         self.sampled.map_or(0.0, |at| half / (half + now.since(at).as_secs_f64()))
     }
 }

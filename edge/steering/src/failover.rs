@@ -6,20 +6,20 @@
 use std::time::Duration;
 
 use base::Mono;
-use upstream::{Backoff, Outcome, Trip, Window};
-use wire::regions::Status;
+use upstream::{Backoff, BreakerOutcome, OutcomeWindow, TripReason};
+use wire::regions::SiteStatus;
 
 /// How long a site stays down before it is probed.
-const HOLD: Backoff = Backoff { first: Duration::from_secs(5), cap: Duration::from_secs(300) };
+const DOWN_BACKOFF: Backoff = Backoff { first: Duration::from_secs(5), cap: Duration::from_secs(300) };
 
 /// Failed probes double the hold up to this round only (20 s): they cost no caller anything.
 const PROBE_ROUNDS: u32 = 2;
 
 /// Three falls within this time keep a site down for as long.
-const FLAPPING: Duration = Duration::from_secs(600);
+const FLAP_WINDOW: Duration = Duration::from_secs(600);
 
 /// Answers in a row that restore trust.
-const PROOF: u32 = 5;
+const RECOVERY_SUCCESSES: u32 = 5;
 
 /// The share of calls that a suspect site keeps, how long it stays suspect, and how long it takes to get the rest back.
 const SUSPECT_SHARE: f64 = 0.25;
@@ -30,54 +30,54 @@ const REGAIN: Duration = Duration::from_secs(5);
 const RAMP: Duration = Duration::from_secs(60);
 
 #[derive(Clone, Copy, Debug)]
-pub(crate) enum Event {
+pub(crate) enum BreakerEvent {
     /// How a call or a probe went, and when it began.
-    Outcome(Outcome, Mono),
+    Outcome(BreakerOutcome, Mono),
     /// It is slow or silent.
-    Doubt,
+    Suspected,
     /// Central or the site itself says that it is down, or it is both silent and unreachable.
-    Condemned,
+    ReportedDown,
     Tick,
     Latch,
     Release,
 }
 
 #[derive(Clone, Debug)]
-pub(crate) struct Failover {
-    status: Status,
+pub(crate) struct SiteBreaker {
+    status: SiteStatus,
     since: Mono,
     /// When time alone may end the status; while up, when all calls are back.
     until: Mono,
-    window: Window,
-    answers: u32,
+    window: OutcomeWindow,
+    successes: u32,
     round: u32,
     /// The last falls, oldest first.
-    falls: [Option<Mono>; 3],
+    trips: [Option<Mono>; 3],
     next_probe: Mono,
     is_reachable: bool,
 }
 
-impl Failover {
+impl SiteBreaker {
     pub(crate) fn new(slow: Duration) -> Self {
         Self {
-            status: Status::Up,
+            status: SiteStatus::Up,
             since: Mono::ZERO,
             until: Mono::ZERO,
-            window: Window::new(slow),
-            answers: 0,
+            window: OutcomeWindow::new(slow),
+            successes: 0,
             round: 0,
-            falls: [None; 3],
+            trips: [None; 3],
             next_probe: Mono::ZERO,
             is_reachable: true,
         }
     }
 
-    pub(crate) const fn status(&self) -> Status {
+    pub(crate) const fn status(&self) -> SiteStatus {
         self.status
     }
 
     pub(crate) const fn is_down(&self) -> bool {
-        matches!(self.status, Status::Down | Status::Probing)
+        matches!(self.status, SiteStatus::Down | SiteStatus::Probing)
     }
 
     /// Whether the last that is known of it is something other than a failure of transport.
@@ -88,21 +88,25 @@ impl Failover {
     /// The share of its calls that it gets, 0 to 1.
     pub(crate) fn share(&self, now: Mono) -> f64 {
         match self.status {
-            Status::Up if now >= self.until => 1.0,
-            Status::Up => now.since(self.since).div_duration_f64(REGAIN).max(SUSPECT_SHARE),
-            Status::Suspect => SUSPECT_SHARE,
-            Status::Ramping if base::mutant!(ReturnUnramped) => 1.0,
-            Status::Ramping => (1.0 - self.until.since(now).div_duration_f64(RAMP)).max(0.1),
-            Status::Down | Status::Probing | Status::Latched => 0.0,
+            SiteStatus::Up if now >= self.until => 1.0,
+            SiteStatus::Up => now.since(self.since).div_duration_f64(REGAIN).max(SUSPECT_SHARE),
+            SiteStatus::Suspect => SUSPECT_SHARE,
+            SiteStatus::Ramping if base::mutant!(ReturnUnramped) => 1.0,
+            SiteStatus::Ramping => (1.0 - self.until.since(now).div_duration_f64(RAMP)).max(0.1),
+            SiteStatus::Down | SiteStatus::Probing | SiteStatus::Latched => 0.0,
         }
     }
 
     pub(crate) fn take_probe(&mut self, now: Mono) -> bool {
         let pause = match self.status {
-            Status::Suspect if self.answers < PROOF => Duration::from_millis(200),
-            Status::Probing if self.answers < PROOF => Duration::from_secs(1),
-            Status::Probing => Duration::from_secs(5),
-            Status::Up | Status::Suspect | Status::Down | Status::Ramping | Status::Latched => return false,
+            SiteStatus::Suspect if self.successes < RECOVERY_SUCCESSES => Duration::from_millis(200),
+            SiteStatus::Probing if self.successes < RECOVERY_SUCCESSES => Duration::from_secs(1),
+            SiteStatus::Probing => Duration::from_secs(5),
+            SiteStatus::Up
+            | SiteStatus::Suspect
+            | SiteStatus::Down
+            | SiteStatus::Ramping
+            | SiteStatus::Latched => return false,
         };
         let due = now >= self.next_probe;
         if due {
@@ -111,68 +115,68 @@ impl Failover {
         due
     }
 
-    pub(crate) fn handle(&mut self, event: Event, now: Mono, draw: u64) {
+    pub(crate) fn handle(&mut self, event: BreakerEvent, now: Mono, random: u64) {
         match event {
-            Event::Latch => self.enter(Status::Latched, Duration::ZERO, now),
-            Event::Release if self.share(now) <= 0.0 => {
-                (self.falls, self.round) = ([None; 3], 0);
-                self.enter(Status::Probing, Duration::ZERO, now);
+            BreakerEvent::Latch => self.enter(SiteStatus::Latched, Duration::ZERO, now),
+            BreakerEvent::Release if self.share(now) <= 0.0 => {
+                (self.trips, self.round) = ([None; 3], 0);
+                self.enter(SiteStatus::Probing, Duration::ZERO, now);
             }
-            Event::Condemned if self.share(now) > 0.0 => {
+            BreakerEvent::ReportedDown if self.share(now) > 0.0 => {
                 self.is_reachable = false;
-                self.fall(now, draw);
+                self.trip(now, random);
             }
-            Event::Release | Event::Condemned => {}
-            Event::Outcome(outcome, began) => self.record(outcome, began, now, draw),
-            Event::Doubt => self.doubt(now),
-            Event::Tick => self.advance(now),
+            BreakerEvent::Release | BreakerEvent::ReportedDown => {}
+            BreakerEvent::Outcome(outcome, began) => self.record(outcome, began, now, random),
+            BreakerEvent::Suspected => self.suspect(now),
+            BreakerEvent::Tick => self.advance(now),
         }
     }
 
-    fn record(&mut self, outcome: Outcome, began: Mono, now: Mono, draw: u64) {
-        if began < self.since && !matches!(self.status, Status::Up | Status::Suspect) {
+    fn record(&mut self, outcome: BreakerOutcome, began: Mono, now: Mono, random: u64) {
+        if began < self.since && !matches!(self.status, SiteStatus::Up | SiteStatus::Suspect) {
             return;
         }
-        let is_answer = matches!(outcome, Outcome::Answered(_));
-        self.is_reachable = outcome != Outcome::Unreachable;
-        self.answers = if is_answer { self.answers.saturating_add(1) } else { 0 };
+        let is_success = matches!(outcome, BreakerOutcome::Responded(_));
+        self.is_reachable = outcome != BreakerOutcome::Unreachable;
+        self.successes = if is_success { self.successes.saturating_add(1) } else { 0 };
         match self.status {
-            Status::Probing if !is_answer => {
-                self.enter(Status::Down, HOLD.wait(self.round.min(PROBE_ROUNDS), draw), now);
+            SiteStatus::Probing if !is_success => {
+                self.enter(SiteStatus::Down, DOWN_BACKOFF.delay(self.round.min(PROBE_ROUNDS), random), now);
                 self.round = self.round.max(PROBE_ROUNDS);
             }
-            Status::Down | Status::Probing | Status::Latched => {}
-            Status::Up | Status::Suspect | Status::Ramping => self.judge(outcome, now, draw),
+            SiteStatus::Down | SiteStatus::Probing | SiteStatus::Latched => {}
+            SiteStatus::Up | SiteStatus::Suspect | SiteStatus::Ramping => self.evaluate(outcome, now, random),
         }
     }
 
-    fn judge(&mut self, outcome: Outcome, now: Mono, draw: u64) {
+    fn evaluate(&mut self, outcome: BreakerOutcome, now: Mono, random: u64) {
         let trip = self.window.record(outcome, now);
-        if self.window.in_a_row() == 0 {
+        if self.window.consecutive_failures() == 0 {
             if self.window.is_slow(now) {
-                self.doubt(now);
+                self.suspect(now);
             }
             return;
         }
-        let counts = self.window.counts(Window::SPAN, now);
+        let counts = self.window.counts(OutcomeWindow::SPAN, now);
         let fails_over = |percent| {
             counts.calls >= 20 && counts.failures >= 3 && counts.failures * 100 > counts.calls * percent
         };
-        if matches!(trip, Some(Trip::Consecutive | Trip::FailureShare))
-            || (self.status == Status::Ramping && fails_over(5))
+        if matches!(trip, Some(TripReason::Consecutive | TripReason::FailureShare))
+            || (self.status == SiteStatus::Ramping && fails_over(5))
         {
-            self.fall(now, draw);
-        } else if trip.is_some() || self.window.in_a_row() >= 2 || fails_over(10) {
-            self.doubt(now);
+            self.trip(now, random);
+        } else if trip.is_some() || self.window.consecutive_failures() >= 2 || fails_over(10) {
+            self.suspect(now);
         }
     }
 
-    fn doubt(&mut self, now: Mono) {
+    fn suspect(&mut self, now: Mono) {
         match self.status {
-            Status::Suspect => self.until = now + SUSPECT_HOLD,
-            Status::Up => self.enter(Status::Suspect, SUSPECT_HOLD, now),
-            Status::Ramping => self.until = self.until.max(now + RAMP.mul_f64(1.0 - SUSPECT_SHARE)),
-            Status::Down | Status::Probing | Status::Latched => {}
+            SiteStatus::Suspect => self.until = now + SUSPECT_HOLD,
+            SiteStatus::Up => self.enter(SiteStatus::Suspect, SUSPECT_HOLD, now),
+            SiteStatus::Ramping => self.until = self.until.max(now + RAMP.mul_f64(1.0 - SUSPECT_SHARE)),
+            SiteStatus::Down | SiteStatus::Probing | SiteStatus::Latched => {}
         }
     }
 
@@ -181,34 +185,36 @@ impl Failover {
             return;
         }
         match self.status {
-            Status::Suspect if self.answers >= PROOF => self.enter(Status::Up, REGAIN, now),
-            Status::Down => self.enter(Status::Probing, self.flap_guard().since(now), now),
-            Status::Probing if self.answers >= PROOF => {
-                self.window.clear();
-                self.enter(Status::Ramping, RAMP, now);
+            SiteStatus::Suspect if self.successes >= RECOVERY_SUCCESSES => {
+                self.enter(SiteStatus::Up, REGAIN, now)
             }
-            Status::Ramping => self.enter(Status::Up, Duration::ZERO, now),
-            Status::Up => self.round = 0,
-            Status::Suspect | Status::Probing | Status::Latched => {}
+            SiteStatus::Down => self.enter(SiteStatus::Probing, self.flap_guard().since(now), now),
+            SiteStatus::Probing if self.successes >= RECOVERY_SUCCESSES => {
+                self.window.clear();
+                self.enter(SiteStatus::Ramping, RAMP, now);
+            }
+            SiteStatus::Ramping => self.enter(SiteStatus::Up, Duration::ZERO, now),
+            SiteStatus::Up => self.round = 0,
+            SiteStatus::Suspect | SiteStatus::Probing | SiteStatus::Latched => {}
         }
     }
 
-    fn fall(&mut self, now: Mono, draw: u64) {
-        self.falls = [self.falls[1], self.falls[2], Some(now)];
-        self.enter(Status::Down, HOLD.wait(self.round, draw), now);
+    fn trip(&mut self, now: Mono, random: u64) {
+        self.trips = [self.trips[1], self.trips[2], Some(now)];
+        self.enter(SiteStatus::Down, DOWN_BACKOFF.delay(self.round, random), now);
         self.round = self.round.saturating_add(1);
     }
 
     /// Before when it may not return. It is probed meanwhile, so that it can serve calls that have no other site.
     fn flap_guard(&self) -> Mono {
-        match self.falls {
-            [Some(first), _, Some(last)] if last < first + FLAPPING => last + FLAPPING,
+        match self.trips {
+            [Some(first), _, Some(last)] if last < first + FLAP_WINDOW => last + FLAP_WINDOW,
             [..] => Mono::ZERO,
         }
     }
 
-    fn enter(&mut self, status: Status, span: Duration, now: Mono) {
+    fn enter(&mut self, status: SiteStatus, span: Duration, now: Mono) {
         (self.status, self.since, self.until) = (status, now, now + span);
-        (self.answers, self.next_probe) = (0, now);
+        (self.successes, self.next_probe) = (0, now);
     }
 }

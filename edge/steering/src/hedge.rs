@@ -7,46 +7,46 @@ use std::time::Duration;
 use base::Mono;
 
 /// Calls that pay for one hedge.
-const PRICE: u32 = 50;
+const CALLS_PER_HEDGE: u32 = 50;
 
 /// Hedges that can be saved up.
-const SAVED: u32 = 20;
+const MAX_SAVED_HEDGES: u32 = 20;
 
 /// First bytes that the percentile is taken of: at least, at most, and how often.
-const FEWEST: usize = 20;
-const MOST: usize = 256;
+const MIN_SAMPLES: usize = 20;
+const MAX_SAMPLES: usize = 256;
 const REFRESH: Duration = Duration::from_secs(3);
 
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Hedges {
+pub(crate) struct HedgeBudget {
     calls: u32,
     samples: VecDeque<Duration>,
     delay: Option<Duration>,
     next_refresh: Mono,
 }
 
-impl Hedges {
-    pub(crate) fn call(&mut self) {
-        self.calls = (self.calls + 1).min(PRICE * SAVED);
+impl HedgeBudget {
+    pub(crate) fn deposit(&mut self) {
+        self.calls = (self.calls + 1).min(CALLS_PER_HEDGE * MAX_SAVED_HEDGES);
     }
 
-    pub(crate) fn take(&mut self) -> bool {
-        self.calls.checked_sub(PRICE).inspect(|left| self.calls = *left).is_some()
+    pub(crate) fn try_withdraw(&mut self) -> bool {
+        self.calls.checked_sub(CALLS_PER_HEDGE).inspect(|left| self.calls = *left).is_some()
     }
 
     pub(crate) const fn delay(&self) -> Option<Duration> {
         self.delay
     }
 
-    pub(crate) fn answered(&mut self, after: Duration) {
-        if self.samples.len() == MOST {
+    pub(crate) fn record_first_byte(&mut self, after: Duration) {
+        if self.samples.len() == MAX_SAMPLES {
             self.samples.pop_front();
         }
         self.samples.push_back(after);
     }
 
     pub(crate) fn tick(&mut self, now: Mono) {
-        if now >= self.next_refresh && self.samples.len() >= FEWEST {
+        if now >= self.next_refresh && self.samples.len() >= MIN_SAMPLES {
             let mut samples = Vec::from(self.samples.clone());
             self.delay = Some(*samples.select_nth_unstable(self.samples.len() * 95 / 100).1);
             self.next_refresh = now + REFRESH;

@@ -8,8 +8,8 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use base::Mono;
-use upstream::{Occupancy, Speed};
-use wire::regions::Load;
+use upstream::{ModelSpeed, Occupancy};
+use wire::regions::PoolLoadReport;
 
 const LANES: usize = 4;
 
@@ -18,17 +18,17 @@ const BATCHES: usize = 64;
 const BATCH: Duration = Duration::from_millis(10);
 
 /// After this long without a report any sequence is taken: its sender may have restarted, or lied before.
-const RESTART: Duration = Duration::from_secs(1);
+const SEQUENCE_RESET: Duration = Duration::from_secs(1);
 
 /// An older report says nothing.
-pub(crate) const EXPIRED: Duration = Duration::from_secs(30);
+pub(crate) const REPORT_TTL: Duration = Duration::from_secs(30);
 
 /// The report of a pool's `occupancy` just now.
 #[must_use]
-pub fn report(occupancy: &Occupancy, sequence: u64) -> Load {
+pub fn report(occupancy: &Occupancy, sequence: u64) -> PoolLoadReport {
     let count = occupancy.waits.len();
     let wait = |lane: usize| occupancy.waits.get(lane * count.max(LANES) / LANES).copied().map_or(0, millis);
-    Load {
+    PoolLoadReport {
         sequence,
         age_ms: 0,
         replicas: u32::try_from(count).unwrap_or(u32::MAX),
@@ -43,10 +43,10 @@ pub(crate) fn millis(span: Duration) -> u32 {
 
 /// One edge's estimate of one pool in one region. Instants are those at which a call leaves the edge.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Estimate {
-    last: Option<(Load, Mono)>,
+pub(crate) struct LoadEstimate {
+    last: Option<(PoolLoadReport, Mono)>,
     /// Calls that left later are not in the report.
-    cut: Mono,
+    cutoff: Mono,
     /// From when on a call finds each lane free.
     lanes: [Mono; LANES],
     /// When, how many calls, how much prefill.
@@ -54,27 +54,27 @@ pub(crate) struct Estimate {
     own_calls: u32,
     /// Those of other edges: in the last report, and on average.
     other_calls: u32,
-    usual_calls: f64,
+    average_calls: f64,
 }
 
-impl Estimate {
+impl LoadEstimate {
     /// Takes a report unless it was overtaken, and says so.
-    pub(crate) fn update(&mut self, load: Load, rtt: Duration, now: Mono) -> bool {
-        if self.last.is_some_and(|(last, at)| load.sequence <= last.sequence && now < at + RESTART) {
+    pub(crate) fn update(&mut self, load: PoolLoadReport, rtt: Duration, now: Mono) -> bool {
+        if self.last.is_some_and(|(last, at)| load.sequence <= last.sequence && now < at + SEQUENCE_RESET) {
             return false;
         }
         self.last = Some((load, now));
-        self.cut = Mono::ZERO + now.since(Mono::ZERO + rtt + Duration::from_millis(load.age_ms.into()));
-        self.lanes = load.waits_ms.map(|wait| self.cut + Duration::from_millis(wait.into()));
+        self.cutoff = Mono::ZERO + now.since(Mono::ZERO + rtt + Duration::from_millis(load.age_ms.into()));
+        self.lanes = load.waits_ms.map(|wait| self.cutoff + Duration::from_millis(wait.into()));
         let mut seen = self.own_calls;
         for (at, calls, prefill) in
-            self.sent.iter().skip(self.sent.partition_point(|(at, ..)| *at <= self.cut))
+            self.sent.iter().skip(self.sent.partition_point(|(at, ..)| *at <= self.cutoff))
         {
             seen = seen.saturating_sub(*calls);
             occupy(&mut self.lanes, load.replicas, *prefill, *at);
         }
         self.other_calls = load.calls.saturating_sub(seen);
-        self.usual_calls += (f64::from(self.other_calls) - self.usual_calls) / 4.0;
+        self.average_calls += (f64::from(self.other_calls) - self.average_calls) / 4.0;
         true
     }
 
@@ -101,12 +101,12 @@ impl Estimate {
 
     /// How old the report will be when a call that leaves now arrives; `None` without one, as of a provider.
     pub(crate) fn age(&self, now: Mono) -> Option<Duration> {
-        self.last.map(|_| now.since(self.cut))
+        self.last.map(|_| now.since(self.cutoff))
     }
 
     /// The share of the region's slots that is taken, 0 to 1; 0 where no report tells.
-    pub(crate) fn fill(&self, speed: &Speed, now: Mono) -> f64 {
-        let Some((load, _)) = self.last.filter(|_| now.since(self.cut) < EXPIRED) else { return 0.0 };
+    pub(crate) fn utilization(&self, speed: &ModelSpeed, now: Mono) -> f64 {
+        let Some((load, _)) = self.last.filter(|_| now.since(self.cutoff) < REPORT_TTL) else { return 0.0 };
         let slots = f64::from(speed.slots) * f64::from(load.replicas);
         (f64::from(self.own_calls.saturating_add(self.other_calls)) / slots.max(1.0)).min(1.0)
     }
@@ -116,10 +116,10 @@ impl Estimate {
         clippy::cast_sign_loss,
         reason = "a count of calls, saturating"
     )]
-    pub(crate) fn wait(&self, speed: &Speed, placed: u32, now: Mono) -> Duration {
+    pub(crate) fn wait(&self, speed: &ModelSpeed, placed: u32, now: Mono) -> Duration {
         let Some((load, _)) = self.last else { return Duration::ZERO };
-        let age = now.since(self.cut);
-        if age >= EXPIRED {
+        let age = now.since(self.cutoff);
+        if age >= REPORT_TTL {
             return speed.slot_wait(self.own_calls, placed);
         }
         let lane = self
@@ -130,7 +130,7 @@ impl Estimate {
             .map_or(Duration::ZERO, |free| free.since(now));
         let replaced = (age.as_secs_f64() * 1e3 / f64::from(speed.call_ms.max(1))).min(1.0);
         // Two standard deviations, were their calls a Poisson process.
-        let likely = self.usual_calls + 2.0 * self.usual_calls.sqrt();
+        let likely = self.average_calls + 2.0 * self.average_calls.sqrt();
         let others = f64::from(self.other_calls) * (1.0 - replaced) + likely * replaced;
         lane.max(speed.slot_wait(self.own_calls.saturating_add(others.round() as u32), load.replicas))
     }

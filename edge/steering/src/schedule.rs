@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use base::{Mono, Stamp};
-use wire::regions::{Site, Table};
+use wire::regions::{Site, TrafficTable};
 
 /// Three of central's rounds.
 const FRESH: Duration = Duration::from_secs(15);
@@ -19,16 +19,16 @@ const FADING: Duration = Duration::from_secs(480);
 
 /// The newest table, and when it was last known to be. Cheap to clone and swap; the default has no table.
 #[derive(Clone, Debug, Default)]
-pub struct Schedule {
-    table: Arc<Table>,
+pub struct PlanState {
+    table: Arc<TrafficTable>,
     received: Mono,
-    age_then: Duration,
+    age_at_receipt: Duration,
     confirmed: Option<Mono>,
 }
 
 /// How far a plan is trusted.
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub enum Freshness {
+pub enum PlanFreshness {
     /// Central stood by it within 15 s.
     Fresh,
     /// Within 120 s; it is followed all the same.
@@ -37,12 +37,12 @@ pub enum Freshness {
     Fading(f64),
 }
 
-impl Schedule {
+impl PlanState {
     /// Takes a table if it is newer, and says so. `age` is how old it is already, as when read from disk.
-    pub fn install(&mut self, table: Table, age: Duration, now: Mono) -> bool {
+    pub fn install(&mut self, table: TrafficTable, age: Duration, now: Mono) -> bool {
         let is_newer = table.stamp > self.table.stamp;
         if is_newer {
-            *self = Self { table: Arc::new(table), received: now, age_then: age, confirmed: None };
+            *self = Self { table: Arc::new(table), received: now, age_at_receipt: age, confirmed: None };
         }
         is_newer
     }
@@ -56,17 +56,17 @@ impl Schedule {
 
     /// The table: what a delta builds on, and what is kept on disk.
     #[must_use]
-    pub fn table(&self) -> &Table {
+    pub fn table(&self) -> &TrafficTable {
         &self.table
     }
 
     /// How far it is trusted.
     #[must_use]
-    pub fn freshness(&self, now: Mono) -> Freshness {
+    pub fn freshness(&self, now: Mono) -> PlanFreshness {
         match self.confirmed.map_or_else(|| self.age(now), |at| now.since(at)) {
-            age if age < FRESH => Freshness::Fresh,
-            age if age <= HELD => Freshness::Held,
-            age => Freshness::Fading((age - HELD).div_duration_f64(FADING).min(1.0)),
+            age if age < FRESH => PlanFreshness::Fresh,
+            age if age <= HELD => PlanFreshness::Held,
+            age => PlanFreshness::Fading((age - HELD).div_duration_f64(FADING).min(1.0)),
         }
     }
 
@@ -78,13 +78,13 @@ impl Schedule {
 
     /// Whether an order keeps calls from a site, or has begun to.
     #[must_use]
-    pub fn is_ordered_away(&self, site: Site, now: Mono) -> bool {
+    pub fn has_active_order(&self, site: Site, now: Mono) -> bool {
         self.table.orders.get(&site).is_some_and(|order| self.table.at.plus(self.age(now)) < order.end())
     }
 
     /// How long ago the table was made.
     #[must_use]
     pub fn age(&self, now: Mono) -> Duration {
-        now.since(self.received).saturating_add(self.age_then)
+        now.since(self.received).saturating_add(self.age_at_receipt)
     }
 }

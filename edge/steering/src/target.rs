@@ -3,38 +3,38 @@
 use std::time::Duration;
 
 use base::{Mono, NanoUsd, Rates, Tokens, Usage};
-use upstream::{Outcome, Speed};
+use upstream::{BreakerOutcome, ModelSpeed};
 use wire::regions::Site;
 
-use crate::correction::Correction;
-use crate::failover::{Event, Failover};
-use crate::load::Estimate;
-use crate::{Call, Decision, Reason};
+use crate::correction::LatencyCorrection;
+use crate::failover::{BreakerEvent, SiteBreaker};
+use crate::load::LoadEstimate;
+use crate::{ChoiceReason, SiteDecision, SteeringRequest};
 
 /// Seconds of round trip over which a site's pull falls to 1/e.
-const NEAR: f64 = 0.060;
+const PROXIMITY_SCALE_S: f64 = 0.060;
 
 /// Prefill that a cache spares counts so many times more, for the calls that would wait behind it.
-const SPARED: f64 = 4.0;
+const CACHE_HIT_WEIGHT: f64 = 4.0;
 
 /// From this share of its slots on, a site has a congestion price: one more call slows its batches and takes the room that the next
-/// burst needs. When all are taken the price is a fiftieth of a call's time, and [`DEAREST`] seconds at most. Found in the planet simulation.
-const CROWDED: f64 = 0.7;
-const DEAREST: f64 = 0.2;
+/// burst needs. When all are taken the price is a fiftieth of a call's time, and [`MAX_CONGESTION_COST_S`] seconds at most. Found in the planet simulation.
+const CONGESTION_THRESHOLD: f64 = 0.7;
+const MAX_CONGESTION_COST_S: f64 = 0.2;
 
 /// A site is suspect whose slowdown is above this for [`SLOW_FOR`].
-const SLOW: f64 = 3.0;
+const MAX_SLOWDOWN: f64 = 3.0;
 const SLOW_FOR: Duration = Duration::from_secs(2);
 
 /// What configuration and the link say of a pool at a site.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Profile {
+pub struct SiteProfile {
     /// The round trip from this edge.
     pub rtt: Duration,
     /// Replicas placed there; of a provider, as many as would serve its rate limit.
     pub replicas: u32,
     /// Of one of them.
-    pub speed: Speed,
+    pub speed: ModelSpeed,
     /// The longest input it takes.
     pub context: Tokens,
     /// What a provider charges; `None` for a region of the mesh.
@@ -43,7 +43,7 @@ pub struct Profile {
     pub egress: NanoUsd,
 }
 
-impl Profile {
+impl SiteProfile {
     /// After how long a site that has not acknowledged a call or a probe is unreachable.
     #[must_use]
     pub fn connect_timeout(&self) -> Duration {
@@ -51,19 +51,19 @@ impl Profile {
     }
 
     /// Its weight in a draw by proximity; above 0.
-    fn pull(&self) -> f64 {
-        f64::from(self.replicas.max(1)) * (-self.rtt.as_secs_f64().min(2.0) / NEAR).exp()
+    fn proximity_weight(&self) -> f64 {
+        f64::from(self.replicas.max(1)) * (-self.rtt.as_secs_f64().min(2.0) / PROXIMITY_SCALE_S).exp()
     }
 }
 
 #[derive(Clone, Debug)]
-pub(crate) struct Target {
+pub(crate) struct SiteTarget {
     pub(crate) site: Site,
-    pub(crate) profile: Profile,
-    pub(crate) pull: f64,
-    pub(crate) load: Estimate,
-    pub(crate) correction: Correction,
-    pub(crate) failover: Failover,
+    pub(crate) profile: SiteProfile,
+    pub(crate) proximity_weight: f64,
+    pub(crate) load: LoadEstimate,
+    pub(crate) correction: LatencyCorrection,
+    pub(crate) breaker: SiteBreaker,
     /// When the next report is overdue. Silence is doubted once: a site that then answers needs no reports to serve.
     pub(crate) silent_at: Option<Mono>,
     /// Whether it is, and nothing was answered since.
@@ -75,20 +75,20 @@ pub(crate) struct Target {
 
 /// A possible decision and its cost.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Bid {
-    pub(crate) decision: Decision,
+pub(crate) struct ScoredSite {
+    pub(crate) decision: SiteDecision,
     pub(crate) cost: f64,
 }
 
-impl Target {
-    pub(crate) fn new(site: Site, profile: Profile, slow: Duration) -> Self {
+impl SiteTarget {
+    pub(crate) fn new(site: Site, profile: SiteProfile, slow: Duration) -> Self {
         Self {
             site,
             profile,
-            pull: profile.pull(),
-            load: Estimate::default(),
-            correction: Correction::default(),
-            failover: Failover::new(slow),
+            proximity_weight: profile.proximity_weight(),
+            load: LoadEstimate::default(),
+            correction: LatencyCorrection::default(),
+            breaker: SiteBreaker::new(slow),
             silent_at: None,
             is_silent: false,
             paced_until: Mono::ZERO,
@@ -96,12 +96,18 @@ impl Target {
         }
     }
 
-    pub(crate) fn set_profile(&mut self, profile: Profile) {
-        (self.profile, self.pull) = (profile, profile.pull());
+    pub(crate) fn set_profile(&mut self, profile: SiteProfile) {
+        (self.profile, self.proximity_weight) = (profile, profile.proximity_weight());
     }
 
-    pub(crate) fn bid(&self, call: &Call, cached: Tokens, reason: Reason, now: Mono) -> Bid {
-        let Profile { rtt, speed, rates, egress, .. } = &self.profile;
+    pub(crate) fn score(
+        &self,
+        call: &SteeringRequest,
+        cached: Tokens,
+        reason: ChoiceReason,
+        now: Mono,
+    ) -> ScoredSite {
+        let SiteProfile { rtt, speed, rates, egress, .. } = &self.profile;
         let factor = self.correction.factor(now);
         let prefill = speed.prefill(call.input, cached);
         let nominal = self.load.wait(speed, self.profile.replicas, now).saturating_add(prefill);
@@ -110,33 +116,35 @@ impl Target {
         let usage = Usage { cached_input: cached, ..Usage::of_text(call.input, call.output) };
         let price = rates.as_ref().map_or(0.0, |rates| rates.cost(&usage).0 as f64);
         let traffic = call.input.saturating_add(call.output).0 as f64 * egress.0 as f64 / 1e6;
-        let spared = speed.prefill(call.input, Tokens(0)).saturating_sub(prefill).as_secs_f64();
-        let crowding = (self.load.fill(speed, now) - CROWDED).max(0.0) / (1.0 - CROWDED);
-        let cost = first_byte - SPARED * spared
-            + crowding * (f64::from(speed.call_ms) / 50e3).min(DEAREST)
+        let saved = speed.prefill(call.input, Tokens(0)).saturating_sub(prefill).as_secs_f64();
+        let congestion = (self.load.utilization(speed, now) - CONGESTION_THRESHOLD).max(0.0)
+            / (1.0 - CONGESTION_THRESHOLD);
+        let cost = first_byte - CACHE_HIT_WEIGHT * saved
+            + congestion * (f64::from(speed.call_ms) / 50e3).min(MAX_CONGESTION_COST_S)
             + self.correction.penalty(now)
             + decode / call.preferences.decode.as_secs_f64().max(1e-3)
             + (price + traffic) / call.preferences.money.0.max(1) as f64;
         let first_byte = Duration::try_from_secs_f64(first_byte).unwrap_or(Duration::MAX);
-        Bid { decision: Decision { site: self.site, reason, first_byte, nominal, prefill }, cost }
+        ScoredSite { decision: SiteDecision { site: self.site, reason, first_byte, nominal, prefill }, cost }
     }
 
     /// Of a site that has fallen silent, one failure of transport is proof enough.
-    pub(crate) fn record(&mut self, outcome: Outcome, began: Mono, now: Mono, draw: u64) {
-        self.failover.handle(Event::Outcome(outcome, began), now, draw);
-        self.is_silent &= outcome == Outcome::Unreachable;
+    pub(crate) fn record(&mut self, outcome: BreakerOutcome, began: Mono, now: Mono, random: u64) {
+        self.breaker.handle(BreakerEvent::Outcome(outcome, began), now, random);
+        self.is_silent &= outcome == BreakerOutcome::Unreachable;
         if self.is_silent {
-            self.failover.handle(Event::Condemned, now, draw);
+            self.breaker.handle(BreakerEvent::ReportedDown, now, random);
         }
     }
 
-    pub(crate) fn tick(&mut self, now: Mono, draw: u64) {
-        self.slow_since = (self.correction.slowdown(now) > SLOW).then(|| self.slow_since.unwrap_or(now));
+    pub(crate) fn tick(&mut self, now: Mono, random: u64) {
+        self.slow_since =
+            (self.correction.slowdown(now) > MAX_SLOWDOWN).then(|| self.slow_since.unwrap_or(now));
         let is_silent = self.silent_at.take_if(|at| now >= *at).is_some();
         self.is_silent |= is_silent;
         if is_silent || self.slow_since.is_some_and(|since| now >= since + SLOW_FOR) {
-            self.failover.handle(Event::Doubt, now, draw);
+            self.breaker.handle(BreakerEvent::Suspected, now, random);
         }
-        self.failover.handle(Event::Tick, now, draw);
+        self.breaker.handle(BreakerEvent::Tick, now, random);
     }
 }

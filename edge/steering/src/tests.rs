@@ -3,25 +3,32 @@ use std::time::Duration;
 use base::{Mono, NanoUsd, Priority, Rates, Tokens, WallMs};
 use fastrand::Rng;
 use proptest::prelude::*;
-use upstream::{Outcome, Speed};
-use wire::regions::{ClassId, Load, Order, OrderKind, Row, Site, Sites, Table};
+use upstream::{BreakerOutcome, ModelSpeed};
+use wire::regions::{
+    ClassId, ClassWeights, OrderKind, PoolLoadReport, Site, SiteSet, TrafficOrder, TrafficTable,
+};
 
 use super::*;
 
-const GOOD: Outcome = Outcome::Answered(Duration::from_millis(100));
+const GOOD: BreakerOutcome = BreakerOutcome::Responded(Duration::from_millis(100));
 
 /// REQ PLC-2
 #[test]
 fn calls_stay_near_until_a_report_shows_a_queue_and_an_overtaken_report_is_ignored() {
     let mut edge = Edge::new();
     assert!(edge.percent(0) >= 98);
-    edge.router.hear(
+    edge.router.apply_load_report(
         site(0),
-        Load { sequence: 2, replicas: 4, waits_ms: [900; 4], ..Load::default() },
+        PoolLoadReport { sequence: 2, replicas: 4, waits_ms: [900; 4], ..PoolLoadReport::default() },
         edge.now,
         0,
     );
-    edge.router.hear(site(0), Load { sequence: 1, replicas: 4, ..Load::default() }, edge.now, 0);
+    edge.router.apply_load_report(
+        site(0),
+        PoolLoadReport { sequence: 1, replicas: 4, ..PoolLoadReport::default() },
+        edge.now,
+        0,
+    );
     assert_eq!(edge.percent(0), 0);
 }
 
@@ -29,8 +36,9 @@ fn calls_stay_near_until_a_report_shows_a_queue_and_an_overtaken_report_is_ignor
 fn a_call_that_would_queue_finds_the_one_free_region_of_three_others() {
     let mut edge = Edge::new();
     for index in 0..3 {
-        let load = Load { sequence: 2, replicas: 4, waits_ms: [900; 4], ..Load::default() };
-        edge.router.hear(site(index), load, edge.now, 0);
+        let load =
+            PoolLoadReport { sequence: 2, replicas: 4, waits_ms: [900; 4], ..PoolLoadReport::default() };
+        edge.router.apply_load_report(site(index), load, edge.now, 0);
     }
     assert!(edge.percent(3) >= 98);
 }
@@ -39,7 +47,12 @@ fn a_call_that_would_queue_finds_the_one_free_region_of_three_others() {
 fn calls_leave_a_region_before_its_last_slot_is_taken() {
     let stays_with = |calls| {
         let mut edge = Edge::new();
-        edge.router.hear(site(0), Load { sequence: 2, replicas: 4, calls, ..Load::default() }, edge.now, 0);
+        edge.router.apply_load_report(
+            site(0),
+            PoolLoadReport { sequence: 2, replicas: 4, calls, ..PoolLoadReport::default() },
+            edge.now,
+            0,
+        );
         edge.percent(0)
     };
     assert!(stays_with(190) >= 98 && stays_with(240) == 0);
@@ -48,7 +61,7 @@ fn calls_leave_a_region_before_its_last_slot_is_taken() {
 #[test]
 fn a_decision_allocates_nothing() {
     let mut edge = Edge::new();
-    edge.fail(0, Outcome::Unreachable);
+    edge.fail(0, BreakerOutcome::Unreachable);
     assert_eq!(allocation_counter::measure(|| assert_eq!(edge.percent(0), 0)).count_total, 0);
 }
 
@@ -57,7 +70,7 @@ fn a_decision_allocates_nothing() {
 fn a_tenant_weighs_price_against_time() {
     let mut edge = Edge::new();
     let provider =
-        Profile { rates: Some(Rates { call: NanoUsd(100_000), ..Rates::default() }), ..profile(0) };
+        SiteProfile { rates: Some(Rates { call: NanoUsd(100_000), ..Rates::default() }), ..profile(0) };
     edge.router.configure(&[(site(0), provider), (site(1), profile(1))].into());
     assert!(edge.percent(0) >= 98);
     edge.call.preferences.money = NanoUsd(0);
@@ -68,10 +81,10 @@ fn a_tenant_weighs_price_against_time() {
 #[test]
 fn a_lost_site_is_evacuated_once_replaced_by_its_backup_and_returns_by_a_ramp() {
     let mut edge = Edge::new();
-    edge.fail(0, Outcome::Unreachable);
+    edge.fail(0, BreakerOutcome::Unreachable);
     assert_eq!(
         [(); 2].map(|()| edge.router.tick(&edge.schedule, edge.now, 0).evacuate),
-        [Sites(1), Sites::NONE]
+        [SiteSet(1), SiteSet::NONE]
     );
     assert!(edge.percent(3) >= 98);
     edge.pass(10);
@@ -79,58 +92,61 @@ fn a_lost_site_is_evacuated_once_replaced_by_its_backup_and_returns_by_a_ramp() 
     edge.pass(30);
     assert!((48..60).contains(&edge.percent(0)));
     edge.pass(30);
-    assert_eq!(edge.router.status(site(0)), Some(Status::Up));
+    assert_eq!(edge.router.status(site(0)), Some(SiteStatus::Up));
 }
 
 #[test]
 fn a_flapping_site_is_held_for_ten_minutes_except_for_calls_that_have_no_other() {
     let mut edge = Edge::new();
     for _ in 0..3 {
-        edge.fail(0, Outcome::Unreachable);
+        edge.fail(0, BreakerOutcome::Unreachable);
         edge.pass(30);
     }
     edge.pass(560);
     assert_eq!(edge.percent(0), 0);
-    edge.call.allowed = Sites(1);
+    edge.call.allowed = SiteSet(1);
     assert_eq!(edge.percent(0), 100);
     edge.pass(20);
-    assert_eq!(edge.router.status(site(0)), Some(Status::Ramping));
+    assert_eq!(edge.router.status(site(0)), Some(SiteStatus::Ramping));
 }
 
 #[test]
 fn in_a_panic_reachable_sites_serve_batch_yields_and_nobody_is_accused() {
     let mut edge = Edge::new();
-    edge.fail(0, Outcome::Failed);
-    edge.fail(1, Outcome::Unreachable);
-    edge.fail(2, Outcome::Unreachable);
+    edge.fail(0, BreakerOutcome::Failed);
+    edge.fail(1, BreakerOutcome::Unreachable);
+    edge.fail(2, BreakerOutcome::Unreachable);
     assert!(edge.percent(0) >= 98 && edge.percent(1) == 0);
     assert!(edge.router.suspects_itself() && edge.router.report(edge.now).down.is_empty());
     edge.call.priority = Priority::Batch;
-    assert_eq!(edge.decide(), Err(Refusal::Shed));
+    assert_eq!(edge.decide(), Err(NoSiteError::Shed));
 }
 
 #[test]
 fn a_refusal_names_its_reason() {
     let mut edge = Edge::new();
-    edge.fail(0, Outcome::Unreachable);
+    edge.fail(0, BreakerOutcome::Unreachable);
     let refusal = |call| edge.router.decide(&call, &edge.schedule, edge.now, 0).unwrap_err();
-    assert_eq!(refusal(Call { allowed: Sites(1), ..edge.call }), Refusal::Down);
-    assert_eq!(refusal(Call { allowed: Sites(1 << 9), ..edge.call }), Refusal::NotAllowed);
-    assert_eq!(refusal(Call { input: Tokens(u64::MAX), ..edge.call }), Refusal::TooLong);
-    assert_eq!(refusal(Call { tried: Sites::ALL, ..edge.call }), Refusal::Exhausted);
+    assert_eq!(refusal(SteeringRequest { allowed: SiteSet(1), ..edge.call }), NoSiteError::Down);
+    assert_eq!(refusal(SteeringRequest { allowed: SiteSet(1 << 9), ..edge.call }), NoSiteError::NotAllowed);
+    assert_eq!(refusal(SteeringRequest { input: Tokens(u64::MAX), ..edge.call }), NoSiteError::TooLong);
+    assert_eq!(refusal(SteeringRequest { tried: SiteSet::ALL, ..edge.call }), NoSiteError::Exhausted);
 }
 
 #[test]
 fn a_drain_ends_without_central_even_if_it_claims_not_to() {
     let mut edge = Edge::new();
-    let order =
-        Order { kind: OrderKind::Drain, from: WallMs::default(), until: WallMs::from_millis(u64::MAX) };
+    let order = TrafficOrder {
+        kind: OrderKind::Drain,
+        from: WallMs::default(),
+        until: WallMs::from_millis(u64::MAX),
+    };
     edge.publish(|table| table.orders = [(site(0), order)].into());
     edge.pass(15);
     assert!((45..55).contains(&edge.percent(0)));
     edge.pass(60);
     assert_eq!(edge.percent(0), 0);
-    edge.now = edge.now + Order::LONGEST;
+    edge.now = edge.now + TrafficOrder::MAX_DURATION;
     assert!(edge.percent(0) > 90);
 }
 
@@ -140,19 +156,19 @@ fn a_plan_is_held_then_fades_and_is_never_replaced_by_an_older() {
     let later = [14, 120, 360, 9_000].map(|seconds| now + Duration::from_secs(seconds));
     assert_eq!(
         later.map(|at| schedule.freshness(at)),
-        [Freshness::Fresh, Freshness::Held, Freshness::Fading(0.5), Freshness::Fading(1.0)]
+        [PlanFreshness::Fresh, PlanFreshness::Held, PlanFreshness::Fading(0.5), PlanFreshness::Fading(1.0)]
     );
-    assert!(!schedule.install(Table::default(), Duration::ZERO, later[3]));
+    assert!(!schedule.install(TrafficTable::default(), Duration::ZERO, later[3]));
     schedule.confirm(schedule.table().stamp, later[3]);
-    assert_eq!(schedule.freshness(later[3]), Freshness::Fresh);
+    assert_eq!(schedule.freshness(later[3]), PlanFreshness::Fresh);
 }
 
 #[test]
 fn one_call_in_fifty_is_hedged() {
     let Edge { mut router, schedule, call, now, .. } = Edge::new();
-    let hedges = (0..1_000).filter_map(|drawn| {
+    let hedges = (0..1_000).filter_map(|random| {
         router.arrive(&call);
-        router.hedge(&call, &schedule, now, drawn)
+        router.hedge(&call, &schedule, now, random)
     });
     assert_eq!(hedges.count(), 20);
 }
@@ -165,13 +181,13 @@ proptest! {
     fn nothing_that_happens_relaxes_residency(steps in steps(), allowed in 0..32u64, tried in 0..4u64) {
         let mut edge = Edge::new();
         for step in steps {
-            edge.suffer(step);
-            let (call, drawn) = (Call { allowed: Sites(allowed), tried: Sites(tried), ..edge.call }, edge.rng.u128(..));
+            edge.inject_fault(step);
+            let (call, random) = (SteeringRequest { allowed: SiteSet(allowed), tried: SiteSet(tried), ..edge.call }, edge.rng.u128(..));
             (0..50).for_each(|_| edge.router.arrive(&call));
-            let hedge = edge.router.hedge(&call, &edge.schedule, edge.now, drawn);
-            for decision in edge.router.decide(&call, &edge.schedule, edge.now, drawn).into_iter().chain(hedge) {
+            let hedge = edge.router.hedge(&call, &edge.schedule, edge.now, random);
+            for decision in edge.router.decide(&call, &edge.schedule, edge.now, random).into_iter().chain(hedge) {
                 prop_assert!((call.allowed - call.tried).contains(decision.site));
-                prop_assert_ne!(edge.router.status(decision.site), Some(Status::Latched));
+                prop_assert_ne!(edge.router.status(decision.site), Some(SiteStatus::Latched));
             }
         }
     }
@@ -179,10 +195,10 @@ proptest! {
     #[test]
     fn every_site_that_answers_again_comes_back(steps in steps()) {
         let mut edge = Edge::new();
-        steps.into_iter().for_each(|step| edge.suffer(step));
+        steps.into_iter().for_each(|step| edge.inject_fault(step));
         (0..4).for_each(|index| edge.router.set_latched(site(index), false, edge.now));
         edge.pass(1_800);
-        prop_assert!((0..4).all(|index| edge.router.status(site(index)) == Some(Status::Up)));
+        prop_assert!((0..4).all(|index| edge.router.status(site(index)) == Some(SiteStatus::Up)));
     }
 }
 
@@ -192,38 +208,41 @@ fn steps() -> impl Strategy<Value = Vec<(u8, usize, u32)>> {
 
 /// Four sites: the own, and three that are alike. The plan names the own, and the last as its backup.
 struct Edge {
-    router: Router,
-    schedule: Schedule,
-    call: Call,
+    router: PoolRouter,
+    schedule: PlanState,
+    call: SteeringRequest,
     now: Mono,
     rng: Rng,
 }
 
 impl Edge {
     fn new() -> Self {
-        let (now, call) = (Mono::ZERO, Call::new(ClassId(0), Sites::ALL, Tokens(1_000), Tokens(200)));
+        let (now, call) =
+            (Mono::ZERO, SteeringRequest::new(ClassId(0), SiteSet::ALL, Tokens(1_000), Tokens(200)));
         let mut edge = Self {
-            router: Router::new(Options::default(), now),
-            schedule: Schedule::default(),
+            router: PoolRouter::new(RouterOptions::default(), now),
+            schedule: PlanState::default(),
             call,
             now,
             rng: Rng::with_seed(1),
         };
         edge.router.configure(&(0..4).map(|index| (site(index), profile(index))).collect());
-        let row =
-            Row { weights: vec![(site(0), 1_000)], backups: [(site(0), vec![(site(3), 1_000)])].into() };
+        let row = ClassWeights {
+            weights: vec![(site(0), 1_000)],
+            backups: [(site(0), vec![(site(3), 1_000)])].into(),
+        };
         edge.publish(|table| table.rows = [(ClassId(0), row)].into());
         edge
     }
 
-    fn publish(&mut self, change: impl FnOnce(&mut Table)) {
+    fn publish(&mut self, change: impl FnOnce(&mut TrafficTable)) {
         let mut table = self.schedule.table().clone();
         table.stamp.revision.0 += 1;
         change(&mut table);
         assert!(self.schedule.install(table, Duration::ZERO, self.now));
     }
 
-    fn decide(&mut self) -> Result<Decision, Refusal> {
+    fn decide(&mut self) -> Result<SiteDecision, NoSiteError> {
         self.router.decide(&self.call, &self.schedule, self.now, self.rng.u128(..))
     }
 
@@ -231,8 +250,8 @@ impl Edge {
         (0..2_000).filter(|_| self.decide().unwrap().site == site(index)).count().div_ceil(20)
     }
 
-    fn fail(&mut self, index: usize, outcome: Outcome) {
-        (0..3).for_each(|_| self.router.probed(site(index), outcome, self.now, self.now, 0));
+    fn fail(&mut self, index: usize, outcome: BreakerOutcome) {
+        (0..3).for_each(|_| self.router.record_probe(site(index), outcome, self.now, self.now, 0));
     }
 
     /// Every probe is answered meanwhile.
@@ -240,36 +259,39 @@ impl Edge {
         for _ in 0..seconds {
             self.now = self.now + Duration::from_secs(1);
             for site in self.router.tick(&self.schedule, self.now, 0).probe.iter() {
-                self.router.probed(site, GOOD, self.now, self.now, 0);
+                self.router.record_probe(site, GOOD, self.now, self.now, 0);
             }
         }
     }
 
     /// Failures, lost probes, and reports, plans and calls that make no sense.
-    fn suffer(&mut self, (kind, index, n): (u8, usize, u32)) {
+    fn inject_fault(&mut self, (kind, index, n): (u8, usize, u32)) {
         let (site, span, huge) = (site(index), Duration::from_millis(n.into()), u64::from(n).pow(2));
         match kind {
-            0 => self.fail(index, Outcome::Unreachable),
-            1 => self.fail(index, Outcome::Failed),
+            0 => self.fail(index, BreakerOutcome::Unreachable),
+            1 => self.fail(index, BreakerOutcome::Failed),
             2 => {
-                let load = Load {
+                let load = PoolLoadReport {
                     sequence: huge,
                     age_ms: n * self.rng.u32(..2),
                     replicas: n >> self.rng.u8(..32),
                     calls: n,
                     waits_ms: [n; 4],
                 };
-                self.router.hear(site, load, self.now, huge);
+                self.router.apply_load_report(site, load, self.now, huge);
             }
             3 => self.publish(|table| {
-                table.down = Sites(huge);
+                table.down = SiteSet(huge);
                 table.rows.insert(
                     ClassId(0),
-                    Row { weights: vec![(site, n.try_into().unwrap_or(u16::MAX))], ..Row::default() },
+                    ClassWeights {
+                        weights: vec![(site, n.try_into().unwrap_or(u16::MAX))],
+                        ..ClassWeights::default()
+                    },
                 );
                 table.orders.insert(
                     site,
-                    Order {
+                    TrafficOrder {
                         kind: OrderKind::Drain,
                         from: WallMs::default(),
                         until: WallMs::from_millis(huge),
@@ -281,10 +303,15 @@ impl Edge {
             6 => self.pass(n % 20),
             7 => self.now = self.now + span,
             _ => {
-                self.call = Call { input: Tokens(huge), output: Tokens(huge), session: Some(1), ..self.call };
+                self.call = SteeringRequest {
+                    input: Tokens(huge),
+                    output: Tokens(huge),
+                    session: Some(1),
+                    ..self.call
+                };
                 if let Ok(decision) = self.decide() {
                     let mut attempt = self.router.begin(&self.call, decision, self.now);
-                    self.router.record(&mut attempt, Outcome::Answered(span), self.now, 0);
+                    self.router.record(&mut attempt, BreakerOutcome::Responded(span), self.now, 0);
                     self.router.end(attempt, self.now);
                 }
             }
@@ -293,8 +320,8 @@ impl Edge {
     }
 }
 
-fn profile(index: usize) -> Profile {
-    let speed = Speed {
+fn profile(index: usize) -> SiteProfile {
+    let speed = ModelSpeed {
         prefill_us: 35_000,
         token_ns: 55_000,
         square_ps: 5_500,
@@ -303,7 +330,7 @@ fn profile(index: usize) -> Profile {
         call_ms: 10_000,
     };
     let rtt = Duration::from_millis(if index == 0 { 2 } else { 80 });
-    Profile { rtt, replicas: 4, speed, context: Tokens(u64::MAX - 1), rates: None, egress: NanoUsd(0) }
+    SiteProfile { rtt, replicas: 4, speed, context: Tokens(u64::MAX - 1), rates: None, egress: NanoUsd(0) }
 }
 
 fn site(index: usize) -> Site {

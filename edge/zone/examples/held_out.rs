@@ -9,15 +9,15 @@
 use std::collections::BTreeMap;
 use std::io;
 
-use geo::{Country, Place, Point};
-use zone::RoundTrips;
-use zone::config::Region;
+use geo::{Country, GeoLocation, GeoPoint};
+use zone::RttModel;
+use zone::config::DnsRegion;
 
-const DRAWS: u64 = 20;
+const SEEDS: u64 = 20;
 const FOLDS: u64 = 5;
 
 #[derive(Clone, Copy)]
-enum Held {
+enum HeldOut {
     Pairs,
     Clients,
     All,
@@ -25,7 +25,7 @@ enum Held {
 
 struct Site {
     name: String,
-    place: Place,
+    place: GeoLocation,
     /// The same, as a file of measurements says it.
     head: String,
     ms: BTreeMap<String, f64>,
@@ -35,19 +35,19 @@ fn main() {
     let sites = read();
     println!("regions, then % within 10 ms when held out are: pairs, whole clients, all (distance alone)");
     for regions in [3, 6, 12, 24] {
-        let [pairs, clients, all] = [Held::Pairs, Held::Clients, Held::All].map(|held| {
-            let judged: Vec<_> = (0..DRAWS).flat_map(|draw| play(&sites, regions, held, draw)).collect();
+        let [pairs, clients, all] = [HeldOut::Pairs, HeldOut::Clients, HeldOut::All].map(|held| {
+            let judged: Vec<_> = (0..SEEDS).flat_map(|seed| evaluate(&sites, regions, held, seed)).collect();
             100.0 * judged.iter().filter(|good| **good).count() as f64 / judged.len() as f64
         });
         println!("{regions} {pairs:.1} {clients:.1} {all:.1}");
     }
 }
 
-fn play(sites: &[Site], regions: usize, held: Held, draw: u64) -> Vec<bool> {
+fn evaluate(sites: &[Site], regions: usize, held: HeldOut, seed: u64) -> Vec<bool> {
     let mut sites: Vec<_> = sites.iter().collect();
-    sites.sort_by_key(|site| lot(draw, &site.name, "order"));
+    sites.sort_by_key(|site| hash(seed, &site.name, "order"));
     let (edges, clients) = sites.split_at(regions);
-    let region = |at: usize| Region {
+    let region = |at: usize| DnsRegion {
         name: format!("r{at}").parse().unwrap(),
         point: edges[at].place.point.unwrap(),
         edges: Vec::new(),
@@ -57,17 +57,16 @@ fn play(sites: &[Site], regions: usize, held: Held, draw: u64) -> Vec<bool> {
     let mut judged = Vec::new();
     for fold in 0..FOLDS {
         let is_held = |client: &Site, at: usize| match held {
-            Held::Pairs => lot(draw, &client.name, &edges[at].name) % FOLDS == fold,
-            Held::Clients => lot(draw, &client.name, "fold") % FOLDS == fold,
-            Held::All => true,
+            HeldOut::Pairs => hash(seed, &client.name, &edges[at].name) % FOLDS == fold,
+            HeldOut::Clients => hash(seed, &client.name, "fold") % FOLDS == fold,
+            HeldOut::All => true,
         };
         let row = |client: &&Site| {
             let known = (0..regions).filter(|at| !is_held(client, *at));
             let times: Vec<_> = known.map(|at| format!("ms.r{at} = {}\n", truth(client, at))).collect();
             (!times.is_empty()).then(|| client.head.clone() + &times.concat())
         };
-        let model =
-            RoundTrips::parse("", &clients.iter().filter_map(row).collect::<String>(), &named).unwrap();
+        let model = RttModel::parse("", &clients.iter().filter_map(row).collect::<String>(), &named).unwrap();
         for client in clients {
             let expected = model.expected_ms(&client.place).unwrap();
             let chosen = (0..regions).min_by(|a, b| expected[*a].total_cmp(&expected[*b])).unwrap();
@@ -87,16 +86,17 @@ fn read() -> Vec<Site> {
             site.ms.insert(second.to_owned(), third.parse().unwrap());
             continue;
         }
-        let (code, asn) = (codes.next().unwrap(), (lot(0, name.split(':').next().unwrap(), "") >> 32) as u32);
-        let point = Point::new(second.parse().unwrap(), third.parse().unwrap());
-        let place = Place { country: Country::new(&code), asn: Some(asn), point };
+        let (code, asn) =
+            (codes.next().unwrap(), (hash(0, name.split(':').next().unwrap(), "") >> 32) as u32);
+        let point = GeoPoint::new(second.parse().unwrap(), third.parse().unwrap());
+        let place = GeoLocation { country: Country::new(&code), asn: Some(asn), point };
         let head = format!("[[from]]\ncountry = '{code}'\nasn = {asn}\nat = [{second}, {third}]\n");
         sites.push(Site { name: name.to_owned(), place, head, ms: BTreeMap::new() });
     }
     sites
 }
 
-fn lot(draw: u64, one: &str, other: &str) -> u64 {
-    let stir = |lot: u64, byte| (lot.rotate_left(29) ^ u64::from(byte)).wrapping_mul(0x9e37_79b9_7f4a_7c15);
-    one.bytes().chain(other.bytes()).fold(draw, stir)
+fn hash(seed: u64, one: &str, other: &str) -> u64 {
+    let stir = |hash: u64, byte| (hash.rotate_left(29) ^ u64::from(byte)).wrapping_mul(0x9e37_79b9_7f4a_7c15);
+    one.bytes().chain(other.bytes()).fold(seed, stir)
 }

@@ -8,23 +8,23 @@ use std::net::IpAddr;
 use hickory_proto::rr::{RData, RecordType};
 use hickory_proto::serialize::binary::BinEncodable as _;
 
-use crate::chart::Client;
-use crate::config::{Config, Second, Service};
-use crate::{Standing, State, mix};
+use crate::config::{DnsConfig, SecondAddress, ServiceName};
+use crate::proximity::DnsClient;
+use crate::{EdgeDnsState, EdgeDnsStatus, mix};
 
 /// Addresses told when every edge is down.
-const MOST: usize = 8;
+const MAX_ADDRESSES: usize = 8;
 
 /// The edges behind one name.
 #[derive(Debug)]
-pub(crate) struct Pool {
-    pub(crate) service: Service,
+pub(crate) struct EdgePool {
+    pub(crate) service: ServiceName,
     /// One for each address.
-    members: Vec<Member>,
+    members: Vec<PoolMember>,
 }
 
 #[derive(Debug)]
-struct Member {
+struct PoolMember {
     edge: usize,
     region: usize,
     kind: RecordType,
@@ -35,18 +35,18 @@ struct Member {
 
 /// An edge as one client sees it; the least is the nearest, and lots decide within a region.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-struct Candidate<'a> {
+struct EdgeCandidate<'a> {
     rank: u8,
-    lot: u64,
+    hash: u64,
     /// The last rank that is about as near.
-    reach: u8,
-    state: State,
+    near_until: u8,
+    state: EdgeDnsState,
     sheds: bool,
     address: &'a IpAddr,
 }
 
-impl Pool {
-    pub(crate) fn new(service: &Service, config: &Config) -> Self {
+impl EdgePool {
+    pub(crate) fn new(service: &ServiceName, config: &DnsConfig) -> Self {
         let (name, mut members) = (service.name.name().to_bytes().unwrap_or_default(), Vec::new());
         for (edge, (region, of, one)) in config.edges().enumerate() {
             if service.regions.as_ref().is_none_or(|bound| bound.contains(&of.name)) {
@@ -54,7 +54,13 @@ impl Pool {
                 let salt = names.fold(0, |salt, byte| mix(salt ^ u64::from(*byte)));
                 let addresses =
                     one.addresses.iter().map(|&address| (RData::from(address).record_type(), address));
-                members.extend(addresses.map(|(kind, address)| Member { edge, region, kind, address, salt }));
+                members.extend(addresses.map(|(kind, address)| PoolMember {
+                    edge,
+                    region,
+                    kind,
+                    address,
+                    salt,
+                }));
             }
         }
         Self { service: service.clone(), members }
@@ -65,32 +71,35 @@ impl Pool {
         self.members.first().map(|one| one.edge) != self.members.last().map(|one| one.edge)
     }
 
-    pub(crate) fn is_settled(&self, edges: &[Standing]) -> bool {
-        self.standings(edges).all(|standing| standing.is_settled)
+    pub(crate) fn is_stable(&self, edges: &[EdgeDnsStatus]) -> bool {
+        self.statuses(edges).all(|status| status.is_stable)
     }
 
     /// Addresses for records of `kind`, the best first. None when only edges of the other family are well.
     pub(crate) fn choose(
         &self,
         kind: RecordType,
-        client: &Client<'_>,
-        edges: &[Standing],
+        client: &DnsClient<'_>,
+        edges: &[EdgeDnsStatus],
     ) -> impl Iterator<Item = IpAddr> {
-        let best = self.standings(edges).map(|standing| standing.state).min().unwrap_or(State::Down);
-        let mut seen = Vec::with_capacity(self.members.len());
-        seen.extend(
-            self.members.iter().filter(|one| one.kind == kind).filter_map(|one| one.seen_by(client, edges)),
+        let best = self.statuses(edges).map(|status| status.state).min().unwrap_or(EdgeDnsState::Down);
+        let mut candidates = Vec::with_capacity(self.members.len());
+        candidates.extend(
+            self.members
+                .iter()
+                .filter(|one| one.kind == kind)
+                .filter_map(|one| one.to_candidate(client, edges)),
         );
-        let all = seen.iter();
-        let mut chosen = [None; MOST];
-        if best == State::Down {
+        let all = candidates.iter();
+        let mut chosen = [None; MAX_ADDRESSES];
+        if best == EdgeDnsState::Down {
             let mut last = None;
-            for place in &mut chosen {
-                *place = all.clone().filter(|one| Some(*one) > last).min();
-                last = place.or(last);
+            for slot in &mut chosen {
+                *slot = all.clone().filter(|one| Some(*one) > last).min();
+                last = slot.or(last);
             }
         } else {
-            let usable = all.filter(|one| one.state <= best.max(State::Doubted));
+            let usable = all.filter(|one| one.state <= best.max(EdgeDnsState::Doubted));
             chosen[0] = first(usable.clone());
             chosen[1] = chosen[0].and_then(|first| self.second(first, usable));
         }
@@ -100,33 +109,34 @@ impl Pool {
     /// One known to be well comes before one of another region, and that before one with room.
     fn second<'a, 'b>(
         &self,
-        first: &'a Candidate<'b>,
-        usable: impl Iterator<Item = &'a Candidate<'b>>,
-    ) -> Option<&'a Candidate<'b>> {
-        let is_wanted = |one: &Candidate<'_>| match self.service.second {
-            Second::Always => true,
-            Second::Near => one.rank <= first.reach && !one.sheds,
-            Second::Never => false,
+        first: &'a EdgeCandidate<'b>,
+        usable: impl Iterator<Item = &'a EdgeCandidate<'b>>,
+    ) -> Option<&'a EdgeCandidate<'b>> {
+        let is_wanted = |one: &EdgeCandidate<'_>| match self.service.second {
+            SecondAddress::Always => true,
+            SecondAddress::Near => one.rank <= first.near_until && !one.sheds,
+            SecondAddress::Never => false,
         };
-        let others = usable.filter(|one| *one != first && (first.state == State::Doubted || is_wanted(one)));
+        let others =
+            usable.filter(|one| *one != first && (first.state == EdgeDnsState::Doubted || is_wanted(one)));
         others.min_by_key(|one| (one.state, one.rank == first.rank, one.sheds, *one))
     }
 
-    fn standings<'e>(&self, edges: &'e [Standing]) -> impl Iterator<Item = &'e Standing> {
+    fn statuses<'e>(&self, edges: &'e [EdgeDnsStatus]) -> impl Iterator<Item = &'e EdgeDnsStatus> {
         self.members.iter().filter_map(|one| edges.get(one.edge))
     }
 }
 
-impl Member {
-    fn seen_by(&self, client: &Client<'_>, edges: &[Standing]) -> Option<Candidate<'_>> {
-        let (standing, near) = (edges.get(self.edge)?, client.regions.get(self.region)?);
-        let lot = mix(client.prefix ^ self.salt);
-        let sheds = lot % 1_000 < u64::from(standing.shed_per_mille);
-        Some(Candidate {
+impl PoolMember {
+    fn to_candidate(&self, client: &DnsClient<'_>, edges: &[EdgeDnsStatus]) -> Option<EdgeCandidate<'_>> {
+        let (status, near) = (edges.get(self.edge)?, client.regions.get(self.region)?);
+        let hash = mix(client.prefix ^ self.salt);
+        let sheds = hash % 1_000 < u64::from(status.shed_per_mille);
+        Some(EdgeCandidate {
             rank: near.rank,
-            lot,
-            reach: near.reach,
-            state: standing.state,
+            hash,
+            near_until: near.near_until,
+            state: status.state,
             sheds,
             address: &self.address,
         })
@@ -134,10 +144,12 @@ impl Member {
 }
 
 /// The nearest, unless it sheds this client and one about as near does not.
-fn first<'a, 'b>(usable: impl Iterator<Item = &'a Candidate<'b>> + Clone) -> Option<&'a Candidate<'b>> {
+fn first<'a, 'b>(
+    usable: impl Iterator<Item = &'a EdgeCandidate<'b>> + Clone,
+) -> Option<&'a EdgeCandidate<'b>> {
     let nearest = usable.clone().min()?;
     if !nearest.sheds {
         return Some(nearest);
     }
-    usable.filter(|one| !one.sheds && one.rank <= nearest.reach).min().or(Some(nearest))
+    usable.filter(|one| !one.sheds && one.rank <= nearest.near_until).min().or(Some(nearest))
 }

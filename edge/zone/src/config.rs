@@ -7,23 +7,23 @@ use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
 
 use base::{Name, RegionName};
-use geo::Point;
+use geo::GeoPoint;
 
-use crate::Domain;
+use crate::DomainName;
 pub use read::{databases, dns};
 pub(crate) use values::{count, decimal, parse, point};
 
 /// A zone and how it is served.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Config {
+pub struct DnsConfig {
     /// Addresses to bind, each for UDP and TCP.
     pub listen: Vec<SocketAddr>,
     /// The name that was delegated.
-    pub zone: Domain,
+    pub zone: DomainName,
     /// To whom it was.
-    pub name_servers: Vec<Domain>,
+    pub name_servers: Vec<DomainName>,
     /// The operator's mailbox, with a dot for the `@`.
-    pub hostmaster: Domain,
+    pub hostmaster: DomainName,
     /// The zone's version, for those who watch it.
     pub serial: u32,
     /// Seconds that an answer with edges lives.
@@ -33,16 +33,16 @@ pub struct Config {
     /// File of measured round trips.
     pub round_trips: Option<PathBuf>,
     /// Where edges are; each is a domain of failure.
-    pub regions: Vec<Region>,
+    pub regions: Vec<DnsRegion>,
     /// Names that stand for edges.
-    pub names: Vec<Service>,
+    pub names: Vec<ServiceName>,
     /// Names with records that are the same for everybody.
-    pub records: Vec<Fixed>,
+    pub records: Vec<StaticRecords>,
 }
 
-impl Config {
+impl DnsConfig {
     /// Every edge after its region's number and its region.
-    pub fn edges(&self) -> impl Iterator<Item = (usize, &Region, &Edge)> {
+    pub fn edges(&self) -> impl Iterator<Item = (usize, &DnsRegion, &DnsEdge)> {
         let regions = self.regions.iter().enumerate();
         regions.flat_map(|(at, region)| region.edges.iter().map(move |edge| (at, region, edge)))
     }
@@ -50,18 +50,18 @@ impl Config {
 
 /// A region that callers are sent to.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Region {
+pub struct DnsRegion {
     /// As in its edges' certificates.
     pub name: RegionName,
     /// Where it is.
-    pub point: Point,
+    pub point: GeoPoint,
     /// Its edges.
-    pub edges: Vec<Edge>,
+    pub edges: Vec<DnsEdge>,
 }
 
 /// An edge that callers are sent to.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Edge {
+pub struct DnsEdge {
     /// As in its certificate.
     pub name: Name,
     /// Where callers reach it: one of each family at most.
@@ -70,9 +70,9 @@ pub struct Edge {
 
 /// A name that stands for edges.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Service {
+pub struct ServiceName {
     /// The name.
-    pub name: Domain,
+    pub name: DomainName,
     /// The regions it is bound to; `None`: all.
     pub regions: Option<Vec<RegionName>>,
     /// The port in its HTTPS record.
@@ -80,12 +80,12 @@ pub struct Service {
     /// Whether that offers HTTP/3.
     pub http3: bool,
     /// When answers have a second address.
-    pub second: Second,
+    pub second: SecondAddress,
 }
 
 /// When answers have a second address.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Second {
+pub enum SecondAddress {
     /// However far it is.
     Always,
     /// When it is about as near as the first.
@@ -96,9 +96,9 @@ pub enum Second {
 
 /// Records of one name that are the same for everybody.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Fixed {
+pub struct StaticRecords {
     /// The name.
-    pub name: Domain,
+    pub name: DomainName,
     /// Seconds that they live.
     pub ttl_s: u32,
     /// A and AAAA.

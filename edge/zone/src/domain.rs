@@ -6,9 +6,9 @@ use hickory_proto::rr::Name;
 
 /// A whole domain name.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Domain(Name);
+pub struct DomainName(Name);
 
-impl Domain {
+impl DomainName {
     /// `None` unless `text` is labels of letters, digits, `-` and `_` between dots, within the lengths of DNS.
     #[must_use]
     pub fn new(text: &str) -> Option<Self> {
@@ -22,12 +22,12 @@ impl Domain {
     }
 
     /// Whether `name` is this one or below it.
-    pub(crate) fn holds(&self, name: &Name) -> bool {
+    pub(crate) fn contains(&self, name: &Name) -> bool {
         self.0.zone_of(name)
     }
 }
 
-impl fmt::Display for Domain {
+impl fmt::Display for DomainName {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&self.0.iter().map(String::from_utf8_lossy).collect::<Vec<_>>().join("."))
     }

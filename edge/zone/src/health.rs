@@ -7,31 +7,31 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use base::{Mono, RegionName};
-use wire::health::Vitals;
+use wire::health::HealthReport;
 
-use crate::config::Config;
+use crate::config::DnsConfig;
 
 /// An edge that said nothing for so long is down: five beats.
-const SILENCE: Duration = Duration::from_millis(1_250);
+const HEARTBEAT_TIMEOUT: Duration = Duration::from_millis(1_250);
 
 /// Time for the links of a name server that starts.
-const GRACE: Duration = Duration::from_secs(5);
+const STARTUP_GRACE: Duration = Duration::from_secs(5);
 
 /// An edge that was lost must be well for so long.
 const PROBATION: Duration = Duration::from_secs(10);
 
 /// For so long after a change another is likely; for so long load must stay lower before less is shed.
-const CALM: Duration = Duration::from_secs(60);
+const STABLE_AFTER: Duration = Duration::from_secs(60);
 
 /// Loads in thousandths at which an edge begins to shed, and sheds all.
-const MARKS: (u16, u16) = (700, 900);
+const SHED_LOAD_RANGE: (u16, u16) = (700, 900);
 
 /// What is shed moves by so many thousandths in so much time at most, since answers take that long to act.
-const STEP: (u16, Duration) = (100, Duration::from_secs(10));
+const MAX_SHED_STEP: (u16, Duration) = (100, Duration::from_secs(10));
 
 /// Whether an edge belongs in answers; the best first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum State {
+pub enum EdgeDnsState {
     /// It is ready.
     Up,
     /// It is silent, which may be the name server's fault: told, but with a second address.
@@ -44,160 +44,170 @@ pub enum State {
 
 /// What answers need to know of an edge.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Standing {
+pub struct EdgeDnsStatus {
     /// Whether it belongs in them.
-    pub state: State,
+    pub state: EdgeDnsState,
     /// Of a thousand prefixes, how many go to a neighbour.
     pub shed_per_mille: u16,
     /// Whether that is likely to stay.
-    pub is_settled: bool,
+    pub is_stable: bool,
 }
 
 /// What a name server knows of the edges of its zone.
 #[derive(Debug)]
-pub struct Health {
+pub struct EdgeHealthTracker {
     home: RegionName,
-    begun: Mono,
-    out: BTreeSet<RegionName>,
-    edges: Vec<Watched>,
+    started: Mono,
+    excluded: BTreeSet<RegionName>,
+    edges: Vec<TrackedEdge>,
 }
 
 #[derive(Debug)]
-struct Watched {
+struct TrackedEdge {
     region: RegionName,
-    last: Option<(Mono, Vitals)>,
-    state: State,
+    last: Option<(Mono, HealthReport)>,
+    state: EdgeDnsState,
     changed: Mono,
     was_up: bool,
-    shed: Shed,
+    shed: LoadShedder,
 }
 
 #[derive(Debug, Default)]
-struct Shed {
+struct LoadShedder {
     per_mille: u16,
     next_step: Mono,
     /// When the load last asked for as much or more.
     needed: Mono,
 }
 
-impl Health {
+impl EdgeHealthTracker {
     /// Of a name server in region `home` that has heard nothing yet.
     #[must_use]
-    pub fn new(config: &Config, home: RegionName, now: Mono) -> Self {
-        let edges = config.edges().map(|(_, region, _)| Watched {
+    pub fn new(config: &DnsConfig, home: RegionName, now: Mono) -> Self {
+        let edges = config.edges().map(|(_, region, _)| TrackedEdge {
             region: region.name.clone(),
             last: None,
-            state: State::Doubted,
+            state: EdgeDnsState::Doubted,
             changed: now,
             was_up: false,
-            shed: Shed::default(),
+            shed: LoadShedder::default(),
         });
-        Self { home, begun: now, out: BTreeSet::new(), edges: edges.collect() }
+        Self { home, started: now, excluded: BTreeSet::new(), edges: edges.collect() }
     }
 
-    /// An edge, numbered as in [`Config::edges`], said how it is.
-    pub fn heard(&mut self, edge: usize, vitals: Vitals, now: Mono) {
+    /// An edge, numbered as in [`DnsConfig::edges`], said how it is.
+    pub fn record_health(&mut self, edge: usize, report: HealthReport, now: Mono) {
         if let Some(edge) = self.edges.get_mut(edge) {
-            edge.last = Some((now, vitals));
+            edge.last = Some((now, report));
         }
     }
 
     /// From now on these regions, and no others, are out whatever their edges say.
-    pub fn rule_out(&mut self, regions: BTreeSet<RegionName>) {
-        self.out = regions;
+    pub fn set_excluded_regions(&mut self, regions: BTreeSet<RegionName>) {
+        self.excluded = regions;
     }
 
-    /// How each edge stands now, in the order of [`Config::edges`].
-    pub fn judge(&mut self, now: Mono) -> Vec<Standing> {
-        let doubts = now.since(self.begun) < GRACE || self.is_cut_off(now);
-        let judge = |edge: &mut Watched| {
-            let state = if self.out.contains(&edge.region) { State::Down } else { edge.next(doubts, now) };
+    /// How each edge stands now, in the order of [`DnsConfig::edges`].
+    pub fn evaluate(&mut self, now: Mono) -> Vec<EdgeDnsStatus> {
+        let is_uncertain = now.since(self.started) < STARTUP_GRACE || self.is_partitioned(now);
+        let evaluate = |edge: &mut TrackedEdge| {
+            let state = if self.excluded.contains(&edge.region) {
+                EdgeDnsState::Down
+            } else {
+                edge.next(is_uncertain, now)
+            };
             edge.enter(state, now)
         };
-        self.edges.iter_mut().map(judge).collect()
+        self.edges.iter_mut().map(evaluate).collect()
     }
 
     /// No other region is heard, and at least two of them for no known reason.
-    fn is_cut_off(&self, now: Mono) -> bool {
+    fn is_partitioned(&self, now: Mono) -> bool {
         let others = || self.edges.iter().filter(|edge| edge.region != self.home);
-        let lost = others().filter(|edge| !edge.took_leave() && !self.out.contains(&edge.region));
+        let lost =
+            others().filter(|edge| !edge.reported_not_ready() && !self.excluded.contains(&edge.region));
         others().all(|edge| edge.fresh(now).is_none())
             && lost.map(|edge| &edge.region).collect::<BTreeSet<_>>().len() > 1
     }
 }
 
-impl Watched {
-    fn fresh(&self, now: Mono) -> Option<Vitals> {
-        self.last.filter(|(at, _)| now.since(*at) < SILENCE).map(|(_, vitals)| vitals)
+impl TrackedEdge {
+    fn fresh(&self, now: Mono) -> Option<HealthReport> {
+        self.last.filter(|(at, _)| now.since(*at) < HEARTBEAT_TIMEOUT).map(|(_, report)| report)
     }
 
-    fn took_leave(&self) -> bool {
-        self.last.is_some_and(|(_, vitals)| !vitals.ready)
+    fn reported_not_ready(&self) -> bool {
+        self.last.is_some_and(|(_, report)| !report.ready)
     }
 
-    fn next(&self, doubts: bool, now: Mono) -> State {
-        if self.took_leave() {
-            return State::Down;
+    fn next(&self, is_uncertain: bool, now: Mono) -> EdgeDnsState {
+        if self.reported_not_ready() {
+            return EdgeDnsState::Down;
         }
         if self.fresh(now).is_none() {
-            return if doubts { State::Doubted } else { State::Down };
+            return if is_uncertain { EdgeDnsState::Doubted } else { EdgeDnsState::Down };
         }
         match self.state {
-            State::Down if self.was_up => State::Returning,
-            State::Returning if now.since(self.changed) < PROBATION => State::Returning,
-            State::Up | State::Doubted | State::Returning | State::Down => State::Up,
+            EdgeDnsState::Down if self.was_up => EdgeDnsState::Returning,
+            EdgeDnsState::Returning if now.since(self.changed) < PROBATION => EdgeDnsState::Returning,
+            EdgeDnsState::Up | EdgeDnsState::Doubted | EdgeDnsState::Returning | EdgeDnsState::Down => {
+                EdgeDnsState::Up
+            }
         }
     }
 
-    fn enter(&mut self, state: State, now: Mono) -> Standing {
+    fn enter(&mut self, state: EdgeDnsState, now: Mono) -> EdgeDnsStatus {
         if state != self.state {
             (self.state, self.changed) = (state, now);
         }
-        self.was_up |= state == State::Up;
-        self.shed.follow(self.fresh(now).map_or(0, |vitals| vitals.load_per_mille), now);
+        self.was_up |= state == EdgeDnsState::Up;
+        self.shed.update(self.fresh(now).map_or(0, |report| report.load_per_mille), now);
         let shed_per_mille = self.shed.per_mille;
-        let is_settled = state != State::Doubted && shed_per_mille == 0 && now.since(self.changed) >= CALM;
-        Standing { state, shed_per_mille, is_settled }
+        let is_stable =
+            state != EdgeDnsState::Doubted && shed_per_mille == 0 && now.since(self.changed) >= STABLE_AFTER;
+        EdgeDnsStatus { state, shed_per_mille, is_stable }
     }
 }
 
-impl Shed {
-    fn follow(&mut self, load: u16, now: Mono) {
-        let wanted = (load.clamp(MARKS.0, MARKS.1) - MARKS.0) * (1_000 / (MARKS.1 - MARKS.0));
+impl LoadShedder {
+    fn update(&mut self, load: u16, now: Mono) {
+        let wanted = (load.clamp(SHED_LOAD_RANGE.0, SHED_LOAD_RANGE.1) - SHED_LOAD_RANGE.0)
+            * (1_000 / (SHED_LOAD_RANGE.1 - SHED_LOAD_RANGE.0));
         if wanted >= self.per_mille {
             self.needed = now;
         }
-        if now >= self.next_step && (wanted > self.per_mille || now.since(self.needed) >= CALM) {
-            self.per_mille = wanted.clamp(self.per_mille.saturating_sub(STEP.0), self.per_mille + STEP.0);
-            self.next_step = now + STEP.1;
+        if now >= self.next_step && (wanted > self.per_mille || now.since(self.needed) >= STABLE_AFTER) {
+            self.per_mille = wanted
+                .clamp(self.per_mille.saturating_sub(MAX_SHED_STEP.0), self.per_mille + MAX_SHED_STEP.0);
+            self.next_step = now + MAX_SHED_STEP.1;
         }
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::State::{Doubted, Down, Returning, Up};
+    use super::EdgeDnsState::{Doubted, Down, Returning, Up};
     use super::*;
 
-    const WELL: Option<Vitals> = Some(Vitals { ready: true, load_per_mille: 0 });
-    const LEAVING: Option<Vitals> = Some(Vitals { ready: false, load_per_mille: 0 });
+    const WELL: Option<HealthReport> = Some(HealthReport { ready: true, load_per_mille: 0 });
+    const LEAVING: Option<HealthReport> = Some(HealthReport { ready: false, load_per_mille: 0 });
 
     #[test]
     fn a_silent_edge_leaves_at_once_and_returns_after_ten_good_seconds() {
-        let mut story = Story::new();
+        let mut story = HealthScenario::new();
         assert_eq!(story.states(1_000, [WELL, WELL, None]), [Up; 3]);
         assert_eq!(story.states(250, [WELL, WELL, None]), [Up, Up, Down]);
         assert_eq!(story.states(9_000, [WELL; 3])[2], Returning);
         assert_eq!(story.states(250, [WELL, WELL, LEAVING])[2], Down);
         assert_eq!(story.states(10_000, [WELL; 3])[2], Returning);
         assert_eq!(story.states(250, [WELL; 3])[2], Up);
-        assert!(!story.pass(59_750, [WELL; 3])[2].is_settled);
-        assert!(story.pass(250, [WELL; 3])[2].is_settled);
+        assert!(!story.pass(59_750, [WELL; 3])[2].is_stable);
+        assert!(story.pass(250, [WELL; 3])[2].is_stable);
     }
 
     #[test]
     fn a_name_server_that_loses_all_other_regions_doubts_itself_unless_they_took_leave() {
-        let mut story = Story::new();
+        let mut story = HealthScenario::new();
         assert_eq!(story.states(2_000, [WELL, None, None]), [Up, Doubted, Doubted]);
         assert_eq!(story.states(250, [WELL, WELL, LEAVING]), [Up, Up, Down]);
         assert_eq!(story.states(2_000, [WELL, None, None]), [Up, Down, Down]);
@@ -205,18 +215,18 @@ mod tests {
 
     #[test]
     fn a_region_that_is_ruled_out_is_down_whatever_it_says() {
-        let mut story = Story::new();
-        story.health.rule_out(["us".parse().unwrap()].into());
+        let mut story = HealthScenario::new();
+        story.health.set_excluded_regions(["us".parse().unwrap()].into());
         assert_eq!(story.states(250, [WELL; 3]), [Up, Down, Up]);
-        story.health.rule_out(BTreeSet::new());
+        story.health.set_excluded_regions(BTreeSet::new());
         assert_eq!(story.states(10_250, [WELL; 3]), [Up; 3]);
     }
 
     #[test]
     fn shedding_rises_in_steps_and_falls_after_a_calm_minute() {
-        let mut story = Story::new();
+        let mut story = HealthScenario::new();
         let mut shed = |ms, load_per_mille| {
-            story.pass(ms, [Some(Vitals { ready: true, load_per_mille }); 3])[0].shed_per_mille
+            story.pass(ms, [Some(HealthReport { ready: true, load_per_mille }); 3])[0].shed_per_mille
         };
         assert_eq!(
             [shed(1_000, 700), shed(10_000, 800), shed(10_000, 800), shed(90_000, 800)],
@@ -228,33 +238,35 @@ mod tests {
         );
     }
 
-    struct Story {
-        health: Health,
+    struct HealthScenario {
+        health: EdgeHealthTracker,
         now: Mono,
     }
 
-    impl Story {
+    impl HealthScenario {
         fn new() -> Self {
             let now = Mono::default();
-            let mut story =
-                Self { health: Health::new(&crate::testing::config(""), "eu".parse().unwrap(), now), now };
+            let mut story = Self {
+                health: EdgeHealthTracker::new(&crate::testing::config(""), "eu".parse().unwrap(), now),
+                now,
+            };
             assert_eq!(story.states(250, [LEAVING, WELL, None]), [Down, Up, Doubted]);
             assert_eq!(story.states(5_000, [WELL; 3]), [Up; 3], "who starts is on no probation");
             story
         }
 
-        fn pass(&mut self, ms: u32, said: [Option<Vitals>; 3]) -> Vec<Standing> {
+        fn pass(&mut self, ms: u32, said: [Option<HealthReport>; 3]) -> Vec<EdgeDnsStatus> {
             for _beat in 0..ms / 250 {
                 self.now = self.now + Duration::from_millis(250);
-                for (edge, vitals) in (0..3).filter_map(|edge| Some((edge, said[edge]?))) {
-                    self.health.heard(edge, vitals, self.now);
+                for (edge, report) in (0..3).filter_map(|edge| Some((edge, said[edge]?))) {
+                    self.health.record_health(edge, report, self.now);
                 }
-                self.health.judge(self.now);
+                self.health.evaluate(self.now);
             }
-            self.health.judge(self.now)
+            self.health.evaluate(self.now)
         }
 
-        fn states(&mut self, ms: u32, said: [Option<Vitals>; 3]) -> Vec<State> {
+        fn states(&mut self, ms: u32, said: [Option<HealthReport>; 3]) -> Vec<EdgeDnsState> {
             self.pass(ms, said).iter().map(|standing| standing.state).collect()
         }
     }

@@ -1,16 +1,16 @@
 //! What a name server of the mesh answers: the nearest edges that are well and have room.
 //!
-//! A [`Zone`] turns the bytes of a query into those of its answer, from a [`Chart`] (which regions are nearest to each
-//! address) and the [`Standing`] of each edge, which [`Health`] decides from what edges say of themselves. [`Limiter`]
+//! A [`DnsZone`] turns the bytes of a query into those of its answer, from a [`ProximityMap`] (which regions are nearest to each
+//! address) and the [`EdgeDnsStatus`] of each edge, which [`EdgeHealthTracker`] decides from what edges say of themselves. [`ResponseRateLimiter`]
 //! says who is answered at all. Nothing here does I/O, reads a clock or draws a random number.
 
 mod answer;
-mod chart;
 mod choice;
 pub mod config;
 mod domain;
 mod health;
 mod limiter;
+mod proximity;
 mod query;
 mod records;
 mod reply;
@@ -18,13 +18,13 @@ mod round_trips;
 #[cfg(any(test, feature = "testing"))]
 pub mod testing;
 
-pub use answer::{Asker, Transport, Zone};
-pub use chart::Chart;
-pub use domain::Domain;
-pub use health::{Health, Standing, State};
-pub use limiter::{Limiter, Pass};
-pub use reply::Outcome;
-pub use round_trips::RoundTrips;
+pub use answer::{DnsTransport, DnsZone, QuerySource};
+pub use domain::DomainName;
+pub use health::{EdgeDnsState, EdgeDnsStatus, EdgeHealthTracker};
+pub use limiter::{RateLimitAction, ResponseRateLimiter};
+pub use proximity::ProximityMap;
+pub use reply::QueryOutcome;
+pub use round_trips::RttModel;
 
 /// Spreads numbers evenly, the same on every node (the finaliser of `SplitMix64`).
 const fn mix(number: u64) -> u64 {

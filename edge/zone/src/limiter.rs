@@ -7,7 +7,7 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use base::Mono;
-use geo::Block;
+use geo::AddressBlock;
 
 use crate::mix;
 
@@ -19,7 +19,7 @@ const BURST: Duration = Duration::from_secs(1);
 
 /// What becomes of a datagram.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Pass {
+pub enum RateLimitAction {
     /// It is answered.
     Answer,
     /// It is told to come over TCP.
@@ -30,52 +30,52 @@ pub enum Pass {
 
 /// The rates of all networks.
 #[derive(Debug)]
-pub struct Limiter {
+pub struct ResponseRateLimiter {
     /// Of one answer.
     cost: Duration,
     secret: u64,
-    slots: Vec<Slot>,
+    slots: Vec<RateSlot>,
 }
 
 #[derive(Clone, Debug, Default)]
-struct Slot {
+struct RateSlot {
     spent_until: Mono,
     slipped: bool,
 }
 
-impl Limiter {
+impl ResponseRateLimiter {
     /// Allows each network `per_s` answers a second, or any number for 0. `secret` is a random number.
     #[must_use]
     pub fn new(per_s: u32, secret: u64) -> Self {
         let cost = Duration::from_secs(1).checked_div(per_s).unwrap_or_default();
-        Self { cost, secret, slots: vec![Slot::default(); SLOTS] }
+        Self { cost, secret, slots: vec![RateSlot::default(); SLOTS] }
     }
 
     /// Counts a datagram.
-    pub fn pass(&mut self, from: IpAddr, now: Mono) -> Pass {
-        let block = Block::of(from.to_canonical());
+    pub fn check(&mut self, from: IpAddr, now: Mono) -> RateLimitAction {
+        let block = AddressBlock::of(from.to_canonical());
         let at = usize::try_from(mix(block.prefix(block.bits()) ^ self.secret) % SLOTS as u64).ok();
-        let Some(slot) = at.and_then(|at| self.slots.get_mut(at)) else { return Pass::Answer };
+        let Some(slot) = at.and_then(|at| self.slots.get_mut(at)) else { return RateLimitAction::Answer };
         let until = slot.spent_until.max(now) + self.cost;
         if until.since(now) <= BURST {
             slot.spent_until = until;
-            return Pass::Answer;
+            return RateLimitAction::Answer;
         }
         slot.slipped = !slot.slipped;
-        if slot.slipped { Pass::Slip } else { Pass::Drop }
+        if slot.slipped { RateLimitAction::Slip } else { RateLimitAction::Drop }
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::Pass::{Answer, Drop, Slip};
+    use super::RateLimitAction::{Answer, Drop, Slip};
     use super::*;
 
     #[test]
     fn a_network_beyond_its_rate_slips_every_second_time_and_harms_no_other() {
-        let mut limiter = Limiter::new(2, 7);
+        let mut limiter = ResponseRateLimiter::new(2, 7);
         let mut ask =
-            |from: &str, ms: u64| limiter.pass(from.parse().unwrap(), Mono::from_nanos(ms * 1_000_000));
+            |from: &str, ms: u64| limiter.check(from.parse().unwrap(), Mono::from_nanos(ms * 1_000_000));
         let flood =
             ["11.0.0.1", "11.0.0.2", "::ffff:11.0.0.3", "11.0.0.4", "11.0.1.1"].map(|from| ask(from, 0));
         assert_eq!(flood, [Answer, Answer, Slip, Drop, Answer]);

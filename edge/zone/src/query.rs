@@ -11,14 +11,14 @@ use hickory_proto::rr::{DNSClass, Name, Record, RecordType};
 use hickory_proto::serialize::binary::{BinDecodable as _, BinDecoder};
 
 /// Records of a query at most; three have a use. The name of each may be a long chain of pointers.
-const RECORDS: u32 = 8;
+const MAX_RECORDS: u32 = 8;
 
 /// A client subnet of no family and no address, as some releases of dig send it.
 const NO_FAMILY: [u8; 4] = [0; 4];
 
 /// A query, as far as it could be read.
 #[derive(Debug)]
-pub(crate) struct Query {
+pub(crate) struct DnsQuery {
     pub(crate) metadata: Metadata,
     /// In the asker's own case, which resolvers check.
     pub(crate) question: Option<Question>,
@@ -26,17 +26,18 @@ pub(crate) struct Query {
     pub(crate) extensions: Option<Edns>,
     pub(crate) subnet: Option<EdnsOption>,
     /// Whether all of it is well-formed.
-    pub(crate) is_sound: bool,
+    pub(crate) is_well_formed: bool,
 }
 
-impl Query {
+impl DnsQuery {
     /// `None` for what must get no answer: less than a header, or itself an answer.
     pub(crate) fn read(bytes: &[u8]) -> Option<Self> {
         let mut rest = BinDecoder::new(bytes);
         let Header { metadata, counts } = Header::read(&mut rest).ok()?;
         require(metadata.message_type == MessageType::Query)?;
-        let mut query = Self { metadata, question: None, extensions: None, subnet: None, is_sound: false };
-        query.is_sound = query.sections(counts, &mut rest).is_some();
+        let mut query =
+            Self { metadata, question: None, extensions: None, subnet: None, is_well_formed: false };
+        query.is_well_formed = query.sections(counts, &mut rest).is_some();
         Some(query)
     }
 
@@ -51,10 +52,11 @@ impl Query {
         self.question = Some(question(rest)?);
         let before = u32::from(counts.answers) + u32::from(counts.authorities);
         let all = before + u32::from(counts.additionals);
-        require(all <= RECORDS)?;
+        require(all <= MAX_RECORDS)?;
         for at in 0..all {
             let (owner, kind) = (Name::read(rest).ok()?, RecordType::read(rest).ok()?);
-            let (class, ttl, contents) = (u16::read(rest).ok()?, u32::read(rest).ok()?, counted(rest)?);
+            let (class, ttl, contents) =
+                (u16::read(rest).ok()?, u32::read(rest).ok()?, length_prefixed(rest)?);
             if kind == RecordType::OPT {
                 let mut record = Record::update0(owner, ttl, kind);
                 record.dns_class = DNSClass::for_opt(class);
@@ -69,7 +71,7 @@ impl Query {
     /// Those of an unknown version are left unread.
     fn options(&mut self, rest: &mut BinDecoder<'_>) -> Option<()> {
         while self.extensions.as_ref()?.version() == 0 && !rest.is_empty() {
-            if let (EdnsCode::Subnet, option) = (u16::read(rest).ok()?.into(), counted(rest)?) {
+            if let (EdnsCode::Subnet, option) = (u16::read(rest).ok()?.into(), length_prefixed(rest)?) {
                 require(self.subnet.replace(subnet(option)?).is_none())?;
             }
         }
@@ -96,11 +98,11 @@ fn subnet(option: &[u8]) -> Option<EdnsOption> {
 }
 
 /// Bytes after their count.
-fn counted<'a>(rest: &mut BinDecoder<'a>) -> Option<&'a [u8]> {
+fn length_prefixed<'a>(rest: &mut BinDecoder<'a>) -> Option<&'a [u8]> {
     let len = u16::read(rest).ok()?;
     Some(rest.read_slice(len.into()).ok()?.unverified())
 }
 
-fn require(holds: bool) -> Option<()> {
-    holds.then_some(())
+fn require(condition: bool) -> Option<()> {
+    condition.then_some(())
 }

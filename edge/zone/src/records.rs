@@ -6,7 +6,7 @@ use hickory_proto::rr::rdata::svcb::{Alpn, IpHint, SvcParamKey, SvcParamValue};
 use hickory_proto::rr::rdata::{CAA, HINFO, HTTPS, NS, SOA, SVCB, TXT};
 use hickory_proto::rr::{Name, RData, Record};
 
-use crate::config::{Config, Fixed, Service};
+use crate::config::{DnsConfig, ServiceName, StaticRecords};
 
 /// Of what seldom changes.
 pub(crate) const LONG_TTL: u32 = 3_600;
@@ -17,19 +17,19 @@ const NEGATIVE_TTL: u32 = 30;
 /// Refresh, retry and expiry, within the ranges of RFC 1912, 2.2. No secondary server reads them.
 const TIMERS: [i32; 3] = [7_200, 3_600, 1_209_600];
 
-pub(crate) fn start_of_authority(config: &Config) -> Record {
+pub(crate) fn start_of_authority(config: &DnsConfig) -> Record {
     let primary = config.name_servers.first().unwrap_or(&config.zone).name().clone();
     let (mailbox, [refresh, retry, expiry]) = (config.hostmaster.name().clone(), TIMERS);
     let soa = SOA::new(primary, mailbox, config.serial, refresh, retry, expiry, NEGATIVE_TTL);
     Record::from_rdata(config.zone.name().clone(), NEGATIVE_TTL, RData::SOA(soa))
 }
 
-pub(crate) fn name_servers(config: &Config) -> impl Iterator<Item = Record> {
+pub(crate) fn name_servers(config: &DnsConfig) -> impl Iterator<Item = Record> {
     let servers = config.name_servers.iter().map(|server| RData::NS(NS(server.name().clone())));
     servers.map(|server| Record::from_rdata(config.zone.name().clone(), LONG_TTL, server))
 }
 
-pub(crate) fn fixed(fixed: &Fixed) -> impl Iterator<Item = Record> {
+pub(crate) fn fixed(fixed: &StaticRecords) -> impl Iterator<Item = Record> {
     let addresses = fixed.addresses.iter().copied().map(RData::from);
     let pieces = fixed.txt.iter().map(|text| text.as_bytes().chunks(u8::MAX.into()));
     let texts = pieces.flat_map(TXT::try_new).map(RData::TXT);
@@ -38,12 +38,12 @@ pub(crate) fn fixed(fixed: &Fixed) -> impl Iterator<Item = Record> {
 }
 
 /// What is told in place of all records of a name (RFC 8482, 4.2).
-pub(crate) fn instead_of_all(name: Name) -> Record {
+pub(crate) fn any_placeholder(name: Name) -> Record {
     Record::from_rdata(name, LONG_TTL, RData::HINFO(HINFO::new("RFC8482".to_owned(), String::new())))
 }
 
 /// An HTTPS record of priority 1 for the name itself, with `addresses` for hints.
-pub(crate) fn binding(service: &Service, addresses: impl Iterator<Item = IpAddr>) -> RData {
+pub(crate) fn https_record(service: &ServiceName, addresses: impl Iterator<Item = IpAddr>) -> RData {
     let (mut four, mut six) = (Vec::new(), Vec::new());
     addresses.for_each(|address| match address {
         IpAddr::V4(address) => four.push(address.into()),

@@ -9,8 +9,8 @@ use hickory_proto::rr::RecordType;
 use hickory_proto::rr::rdata::opt::{ClientSubnet, EdnsCode, EdnsOption};
 use hickory_proto::serialize::binary::{BinDecodable as _, BinDecoder, BinEncodable as _};
 
-use crate::Domain;
-use crate::config::{self, Config};
+use crate::DomainName;
+use crate::config::{self, DnsConfig};
 
 /// The zone `mesh.test`, with an edge in each of three regions.
 pub const ZONE: &str = r#"
@@ -45,7 +45,7 @@ addresses = ["192.0.2.53"]
 /// # Panics
 /// When they are at fault.
 #[must_use]
-pub fn config(more: &str) -> Config {
+pub fn config(more: &str) -> DnsConfig {
     config::parse("edge.toml", &format!("{ZONE}{more}"), |fields| fields.mapping("dns", config::dns)?)
         .unwrap()
 }
@@ -65,14 +65,14 @@ pub(crate) fn with_subnet(name: &str, kind: RecordType, option: &[u8]) -> Vec<u8
     let (mut query, mut extensions) = (Message::new(7, MessageType::Query, OpCode::Query), Edns::new());
     let option = EdnsOption::Unknown(EdnsCode::Subnet.into(), option.to_vec());
     extensions.set_max_payload(4_096).options_mut().insert(option);
-    query.add_query(Query::query(Domain::new(name).unwrap().name().clone(), kind)).set_edns(extensions);
+    query.add_query(Query::query(DomainName::new(name).unwrap().name().clone(), kind)).set_edns(extensions);
     // Without the room to spare that hickory leaves.
     query.to_vec().unwrap().as_slice().into()
 }
 
 /// An answer taken apart.
 #[derive(Debug, Default)]
-pub struct Told {
+pub struct ParsedDnsResponse {
     /// Of the header, with the response code.
     pub flags: u16,
     /// Type, lifetime and bytes of each record.
@@ -83,20 +83,20 @@ pub struct Told {
     pub scope: Option<u8>,
 }
 
-impl Told {
+impl ParsedDnsResponse {
     /// `None` unless `answer` is one well-formed message.
     #[must_use]
     pub fn read(answer: &[u8]) -> Option<Self> {
         let mut rest = BinDecoder::new(answer);
         let message = Message::read(&mut rest).ok()?;
-        let mut told = Self { flags: u16::from_bytes(answer.get(2..)?).ok()?, ..Self::default() };
+        let mut parsed = Self { flags: u16::from_bytes(answer.get(2..)?).ok()?, ..Self::default() };
         for record in message.all_sections() {
-            told.addresses.extend(record.data.ip_addr().map(|address| address.to_string()));
-            told.records.push((record.record_type(), record.ttl, record.data.to_bytes().ok()?));
+            parsed.addresses.extend(record.data.ip_addr().map(|address| address.to_string()));
+            parsed.records.push((record.record_type(), record.ttl, record.data.to_bytes().ok()?));
         }
         if let Some(EdnsOption::Subnet(subnet)) = message.edns.unwrap_or_default().option(EdnsCode::Subnet) {
-            told.scope = Some(subnet.scope_prefix());
+            parsed.scope = Some(subnet.scope_prefix());
         }
-        rest.is_empty().then_some(told)
+        rest.is_empty().then_some(parsed)
     }
 }

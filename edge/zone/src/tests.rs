@@ -1,10 +1,10 @@
-use geo::Atlas;
+use geo::GeoDatabase;
 use geo::testing::{asn, city, country, database};
 use hickory_proto::rr::RecordType::{self, A, AAAA, ANY, AXFR, CAA, HINFO, HTTPS, NS, SOA, TXT};
 use proptest::prelude::*;
 
 use super::*;
-use crate::testing::{Told, ZONE, with_subnet};
+use crate::testing::{ParsedDnsResponse, ZONE, with_subnet};
 
 const API: &str = "api.mesh.test";
 const EU: &str = "192.0.2.1";
@@ -70,15 +70,15 @@ fn what_was_measured_comes_before_distance_and_a_network_before_its_country() {
 fn edges_that_are_down_leave_until_all_are() {
     let mut world = World::new("", "");
     assert_eq!(world.ask(API, A, BOSTON).records[0].1, 30);
-    world.edges[1] = Standing { state: State::Down, shed_per_mille: 0, is_settled: false };
+    world.edges[1] = EdgeDnsStatus { state: EdgeDnsState::Down, shed_per_mille: 0, is_stable: false };
     assert_eq!(world.a(BOSTON), [EU, AP]);
     assert_eq!(world.ask(API, A, BOSTON).records[0].1, 10);
-    world.edges[0].state = State::Returning;
+    world.edges[0].state = EdgeDnsState::Returning;
     assert_eq!(world.a(BOSTON), [AP]);
-    assert_eq!(world.send(&query(API, AAAA, BOSTON)).0, Outcome::NoData);
-    world.edges[2].state = State::Down;
+    assert_eq!(world.send(&query(API, AAAA, BOSTON)).0, QueryOutcome::NoData);
+    world.edges[2].state = EdgeDnsState::Down;
     assert_eq!(world.a(BOSTON), [EU]);
-    world.edges[0].state = State::Down;
+    world.edges[0].state = EdgeDnsState::Down;
     assert_eq!(world.a(BOSTON), [US, EU, AP]);
 }
 
@@ -93,7 +93,7 @@ fn a_name_says_when_it_wants_a_second_address_but_doubt_always_brings_a_sure_one
         [2, 1, 1]
     );
     for edge in [0, 1, 3, 4] {
-        world.edges[edge].state = State::Doubted;
+        world.edges[edge].state = EdgeDnsState::Doubted;
     }
     assert_eq!(world.ask("never.mesh.test", A, BERLIN).addresses, [EU, AP]);
 }
@@ -148,13 +148,13 @@ fn odd_queries_get_the_code_that_says_why() {
         query[at] = byte;
         world.send(&query)
     };
-    assert_eq!(with(2, 0x80).0, Outcome::Dropped);
-    assert_eq!(with(2, 0x28).0, Outcome::NotImplemented);
-    assert_eq!([with(5, 2).0, with(12, 0xc0).0], [Outcome::Malformed; 2]);
-    assert_eq!(with(30, 3).0, Outcome::Refused);
-    assert_eq!(with(37, 1).0, Outcome::BadVersion);
+    assert_eq!(with(2, 0x80).0, QueryOutcome::Dropped);
+    assert_eq!(with(2, 0x28).0, QueryOutcome::NotImplemented);
+    assert_eq!([with(5, 2).0, with(12, 0xc0).0], [QueryOutcome::Malformed; 2]);
+    assert_eq!(with(30, 3).0, QueryOutcome::Refused);
+    assert_eq!(with(37, 1).0, QueryOutcome::BadVersion);
     let (outcome, answer) = with(13, b'A');
-    assert_eq!((outcome, answer[13]), (Outcome::Answered, b'A'));
+    assert_eq!((outcome, answer[13]), (QueryOutcome::Answered, b'A'));
     let subnets: [&[u8]; 6] = [
         &[0, 1, 7, 0, 11],
         &[0, 1, 8, 0, 11, 0],
@@ -173,7 +173,7 @@ fn what_fits_no_datagram_comes_over_a_stream() {
     let mut world =
         World::new(&format!("[[dns.records]]\nname = '{API}'\ntxt = ['{}']", "x".repeat(1_300)), "");
     assert_eq!(world.ask(API, TXT, BERLIN).flags, 0x8600);
-    world.asker.transport = Transport::Stream;
+    world.asker.transport = DnsTransport::Stream;
     assert_eq!(world.ask(API, TXT, BERLIN).records[0].2.len(), 1_306);
 }
 
@@ -198,23 +198,28 @@ fn each_fault_of_the_configuration_is_told_with_its_place() {
         assert!(faults.contains(told), "{faults}");
     }
     let measured = "from = [{ country = 'DE', ms = { sa = 1 } }, { country = 'QQ' }, { country = 'SE', ms = { eu = nan } }]";
-    assert_eq!(RoundTrips::parse("", measured, &testing::config("").regions).unwrap_err().len(), 3);
+    assert_eq!(RttModel::parse("", measured, &testing::config("").regions).unwrap_err().len(), 3);
 }
 
 #[test]
 fn a_bound_name_always_answers_and_never_leaves_its_regions() {
     let world =
         World::new(&format!("{LONDON}[[dns.names]]\nname = 'eu.mesh.test'\nregions = ['eu', 'uk']"), "");
-    let state = prop::sample::select(vec![State::Up, State::Doubted, State::Returning, State::Down]);
-    let standing = (state, 0..=1_000_u16).prop_map(|(state, shed_per_mille)| Standing {
+    let state = prop::sample::select(vec![
+        EdgeDnsState::Up,
+        EdgeDnsState::Doubted,
+        EdgeDnsState::Returning,
+        EdgeDnsState::Down,
+    ]);
+    let standing = (state, 0..=1_000_u16).prop_map(|(state, shed_per_mille)| EdgeDnsStatus {
         state,
         shed_per_mille,
-        is_settled: true,
+        is_stable: true,
     });
     proptest!(|(edges in prop::collection::vec(standing, 5), net in 10..15)| {
         let (query, mut out) = (query("eu.mesh.test", A, &format!("{net}.0.0.0")), Vec::new());
         world.zone.answer(&query, world.asker, &world.chart, &edges, &mut out);
-        let told = Told::read(&out).unwrap().addresses;
+        let told = ParsedDnsResponse::read(&out).unwrap().addresses;
         prop_assert!(!told.is_empty() && told.iter().all(|one| one != US && one != AP));
     });
 }
@@ -223,14 +228,17 @@ fn a_bound_name_always_answers_and_never_leaves_its_regions() {
 fn any_damaged_byte_gets_a_sound_answer_or_none_and_a_slip_never_amplifies() {
     let mut world = World::new("", "");
     let whole = query(API, HTTPS, "2a00:1::");
-    for transport in [Transport::Datagram, Transport::Slipped] {
+    for transport in [DnsTransport::Datagram, DnsTransport::Slipped] {
         world.asker.transport = transport;
         let cut = (0..whole.len()).map(|len| whole[..len].to_vec());
         let damage = (0..whole.len()).flat_map(|at| (0..=255).map(move |byte| (at, byte)));
         for query in cut.chain(damage.map(|(at, byte)| [&whole[..at], &[byte], &whole[at + 1..]].concat())) {
             let (outcome, answer) = world.send(&query);
-            assert!(outcome == Outcome::Dropped || Told::read(&answer).is_some(), "{query:?}");
-            assert!(transport != Transport::Slipped || answer.len() <= query.len(), "{query:?}");
+            assert!(
+                outcome == QueryOutcome::Dropped || ParsedDnsResponse::read(&answer).is_some(),
+                "{query:?}"
+            );
+            assert!(transport != DnsTransport::Slipped || answer.len() <= query.len(), "{query:?}");
         }
     }
 }
@@ -246,9 +254,9 @@ fn what_hickory_would_let_pass_is_malformed() {
         let records = b"\xc0\x0c\0\x01\0\x01\0\0\0\0\0\x04addr".repeat(more.into());
         [&whole[..11], &[1 + more], &whole[12..], &records].concat()
     };
-    assert_eq!(world.send(&with_records(7)).0, Outcome::Answered);
+    assert_eq!(world.send(&with_records(7)).0, QueryOutcome::Answered);
     for query in [into_header, surplus, cut_option, two_subnets, with_records(8)] {
-        assert_eq!(world.send(&query).0, Outcome::Malformed, "{query:?}");
+        assert_eq!(world.send(&query).0, QueryOutcome::Malformed, "{query:?}");
     }
 }
 
@@ -256,7 +264,10 @@ fn what_hickory_would_let_pass_is_malformed() {
 fn the_longest_name_is_answered_and_a_longer_one_is_none() {
     let name = |last| format!("{0}.{0}.{0}.{1}.mesh.test", "x".repeat(63), "x".repeat(last));
     assert_eq!(World::new("", "").ask(&name(51), A, BERLIN).flags, 0x8403);
-    assert_eq!([name(52), "x".repeat(64), ".".to_owned()].map(|name| Domain::new(&name)), [None, None, None]);
+    assert_eq!(
+        [name(52), "x".repeat(64), ".".to_owned()].map(|name| DomainName::new(&name)),
+        [None, None, None]
+    );
 }
 
 fn query(name: &str, kind: RecordType, client: &str) -> Vec<u8> {
@@ -264,10 +275,10 @@ fn query(name: &str, kind: RecordType, client: &str) -> Vec<u8> {
 }
 
 struct World {
-    zone: Zone,
-    chart: Chart,
-    edges: Vec<Standing>,
-    asker: Asker,
+    zone: DnsZone,
+    chart: ProximityMap,
+    edges: Vec<EdgeDnsStatus>,
+    asker: QuerySource,
 }
 
 impl World {
@@ -281,26 +292,29 @@ impl World {
             ("14.0.0.0/8", country("PL")),
             ("2a00:1::/48", country("US")),
         ]);
-        let networks = Atlas::read(&database(&[("11.9.0.0/16", asn(64_500))])).unwrap();
-        let round_trips = RoundTrips::parse("measured.toml", measured, &config.regions).unwrap();
+        let networks = GeoDatabase::read(&database(&[("11.9.0.0/16", asn(64_500))])).unwrap();
+        let round_trips = RttModel::parse("measured.toml", measured, &config.regions).unwrap();
         Self {
-            zone: Zone::new(&config),
-            chart: Chart::new(&Atlas::read(&places).unwrap().over(&networks), &round_trips),
-            edges: vec![Standing { state: State::Up, shed_per_mille: 0, is_settled: true }; 5],
-            asker: Asker { address: [127, 0, 0, 1].into(), transport: Transport::Datagram },
+            zone: DnsZone::new(&config),
+            chart: ProximityMap::new(
+                &GeoDatabase::read(&places).unwrap().with_fallback(&networks),
+                &round_trips,
+            ),
+            edges: vec![EdgeDnsStatus { state: EdgeDnsState::Up, shed_per_mille: 0, is_stable: true }; 5],
+            asker: QuerySource { address: [127, 0, 0, 1].into(), transport: DnsTransport::Datagram },
         }
     }
 
-    fn send(&self, query: &[u8]) -> (Outcome, Vec<u8>) {
+    fn send(&self, query: &[u8]) -> (QueryOutcome, Vec<u8>) {
         let mut out = Vec::new();
         (self.zone.answer(query, self.asker, &self.chart, &self.edges, &mut out), out)
     }
 
-    fn told(&self, query: &[u8]) -> Told {
-        Told::read(&self.send(query).1).unwrap()
+    fn told(&self, query: &[u8]) -> ParsedDnsResponse {
+        ParsedDnsResponse::read(&self.send(query).1).unwrap()
     }
 
-    fn ask(&self, name: &str, kind: RecordType, client: &str) -> Told {
+    fn ask(&self, name: &str, kind: RecordType, client: &str) -> ParsedDnsResponse {
         self.told(&query(name, kind, client))
     }
 

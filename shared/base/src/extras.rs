@@ -4,7 +4,7 @@ use crate::{PriceVersion, ServiceTier, Since, Tokens, Usage};
 
 /// The chargeable extras of one request at one model. The default is none, and changes neither a hold nor a charge.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Extras {
+pub struct ChargeableExtras {
     /// The service tier that the upstream is asked for.
     pub service_tier: Option<ServiceTier>,
     /// A tier that the provider may use without being asked.
@@ -25,9 +25,9 @@ pub struct Extras {
     pub compaction_from: Option<Tokens>,
 }
 
-impl Extras {
+impl ChargeableExtras {
     /// The assumed limit of a provider's server-side tool loop, after which it pauses the turn.
-    pub const MOST_TOOL_ROUNDS: u32 = 10;
+    pub const MAX_TOOL_ROUNDS: u32 = 10;
 
     /// The extras that remain at `price`: a tier or a search without a price is not held.
     #[must_use]
@@ -52,21 +52,21 @@ impl Extras {
     /// How often the model may read its input, given the most `input` of one pass.
     #[must_use]
     pub fn input_passes(&self, input: Option<Tokens>) -> u64 {
-        let rounds = self.tool_rounds.saturating_add(self.web_searches).min(Self::MOST_TOOL_ROUNDS);
+        let rounds = self.tool_rounds.saturating_add(self.web_searches).min(Self::MAX_TOOL_ROUNDS);
         let rounds = if self.unreported { 0 } else { rounds };
         self.output_passes(input) * (1 + u64::from(rounds))
     }
 
     /// The usages whose [`PriceVersion::upper_bound`]s cover a request of at most these `tokens`.
     pub fn worst_cases(&self, tokens: Usage) -> impl Iterator<Item = Usage> {
-        let most = Usage {
+        let max_usage = Usage {
             cache_write_1h: Since(if self.long_cache { tokens.input } else { Tokens(0) }),
             web_searches: Since(self.web_searches),
             service_tier: Since(self.service_tier),
             ..tokens
         };
-        let implicit = self.implicit_tier.map(|tier| Usage { service_tier: Since(Some(tier)), ..most });
-        std::iter::once(most).chain(implicit)
+        let implicit = self.implicit_tier.map(|tier| Usage { service_tier: Since(Some(tier)), ..max_usage });
+        std::iter::once(max_usage).chain(implicit)
     }
 
     /// A reported or estimated usage, completed from the request where the response says nothing.

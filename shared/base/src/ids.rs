@@ -196,7 +196,7 @@ pub struct UserHash(pub u64);
 
 impl UserHash {
     /// Longest name of an end user, in bytes.
-    pub const LONGEST_NAME: usize = 256;
+    pub const MAX_NAME_BYTES: usize = 256;
 
     /// From the first bytes of a name's SHA-256, the highest bit set.
     #[must_use]

@@ -25,7 +25,7 @@ pub struct Only<const L: u16, T>(pub T);
 
 /// The levels of one encoding or decoding pass.
 #[derive(Clone, Copy, Debug)]
-struct Pass {
+struct CodecPass {
     /// Level of the payload.
     level: u16,
     /// Highest level that the encoder may move to. `Since` fields above it are left out.
@@ -35,13 +35,13 @@ struct Pass {
 }
 
 thread_local! {
-    static PASS: Cell<Option<Pass>> = const { Cell::new(None) };
+    static PASS: Cell<Option<CodecPass>> = const { Cell::new(None) };
 }
 
 /// Restores the enclosing pass, also when the work panics.
-struct Restore(Option<Pass>);
+struct RestoreOnDrop(Option<CodecPass>);
 
-impl Drop for Restore {
+impl Drop for RestoreOnDrop {
     fn drop(&mut self) {
         PASS.set(self.0);
     }
@@ -50,18 +50,18 @@ impl Drop for Restore {
 /// Runs one pass of the codec over a payload of `level`. Also returns the higher level that a value required, if one
 /// aborted the pass; a `Since` field never requires more than `ceiling`.
 pub fn with_level<R>(level: u16, ceiling: u16, work: impl FnOnce() -> R) -> (R, Option<u16>) {
-    let _restore = Restore(PASS.replace(Some(Pass { level, ceiling, required: None })));
+    let _restore = RestoreOnDrop(PASS.replace(Some(CodecPass { level, ceiling, required: None })));
     let result = work();
     (result, PASS.get().and_then(|pass| pass.required))
 }
 
 /// The current pass, if its payload is below `level`.
-fn pass_below(level: u16, human_readable: bool) -> Option<Pass> {
+fn pass_below(level: u16, human_readable: bool) -> Option<CodecPass> {
     PASS.get().filter(|pass| pass.level < level && !human_readable)
 }
 
-fn require<E: ser::Error>(pass: Pass, level: u16) -> E {
-    PASS.set(Some(Pass { required: Some(level), ..pass }));
+fn require<E: ser::Error>(pass: CodecPass, level: u16) -> E {
+    PASS.set(Some(CodecPass { required: Some(level), ..pass }));
     E::custom("the value requires a higher format level")
 }
 

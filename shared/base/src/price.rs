@@ -43,7 +43,7 @@ pub struct Rates {
 
 /// Rates of whole calls whose input is long.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Tier {
+pub struct LongInputTier {
     /// They hold for calls with more input tokens than this.
     pub above: Tokens,
     /// The rates.
@@ -58,7 +58,7 @@ pub struct ServicePrice {
     /// Rates of calls that reach none of `tiers`.
     pub rates: Rates,
     /// Rates of calls with long inputs.
-    pub tiers: Vec<Tier>,
+    pub tiers: Vec<LongInputTier>,
 }
 
 /// What a model charges from an instant on.
@@ -69,7 +69,7 @@ pub struct PriceVersion {
     /// Rates of calls that reach no tier.
     pub rates: Rates,
     /// Rates of longer ones; the highest tier that a call reaches counts, for the whole call.
-    pub tiers: Vec<Tier>,
+    pub tiers: Vec<LongInputTier>,
     /// Rates of other service tiers, in the order of [`ServiceTier`]. A tier that is not listed costs as the standard one.
     #[serde(default)]
     pub service_tiers: Since<2, Vec<ServicePrice>>,
@@ -146,12 +146,12 @@ impl Rates {
 
     /// Rates at which every token costs as the dearest kind of its total. One-hour cache writes count only `with_hour`,
     /// because a request must ask for them.
-    fn dearest(&self, with_hour: bool) -> Self {
-        let most = |plain: NanoUsd, kinds: &[Option<NanoUsd>]| {
-            kinds.iter().flatten().fold(plain, |most, kind| most.max(*kind))
+    fn worst_case(&self, with_hour: bool) -> Self {
+        let highest = |plain: NanoUsd, kinds: &[Option<NanoUsd>]| {
+            kinds.iter().flatten().fold(plain, |highest, kind| highest.max(*kind))
         };
         let hour = with_hour.then(|| self.hour_rate());
-        let input = most(self.input, &[self.cached_input, self.cache_write, self.audio_input, hour]);
+        let input = highest(self.input, &[self.cached_input, self.cache_write, self.audio_input, hour]);
         Self {
             input,
             cache_write_1h: Since(Some(input)),
@@ -159,7 +159,7 @@ impl Rates {
             cached_input: None,
             cache_write: None,
             audio_input: None,
-            output: most(self.output, &[self.reasoning, self.audio_output, self.image_output.0]),
+            output: highest(self.output, &[self.reasoning, self.audio_output, self.image_output.0]),
             reasoning: None,
             audio_output: None,
             ..*self
@@ -179,14 +179,17 @@ impl PriceVersion {
     /// The most that a call can cost which uses at most `most`, whatever the kinds of its tokens and whichever tier its
     /// input reaches. It covers the standard service tier and that of `most`, and one-hour cache writes if `most` has any.
     #[must_use]
-    pub fn upper_bound(&self, most: &Usage) -> NanoUsd {
-        let with_hour = most.cache_write_1h.0 > Tokens(0);
+    pub fn upper_bound(&self, max_usage: &Usage) -> NanoUsd {
+        let with_hour = max_usage.cache_write_1h.0 > Tokens(0);
         let bound = |service| {
             let (rates, tiers) = self.rates_of(service);
-            let reachable = tiers.iter().filter(|tier| most.input > tier.above).map(|tier| &tier.rates);
-            std::iter::once(rates).chain(reachable).map(|rates| rates.dearest(with_hour).cost(most)).max()
+            let reachable = tiers.iter().filter(|tier| max_usage.input > tier.above).map(|tier| &tier.rates);
+            std::iter::once(rates)
+                .chain(reachable)
+                .map(|rates| rates.worst_case(with_hour).cost(max_usage))
+                .max()
         };
-        bound(None).max(most.service_tier.0.and_then(|tier| bound(Some(tier)))).unwrap_or_default()
+        bound(None).max(max_usage.service_tier.0.and_then(|tier| bound(Some(tier)))).unwrap_or_default()
     }
 
     /// The rates of a service tier, if it has its own.
@@ -198,7 +201,8 @@ impl PriceVersion {
     /// The standard token rates multiplied by `per_mille` thousandths, as the price of `tier`.
     #[must_use]
     pub fn scaled(&self, tier: ServiceTier, per_mille: u32) -> ServicePrice {
-        let long = |long: &Tier| Tier { above: long.above, rates: long.rates.scaled(per_mille) };
+        let long =
+            |long: &LongInputTier| LongInputTier { above: long.above, rates: long.rates.scaled(per_mille) };
         ServicePrice {
             tier,
             rates: self.rates.scaled(per_mille),
@@ -219,13 +223,13 @@ impl PriceVersion {
     /// Whether no token costs anything, in any tier.
     #[must_use]
     pub fn is_free_by_token(&self) -> bool {
-        self.all_rates().all(|rates| rates.dearest(true).input == NanoUsd(0)) && self.is_free_by_output()
+        self.all_rates().all(|rates| rates.worst_case(true).input == NanoUsd(0)) && self.is_free_by_output()
     }
 
     /// Whether no output token costs anything, in any tier.
     #[must_use]
     pub fn is_free_by_output(&self) -> bool {
-        self.all_rates().all(|rates| rates.dearest(false).output == NanoUsd(0))
+        self.all_rates().all(|rates| rates.worst_case(false).output == NanoUsd(0))
     }
 
     /// Whether calls are charged by how long they take.
@@ -234,7 +238,7 @@ impl PriceVersion {
         self.all_rates().any(|rates| rates.second.0 > 0)
     }
 
-    fn rates_of(&self, service: Option<ServiceTier>) -> (&Rates, &[Tier]) {
+    fn rates_of(&self, service: Option<ServiceTier>) -> (&Rates, &[LongInputTier]) {
         match service.and_then(|tier| self.service_price(tier)) {
             Some(price) => (&price.rates, &price.tiers),
             None => (&self.rates, &self.tiers),

@@ -16,7 +16,7 @@ use serde::ser::SerializeMap as _;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 /// Most entries of a chunk. With 100,000 entries a write copies about 1,500 pointers and 100 entries.
-const CHUNK: usize = 128;
+const MAX_CHUNK_LEN: usize = 128;
 
 /// Sorted by key, and never empty.
 type Chunk<K, V> = Arc<Vec<(K, V)>>;
@@ -120,8 +120,8 @@ impl<K: Ord + Clone, V: Clone> SharedMap<K, V> {
             return None;
         };
         entries.insert(at, (key, value));
-        if entries.len() >= CHUNK {
-            let upper = entries.split_off(CHUNK / 2);
+        if entries.len() >= MAX_CHUNK_LEN {
+            let upper = entries.split_off(MAX_CHUNK_LEN / 2);
             entries.shrink_to_fit();
             chunks.insert(chunk + 1, Arc::new(upper));
         }

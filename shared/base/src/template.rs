@@ -11,7 +11,7 @@ pub fn names(mut text: &str) -> impl Iterator<Item = &str> {
 
 /// The placeholder that is all of `text`.
 #[must_use]
-pub fn sole(text: &str) -> Option<&str> {
+pub fn sole_placeholder(text: &str) -> Option<&str> {
     split(text).and_then(|(before, name, rest)| (before.is_empty() && rest.is_empty()).then_some(name))
 }
 
@@ -55,6 +55,9 @@ mod tests {
     fn what_is_put_in_is_not_filled_again() {
         let filled = fill("{a} {{a}}, {{ b }} {{", |name| if name == "a" { "{{b}}" } else { "é" });
         assert_eq!(filled, "{a} {{b}}, é {{");
-        assert_eq!([sole("{{a}}"), sole("{{a}} "), sole("{{a}}{{b}}")], [Some("a"), None, None]);
+        assert_eq!(
+            [sole_placeholder("{{a}}"), sole_placeholder("{{a}} "), sole_placeholder("{{a}}{{b}}")],
+            [Some("a"), None, None]
+        );
     }
 }

@@ -10,14 +10,14 @@ pub const BUILT_IN: [&str; 2] = ["cl100k_base", "o200k_base"];
 type Digest = [u8; 32];
 
 /// A digest in hexadecimal.
-const DIGITS: usize = 64;
+const DIGEST_HEX_LEN: usize = 64;
 
 /// The longest name of a file.
-const LONGEST: usize = 128;
+const MAX_NAME_LEN: usize = 128;
 
 /// A tokenizer as a model names it.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Reference {
+pub enum TokenizerRef {
     /// One that this build has.
     BuiltIn(&'static str),
     /// A file.
@@ -31,7 +31,7 @@ pub enum Reference {
 
 /// A text that names no tokenizer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum BadReference {
+pub enum TokenizerRefError {
     /// What stands before the `@` can be no file's name.
     #[error(
         "must be o200k_base, cl100k_base, or the name of a file without `.json`: up to 128 letters, digits, `.`, `_` and `-`, and no `.` first"
@@ -45,19 +45,19 @@ pub enum BadReference {
     BuiltIn,
 }
 
-impl FromStr for Reference {
-    type Err = BadReference;
+impl FromStr for TokenizerRef {
+    type Err = TokenizerRefError;
 
-    fn from_str(text: &str) -> Result<Self, BadReference> {
+    fn from_str(text: &str) -> Result<Self, TokenizerRefError> {
         let (name, digest) = match text.split_once('@') {
-            Some((name, digest)) => (name, Some(sha256(digest).ok_or(BadReference::Digest)?)),
+            Some((name, digest)) => (name, Some(sha256(digest).ok_or(TokenizerRefError::Digest)?)),
             None => (text, None),
         };
         match (BUILT_IN.into_iter().find(|known| *known == name), digest) {
-            (Some(_known), Some(_digest)) => Err(BadReference::BuiltIn),
+            (Some(_known), Some(_digest)) => Err(TokenizerRefError::BuiltIn),
             (Some(known), None) => Ok(Self::BuiltIn(known)),
             (None, digest) if is_file_name(name) => Ok(Self::File { name: name.to_owned(), digest }),
-            (None, _digest) => Err(BadReference::Name),
+            (None, _digest) => Err(TokenizerRefError::Name),
         }
     }
 }
@@ -65,11 +65,12 @@ impl FromStr for Reference {
 /// Whether it stays within its directory on any system.
 fn is_file_name(name: &str) -> bool {
     let plain = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'.' | b'_' | b'-');
-    (1..=LONGEST).contains(&name.len()) && !name.starts_with('.') && name.bytes().all(plain)
+    (1..=MAX_NAME_LEN).contains(&name.len()) && !name.starts_with('.') && name.bytes().all(plain)
 }
 
 fn sha256(text: &str) -> Option<Digest> {
-    let digits = text.strip_prefix("sha256:").filter(|digits| digits.len() == DIGITS && digits.is_ascii())?;
+    let digits =
+        text.strip_prefix("sha256:").filter(|digits| digits.len() == DIGEST_HEX_LEN && digits.is_ascii())?;
     let mut digest = Digest::default();
     for (byte, pair) in digest.iter_mut().zip(digits.as_bytes().chunks_exact(2)) {
         let pair = std::str::from_utf8(pair).ok().filter(|pair| !pair.starts_with('+'))?;
@@ -84,28 +85,28 @@ mod tests {
 
     #[test]
     fn a_tokenizer_is_named_with_or_without_what_its_file_must_be() {
-        let parsed = |text: &str| text.parse::<Reference>();
-        assert_eq!(parsed("o200k_base"), Ok(Reference::BuiltIn("o200k_base")));
-        let file = |digest| Ok(Reference::File { name: "Qwen3-8B.v1".to_owned(), digest });
+        let parsed = |text: &str| text.parse::<TokenizerRef>();
+        assert_eq!(parsed("o200k_base"), Ok(TokenizerRef::BuiltIn("o200k_base")));
+        let file = |digest| Ok(TokenizerRef::File { name: "Qwen3-8B.v1".to_owned(), digest });
         assert_eq!(parsed("Qwen3-8B.v1"), file(None));
         assert_eq!(parsed(&format!("Qwen3-8B.v1@sha256:{}", "0aF0".repeat(16))), {
             let pairs = [[0x0a, 0xf0]; 16];
             file(Some(pairs.concat().try_into().unwrap()))
         });
-        assert_eq!(parsed(&format!("o200k_base@sha256:{}", "0".repeat(64))), Err(BadReference::BuiltIn));
+        assert_eq!(parsed(&format!("o200k_base@sha256:{}", "0".repeat(64))), Err(TokenizerRefError::BuiltIn));
     }
 
     #[test]
     fn nothing_else_names_one() {
-        let parsed = |text: &str| text.parse::<Reference>();
+        let parsed = |text: &str| text.parse::<TokenizerRef>();
         for bad in ["", "..", ".hidden", "../qwen3", "a/b", "a b", "ü", &"a".repeat(129)] {
-            assert_eq!(parsed(bad), Err(BadReference::Name), "{bad}");
+            assert_eq!(parsed(bad), Err(TokenizerRefError::Name), "{bad}");
         }
         for bad in ["0", "sha256:", "md5:00"] {
-            assert_eq!(parsed(&format!("qwen3@{bad}")), Err(BadReference::Digest), "{bad}");
+            assert_eq!(parsed(&format!("qwen3@{bad}")), Err(TokenizerRefError::Digest), "{bad}");
         }
         for digits in ["0".repeat(63), "0".repeat(65), "g0".repeat(32), "+1".repeat(32), "ü".repeat(32)] {
-            assert_eq!(parsed(&format!("qwen3@sha256:{digits}")), Err(BadReference::Digest), "{digits}");
+            assert_eq!(parsed(&format!("qwen3@sha256:{digits}")), Err(TokenizerRefError::Digest), "{digits}");
         }
     }
 }

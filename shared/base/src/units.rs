@@ -35,8 +35,8 @@ impl fmt::Display for NanoUsd {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let (whole, nano) = (self.0 / 1_000_000_000, self.0 % 1_000_000_000);
         let digits = format!("{nano:09}");
-        let kept = digits.trim_end_matches('0').len().max(2);
-        write!(f, "${whole}.{}", digits.get(..kept).unwrap_or(&digits))
+        let decimals = digits.trim_end_matches('0').len().max(2);
+        write!(f, "${whole}.{}", digits.get(..decimals).unwrap_or(&digits))
     }
 }
 

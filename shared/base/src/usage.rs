@@ -73,7 +73,7 @@ impl ServiceTier {
 
     /// The inverse of [`Self::as_str`].
     #[must_use]
-    pub fn named(name: &str) -> Option<Self> {
+    pub fn from_name(name: &str) -> Option<Self> {
         Self::ALL.into_iter().find(|tier| tier.as_str() == name)
     }
 }

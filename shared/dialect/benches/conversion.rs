@@ -5,13 +5,21 @@
 
 use bytes::Bytes;
 use criterion::{BatchSize, Criterion, Throughput, criterion_group, criterion_main};
-use dialect::canon::{Answer, Call, Choice, Part, Role, Stop, Turn, Usage};
-use dialect::framing::sse::Splitter;
-use dialect::openai::responses::Echo;
-use dialect::{Adapter, Api, Form, Meter, Place, Stamp, Target, Transcoder, Translator, shape};
+use dialect::canon::{
+    ChatCall, ChatChoice, ChatResponse, ChatRole, ChatTurn, ContentPart, ReportedUsage, StopReason,
+};
+use dialect::framing::sse::SseSplitter;
+use dialect::openai::responses::EchoedSettings;
+use dialect::{
+    ApiAdapter, ClientApi, ClientFormat, ResponseDefaults, StreamTranscoder, StreamTranslator, UpstreamApi,
+    UpstreamStreamMeter, UrlParams, shape,
+};
 
-const PAIRS: [(Api, Target); 3] =
-    [(Api::Openai, Target::Openai), (Api::Anthropic, Target::Anthropic), (Api::Gemini, Target::Gemini)];
+const PAIRS: [(ClientApi, UpstreamApi); 3] = [
+    (ClientApi::Openai, UpstreamApi::Openai),
+    (ClientApi::Anthropic, UpstreamApi::Anthropic),
+    (ClientApi::Gemini, UpstreamApi::Gemini),
+];
 const EVENTS: u64 = 1_000;
 const LIMIT: usize = 1 << 20;
 const CHUNK: &str = concat!(
@@ -22,23 +30,28 @@ const CHUNK: &str = concat!(
 
 fn calls(criterion: &mut Criterion) {
     let words = "The pilot walked down to the pier and counted the boats. ".repeat(6);
-    let turn = |role| Turn { role, name: None, parts: vec![Part::text(&words)] };
-    let turns = [Role::User, Role::Assistant].into_iter().cycle().take(5).map(turn).collect();
-    let call = Call { model: "m".into(), turns, max_tokens: Some(256), ..Call::default() };
-    let choices = vec![Choice { parts: vec![Part::text(&words)], stop: Some(Stop::End), logprobs: None }];
-    let (answer, stamp) = (Answer { choices, usage: Some(Usage::default()), ..Answer::default() }, stamp());
+    let turn = |role| ChatTurn { role, name: None, parts: vec![ContentPart::text(&words)] };
+    let turns = [ChatRole::User, ChatRole::Assistant].into_iter().cycle().take(5).map(turn).collect();
+    let call = ChatCall { model: "m".into(), turns, max_tokens: Some(256), ..ChatCall::default() };
+    let choices = vec![ChatChoice {
+        parts: vec![ContentPart::text(&words)],
+        stop: Some(StopReason::End),
+        logprobs: None,
+    }];
+    let (answer, stamp) =
+        (ChatResponse { choices, usage: Some(ReportedUsage::default()), ..ChatResponse::default() }, stamp());
     for (api, own) in PAIRS {
         let asked = own.write_call(&call, None, &mut api.losses()).unwrap();
         for (theirs, target) in PAIRS.into_iter().filter(|(theirs, _target)| *theirs != api) {
-            let answered = theirs.write_answer(&answer, &stamp);
+            let answered = theirs.write_response(&answer, &stamp);
             criterion.bench_function(&format!("call/{api:?} at {target:?}"), |bencher| {
                 bencher.iter(|| {
-                    shape::check(&asked, shape::Look::Names).unwrap();
+                    shape::check(&asked, shape::ShapeCheck::UniqueKeys).unwrap();
                     let mut losses = api.losses();
                     let call =
-                        api.read_call(Place { model: "m", stream: false }, &asked, &mut losses).unwrap();
+                        api.read_call(UrlParams { model: "m", stream: false }, &asked, &mut losses).unwrap();
                     let sent = target.write_call(&call, None, &mut losses).unwrap();
-                    (sent, api.write_answer(&target.read_answer(&answered).unwrap(), &stamp))
+                    (sent, api.write_response(&target.read_response(&answered).unwrap(), &stamp))
                 });
             });
         }
@@ -49,43 +62,51 @@ fn events(criterion: &mut Criterion) {
     let mut group = criterion.benchmark_group("event");
     group.throughput(Throughput::Elements(EVENTS));
     for (theirs, target) in PAIRS {
-        let mut source = translator(Target::Openai, theirs);
+        let mut source = translator(UpstreamApi::Openai, theirs);
         let stream: Vec<_> = (0..EVENTS).map(|_nth| source.push(&CHUNK.into()).unwrap()).collect();
         group.bench_function(format!("{target:?} followed"), |bencher| {
             bencher.iter(|| {
-                let (mut splitter, mut meter) = (Splitter::new(LIMIT), Meter::new(target, false));
-                stream.iter().for_each(|read| splitter.push(read, |event| meter.judge(event), drop).unwrap());
+                let (mut splitter, mut meter) =
+                    (SseSplitter::new(LIMIT), UpstreamStreamMeter::new(target, false));
+                stream
+                    .iter()
+                    .for_each(|read| splitter.push(read, |event| meter.inspect(event), drop).unwrap());
                 assert!(meter.started() && meter.fault().is_none());
             });
         });
         // Within one API events pass; only Gemini's may have to be framed anew.
-        for api in Api::ALL.into_iter().filter(|api| *api != theirs || theirs == Api::Gemini) {
+        for api in ClientApi::ALL.into_iter().filter(|api| *api != theirs || theirs == ClientApi::Gemini) {
             group.bench_function(format!("{target:?} to {api:?}"), |bencher| {
-                let told = |mut translator: Translator| {
+                let told = |mut translator: StreamTranslator| {
                     stream.iter().map(|read| translator.push(read).unwrap().len()).sum::<usize>()
                 };
                 bencher.iter_batched(|| translator(target, api), told, BatchSize::SmallInput);
             });
         }
     }
-    let mut source = translator(Target::Openai, Api::Responses);
+    let mut source = translator(UpstreamApi::Openai, ClientApi::Responses);
     let stream: Vec<Bytes> = (0..EVENTS).map(|_nth| source.push(&CHUNK.into()).unwrap()).collect();
     group.bench_function("Responses to Openai", |bencher| {
         bencher.iter(|| {
-            let stamp = dialect::openai::chat::Stamp { id: "id", created: 0, model: "m" };
-            let mut transcoder = Transcoder::new(&Adapter::Responses, false, &stamp, LIMIT).unwrap();
+            let stamp = dialect::openai::chat::OpenaiResponseDefaults { id: "id", created: 0, model: "m" };
+            let mut transcoder = StreamTranscoder::new(&ApiAdapter::Responses, false, &stamp, LIMIT).unwrap();
             stream.iter().for_each(|read| assert!(!transcoder.push(read).is_empty()));
         });
     });
     group.finish();
 }
 
-fn translator(target: Target, api: Api) -> Translator {
-    Translator::new(target, Form { api, ..Form::default() }, &stamp(), LIMIT)
+fn translator(target: UpstreamApi, api: ClientApi) -> StreamTranslator {
+    StreamTranslator::new(target, ClientFormat { api, ..ClientFormat::default() }, &stamp(), LIMIT)
 }
 
-fn stamp() -> Stamp {
-    Stamp { id: "id".into(), created: 1_700_000_000, model: "m".into(), echo: Echo::default() }
+fn stamp() -> ResponseDefaults {
+    ResponseDefaults {
+        id: "id".into(),
+        created: 1_700_000_000,
+        model: "m".into(),
+        echo: EchoedSettings::default(),
+    }
 }
 
 criterion_group!(benches, calls, events);

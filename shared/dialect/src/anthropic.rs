@@ -3,32 +3,32 @@
 //!
 //! Only calls whose target speaks another API come here, and those of other APIs whose target speaks this one.
 
-mod answer;
 mod count;
 mod error;
-mod fidelity;
+mod escape;
 mod limits;
-mod marks;
 mod models;
+mod output_text;
 mod read;
 mod reader;
+mod response;
 mod stop;
+mod support;
 mod usage;
 mod write;
 mod writer;
-mod written;
 
-pub use answer::{Stamp, read_answer, write_answer};
-pub use count::{read_counted, write_counted};
+pub use count::{read_token_count, write_token_count};
 pub use error::{error_body, error_event, upstream_error};
-pub use fidelity::{fidelity, field};
 pub use limits::rate_headers;
 pub use models::{model, models_list};
+pub use output_text::for_each_output_text;
 pub use read::{read_call, read_count};
-pub use reader::Reader;
-pub use write::{Target, Thinks, write_call, write_count};
-pub use writer::Writer;
-pub use written::written;
+pub use reader::AnthropicStreamReader;
+pub use response::{AnthropicResponseDefaults, read_response, write_response};
+pub use support::{feature_support, field_path};
+pub use write::{AnthropicModelProfile, ThinkingMode, write_call, write_count};
+pub use writer::AnthropicStreamWriter;
 
 #[cfg(test)]
 mod tests;

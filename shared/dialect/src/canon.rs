@@ -2,36 +2,39 @@
 //!
 //! Each dialect reads its own shape into these types and writes its own shape from them, part by part, so that N dialects
 //! cost 2N conversions. Nothing is lost unseen: a reader takes the members of an object one by one, and each one that is
-//! left is a [`Loss`]; a writer asks [`Fidelity`] for every [`Facet`] that it meets, and gets a declared loss or a refusal.
+//! left is a [`FieldLoss`]; a writer asks [`FeatureSupport`] for every [`ApiFeature`] that it meets, and gets a declared loss or a refusal.
 //! Same-dialect calls never come here: they are scanned and patched.
 
-mod answer;
+mod assemble;
 mod call;
 mod embed;
 mod event;
-mod facets;
-mod gather;
+mod event_builder;
+mod features;
 mod loss;
-mod members;
+mod object_reader;
 mod part;
+mod response;
 mod results;
-mod sequence;
-mod spread;
-mod tally;
+mod to_events;
 mod usage;
+mod usage_tracker;
 
-pub use answer::{Answer, Choice, Stop};
-pub use call::{Call, Effort, Format, Role, Sampling, Schema, Thinking, Tool, ToolChoice, Turn};
-pub use embed::{Embed, EmbedInput, Embeddings};
-pub use event::{Delta, Event, Opening};
-pub(crate) use facets::{of_media, of_thinking};
-pub use gather::{Gather, OutOfOrder};
-pub use loss::{Facet, Fidelity, Fields, Loss, Losses, Unfit};
-pub(crate) use members::numbered;
-pub use members::{Items, Members};
-pub use part::{Media, MediaKind, Part, Source, ToolCall, ToolResult};
-pub(crate) use results::{LONGEST_NAME, name_results};
-pub(crate) use sequence::Sequence;
-pub use spread::spread;
-pub(crate) use tally::Tally;
-pub use usage::Usage;
+pub use assemble::{EventOrderError, ResponseAssembler};
+pub use call::{
+    ChatCall, ChatRole, ChatTurn, Effort, ReasoningConfig, ResponseFormat, SamplingParams, Schema,
+    ToolChoice, ToolDefinition,
+};
+pub use embed::{EmbedInput, EmbeddingsCall, EmbeddingsResponse};
+pub use event::{ChatEvent, PartDelta, PartStart};
+pub(crate) use event_builder::EventBuilder;
+pub(crate) use features::{media_feature, reasoning_feature};
+pub use loss::{ApiFeature, ConversionError, FeatureSupport, FieldLoss, FieldPaths, LossReport};
+pub(crate) use object_reader::with_paths;
+pub use object_reader::{ArrayItems, ObjectReader};
+pub use part::{ContentPart, Media, MediaKind, MediaSource, ToolCall, ToolResult};
+pub use response::{ChatChoice, ChatResponse, StopReason};
+pub(crate) use results::{MAX_TOOL_NAME_BYTES, fill_tool_result_names};
+pub use to_events::response_to_events;
+pub use usage::ReportedUsage;
+pub(crate) use usage_tracker::UsageTracker;

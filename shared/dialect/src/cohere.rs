@@ -3,33 +3,39 @@
 use serde_json::{Value, json};
 
 use crate::adapter::json::{count, items, list, object, text};
-use crate::adapter::{NO_PARAMETER, NOT_TAKEN, failure, functions, openai_messages};
+use crate::adapter::{NO_PARAMETER, UNSUPPORTED, openai_functions, openai_messages, upstream_failure};
 use crate::canon::{
-    Call, Embed, Facet, Fidelity, Format, Losses, Opening, Sequence, Stop, Thinking, ToolChoice, Unfit, Usage,
+    ApiFeature, ChatCall, ConversionError, EmbeddingsCall, EventBuilder, FeatureSupport, LossReport,
+    PartStart, ReasoningConfig, ReportedUsage, ResponseFormat, StopReason, ToolChoice,
 };
-use crate::openai::{self, StreamFault};
+use crate::openai::{self, StreamReadError};
 
 /// What becomes of a facet at such a target.
-pub(crate) const fn fidelity(facet: Facet) -> Fidelity {
-    match facet {
-        Facet::TopK | Facet::ThinkingOff | Facet::ThinkingAdaptive | Facet::ThinkingBudget => Fidelity::Kept,
-        Facet::ToolChoiceNamed => Fidelity::Changed("this tool alone is offered, and must be called"),
-        Facet::ToolStrict => Fidelity::Changed("holds for all tools at once"),
-        Facet::Refusal => Fidelity::Changed("as text"),
-        Facet::Audio | Facet::FileBytes | Facet::Answers | Facet::Logprobs => NOT_TAKEN,
-        Facet::SpeakerName
-        | Facet::ParallelTools
-        | Facet::LogitBias
-        | Facet::ThinkingEffort
-        | Facet::User
-        | Facet::Metadata
-        | Facet::ServiceTier => NO_PARAMETER,
-        alike => openai::chat::fidelity(alike),
+pub(crate) const fn feature_support(feature: ApiFeature) -> FeatureSupport {
+    match feature {
+        ApiFeature::TopK
+        | ApiFeature::ThinkingOff
+        | ApiFeature::ThinkingAdaptive
+        | ApiFeature::ThinkingBudget => FeatureSupport::Kept,
+        ApiFeature::ToolChoiceNamed => {
+            FeatureSupport::Changed("this tool alone is offered, and must be called")
+        }
+        ApiFeature::ToolStrict => FeatureSupport::Changed("holds for all tools at once"),
+        ApiFeature::Refusal => FeatureSupport::Changed("as text"),
+        ApiFeature::Audio | ApiFeature::FileBytes | ApiFeature::Answers | ApiFeature::Logprobs => UNSUPPORTED,
+        ApiFeature::SpeakerName
+        | ApiFeature::ParallelTools
+        | ApiFeature::LogitBias
+        | ApiFeature::ThinkingEffort
+        | ApiFeature::User
+        | ApiFeature::Metadata
+        | ApiFeature::ServiceTier => NO_PARAMETER,
+        other_feature => openai::chat::feature_support(other_feature),
     }
 }
 
-pub(crate) fn write_call(call: &Call, losses: &mut Losses) -> Result<Value, Unfit> {
-    call.meet(fidelity, losses)?;
+pub(crate) fn write_call(call: &ChatCall, losses: &mut LossReport) -> Result<Value, ConversionError> {
+    call.check_features(feature_support, losses)?;
     let choice = match call.tool_choice {
         None | Some(ToolChoice::Auto) => None,
         Some(ToolChoice::None) => Some("NONE"),
@@ -39,7 +45,7 @@ pub(crate) fn write_call(call: &Call, losses: &mut Losses) -> Result<Value, Unfi
         ("model", json!(call.model)),
         ("stream", json!(call.stream)),
         ("messages", openai_messages(call, losses)?.iter().map(message).collect()),
-        ("tools", functions(call)),
+        ("tools", openai_functions(call)),
         ("tool_choice", json!(choice)),
         ("strict_tools", json!(call.tools.iter().any(|tool| tool.strict == Some(true)).then_some(true))),
         ("max_tokens", json!(call.max_tokens)),
@@ -56,7 +62,7 @@ pub(crate) fn write_call(call: &Call, losses: &mut Losses) -> Result<Value, Unfi
 }
 
 /// The API demands to know what vectors are for; where the caller's API cannot say it, they are of documents.
-pub(crate) fn write_embed(embed: &Embed, texts: Value) -> Value {
+pub(crate) fn write_embed(embed: &EmbeddingsCall, texts: Value) -> Value {
     let purpose = match embed.task.as_deref() {
         Some("RETRIEVAL_QUERY" | "CODE_RETRIEVAL_QUERY" | "QUESTION_ANSWERING" | "FACT_VERIFICATION") => {
             "search_query"
@@ -75,25 +81,27 @@ pub(crate) fn write_embed(embed: &Embed, texts: Value) -> Value {
     ])
 }
 
-pub(crate) fn read_answer(body: &Value, said: &mut Sequence) -> Result<(), StreamFault> {
-    said.say(Opening::Thought, text(body, "/message/tool_plan"))?;
-    items(body, "/message/content").iter().try_for_each(|block| prose(block, said))?;
+pub(crate) fn read_response(body: &Value, builder: &mut EventBuilder) -> Result<(), StreamReadError> {
+    builder.push_text(PartStart::Reasoning, text(body, "/message/tool_plan"))?;
+    items(body, "/message/content").iter().try_for_each(|block| read_text_block(block, builder))?;
     for (index, call) in items(body, "/message/tool_calls").iter().enumerate() {
-        tool_call(&index.to_string(), call, said)?;
+        tool_call(&index.to_string(), call, builder)?;
     }
-    finish(body, said)
+    finish(body, builder)
 }
 
-pub(crate) fn read_event(event: &Value, said: &mut Sequence) -> Result<(), StreamFault> {
+pub(crate) fn read_event(event: &Value, builder: &mut EventBuilder) -> Result<(), StreamReadError> {
     let (key, at) = (count(event, "/index").unwrap_or_default().to_string(), |pointer| {
         event.pointer(pointer).unwrap_or(&Value::Null)
     });
     match text(event, "/type") {
-        "content-start" | "content-delta" => prose(at("/delta/message/content"), said)?,
-        "tool-plan-delta" => said.say(Opening::Thought, text(event, "/delta/message/tool_plan"))?,
-        "tool-call-start" | "tool-call-delta" => tool_call(&key, at("/delta/message/tool_calls"), said)?,
-        "tool-call-end" => said.close(&key),
-        "message-end" => finish(at("/delta"), said)?,
+        "content-start" | "content-delta" => read_text_block(at("/delta/message/content"), builder)?,
+        "tool-plan-delta" => {
+            builder.push_text(PartStart::Reasoning, text(event, "/delta/message/tool_plan"))?
+        }
+        "tool-call-start" | "tool-call-delta" => tool_call(&key, at("/delta/message/tool_calls"), builder)?,
+        "tool-call-end" => builder.close(&key),
+        "message-end" => finish(at("/delta"), builder)?,
         _other => {}
     }
     Ok(())
@@ -101,68 +109,68 @@ pub(crate) fn read_event(event: &Value, said: &mut Sequence) -> Result<(), Strea
 
 /// What the model said beside its calls is their plan.
 fn message(message: &Value) -> Value {
-    let member = |name| message.get(name).cloned().unwrap_or_default();
-    let name = if message.get("tool_calls").is_some() && member("content").is_string() {
+    let field = |name| message.get(name).cloned().unwrap_or_default();
+    let name = if message.get("tool_calls").is_some() && field("content").is_string() {
         "tool_plan"
     } else {
         "content"
     };
     object([
-        ("role", member("role")),
-        (name, member("content")),
-        ("tool_calls", member("tool_calls")),
-        ("tool_call_id", member("tool_call_id")),
+        ("role", field("role")),
+        (name, field("content")),
+        ("tool_calls", field("tool_calls")),
+        ("tool_call_id", field("tool_call_id")),
     ])
 }
 
-fn format(format: &Format) -> Value {
+fn format(format: &ResponseFormat) -> Value {
     match format {
-        Format::Text => Value::Null,
-        Format::Json => json!({"type": "json_object"}),
-        Format::Schema(of) => json!({"type": "json_object", "json_schema": of.schema}),
+        ResponseFormat::Text => Value::Null,
+        ResponseFormat::Json => json!({"type": "json_object"}),
+        ResponseFormat::Schema(of) => json!({"type": "json_object", "json_schema": of.schema}),
     }
 }
 
-fn thinking(thinking: Option<Thinking>) -> Value {
+fn thinking(thinking: Option<ReasoningConfig>) -> Value {
     match thinking {
-        None | Some(Thinking::Effort(_)) => Value::Null,
-        Some(Thinking::Off) => json!({"type": "disabled"}),
-        Some(Thinking::Adaptive) => json!({"type": "enabled"}),
-        Some(Thinking::Budget(tokens)) => json!({"type": "enabled", "token_budget": tokens}),
+        None | Some(ReasoningConfig::Effort(_)) => Value::Null,
+        Some(ReasoningConfig::Off) => json!({"type": "disabled"}),
+        Some(ReasoningConfig::Adaptive) => json!({"type": "enabled"}),
+        Some(ReasoningConfig::Budget(tokens)) => json!({"type": "enabled", "token_budget": tokens}),
     }
 }
 
-fn prose(block: &Value, said: &mut Sequence) -> Result<(), StreamFault> {
-    said.say(Opening::Thought, text(block, "/thinking"))?;
-    said.say(Opening::Text, text(block, "/text"))
+fn read_text_block(block: &Value, builder: &mut EventBuilder) -> Result<(), StreamReadError> {
+    builder.push_text(PartStart::Reasoning, text(block, "/thinking"))?;
+    builder.push_text(PartStart::Text, text(block, "/text"))
 }
 
-fn tool_call(key: &str, call: &Value, said: &mut Sequence) -> Result<(), StreamFault> {
-    said.call(key, text(call, "/id"), text(call, "/function/name"))?;
-    said.arguments(key, text(call, "/function/arguments"))
+fn tool_call(key: &str, call: &Value, builder: &mut EventBuilder) -> Result<(), StreamReadError> {
+    builder.start_tool_call(key, text(call, "/id"), text(call, "/function/name"))?;
+    builder.push_arguments(key, text(call, "/function/arguments"))
 }
 
 /// Billed units leave out the tokens of Cohere's own template.
-fn finish(body: &Value, said: &mut Sequence) -> Result<(), StreamFault> {
+fn finish(body: &Value, builder: &mut EventBuilder) -> Result<(), StreamReadError> {
     let usage = |of| {
         let [input, output] =
             ["input", "output"].map(|side| count(body, &format!("/usage/{of}/{side}_tokens")));
-        Some(Usage { input: input?, output: output?, ..Usage::default() })
+        Some(ReportedUsage { input: input?, output: output?, ..ReportedUsage::default() })
     };
-    said.used(["billed_units", "tokens"].into_iter().find_map(usage));
-    said.stop(match text(body, "/finish_reason") {
-        "COMPLETE" => Stop::End,
-        "STOP_SEQUENCE" => Stop::Sequence(None),
-        "MAX_TOKENS" => Stop::Length,
-        "TOOL_CALL" => Stop::Tools,
-        "" => return Err(StreamFault::Malformed),
+    builder.push_usage(["billed_units", "tokens"].into_iter().find_map(usage));
+    builder.stop(match text(body, "/finish_reason") {
+        "COMPLETE" => StopReason::End,
+        "STOP_SEQUENCE" => StopReason::Sequence(None),
+        "MAX_TOKENS" => StopReason::Length,
+        "TOOL_CALL" => StopReason::ToolCalls,
+        "" => return Err(StreamReadError::Malformed),
         other => {
-            return Err(failure(
+            return Err(upstream_failure(
                 format!("the model stopped with {other} {}", text(body, "/error")),
                 (other == "TIMEOUT").then_some(504),
             ));
         }
     });
-    said.end();
+    builder.end();
     Ok(())
 }

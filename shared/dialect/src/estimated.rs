@@ -12,13 +12,13 @@ use memchr::memmem::{self, Finder};
 use serde_json::value::RawValue;
 use serde_json::{Value, json};
 
-use crate::{Api, Target};
+use crate::{ClientApi, UpstreamApi};
 
 /// Top-level members that hold the model's output, in any API.
 const OUTPUT_ROOTS: [&str; 5] = ["choices", "content", "candidates", "output", "text"];
 
 /// Members whose string value the model generated.
-const TEXT_MEMBERS: [&str; 8] =
+const TEXT_FIELDS: [&str; 8] =
     ["content", "text", "reasoning_content", "reasoning", "thinking", "refusal", "arguments", "name"];
 
 const DONE: &[u8] = b"data: [DONE]";
@@ -26,11 +26,11 @@ const DONE: &[u8] = b"data: [DONE]";
 static INPUT_COUNTS: LazyLock<[Finder<'static>; 3]> =
     LazyLock::new(|| ["\"prompt_tokens\"", "\"input_tokens\"", "\"promptTokenCount\""].map(Finder::new));
 
-type Members<'a> = BTreeMap<String, &'a RawValue>;
+type RawFields<'a> = BTreeMap<String, &'a RawValue>;
 
 /// Passes each generated text of a whole answer to `take`. Returns false when the body has no member that holds output.
-pub fn answer_texts(body: &[u8], mut take: impl FnMut(&str)) -> bool {
-    let Ok(members) = serde_json::from_slice::<Members<'_>>(body) else { return false };
+pub fn for_each_response_text(body: &[u8], mut take: impl FnMut(&str)) -> bool {
+    let Ok(members) = serde_json::from_slice::<RawFields<'_>>(body) else { return false };
     let mut found = false;
     for root in OUTPUT_ROOTS {
         let Some(value) = members.get(root).and_then(|raw| raw.get().parse().ok()) else { continue };
@@ -42,7 +42,7 @@ pub fn answer_texts(body: &[u8], mut take: impl FnMut(&str)) -> bool {
 
 fn texts(name: &str, value: &Value, take: &mut impl FnMut(&str)) {
     match value {
-        Value::String(text) if TEXT_MEMBERS.contains(&name) => take(text),
+        Value::String(text) if TEXT_FIELDS.contains(&name) => take(text),
         // Tool arguments in Anthropic's and Gemini's APIs.
         Value::Object(_) if matches!(name, "input" | "args") => take(&value.to_string()),
         Value::Object(members) if name != "logprobs" => {
@@ -59,12 +59,12 @@ fn texts(name: &str, value: &Value, take: &mut impl FnMut(&str)) {
 /// Whether `events` of a target's stream report a nonzero input count. Quotes inside JSON strings are escaped, so generated
 /// text cannot match.
 #[must_use]
-pub fn reports_usage(target: Target, events: &[u8]) -> bool {
+pub fn reports_usage(target: UpstreamApi, events: &[u8]) -> bool {
     let [openai, anthropic, gemini] = &*INPUT_COUNTS;
     let finder = match target {
-        Target::Openai => openai,
-        Target::Anthropic => anthropic,
-        Target::Gemini => gemini,
+        UpstreamApi::Openai => openai,
+        UpstreamApi::Anthropic => anthropic,
+        UpstreamApi::Gemini => gemini,
     };
     finder.find_iter(events).any(|at| {
         let rest = events.get(at + finder.needle().len()..).unwrap_or_default().trim_ascii_start();
@@ -74,81 +74,83 @@ pub fn reports_usage(target: Target, events: &[u8]) -> bool {
 
 /// Whether `events` contain the event that carries a stream's final usage or, in OpenAI's API, follows it.
 #[must_use]
-pub fn closes(api: Api, events: &[u8]) -> bool {
+pub fn has_closing_event(api: ClientApi, events: &[u8]) -> bool {
     let has = |marker: &str| memmem::find(events, marker.as_bytes()).is_some();
     match api {
-        Api::Openai => done_at(events).is_some(),
-        Api::Anthropic => has("\"message_delta\""),
-        Api::Gemini => has("\"finishReason\""),
-        Api::Responses => has("\"response.completed\"") || has("\"response.incomplete\""),
+        ClientApi::Openai => find_done(events).is_some(),
+        ClientApi::Anthropic => has("\"message_delta\""),
+        ClientApi::Gemini => has("\"finishReason\""),
+        ClientApi::Responses => has("\"response.completed\"") || has("\"response.incomplete\""),
     }
 }
 
 /// A whole answer with `usage`; `None` when the body is not a JSON object.
 #[must_use]
-pub fn answer_with_usage(api: Api, body: &[u8], usage: &Usage) -> Option<Bytes> {
-    let name = if api == Api::Gemini { "usageMetadata" } else { "usage" };
-    with_member(body, name, usage_object(api, usage).to_string().as_bytes()).map(Bytes::from)
+pub fn response_with_usage(api: ClientApi, body: &[u8], usage: &Usage) -> Option<Bytes> {
+    let name = if api == ClientApi::Gemini { "usageMetadata" } else { "usage" };
+    with_field(body, name, usage_object(api, usage).to_string().as_bytes()).map(Bytes::from)
 }
 
 /// The closing `events` of a stream with `usage`; `None` when they have no place for it. `earlier` are the events before
 /// them, from which a new chunk takes the stream's id.
 #[must_use]
-pub fn events_with_usage(api: Api, earlier: &[u8], events: &[u8], usage: &Usage) -> Option<Bytes> {
-    let patched = objects(events).into_iter().rev().find_map(|span| {
+pub fn events_with_usage(api: ClientApi, earlier: &[u8], events: &[u8], usage: &Usage) -> Option<Bytes> {
+    let patched = object_spans(events).into_iter().rev().find_map(|span| {
         let patched = event_with_usage(api, events.get(span.clone())?, usage)?;
-        spliced(events, span, &patched)
+        splice(events, span, &patched)
     });
     patched
-        .or_else(|| with_usage_chunk(earlier, events, usage).filter(|_| api == Api::Openai))
+        .or_else(|| with_usage_chunk(earlier, events, usage).filter(|_| api == ClientApi::Openai))
         .map(Bytes::from)
 }
 
 /// The payload with `usage`, if it is the kind of event that carries usage.
-fn event_with_usage(api: Api, payload: &[u8], usage: &Usage) -> Option<Bytes> {
-    let members: Members<'_> = serde_json::from_slice(payload).ok()?;
+fn event_with_usage(api: ClientApi, payload: &[u8], usage: &Usage) -> Option<Bytes> {
+    let members: RawFields<'_> = serde_json::from_slice(payload).ok()?;
     let member = |name: &str| members.get(name).map(|raw| raw.get());
     match api {
-        Api::Openai if member("usage")?.starts_with('{') => answer_with_usage(api, payload, usage),
-        Api::Anthropic if member("type")? == "\"message_delta\"" => answer_with_usage(api, payload, usage),
-        Api::Gemini => answer_with_usage(api, payload, usage),
-        Api::Responses => {
-            let response = answer_with_usage(api, member("response")?.as_bytes(), usage)?;
-            with_member(payload, "response", &response).map(Bytes::from)
+        ClientApi::Openai if member("usage")?.starts_with('{') => response_with_usage(api, payload, usage),
+        ClientApi::Anthropic if member("type")? == "\"message_delta\"" => {
+            response_with_usage(api, payload, usage)
         }
-        Api::Openai | Api::Anthropic => None,
+        ClientApi::Gemini => response_with_usage(api, payload, usage),
+        ClientApi::Responses => {
+            let response = response_with_usage(api, member("response")?.as_bytes(), usage)?;
+            with_field(payload, "response", &response).map(Bytes::from)
+        }
+        ClientApi::Openai | ClientApi::Anthropic => None,
     }
 }
 
 /// OpenAI's events with a usage chunk before `[DONE]`. Some SDKs reject a chunk whose id differs from the stream's.
 fn with_usage_chunk(earlier: &[u8], events: &[u8], usage: &Usage) -> Option<Vec<u8>> {
-    let at = done_at(events)?;
-    let last = |events: &[u8]| serde_json::from_slice::<Value>(events.get(objects(events).pop()?)?).ok();
+    let at = find_done(events)?;
+    let last = |events: &[u8]| serde_json::from_slice::<Value>(events.get(object_spans(events).pop()?)?).ok();
     let last = last(events).or_else(|| last(earlier)).unwrap_or_default();
     let copied = ["id", "object", "created", "model"].map(|name| Some((name, last.get(name)?.clone())));
-    let own = [("choices", json!([])), ("usage", usage_object(Api::Openai, usage))];
+    let own = [("choices", json!([])), ("usage", usage_object(ClientApi::Openai, usage))];
     let chunk: Value = copied.into_iter().flatten().chain(own).collect();
-    spliced(events, at..at, format!("data: {chunk}\n\n").as_bytes())
+    splice(events, at..at, format!("data: {chunk}\n\n").as_bytes())
 }
 
 /// The offset of the `[DONE]` event that ends `events`.
-fn done_at(events: &[u8]) -> Option<usize> {
+fn find_done(events: &[u8]) -> Option<usize> {
     let events = events.trim_ascii_end();
     events.strip_suffix(DONE).or_else(|| events.strip_suffix(b"data:[DONE]")).map(<[u8]>::len)
 }
 
-fn usage_object(api: Api, usage: &Usage) -> Value {
+fn usage_object(api: ClientApi, usage: &Usage) -> Value {
     let (input, output) = (usage.input.0, usage.output.0);
     let total = input.saturating_add(output);
     match api {
-        Api::Openai => {
+        ClientApi::Openai => {
             json!({"prompt_tokens": input, "completion_tokens": output, "total_tokens": total, "estimated": true})
         }
-        Api::Anthropic => json!({"input_tokens": input, "output_tokens": output, "estimated": true}),
-        Api::Gemini => json!({
+        ClientApi::Anthropic => json!({"input_tokens": input, "output_tokens": output, "estimated": true}),
+        ClientApi::Gemini => json!({
             "promptTokenCount": input, "candidatesTokenCount": output, "totalTokenCount": total, "estimated": true,
         }),
-        Api::Responses => json!({
+        ClientApi::Responses => json!({
             "input_tokens": input, "input_tokens_details": {"cached_tokens": 0},
             "output_tokens": output, "output_tokens_details": {"reasoning_tokens": 0},
             "total_tokens": total, "estimated": true,
@@ -157,7 +159,7 @@ fn usage_object(api: Api, usage: &Usage) -> Value {
 }
 
 /// The spans of the top-level JSON objects in server-sent events, or in part of a JSON array.
-fn objects(events: &[u8]) -> Vec<Range<usize>> {
+fn object_spans(events: &[u8]) -> Vec<Range<usize>> {
     let (mut spans, mut at) = (Vec::new(), 0);
     while let Some(offset) = events.get(at..).and_then(|rest| memchr::memchr(b'{', rest)) {
         let start = at + offset;
@@ -171,18 +173,18 @@ fn objects(events: &[u8]) -> Vec<Range<usize>> {
 }
 
 /// A JSON object with the member `name` set to `value`, and all other bytes unchanged.
-fn with_member(object: &[u8], name: &str, value: &[u8]) -> Option<Vec<u8>> {
-    let members: Members<'_> = serde_json::from_slice(object).ok()?;
+fn with_field(object: &[u8], name: &str, value: &[u8]) -> Option<Vec<u8>> {
+    let members: RawFields<'_> = serde_json::from_slice(object).ok()?;
     if let Some(old) = members.get(name).map(|raw| raw.get()) {
         let start = old.as_ptr().addr().checked_sub(object.as_ptr().addr())?;
-        return spliced(object, start..start + old.len(), value);
+        return splice(object, start..start + old.len(), value);
     }
     let end = memchr::memrchr(b'}', object)?;
     let comma = if members.is_empty() { "" } else { "," };
-    spliced(object, end..end, &[format!("{comma}\"{name}\":").as_bytes(), value].concat())
+    splice(object, end..end, &[format!("{comma}\"{name}\":").as_bytes(), value].concat())
 }
 
-fn spliced(bytes: &[u8], span: Range<usize>, new: &[u8]) -> Option<Vec<u8>> {
+fn splice(bytes: &[u8], span: Range<usize>, new: &[u8]) -> Option<Vec<u8>> {
     Some([bytes.get(..span.start)?, new, bytes.get(span.end..)?].concat())
 }
 
@@ -208,10 +210,10 @@ mod tests {
             (r#"{"tools":[{"name":"no"}],"output":[{"content":[{"text":"a"}]}]}"#, "a"),
         ] {
             let mut text = String::new();
-            assert!(answer_texts(body.as_bytes(), |more| text.push_str(more)));
+            assert!(for_each_response_text(body.as_bytes(), |more| text.push_str(more)));
             assert_eq!(text, expected);
         }
-        assert!(!answer_texts(br#"{"data":[{"b64_json":"AAAA"}]}"#, |text| panic!("{text}")));
+        assert!(!for_each_response_text(br#"{"data":[{"b64_json":"AAAA"}]}"#, |text| panic!("{text}")));
     }
 
     #[test]
@@ -221,15 +223,18 @@ mod tests {
             (r#"{"z": 1.50 }"#, format!(r#"{{"z": 1.50 ,"usage":{told}}}"#)),
             (r#"{"usage": null, "a":1}"#, format!(r#"{{"usage": {told}, "a":1}}"#)),
         ] {
-            assert_eq!(answer_with_usage(Api::Anthropic, body.as_bytes(), &usage()).unwrap(), expected);
+            assert_eq!(
+                response_with_usage(ClientApi::Anthropic, body.as_bytes(), &usage()).unwrap(),
+                expected
+            );
         }
-        assert_eq!(answer_with_usage(Api::Openai, b"plain text", &usage()), None);
+        assert_eq!(response_with_usage(ClientApi::Openai, b"plain text", &usage()), None);
     }
 
     #[test]
     fn a_usage_chunk_with_the_streams_id_precedes_done() {
         let earlier = b"data: {\"id\":\"c1\",\"choices\":[{\"delta\":{\"content\":\"{\"}}]}\n\n";
-        let events = events_with_usage(Api::Openai, earlier, b"data: [DONE]\n\n", &usage()).unwrap();
+        let events = events_with_usage(ClientApi::Openai, earlier, b"data: [DONE]\n\n", &usage()).unwrap();
         let usage = r#"{"completion_tokens":2,"estimated":true,"prompt_tokens":8,"total_tokens":10}"#;
         assert_eq!(
             events,
@@ -240,16 +245,16 @@ mod tests {
     #[test]
     fn the_last_element_of_a_gemini_array_gets_the_usage() {
         let events = b",\r\n{\"candidates\":[{\"finishReason\":\"STOP\"}]}]";
-        assert!(closes(Api::Gemini, events));
-        let patched = events_with_usage(Api::Gemini, b"", events, &usage()).unwrap();
+        assert!(has_closing_event(ClientApi::Gemini, events));
+        let patched = events_with_usage(ClientApi::Gemini, b"", events, &usage()).unwrap();
         let array: Value = serde_json::from_slice(&[b"[{}", &patched[..]].concat()).unwrap();
         assert_eq!(array[1]["usageMetadata"]["totalTokenCount"], 10);
     }
 
     #[test]
     fn a_count_inside_text_or_of_zero_is_no_report() {
-        assert!(reports_usage(Target::Openai, br#"{"usage":{"prompt_tokens" : 7}}"#));
-        assert!(!reports_usage(Target::Openai, br#"{"usage":{"prompt_tokens":0}}"#));
-        assert!(!reports_usage(Target::Openai, br#"{"content":"\"prompt_tokens\":7"}"#));
+        assert!(reports_usage(UpstreamApi::Openai, br#"{"usage":{"prompt_tokens" : 7}}"#));
+        assert!(!reports_usage(UpstreamApi::Openai, br#"{"usage":{"prompt_tokens":0}}"#));
+        assert!(!reports_usage(UpstreamApi::Openai, br#"{"content":"\"prompt_tokens\":7"}"#));
     }
 }

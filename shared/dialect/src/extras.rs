@@ -11,14 +11,16 @@ pub(crate) mod tier;
 
 use base::{PriceVersion, ServiceTier, Tokens};
 use bytes::Bytes;
-use wire::catalog::{Dialect, Model, TIER_FIELDS, Unpriced};
+use wire::catalog::{Dialect, Model, TIER_FIELDS, UnpricedAction};
 
-use crate::canon::{Facet, Losses, Unfit};
-pub(crate) use find::{ANTHROPIC_FIELDS, GEMINI_FIELDS, OPENAI_FIELDS, asks_for_an_hour, is_hour_mark};
-use rewrite::Rewrite;
+use crate::canon::{ApiFeature, ConversionError, LossReport};
+pub(crate) use find::{
+    ANTHROPIC_FIELDS, GEMINI_FIELDS, OPENAI_FIELDS, is_one_hour_cache_control, may_request_one_hour_cache,
+};
+use rewrite::BodyRewrite;
 
 /// The limit put on a search tool that has none.
-const DEFAULT_SEARCHES: u32 = 5;
+const DEFAULT_MAX_SEARCHES: u32 = 5;
 
 const DROPPED: &str = "the model has no price for it";
 const ZERO_CAP: &str = "some servers read 0 as no limit";
@@ -29,7 +31,7 @@ const REFUSED: &str = "can change the price, the model or the output cap, and th
 /// The fields of one request that affect its price. Empty for most requests.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct PricedFields {
-    found: Vec<Field>,
+    found: Vec<PricedField>,
     long_cache: bool,
     compaction_from: Option<Tokens>,
     stored_input: bool,
@@ -37,27 +39,27 @@ pub struct PricedFields {
 
 /// The model that a request is written for.
 #[derive(Clone, Copy, Debug)]
-pub struct Destination<'a> {
+pub struct DestinationModel<'a> {
     /// The model, with the pricing that it inherits from its provider.
     pub model: &'a Model,
     /// Its price at the time of the request.
     pub price: Option<&'a PriceVersion>,
     /// Whether it is sent the caller's bytes. A converted request carries none of these fields but the service tier.
-    pub passes: bool,
+    pub passthrough: bool,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-struct Field {
-    place: Place,
+struct PricedField {
+    location: FieldLocation,
     /// One of [`wire::catalog::GUARDED_FIELDS`].
     policy: &'static str,
-    kind: Kind,
+    kind: PricedFieldKind,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-enum Place {
+enum FieldLocation {
     /// A member of the body.
-    Member(&'static str),
+    TopLevel(&'static str),
     /// A member of `extra_body`.
     ExtraBody(String),
     /// An entry of `tools`.
@@ -67,7 +69,7 @@ enum Place {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Kind {
+enum PricedFieldKind {
     /// A service tier.
     Tier(ServiceTier),
     /// A service tier that the provider's account settings choose.
@@ -101,7 +103,7 @@ impl PricedFields {
     #[must_use]
     pub fn cap(&self, given: Option<Tokens>, model: &Model) -> Option<Tokens> {
         let zero = self.found.iter().find_map(|field| match field.kind {
-            Kind::ZeroCap(instead) if !field.is_allowed(model) => Some(instead.map(Tokens)),
+            PricedFieldKind::ZeroCap(instead) if !field.is_allowed(model) => Some(instead.map(Tokens)),
             _other => None,
         });
         zero.filter(|_| given == Some(Tokens(0))).unwrap_or(given)
@@ -109,15 +111,16 @@ impl PricedFields {
 
     /// The extras that the request can incur at `model`, if they have a price there.
     #[must_use]
-    pub fn extras(&self, model: &Model, passes: bool) -> base::Extras {
-        let tier = self.tier().filter(|tier| passes || tier::member(model.dialect, *tier).is_some());
+    pub fn extras(&self, model: &Model, passthrough: bool) -> base::ChargeableExtras {
+        let tier =
+            self.tier().filter(|tier| passthrough || tier::request_field(model.dialect, *tier).is_some());
         let is_removed = TIER_FIELDS.iter().any(|name| model.request.remove.contains(*name));
-        let mut extras = base::Extras {
+        let mut extras = base::ChargeableExtras {
             service_tier: tier::set_by_operator(model).or_else(|| tier.filter(|_| !is_removed)),
             implicit_tier: (model.dialect == Dialect::Anthropic).then_some(ServiceTier::Priority),
-            ..base::Extras::default()
+            ..base::ChargeableExtras::default()
         };
-        if passes {
+        if passthrough {
             (extras.long_cache, extras.compaction_from) = (self.long_cache, self.compaction_from);
             extras.unreported = model.dialect == Dialect::Openai;
             self.found.iter().for_each(|field| field.add_to(&mut extras, field.is_allowed(model)));
@@ -128,35 +131,37 @@ impl PricedFields {
     /// The caller's `body` without the fields that are not sent; `None` if it stays as it is.
     ///
     /// # Errors
-    /// [`Unfit`] names a field that the model's policy refuses.
+    /// [`ConversionError`] names a field that the model's policy refuses.
     pub fn filter(
         &self,
         body: &[u8],
-        to: Destination<'_>,
-        losses: &mut Losses,
-    ) -> Result<Option<Bytes>, Unfit> {
-        let mut rewrite = Rewrite::default();
+        to: DestinationModel<'_>,
+        losses: &mut LossReport,
+    ) -> Result<Option<Bytes>, ConversionError> {
+        let mut rewrite = BodyRewrite::default();
         for field in &self.found {
             match (field.treatment(to), field.kind) {
-                (Unpriced::Refuse, _) => return Err(Unfit::new(field.place.path(), REFUSED)),
-                (Unpriced::Drop, Kind::ZeroCap(instead)) => {
-                    losses.drop(field.place.path(), ZERO_CAP);
-                    rewrite.replace(&field.place, instead);
+                (UnpricedAction::Refuse, _) => {
+                    return Err(ConversionError::new(field.location.path(), REFUSED));
+                }
+                (UnpricedAction::Drop, PricedFieldKind::ZeroCap(instead)) => {
+                    losses.drop(field.location.path(), ZERO_CAP);
+                    rewrite.replace(&field.location, instead);
                 }
                 // Conversion drops and reports the others by itself.
-                _any if !to.passes => {}
-                (Unpriced::Drop, _) => {
-                    losses.drop(field.place.path(), DROPPED);
-                    rewrite.replace(&field.place, None);
+                _any if !to.passthrough => {}
+                (UnpricedAction::Drop, _) => {
+                    losses.drop(field.location.path(), DROPPED);
+                    rewrite.replace(&field.location, None);
                 }
-                (Unpriced::Allow, Kind::AutoTier) if tier::must_pin(to) => {
-                    rewrite.replace(&field.place, None);
+                (UnpricedAction::Allow, PricedFieldKind::AutoTier) if tier::must_pin(to) => {
+                    rewrite.replace(&field.location, None);
                 }
-                (Unpriced::Allow, Kind::Search(None)) if prices_searches(to.price) => {
-                    losses.drop(format!("{}.max_uses", field.place.path()), LIMITED);
-                    rewrite.limit(&field.place, DEFAULT_SEARCHES);
+                (UnpricedAction::Allow, PricedFieldKind::Search(None)) if prices_searches(to.price) => {
+                    losses.drop(format!("{}.max_uses", field.location.path()), LIMITED);
+                    rewrite.limit(&field.location, DEFAULT_MAX_SEARCHES);
                 }
-                (Unpriced::Allow, _) => {}
+                (UnpricedAction::Allow, _) => {}
             }
         }
         rewrite.apply(body, losses)
@@ -165,40 +170,41 @@ impl PricedFields {
     /// The `body` that is sent, with the service tier that it still lacks: the requested one after a conversion, or the
     /// standard one where the provider could otherwise choose a dearer one. `None` if it lacks none.
     #[must_use]
-    pub fn with_tier(&self, body: &[u8], to: Destination<'_>, losses: &mut Losses) -> Option<Bytes> {
+    pub fn with_tier(&self, body: &[u8], to: DestinationModel<'_>, losses: &mut LossReport) -> Option<Bytes> {
         let has_unknown_tier = self.found.iter().any(|field| {
-            (field.policy, field.kind) == ("service_tier", Kind::Unpriced) && field.is_allowed(to.model)
+            (field.policy, field.kind) == ("service_tier", PricedFieldKind::Unpriced)
+                && field.is_allowed(to.model)
         });
         let sent = self
             .tiers()
-            .filter(|(field, _tier)| field.treatment(to) == Unpriced::Allow)
+            .filter(|(field, _tier)| field.treatment(to) == UnpricedAction::Allow)
             .max_by_key(|of| of.1);
-        let is_wanted = |(field, tier): &(&Field, ServiceTier)| {
+        let is_wanted = |(field, tier): &(&PricedField, ServiceTier)| {
             prices_tier(to.price, *tier) || (*tier != ServiceTier::Standard && field.is_allowed(to.model))
         };
         let carried = sent
             .filter(is_wanted)
-            .and_then(|(field, tier)| Some((field, tier::member(to.model.dialect, tier)?)));
+            .and_then(|(field, tier)| Some((field, tier::request_field(to.model.dialect, tier)?)));
         let member = match carried {
-            _any if to.passes && (sent.is_some() || has_unknown_tier) => return None,
+            _any if to.passthrough && (sent.is_some() || has_unknown_tier) => return None,
             Some((field, member)) => {
                 losses.retract(if field.policy == "speed" {
                     "speed"
                 } else {
-                    losses.field(Facet::ServiceTier)
+                    losses.field_path(ApiFeature::ServiceTier)
                 });
                 member
             }
-            None if tier::must_pin(to) => tier::PINNED,
+            None if tier::must_pin(to) => tier::PINNED_TIER_FIELD,
             None => return None,
         };
-        rewrite::with_first_member(body, member)
+        rewrite::prepend_field(body, member)
     }
 
-    fn tiers(&self) -> impl Iterator<Item = (&Field, ServiceTier)> {
-        self.found
-            .iter()
-            .filter_map(|field| if let Kind::Tier(tier) = field.kind { Some((field, tier)) } else { None })
+    fn tiers(&self) -> impl Iterator<Item = (&PricedField, ServiceTier)> {
+        self.found.iter().filter_map(|field| {
+            if let PricedFieldKind::Tier(tier) = field.kind { Some((field, tier)) } else { None }
+        })
     }
 
     /// The requested tier; of Anthropic's two fields, `speed`.
@@ -207,59 +213,61 @@ impl PricedFields {
     }
 }
 
-impl Field {
+impl PricedField {
     fn is_allowed(&self, model: &Model) -> bool {
-        model.request.unpriced.of(self.policy) == Unpriced::Allow
+        model.request.unpriced.action_for(self.policy) == UnpricedAction::Allow
     }
 
-    fn treatment(&self, to: Destination<'_>) -> Unpriced {
-        let policy = to.model.request.unpriced.of(self.policy);
+    fn treatment(&self, to: DestinationModel<'_>) -> UnpricedAction {
+        let policy = to.model.request.unpriced.action_for(self.policy);
         let is_covered = match self.kind {
-            Kind::Tier(ServiceTier::Standard | ServiceTier::Flex) | Kind::AutoTier | Kind::FreeTool(_) => {
-                true
-            }
-            Kind::Tier(tier) => prices_tier(to.price, tier),
-            Kind::Search(_) => prices_searches(to.price),
-            Kind::Region => policy == Unpriced::Drop,
-            Kind::UnlimitedSearch
-            | Kind::ZeroCap(_)
-            | Kind::Fallbacks(_)
-            | Kind::UnpricedTool
-            | Kind::Unpriced => false,
+            PricedFieldKind::Tier(ServiceTier::Standard | ServiceTier::Flex)
+            | PricedFieldKind::AutoTier
+            | PricedFieldKind::FreeTool(_) => true,
+            PricedFieldKind::Tier(tier) => prices_tier(to.price, tier),
+            PricedFieldKind::Search(_) => prices_searches(to.price),
+            PricedFieldKind::Region => policy == UnpricedAction::Drop,
+            PricedFieldKind::UnlimitedSearch
+            | PricedFieldKind::ZeroCap(_)
+            | PricedFieldKind::Fallbacks(_)
+            | PricedFieldKind::UnpricedTool
+            | PricedFieldKind::Unpriced => false,
         };
-        if is_covered { Unpriced::Allow } else { policy }
+        if is_covered { UnpricedAction::Allow } else { policy }
     }
 
-    fn add_to(&self, extras: &mut base::Extras, is_allowed: bool) {
+    fn add_to(&self, extras: &mut base::ChargeableExtras, is_allowed: bool) {
         let add = |total: &mut u32, more| *total = total.saturating_add(more);
         match self.kind {
-            Kind::Search(most) => {
-                add(&mut extras.web_searches, most.unwrap_or(DEFAULT_SEARCHES));
+            PricedFieldKind::Search(max) => {
+                add(&mut extras.web_searches, max.unwrap_or(DEFAULT_MAX_SEARCHES));
                 extras.searches_allowed = is_allowed;
             }
-            Kind::UnlimitedSearch if is_allowed => {
-                add(&mut extras.web_searches, DEFAULT_SEARCHES);
+            PricedFieldKind::UnlimitedSearch if is_allowed => {
+                add(&mut extras.web_searches, DEFAULT_MAX_SEARCHES);
                 extras.searches_allowed = true;
             }
-            Kind::FreeTool(most) => add(&mut extras.tool_rounds, most),
-            Kind::UnpricedTool if is_allowed => add(&mut extras.tool_rounds, base::Extras::MOST_TOOL_ROUNDS),
-            Kind::Fallbacks(most) if is_allowed => add(&mut extras.fallbacks, most),
-            Kind::Tier(_)
-            | Kind::AutoTier
-            | Kind::UnlimitedSearch
-            | Kind::ZeroCap(_)
-            | Kind::Region
-            | Kind::Fallbacks(_)
-            | Kind::UnpricedTool
-            | Kind::Unpriced => {}
+            PricedFieldKind::FreeTool(max) => add(&mut extras.tool_rounds, max),
+            PricedFieldKind::UnpricedTool if is_allowed => {
+                add(&mut extras.tool_rounds, base::ChargeableExtras::MAX_TOOL_ROUNDS)
+            }
+            PricedFieldKind::Fallbacks(max) if is_allowed => add(&mut extras.fallbacks, max),
+            PricedFieldKind::Tier(_)
+            | PricedFieldKind::AutoTier
+            | PricedFieldKind::UnlimitedSearch
+            | PricedFieldKind::ZeroCap(_)
+            | PricedFieldKind::Region
+            | PricedFieldKind::Fallbacks(_)
+            | PricedFieldKind::UnpricedTool
+            | PricedFieldKind::Unpriced => {}
         }
     }
 }
 
-impl Place {
+impl FieldLocation {
     fn path(&self) -> String {
         match self {
-            Self::Member(name) => (*name).to_owned(),
+            Self::TopLevel(name) => (*name).to_owned(),
             Self::ExtraBody(name) => format!("extra_body.{name}"),
             Self::Tool(index) => format!("tools[{index}]"),
             Self::InTool(index, name) => format!("tools[{index}].{name}"),

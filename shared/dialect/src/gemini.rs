@@ -4,40 +4,42 @@
 //! Only calls whose target speaks another API come here, and those of other APIs whose target speaks this one. Google's
 //! JSON names its fields in `camelCase` and takes `snake_case`, too; both are read, and `camelCase` is written.
 
-mod answer;
 mod blob;
 mod chunk;
 mod count;
 mod embed;
 mod error;
-mod fidelity;
 mod finish;
 mod logprobs;
 mod media;
 mod models;
 mod names;
-mod piece;
+mod output_text;
+mod parts;
+mod profile;
 mod read;
 mod reader;
+mod response;
 mod schema;
-mod target;
+mod support;
 pub(crate) mod usage;
 mod write;
 mod writer;
-mod written;
 
-pub use answer::{Stamp, read_answer, write_answer};
-pub use count::{read_count, read_counted, write_count, write_counted};
-pub use embed::{Batch, read_embeddings, read_embeddings_call, write_embeddings, write_embeddings_call};
+pub use count::{read_count, read_token_count, write_count, write_token_count};
+pub use embed::{
+    EmbedMethod, read_embeddings, read_embeddings_call, write_embeddings, write_embeddings_call,
+};
 pub use error::{error_body, retry_after, upstream_error};
-pub use fidelity::{fidelity, field};
-pub use models::{Listed, model, models_list};
+pub use models::{GeminiModelEntry, model, models_list};
+pub use output_text::for_each_output_text;
+pub use profile::{GeminiModelProfile, ModelFamily, SchemaForm};
 pub use read::read_call;
-pub use reader::Reader;
-pub use target::{Line, Schemas, Target};
+pub use reader::GeminiStreamReader;
+pub use response::{GeminiResponseDefaults, read_response, write_response};
+pub use support::{feature_support, field_path};
 pub use write::write_call;
-pub use writer::{Framing, Writer};
-pub use written::written;
+pub use writer::{GeminiStreamWriter, ResponseFraming};
 
 #[cfg(test)]
 mod tests;

@@ -1,5 +1,5 @@
 //! KServe V2, the Open Inference Protocol, with Triton's binary tensors and streams. [`rest`] and [`grpc`] read and write one
-//! [`Message`], whose tensors are slices of the body wherever that has them in binary.
+//! [`InferMessage`], whose tensors are slices of the body wherever that has them in binary.
 
 mod elements;
 pub mod grpc;
@@ -11,21 +11,21 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use wire::catalog::schema::{self, Datatype};
 
-use crate::canon::Unfit;
-pub use proto::{Choice, Parameter, Wanted};
+use crate::canon::ConversionError;
+pub use proto::{Choice, InferParameter, RequestedOutput};
 
 /// Most tensors of one message.
-const MOST_TENSORS: usize = 1_024;
+const MAX_TENSORS: usize = 1_024;
 
 /// Most dimensions of a tensor, as in `numpy`.
-const MOST_DIMENSIONS: usize = 64;
+const MAX_DIMENSIONS: usize = 64;
 
 /// Parameters by their names.
-pub type Parameters = BTreeMap<String, Parameter>;
+pub type InferParameters = BTreeMap<String, InferParameter>;
 
 /// Which way a message goes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Side {
+pub enum InferDirection {
     /// To the model.
     Request,
     /// From it.
@@ -34,7 +34,7 @@ pub enum Side {
 
 /// A request or a response.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub struct Message {
+pub struct InferMessage {
     /// Empty in requests over REST, whose path says it.
     pub model: String,
     /// Of the model; empty: the server's choice.
@@ -42,25 +42,25 @@ pub struct Message {
     /// The caller's name of the request.
     pub id: String,
     /// Of the whole.
-    pub parameters: Parameters,
+    pub parameters: InferParameters,
     /// Inputs or outputs.
-    pub tensors: Vec<Tensor>,
+    pub tensors: Vec<InferTensor>,
     /// The outputs that a request asks for; none: all.
-    pub wanted: Vec<Wanted>,
+    pub requested_outputs: Vec<RequestedOutput>,
 }
 
 /// A tensor whose data fills its shape.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Tensor {
+pub struct InferTensor {
     name: String,
     datatype: Datatype,
     shape: Vec<i64>,
-    parameters: Parameters,
-    /// Row-major and little-endian; each element of `BYTES` behind its length in four bytes.
+    parameters: InferParameters,
+    /// Row-major and little-endian; each element of `MAX_CACHE_BYTES` behind its length in four bytes.
     data: Bytes,
 }
 
-impl Side {
+impl InferDirection {
     const fn field(self) -> &'static str {
         match self {
             Self::Request => "inputs",
@@ -68,30 +68,36 @@ impl Side {
         }
     }
 
-    fn unfit(self, at: usize, what: impl Into<String>) -> Unfit {
-        Unfit::new(format!("{}[{at}]", self.field()), what)
+    fn tensor_error(self, at: usize, what: impl Into<String>) -> ConversionError {
+        ConversionError::new(format!("{}[{at}]", self.field()), what)
     }
 }
 
-impl Message {
+impl InferMessage {
     /// Checks its tensors against those that a model declares, if it declares any.
     ///
     /// # Errors
-    /// [`Unfit`] names the tensor and what the model has instead.
-    pub fn conform(&self, side: Side, declared: &[schema::Tensor]) -> Result<(), Unfit> {
+    /// [`ConversionError`] names the tensor and what the model has instead.
+    pub fn check_against(
+        &self,
+        side: InferDirection,
+        declared: &[schema::TensorSpec],
+    ) -> Result<(), ConversionError> {
         if declared.is_empty() {
             return Ok(());
         }
         for (at, tensor) in self.tensors.iter().enumerate() {
             let Some(own) = declared.iter().find(|own| own.name == tensor.name) else {
                 let names: Vec<_> = declared.iter().map(|own| own.name.as_str()).collect();
-                return Err(side.unfit(at, format!("is none of the model's, which are {}", names.join(", "))));
+                return Err(
+                    side.tensor_error(at, format!("is none of the model's, which are {}", names.join(", ")))
+                );
             };
             let fits = own.shape.len() == tensor.shape.len()
                 && own.shape.iter().zip(&tensor.shape).all(|(own, size)| *own == -1 || own == size);
             if !fits || own.datatype != tensor.datatype {
                 let (has, wants) = (tensor.datatype.as_str(), own.datatype.as_str());
-                return Err(side.unfit(
+                return Err(side.tensor_error(
                     at,
                     format!(
                         "is {has} {:?}, and the model's {} is {wants} {:?}",
@@ -100,21 +106,21 @@ impl Message {
                 ));
             }
         }
-        let lacks = |own: &&schema::Tensor| {
-            side == Side::Request
+        let lacks = |own: &&schema::TensorSpec| {
+            side == InferDirection::Request
                 && !own.optional
                 && self.tensors.iter().all(|tensor| tensor.name != own.name)
         };
         declared
             .iter()
             .find(lacks)
-            .map_or(Ok(()), |own| Err(Unfit::new("inputs", format!("lacks {}; add it", own.name))))
+            .map_or(Ok(()), |own| Err(ConversionError::new("inputs", format!("lacks {}; add it", own.name))))
     }
 
     /// Its tensors as a JSON object of flat lists by their names, which is what mappings point into.
     #[must_use]
-    pub fn by_name(&self) -> Option<String> {
-        let member = |tensor: &Tensor| {
+    pub fn to_json_by_name(&self) -> Option<String> {
+        let member = |tensor: &InferTensor| {
             Some(format!(
                 "{}:{}",
                 serde_json::json!(tensor.name),
@@ -131,14 +137,14 @@ impl Message {
     }
 
     /// A server's shared memory is every tenant's.
-    fn checked(self) -> Result<Self, Unfit> {
+    fn validate(self) -> Result<Self, ConversionError> {
         let mut all = self
             .tensors
             .iter()
             .map(|one| &one.parameters)
-            .chain(self.wanted.iter().map(|one| &one.parameters));
+            .chain(self.requested_outputs.iter().map(|one| &one.parameters));
         if all.any(|parameters| parameters.contains_key("shared_memory_region")) {
-            return Err(Unfit::new(
+            return Err(ConversionError::new(
                 "shared_memory_region",
                 "does not reach across a network; send the tensors themselves",
             ));
@@ -147,14 +153,14 @@ impl Message {
     }
 }
 
-impl Tensor {
-    fn checked(self) -> Result<Self, String> {
+impl InferTensor {
+    fn validate(self) -> Result<Self, String> {
         let wanted = self
             .shape
             .iter()
             .try_fold(1_usize, |product, size| product.checked_mul(usize::try_from(*size).ok()?));
         let wanted = wanted
-            .filter(|_product| self.shape.len() <= MOST_DIMENSIONS)
+            .filter(|_product| self.shape.len() <= MAX_DIMENSIONS)
             .ok_or("has a shape that no tensor can have; give each dimension its size")?;
         match elements::count(self.datatype, &self.data) {
             Some(has) if has == wanted => Ok(self),
@@ -180,8 +186,8 @@ pub fn join_name(model: &str, version: &str) -> String {
     if version.is_empty() { model.to_owned() } else { format!("{model}:{version}") }
 }
 
-fn flag(parameters: &Parameters, name: &str) -> Option<bool> {
-    parameters.get(name).map(|given| *given == Parameter::from(true))
+fn flag(parameters: &InferParameters, name: &str) -> Option<bool> {
+    parameters.get(name).map(|given| *given == InferParameter::from(true))
 }
 
 fn datatype(name: &str) -> Result<Datatype, String> {

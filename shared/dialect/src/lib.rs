@@ -25,15 +25,15 @@ mod table;
 mod target;
 pub mod wav;
 
-pub use adapter::{Adapter, Transcoder};
-pub use api::{Api, Form, Place, Stamp, Translator, Untold};
-pub use extras::{Destination, PricedFields};
-pub use mapped::{added_bytes, write_fields};
-pub use native::{Native, Unread};
+pub use adapter::{ApiAdapter, StreamTranscoder};
+pub use api::{ClientApi, ClientFormat, ResponseDefaults, StreamTranslator, TranslationError, UrlParams};
+pub use extras::{DestinationModel, PricedFields};
+pub use mapped::{template_overhead_bytes, write_fields};
+pub use native::{PassthroughRequest, UnconvertedPart};
 
-pub use overrides::overridden;
-pub use table::fidelity_table;
-pub use target::{Meter, Reader, Target};
+pub use overrides::apply_overrides;
+pub use table::support_table;
+pub use target::{UpstreamApi, UpstreamStreamMeter, UpstreamStreamReader};
 
 /// Longest event or message of a stream, in bytes. Whole images travel in one.
 pub const MAX_EVENT: usize = 8 << 20;

@@ -3,6 +3,6 @@
 mod read;
 mod write;
 
-pub(crate) use read::{Reader, error, read_answer};
-pub use write::{added_bytes, write_fields};
-pub(crate) use write::{fidelity, write_call};
+pub(crate) use read::{MappedStreamReader, error, read_response};
+pub(crate) use write::{feature_support, write_call};
+pub use write::{template_overhead_bytes, write_fields};

@@ -8,18 +8,18 @@ use serde::de::DeserializeOwned;
 use serde_json::json;
 use serde_json::value::RawValue;
 
-use crate::extras::{ANTHROPIC_FIELDS, GEMINI_FIELDS, PricedFields, asks_for_an_hour};
-use crate::openai::ask::apply;
-use crate::openai::scan::{given, object, object_and, span};
-use crate::{Api, Place};
+use crate::extras::{ANTHROPIC_FIELDS, GEMINI_FIELDS, PricedFields, may_request_one_hour_cache};
+use crate::openai::request::apply_edits;
+use crate::openai::scan::{non_null, object, object_and, span};
+use crate::{ClientApi, UrlParams};
 
 /// What routes and bounds such a call.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Native {
+pub struct PassthroughRequest {
     model: String,
     stream: bool,
     cap: Option<u64>,
-    answers: u32,
+    choice_count: u32,
     /// Where the model stands, and what its API puts before a name.
     model_at: Option<(Range<usize>, &'static str)>,
     /// Where a cap goes, and what is to be written before and after it.
@@ -29,7 +29,7 @@ pub struct Native {
 
 /// The part of a request that its canonical form lacks. Only that part is searched for priced fields.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Unread {
+pub enum UnconvertedPart {
     /// It was read without loss.
     Nothing,
     /// Some fields were dropped; cache lifetimes are among such fields.
@@ -38,14 +38,19 @@ pub enum Unread {
     All,
 }
 
-impl Native {
+impl PassthroughRequest {
     /// `None` when these fields are not plain to see, so that a server might read others than we do.
     #[must_use]
-    pub fn scan(api: Api, place: Place<'_>, body: &[u8], unread: Unread) -> Option<Self> {
+    pub fn scan(
+        api: ClientApi,
+        url_params: UrlParams<'_>,
+        body: &[u8],
+        unconverted: UnconvertedPart,
+    ) -> Option<Self> {
         match api {
-            Api::Anthropic => anthropic(body, unread),
-            Api::Gemini => gemini(place, body, unread),
-            Api::Openai | Api::Responses => None,
+            ClientApi::Anthropic => anthropic(body, unconverted),
+            ClientApi::Gemini => gemini(url_params, body, unconverted),
+            ClientApi::Openai | ClientApi::Responses => None,
         }
     }
 
@@ -68,46 +73,50 @@ impl Native {
             .map(|(at, before)| (at, json!(format!("{before}{model}")).to_string().into()));
         let mut edits: Vec<_> = cap.into_iter().chain(model).collect();
         edits.sort_by_key(|(at, _text)| at.start);
-        apply(body, &edits)
+        apply_edits(body, &edits)
     }
 
     /// A chat completion that stands for a call which none can carry: as it, but of content that nothing bounds.
     #[must_use]
-    pub fn stand_in(&self) -> Bytes {
+    pub fn placeholder_request(&self) -> Bytes {
         let messages = json!([{"role": "user", "content": [{"type": "unread"}]}]);
-        json!({"model": self.model, "stream": self.stream, "max_tokens": self.cap, "n": self.answers, "messages": messages}).to_string().into()
+        json!({"model": self.model, "stream": self.stream, "max_tokens": self.cap, "n": self.choice_count, "messages": messages}).to_string().into()
     }
 }
 
-fn anthropic(body: &[u8], unread: Unread) -> Option<Native> {
+fn anthropic(body: &[u8], unconverted: UnconvertedPart) -> Option<PassthroughRequest> {
     let ([model, stream, cap, messages], priced) =
         object_and(body, &["model", "stream", "max_tokens", "messages"], ANTHROPIC_FIELDS).ok()?;
-    given(messages)?;
-    let long_cache = unread != Unread::Nothing && asks_for_an_hour(body);
-    Some(Native {
-        priced: PricedFields::of_anthropic(priced, unread == Unread::All, long_cache),
+    non_null(messages)?;
+    let long_cache = unconverted != UnconvertedPart::Nothing && may_request_one_hour_cache(body);
+    Some(PassthroughRequest {
+        priced: PricedFields::from_anthropic(priced, unconverted == UnconvertedPart::All, long_cache),
         model: value(model)?,
         stream: value::<Option<bool>>(stream)?.unwrap_or(false),
         cap: Some(value(cap)?),
-        answers: 1,
+        choice_count: 1,
         model_at: Some((span(body, model?), "")),
         cap_at: (span(body, cap?), "", ""),
     })
 }
 
-fn gemini(place: Place<'_>, body: &[u8], unread: Unread) -> Option<Native> {
+fn gemini(
+    url_params: UrlParams<'_>,
+    body: &[u8],
+    unconverted: UnconvertedPart,
+) -> Option<PassthroughRequest> {
     let ([model, contents, config @ ..], priced) =
         object_and(body, &["model", "contents", "generationConfig", "generation_config"], GEMINI_FIELDS)
             .ok()?;
-    given(contents)?;
-    let config = either(config)?;
-    let text = given(config).map_or("{}", RawValue::get);
-    let [cap, spelt_cap, count @ ..] = object(
+    non_null(contents)?;
+    let config = either_spelling(config)?;
+    let text = non_null(config).map_or("{}", RawValue::get);
+    let [cap, snake_cap, count @ ..] = object(
         text.as_bytes(),
         &["maxOutputTokens", "max_output_tokens", "candidateCount", "candidate_count"],
     )
     .ok()?;
-    let (cap, after) = (either([cap, spelt_cap])?, |brace: usize| brace + 1..brace + 1);
+    let (cap, after) = (either_spelling([cap, snake_cap])?, |brace: usize| brace + 1..brace + 1);
     let cap_at = match (config, cap) {
         (_, Some(cap)) => (span(body, cap), "", ""),
         (Some(config), None) if text.contains('"') => {
@@ -118,20 +127,20 @@ fn gemini(place: Place<'_>, body: &[u8], unread: Unread) -> Option<Native> {
             (after(memchr::memchr(b'{', body)?), "\"generationConfig\":{\"maxOutputTokens\":", "},")
         }
     };
-    Some(Native {
-        model: place.model.strip_prefix("models/").unwrap_or(place.model).to_owned(),
-        stream: place.stream,
+    Some(PassthroughRequest {
+        model: url_params.model.strip_prefix("models/").unwrap_or(url_params.model).to_owned(),
+        stream: url_params.stream,
         // To a reader of protocol buffers, 0 may be no cap at all.
         cap: value::<Option<std::num::NonZeroU64>>(cap)?.map(u64::from),
-        answers: value::<Option<u32>>(either(count)?)?.unwrap_or(1).max(1),
+        choice_count: value::<Option<u32>>(either_spelling(count)?)?.unwrap_or(1).max(1),
         model_at: model.map(|model| (span(body, model), "models/")),
         cap_at,
-        priced: PricedFields::of_gemini(priced, unread == Unread::All),
+        priced: PricedFields::from_gemini(priced, unconverted == UnconvertedPart::All),
     })
 }
 
 /// A field under one of its two spellings; `None` when it has both.
-fn either(spellings: [Option<&RawValue>; 2]) -> Option<Option<&RawValue>> {
+fn either_spelling(spellings: [Option<&RawValue>; 2]) -> Option<Option<&RawValue>> {
     let [one, other] = spellings;
     one.and(other).is_none().then(|| one.or(other))
 }

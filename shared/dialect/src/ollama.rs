@@ -6,94 +6,97 @@ use std::collections::BTreeMap;
 use serde_json::{Map, Value, json};
 
 use crate::adapter::json::{count, items, list, object, text};
-use crate::adapter::{NO_PARAMETER, NOT_TAKEN, error_member, functions, openai_messages};
+use crate::adapter::{NO_PARAMETER, UNSUPPORTED, embedded_error, openai_functions, openai_messages};
 use crate::canon::{
-    Call, Effort, Facet, Fidelity, Format, Losses, Opening, Sequence, Stop, Thinking, ToolChoice, Unfit,
-    Usage,
+    ApiFeature, ChatCall, ConversionError, Effort, EventBuilder, FeatureSupport, LossReport, PartStart,
+    ReasoningConfig, ReportedUsage, ResponseFormat, StopReason, ToolChoice,
 };
-use crate::openai::{self, StreamFault};
+use crate::openai::{self, StreamReadError};
 
 /// Reads one answer. Its calls of tools have no ids, and are named after it.
 #[derive(Debug)]
-pub(crate) struct Reader {
+pub(crate) struct OllamaReader {
     prefix: String,
     calls: u32,
 }
 
 /// What becomes of a facet at such a target.
-pub(crate) const fn fidelity(facet: Facet) -> Fidelity {
-    match facet {
-        Facet::TopK
-        | Facet::MinP
-        | Facet::RepetitionPenalty
-        | Facet::ThinkingOff
-        | Facet::ThinkingAdaptive => Fidelity::Kept,
-        Facet::ToolChoiceNone => Fidelity::Changed("no tools are offered"),
-        Facet::ThinkingEffort => Fidelity::Changed("as low, medium or high"),
-        Facet::Refusal => Fidelity::Changed("as text"),
-        Facet::ThinkingBudget => Fidelity::Dropped("the model thinks as much as it likes"),
-        Facet::ImageUrl
-        | Facet::Audio
-        | Facet::FileBytes
-        | Facet::ToolChoiceAny
-        | Facet::ToolChoiceNamed
-        | Facet::ToolChoiceSeveral
-        | Facet::Answers
-        | Facet::Logprobs => NOT_TAKEN,
-        Facet::SpeakerName
-        | Facet::ImageDetail
-        | Facet::ToolStrict
-        | Facet::ParallelTools
-        | Facet::LogitBias
-        | Facet::User
-        | Facet::Metadata
-        | Facet::ServiceTier => NO_PARAMETER,
-        alike => openai::chat::fidelity(alike),
+pub(crate) const fn feature_support(feature: ApiFeature) -> FeatureSupport {
+    match feature {
+        ApiFeature::TopK
+        | ApiFeature::MinP
+        | ApiFeature::RepetitionPenalty
+        | ApiFeature::ThinkingOff
+        | ApiFeature::ThinkingAdaptive => FeatureSupport::Kept,
+        ApiFeature::ToolChoiceNone => FeatureSupport::Changed("no tools are offered"),
+        ApiFeature::ThinkingEffort => FeatureSupport::Changed("as low, medium or high"),
+        ApiFeature::Refusal => FeatureSupport::Changed("as text"),
+        ApiFeature::ThinkingBudget => FeatureSupport::Dropped("the model thinks as much as it likes"),
+        ApiFeature::ImageUrl
+        | ApiFeature::Audio
+        | ApiFeature::FileBytes
+        | ApiFeature::ToolChoiceAny
+        | ApiFeature::ToolChoiceNamed
+        | ApiFeature::ToolChoiceSeveral
+        | ApiFeature::Answers
+        | ApiFeature::Logprobs => UNSUPPORTED,
+        ApiFeature::SpeakerName
+        | ApiFeature::ImageDetail
+        | ApiFeature::ToolStrict
+        | ApiFeature::ParallelTools
+        | ApiFeature::LogitBias
+        | ApiFeature::User
+        | ApiFeature::Metadata
+        | ApiFeature::ServiceTier => NO_PARAMETER,
+        other_feature => openai::chat::feature_support(other_feature),
     }
 }
 
-pub(crate) fn write_call(call: &Call, losses: &mut Losses) -> Result<Value, Unfit> {
-    call.meet(fidelity, losses)?;
+pub(crate) fn write_call(call: &ChatCall, losses: &mut LossReport) -> Result<Value, ConversionError> {
+    call.check_features(feature_support, losses)?;
     let (messages, mut names) = (openai_messages(call, losses)?, BTreeMap::new());
     let messages: Option<Value> = messages.iter().map(|one| message(one, &mut names)).collect();
     let messages = messages.ok_or_else(|| {
-        Unfit::new(
-            losses.field(Facet::Tools),
+        ConversionError::new(
+            losses.field_path(ApiFeature::Tools),
             "were called with arguments that are no JSON; mend the earlier turn",
         )
     })?;
     let format = match &call.format {
-        Format::Text => Value::Null,
-        Format::Json => json!("json"),
-        Format::Schema(of) => of.schema.clone(),
+        ResponseFormat::Text => Value::Null,
+        ResponseFormat::Json => json!("json"),
+        ResponseFormat::Schema(of) => of.schema.clone(),
     };
     Ok(object([
         ("model", json!(call.model)),
         ("stream", json!(call.stream)),
         ("messages", messages),
-        ("tools", if call.tool_choice == Some(ToolChoice::None) { Value::Null } else { functions(call) }),
+        (
+            "tools",
+            if call.tool_choice == Some(ToolChoice::None) { Value::Null } else { openai_functions(call) },
+        ),
         ("format", format),
         ("think", call.thinking.map(think).unwrap_or_default()),
         ("options", options(call).into()),
     ]))
 }
 
-impl Reader {
+impl OllamaReader {
     /// Of the answer that has this id.
     pub(crate) fn new(id: &str) -> Self {
         Self { prefix: id.chars().rev().filter(char::is_ascii_alphanumeric).take(16).collect(), calls: 0 }
     }
 
-    pub(crate) fn read(&mut self, line: &Value, said: &mut Sequence) -> Result<(), StreamFault> {
-        if let Some(error) = error_member(line) {
-            return Err(StreamFault::Error(error));
+    pub(crate) fn read(&mut self, line: &Value, builder: &mut EventBuilder) -> Result<(), StreamReadError> {
+        if let Some(error) = embedded_error(line) {
+            return Err(StreamReadError::Error(error));
         }
-        said.say(Opening::Thought, text(line, "/message/thinking"))?;
-        said.say(Opening::Text, text(line, "/message/content"))?;
+        builder.push_text(PartStart::Reasoning, text(line, "/message/thinking"))?;
+        builder.push_text(PartStart::Text, text(line, "/message/content"))?;
         for call in items(line, "/message/tool_calls") {
             let id = format!("call_{}_{}", self.prefix, self.calls);
-            said.call(&id, &id, text(call, "/function/name"))?;
-            said.arguments(
+            builder.start_tool_call(&id, &id, text(call, "/function/name"))?;
+            builder.push_arguments(
                 &id,
                 &call
                     .pointer("/function/arguments")
@@ -101,19 +104,23 @@ impl Reader {
                     .map(Value::to_string)
                     .unwrap_or_default(),
             )?;
-            said.close(&id);
+            builder.close(&id);
             self.calls += 1;
         }
         if line.get("done") == Some(&Value::Bool(true)) {
             // A count of zero is left out.
             let input = count(line, "/prompt_eval_count").unwrap_or(0);
-            said.used(count(line, "/eval_count").map(|output| Usage { input, output, ..Usage::default() }));
-            said.stop(match text(line, "/done_reason") {
-                "stop" => Stop::End,
-                "length" => Stop::Length,
-                _not_an_answer => return Err(StreamFault::Malformed),
+            builder.push_usage(count(line, "/eval_count").map(|output| ReportedUsage {
+                input,
+                output,
+                ..ReportedUsage::default()
+            }));
+            builder.stop(match text(line, "/done_reason") {
+                "stop" => StopReason::End,
+                "length" => StopReason::Length,
+                _not_an_answer => return Err(StreamReadError::Malformed),
             });
-            said.end();
+            builder.end();
         }
         Ok(())
     }
@@ -144,19 +151,19 @@ fn message<'a>(message: &'a Value, names: &mut BTreeMap<&'a str, &'a str>) -> Op
     ]))
 }
 
-fn think(thinking: Thinking) -> Value {
+fn think(thinking: ReasoningConfig) -> Value {
     match thinking {
-        Thinking::Off => json!(false),
-        Thinking::Adaptive | Thinking::Budget(_) => json!(true),
-        Thinking::Effort(Effort::Minimal | Effort::Low) => json!("low"),
-        Thinking::Effort(Effort::Medium) => json!("medium"),
-        Thinking::Effort(Effort::High | Effort::Max) => json!("high"),
+        ReasoningConfig::Off => json!(false),
+        ReasoningConfig::Adaptive | ReasoningConfig::Budget(_) => json!(true),
+        ReasoningConfig::Effort(Effort::Minimal | Effort::Low) => json!("low"),
+        ReasoningConfig::Effort(Effort::Medium) => json!("medium"),
+        ReasoningConfig::Effort(Effort::High | Effort::Max) => json!("high"),
     }
 }
 
-fn options(call: &Call) -> Map<String, Value> {
-    let numbers = call.sampling.numbers().map(|(facet, name, number)| {
-        (if facet == Facet::RepetitionPenalty { "repeat_penalty" } else { name }, json!(number))
+fn options(call: &ChatCall) -> Map<String, Value> {
+    let numbers = call.sampling.numbers().map(|(feature, name, number)| {
+        (if feature == ApiFeature::RepetitionPenalty { "repeat_penalty" } else { name }, json!(number))
     });
     // To this API a cap of 0 is none.
     let all = numbers.into_iter().chain([

@@ -1,38 +1,38 @@
 //! OpenAI's HTTP API, as it and its many compatible servers speak it: text, embeddings, images, sound, models.
 
-pub(crate) mod ask;
+mod audio;
 pub mod chat;
 mod embeddings;
 mod error;
-mod facts;
 mod features;
+mod input_size;
 mod limits;
 mod models;
+mod output_text;
 pub mod realtime;
-pub(crate) mod reply;
+pub(crate) mod request;
 mod reshape;
+pub(crate) mod response;
 pub mod responses;
 pub mod results;
 pub(crate) mod scan;
-mod sound;
 mod stream;
 mod texts;
 pub(crate) mod typed;
-mod written;
 
-pub use ask::{Ask, BadRequest, Patch, scan_call, scan_chat, scan_embeddings};
 pub use embeddings::{
-    Encoding, read_embeddings, read_embeddings_call, write_embeddings, write_embeddings_call,
+    VectorEncoding, read_embeddings, read_embeddings_call, write_embeddings, write_embeddings_call,
 };
 pub use error::{UpstreamError, error_body, error_event, upstream_error};
-pub use facts::{Counted, Facts, Media};
-pub use features::{Off, Uses};
-pub use limits::{Allowance, rate_headers};
+pub use features::{DisabledFeatures, UsedFeatures};
+pub use input_size::{CountedInput, InputSize, MediaTokenBounds};
+pub use limits::{RateLimitInfo, rate_headers};
 pub use models::{ListedModel, models_list};
-pub use reply::{BadReply, check_chat, check_embeddings};
-pub use reshape::{is_stream, stream_of_whole, whole_of_stream};
+pub use request::{BadRequestError, RequestPatch, ScannedRequest, scan_call, scan_chat, scan_embeddings};
+pub use reshape::{is_stream, response_to_stream, stream_to_response};
+pub use response::{BadResponseError, check_chat, check_embeddings};
 
-pub use sound::Sounds;
-pub use stream::{Meter, StreamFault, is_last};
-pub use texts::{Content, Texts, chat_opening, chat_texts, input_texts};
-pub use written::written;
+pub use audio::AudioInput;
+pub use output_text::for_each_output_text;
+pub use stream::{ChatChunkMeter, StreamReadError, ends_with_done};
+pub use texts::{InputText, InputTexts, chat_texts, conversation_prefix, input_texts};

@@ -4,19 +4,19 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use serde_json::value::RawValue;
-use wire::catalog::Overrides;
+use wire::catalog::RequestOverrides;
 
 /// `body` under `overrides`. What is no object is left alone.
 #[must_use]
-pub fn overridden(body: &Bytes, overrides: &Overrides) -> Bytes {
+pub fn apply_overrides(body: &Bytes, overrides: &RequestOverrides) -> Bytes {
     if !overrides.changes_body() {
         body.clone()
     } else {
-        rebuilt(body, overrides).map_or_else(|_no_object| body.clone(), Bytes::from)
+        rebuild(body, overrides).map_or_else(|_no_object| body.clone(), Bytes::from)
     }
 }
 
-fn rebuilt(body: &[u8], overrides: &Overrides) -> serde_json::Result<Vec<u8>> {
+fn rebuild(body: &[u8], overrides: &RequestOverrides) -> serde_json::Result<Vec<u8>> {
     let mut members: BTreeMap<String, &RawValue> = serde_json::from_slice(body)?;
     let renamed: Vec<_> =
         overrides.rename.iter().filter_map(|(old, new)| Some((new, members.remove(old)?))).collect();
@@ -40,16 +40,16 @@ mod tests {
 
     #[test]
     fn a_caller_cannot_lift_a_cap_by_the_name_that_the_upstream_has_for_it() {
-        let overrides = Overrides {
+        let overrides = RequestOverrides {
             cap_field: Some("most".into()),
             rename: [("w".into(), "x".into())].into(),
             remove: ["model".into()].into(),
             set: [("version".into(), "[1]".into())].into(),
-            ..Overrides::default()
+            ..RequestOverrides::default()
         };
         for caps in [r#""max_tokens":5,"max_completion_tokens":null"#, r#""max_completion_tokens":5"#] {
             let body = format!(r#"{{"model":"m",{caps},"m\u006fst":999,"w":{{"b": 1.50}}}}"#).into();
-            assert_eq!(overridden(&body, &overrides), r#"{"most":5,"version":[1],"x":{"b": 1.50}}"#);
+            assert_eq!(apply_overrides(&body, &overrides), r#"{"most":5,"version":[1],"x":{"b": 1.50}}"#);
         }
     }
 }

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 
 use memchr::memchr2;
 
-use crate::canon::Unfit;
+use crate::canon::ConversionError;
 
 /// Deepest nesting of arrays and objects accepted. JSON parsers of model servers recurse, and real calls (tool schemas
 /// included) stay below 40.
@@ -13,25 +13,25 @@ pub const MAX_DEPTH: usize = 128;
 
 /// Most bytes that its values may take as a tree, beside their texts: some 80,000 small objects, or two million numbers.
 /// Unchecked, a body of tiny objects grows to 95 times its size.
-const MAX_TREE: usize = 64 << 20;
+const MAX_TREE_BYTES: usize = 64 << 20;
 
 /// How closely it is looked at.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Look {
+pub enum ShapeCheck {
     /// At its depth and size.
     Size,
     /// Also that no object has a name twice (RFC 7493 §2.3): where the bytes pass on, a server might read the other one.
-    Names,
-    /// As `Names`, but the lists in a tensor's `data` may be of any length: no tree is built of them.
+    UniqueKeys,
+    /// As `UniqueKeys`, but the lists in a tensor's `data` may be of any length: no tree is built of them.
     Tensors,
 }
 
 /// Checks a body.
 ///
 /// # Errors
-/// [`Unfit`] says what is too much, and the mend.
-pub fn check(body: &[u8], look: Look) -> Result<(), Unfit> {
-    let refused = |what: &str| Err(Unfit::new("", format!("the body {what}")));
+/// [`ConversionError`] says what is too much, and the mend.
+pub fn check(body: &[u8], mode: ShapeCheck) -> Result<(), ConversionError> {
+    let refused = |what: &str| Err(ConversionError::new("", format!("the body {what}")));
     let (mut rest, mut text, mut depth, mut tree) = (body, &[][..], 0_usize, 0);
     let (mut objects, mut in_inputs, mut in_data) = (Vec::new(), false, false);
     while let Some((byte, mut tail)) = rest.split_first() {
@@ -39,7 +39,7 @@ pub fn check(body: &[u8], look: Look) -> Result<(), Unfit> {
             b'"' => (text, tail) = rest.split_at(rest.len() - after_string(tail).len()),
             b'{' => {
                 (depth, tree) = (depth + 1, tree + 640);
-                objects.extend((look != Look::Size).then(BTreeSet::new));
+                objects.extend((mode != ShapeCheck::Size).then(BTreeSet::new));
             }
             b'[' => (depth, tree) = (depth + 1, tree + if in_data { 0 } else { 128 }),
             b'}' => {
@@ -51,7 +51,7 @@ pub fn check(body: &[u8], look: Look) -> Result<(), Unfit> {
             b':' => {
                 tree += 64;
                 in_inputs =
-                    look == Look::Tensors && if depth == 1 { text == b"\"inputs\"" } else { in_inputs };
+                    mode == ShapeCheck::Tensors && if depth == 1 { text == b"\"inputs\"" } else { in_inputs };
                 in_data = in_inputs && depth == 3 && text == b"\"data\"";
                 if objects.last_mut().is_some_and(|names| !names.insert(name(std::mem::take(&mut text)))) {
                     return refused(&format!(
@@ -65,7 +65,7 @@ pub fn check(body: &[u8], look: Look) -> Result<(), Unfit> {
         if depth > MAX_DEPTH {
             return refused(&format!("nests deeper than {MAX_DEPTH} levels; flatten it"));
         }
-        if tree > MAX_TREE {
+        if tree > MAX_TREE_BYTES {
             return refused("has too many values; split the call");
         }
         rest = tail;
@@ -98,10 +98,11 @@ mod tests {
 
     #[test]
     fn a_name_may_come_again_in_other_objects_only() {
-        assert!(check(br#"{"a":{"a":"a","b":"\":"},"b":[{"a":1},{"a":1}]}"#, Look::Names).is_ok());
+        assert!(check(br#"{"a":{"a":"a","b":"\":"},"b":[{"a":1},{"a":1}]}"#, ShapeCheck::UniqueKeys).is_ok());
         for twice in [r#"{"a":{},"a":1}"#, r#"{"x":[{"a":1,"\u0061" :1}]}"#] {
             assert!(
-                check(twice.as_bytes(), Look::Names).is_err() && check(twice.as_bytes(), Look::Size).is_ok()
+                check(twice.as_bytes(), ShapeCheck::UniqueKeys).is_err()
+                    && check(twice.as_bytes(), ShapeCheck::Size).is_ok()
             );
         }
     }
@@ -109,14 +110,14 @@ mod tests {
     #[test]
     fn only_a_tensors_data_may_have_values_without_end() {
         let (numbers, objects) = ("[0],".repeat(500_000), r#"{"":0},"#.repeat(100_000));
-        for (member, items, look, passes) in [
-            ("data", &numbers, Look::Tensors, true),
-            ("shape", &numbers, Look::Tensors, false),
-            ("data", &objects, Look::Tensors, false),
-            ("data", &numbers, Look::Size, false),
+        for (member, items, mode, passes) in [
+            ("data", &numbers, ShapeCheck::Tensors, true),
+            ("shape", &numbers, ShapeCheck::Tensors, false),
+            ("data", &objects, ShapeCheck::Tensors, false),
+            ("data", &numbers, ShapeCheck::Size, false),
         ] {
             assert_eq!(
-                check(format!(r#"{{"inputs":[{{"{member}":[{items}0]}}]}}"#).as_bytes(), look).is_ok(),
+                check(format!(r#"{{"inputs":[{{"{member}":[{items}0]}}]}}"#).as_bytes(), mode).is_ok(),
                 passes
             );
         }

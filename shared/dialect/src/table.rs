@@ -1,38 +1,38 @@
 //! What of a call reaches which target, as a table in Markdown: from the same functions that conversions ask.
 
-use crate::canon::{Facet, Fidelity};
-use crate::{Api, anthropic, bedrock, cohere, gemini, mapped, ollama, openai};
+use crate::canon::{ApiFeature, FeatureSupport};
+use crate::{ClientApi, anthropic, bedrock, cohere, gemini, mapped, ollama, openai};
 
 /// What a caller of each API calls a facet, and what becomes of it at targets of each.
 #[must_use]
-pub fn fidelity_table() -> String {
+pub fn support_table() -> String {
     let mut table = String::from(
         "| what | OpenAI's callers | Anthropic's callers | Gemini's callers | Responses callers | OpenAI's targets | Anthropic's targets | Gemini's targets | Responses targets | Bedrock's targets | Cohere's targets | Ollama's targets | mapped targets |\n\
          |---|---|---|---|---|---|---|---|---|---|---|---|---|\n",
     );
-    for facet in Facet::ALL {
-        let names = Api::ALL.map(|api| called(api.losses().field(facet)));
+    for feature in ApiFeature::ALL {
+        let names = ClientApi::ALL.map(|api| field_cell(api.losses().field_path(feature)));
         let targets = [
-            openai::chat::fidelity(facet),
-            anthropic::fidelity(facet),
-            gemini::fidelity(facet),
-            openai::responses::target::fidelity(facet),
-            bedrock::fidelity(facet),
-            cohere::fidelity(facet),
-            ollama::fidelity(facet),
-            mapped::fidelity(facet),
+            openai::chat::feature_support(feature),
+            anthropic::feature_support(feature),
+            gemini::feature_support(feature),
+            openai::responses::target::feature_support(feature),
+            bedrock::feature_support(feature),
+            cohere::feature_support(feature),
+            ollama::feature_support(feature),
+            mapped::feature_support(feature),
         ]
-        .map(becomes);
-        let cells = [[words(facet)].as_slice(), &names, &targets].concat();
+        .map(support_cell);
+        let cells = [[words(feature)].as_slice(), &names, &targets].concat();
         table.push_str(&format!("| {} |\n", cells.join(" | ")));
     }
     table
 }
 
 /// `ToolChoiceNone` as `tool choice none`.
-fn words(facet: Facet) -> String {
+fn words(feature: ApiFeature) -> String {
     let mut words = String::new();
-    for (at, character) in format!("{facet:?}").char_indices() {
+    for (at, character) in format!("{feature:?}").char_indices() {
         if at > 0 && character.is_ascii_uppercase() {
             words.push(' ');
         }
@@ -41,19 +41,19 @@ fn words(facet: Facet) -> String {
     words
 }
 
-fn called(field: &str) -> String {
+fn field_cell(field: &str) -> String {
     if field.is_empty() { "–".to_owned() } else { format!("`{field}`") }
 }
 
-fn becomes(fidelity: Fidelity) -> String {
+fn support_cell(support: FeatureSupport) -> String {
     let with = |what: &str, why: &str| match why {
         "" => what.to_owned(),
         why => format!("{what}: {why}"),
     };
-    match fidelity {
-        Fidelity::Kept => "kept".to_owned(),
-        Fidelity::Changed(how) => with("changed", how),
-        Fidelity::Dropped(why) => with("dropped", why),
-        Fidelity::Refused(why) => with("refused", why),
+    match support {
+        FeatureSupport::Kept => "kept".to_owned(),
+        FeatureSupport::Changed(how) => with("changed", how),
+        FeatureSupport::Dropped(why) => with("dropped", why),
+        FeatureSupport::Refused(why) => with("refused", why),
     }
 }

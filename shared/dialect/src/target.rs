@@ -4,25 +4,25 @@
 //! answer or the reverse, is made into that kind, in the target's own API.
 
 mod ending;
+mod fast_path;
 mod meter;
 mod reader;
 mod reshape;
-mod skim;
 mod write;
 
 use std::time::Duration;
 
 use base::Usage;
 
-use crate::canon::{Answer, Embeddings};
-use crate::openai::{BadReply, UpstreamError, check_chat, check_embeddings};
+use crate::canon::{ChatResponse, EmbeddingsResponse};
+use crate::openai::{BadResponseError, UpstreamError, check_chat, check_embeddings};
 use crate::{anthropic, gemini, openai};
-pub use meter::Meter;
-pub use reader::Reader;
+pub use meter::UpstreamStreamMeter;
+pub use reader::UpstreamStreamReader;
 
 /// An API that targets speak.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub enum Target {
+pub enum UpstreamApi {
     /// OpenAI's.
     #[default]
     Openai,
@@ -32,30 +32,30 @@ pub enum Target {
     Gemini,
 }
 
-impl Target {
+impl UpstreamApi {
     /// All of them.
     pub const ALL: [Self; 3] = [Self::Openai, Self::Anthropic, Self::Gemini];
 
     /// Reads a whole answer to a conversation.
     ///
     /// # Errors
-    /// [`BadReply`] when it is no answer.
-    pub fn read_answer(self, body: &[u8]) -> Result<Answer, BadReply> {
+    /// [`BadResponseError`] when it is no answer.
+    pub fn read_response(self, body: &[u8]) -> Result<ChatResponse, BadResponseError> {
         match self {
-            Self::Openai => openai::chat::read_answer(body),
-            Self::Anthropic => anthropic::read_answer(body),
-            Self::Gemini => gemini::read_answer(body),
+            Self::Openai => openai::chat::read_response(body),
+            Self::Anthropic => anthropic::read_response(body),
+            Self::Gemini => gemini::read_response(body),
         }
     }
 
     /// Reads vectors. Anthropic's API gives none.
     ///
     /// # Errors
-    /// [`BadReply`] when it holds none.
-    pub fn read_embeddings(self, body: &[u8]) -> Result<Embeddings, BadReply> {
+    /// [`BadResponseError`] when it holds none.
+    pub fn read_embeddings(self, body: &[u8]) -> Result<EmbeddingsResponse, BadResponseError> {
         match self {
             Self::Openai => openai::read_embeddings(body),
-            Self::Anthropic => Err(BadReply::Malformed),
+            Self::Anthropic => Err(BadResponseError::Malformed),
             Self::Gemini => gemini::read_embeddings(body),
         }
     }
@@ -63,12 +63,12 @@ impl Target {
     /// Checks a whole answer to a conversation and reads its usage.
     ///
     /// # Errors
-    /// [`BadReply`] when it is no answer.
-    pub fn check_answer(self, body: &[u8]) -> Result<Option<Usage>, BadReply> {
+    /// [`BadResponseError`] when it is no answer.
+    pub fn check_response(self, body: &[u8]) -> Result<Option<Usage>, BadResponseError> {
         match self {
             Self::Openai => check_chat(body),
             Self::Anthropic | Self::Gemini => {
-                Ok(self.read_answer(body)?.usage.map(|usage| usage.as_billed()))
+                Ok(self.read_response(body)?.usage.map(|usage| usage.to_billable()))
             }
         }
     }
@@ -83,14 +83,14 @@ impl Target {
         };
         let body: serde_json::Value = serde_json::from_slice(body).ok()?;
         let answer = format!(r#"{{{empty},"{name}":{}}}"#, body.get(name)?);
-        self.check_answer(answer.as_bytes()).ok()?
+        self.check_response(answer.as_bytes()).ok()?
     }
 
     /// Checks vectors and reads their usage.
     ///
     /// # Errors
-    /// [`BadReply`] when it holds none.
-    pub fn check_embeddings(self, body: &[u8]) -> Result<Option<Usage>, BadReply> {
+    /// [`BadResponseError`] when it holds none.
+    pub fn check_embeddings(self, body: &[u8]) -> Result<Option<Usage>, BadResponseError> {
         match self {
             Self::Openai => check_embeddings(body),
             Self::Anthropic | Self::Gemini => {
@@ -121,11 +121,11 @@ impl Target {
 
     /// Hands every text in whole `events` of a stream to `take`, in order: what is said, thought and asked of tools. What
     /// cannot be read says nothing.
-    pub fn written(self, events: &[u8], take: impl FnMut(&str)) {
+    pub fn for_each_output_text(self, events: &[u8], take: impl FnMut(&str)) {
         match self {
-            Self::Openai => openai::written(events, take),
-            Self::Anthropic => anthropic::written(events, take),
-            Self::Gemini => gemini::written(events, take),
+            Self::Openai => openai::for_each_output_text(events, take),
+            Self::Anthropic => anthropic::for_each_output_text(events, take),
+            Self::Gemini => gemini::for_each_output_text(events, take),
         }
     }
 }

@@ -12,25 +12,25 @@ use runtime::Host;
 use signing::{hmac, sigv4};
 use wire::catalog::{Auth, Dialect};
 
-use crate::Tls;
+use crate::UpstreamTls;
 use crate::call::api;
-pub(crate) use token::NoToken;
+pub(crate) use token::AccessTokenError;
 
 /// A shorter secret is not looked for in what an upstream says: it would be found in any text.
-const SHORTEST: usize = 8;
+const MIN_SECRET_LEN: usize = 8;
 
 /// A secret under its scheme. Clones share their access token.
 #[derive(Clone)]
-pub struct Credential(Arc<Inner>);
+pub struct Credential(Arc<CredentialInner>);
 
-struct Inner {
+struct CredentialInner {
     auth: Auth,
     secret: String,
-    token: token::Cache,
+    token: token::TokenCache,
 }
 
 /// A credential as one request shows it.
-pub(crate) struct Proof {
+pub(crate) struct RequestAuth {
     credential: Credential,
     /// Where the scheme has tokens.
     token: Option<Arc<str>>,
@@ -40,7 +40,11 @@ impl Credential {
     /// Of a secret. One that does not fit the scheme fails its calls as one that was refused.
     #[must_use]
     pub fn new(auth: Auth, secret: &str) -> Self {
-        Self(Arc::new(Inner { auth, secret: secret.to_owned(), token: token::Cache::default() }))
+        Self(Arc::new(CredentialInner {
+            auth,
+            secret: secret.to_owned(),
+            token: token::TokenCache::default(),
+        }))
     }
 
     /// Whether all of a body must be at hand before its request is sent.
@@ -49,12 +53,16 @@ impl Credential {
     }
 
     /// Waits only where the scheme has tokens and none holds.
-    pub(crate) async fn proof(&self, host: &Host, tls: Option<&Tls>) -> Result<Proof, NoToken> {
+    pub(crate) async fn authenticate(
+        &self,
+        host: &Host,
+        tls: Option<&UpstreamTls>,
+    ) -> Result<RequestAuth, AccessTokenError> {
         let token = match &self.0.auth {
             Auth::Oauth2(_) | Auth::Jwt(_) => Some(Box::pin(token::get(&self.0, host, tls)).await?),
             auth => signing::check(auth, &self.0.secret).map(|()| None)?,
         };
-        Ok(Proof { credential: self.clone(), token })
+        Ok(RequestAuth { credential: self.clone(), token })
     }
 }
 
@@ -72,11 +80,13 @@ impl fmt::Debug for Credential {
     }
 }
 
-impl Proof {
+impl RequestAuth {
     /// What it adds to a request's query.
     pub(crate) fn query(&self) -> Option<String> {
-        let Inner { auth: Auth::Query { name }, secret, .. } = &*self.credential.0 else { return None };
-        Some(format!("{}={}", signing::encoded(name), signing::encoded(secret)))
+        let CredentialInner { auth: Auth::Query { name }, secret, .. } = &*self.credential.0 else {
+            return None;
+        };
+        Some(format!("{}={}", signing::percent_encode(name), signing::percent_encode(secret)))
     }
 
     /// Adds its headers; `None` when one cannot be written.
@@ -84,10 +94,10 @@ impl Proof {
         &self,
         host: &Host,
         dialect: Dialect,
-        request: &signing::Request<'_>,
+        request: &signing::SignableRequest<'_>,
         headers: &mut HeaderMap,
     ) -> Option<()> {
-        let Inner { auth, secret, .. } = &*self.credential.0;
+        let CredentialInner { auth, secret, .. } = &*self.credential.0;
         let one = |(name, prefix)| vec![(name, [prefix, self.token.as_deref().unwrap_or(secret)].concat())];
         let added = match auth {
             Auth::Dialect => one(api::key_header(dialect)),
@@ -106,15 +116,15 @@ impl Proof {
     }
 
     /// The upstream did not take it. Whether another proof of the same credential may do.
-    pub(crate) fn refused(&self) -> bool {
+    pub(crate) fn invalidate(&self) -> bool {
         self.token.as_ref().inspect(|token| self.credential.0.token.discard(token)).is_some()
     }
 
     /// What an upstream said, with stars where it repeats a secret.
-    pub(crate) fn scrubbed(&self, said: &[u8]) -> Bytes {
-        let mut scrubbed = said.to_vec();
+    pub(crate) fn mask_secrets(&self, text: &[u8]) -> Bytes {
+        let mut scrubbed = text.to_vec();
         for secret in self.secrets() {
-            for at in memmem::find_iter(said, &secret) {
+            for at in memmem::find_iter(text, &secret) {
                 scrubbed.iter_mut().skip(at).take(secret.len()).for_each(|byte| *byte = b'*');
             }
         }
@@ -122,11 +132,11 @@ impl Proof {
     }
 
     /// Removes the headers of an answer that repeat a secret.
-    pub(crate) fn scrub(&self, headers: &mut HeaderMap) {
+    pub(crate) fn remove_secret_headers(&self, headers: &mut HeaderMap) {
         for secret in self.secrets() {
             let finder = memmem::Finder::new(&secret);
-            let telling = headers.iter().filter(|(_name, value)| finder.find(value.as_bytes()).is_some());
-            for name in telling.map(|(name, _value)| name.clone()).collect::<Vec<_>>() {
+            let leaking = headers.iter().filter(|(_name, value)| finder.find(value.as_bytes()).is_some());
+            for name in leaking.map(|(name, _value)| name.clone()).collect::<Vec<_>>() {
                 headers.remove(name);
             }
         }
@@ -136,8 +146,8 @@ impl Proof {
     fn secrets(&self) -> impl Iterator<Item = String> {
         let shown = self.token.as_deref().unwrap_or(&self.credential.0.secret);
         let parts = shown.split(':').filter(move |part| *part != shown).chain([shown]);
-        parts.filter(|part| part.len() >= SHORTEST).flat_map(|part| {
-            let others = [signing::encoded(part), part.replace('/', "\\/")];
+        parts.filter(|part| part.len() >= MIN_SECRET_LEN).flat_map(|part| {
+            let others = [signing::percent_encode(part), part.replace('/', "\\/")];
             others.into_iter().filter(move |other| other != part).chain([part.to_owned()])
         })
     }

@@ -6,23 +6,23 @@
 use std::pin::pin;
 
 use base::{Code, Name};
-use mesh::{Connection, Frame, Links, MeshError, Receiver, Sender};
-use wire::call::{CallHead, Tail};
-use wire::control::{Detour, NodeAddr, Opening};
-use wire::frame::Kind;
+use mesh::{FrameReceiver, FrameSender, MeshConnection, MeshError, MeshFrame, PeerLinks};
+use wire::call::{CallHead, CallTail};
+use wire::control::{Detour, NodeAddr, StreamPurpose};
+use wire::frame::FrameKind;
 
-use crate::Failed;
-use crate::forward::progress::gone;
+use crate::CallError;
+use crate::forward::progress::cancelled_tail;
 
 /// Forwards a stream that `origin` opened as a detour. `lookup` finds the nodes that this node may forward to.
 ///
 /// # Errors
 /// [`MeshError`] when the origin broke the protocol or is gone.
 pub async fn forward_detour(
-    links: &Links,
+    links: &PeerLinks,
     lookup: impl FnOnce(&Name) -> Option<NodeAddr>,
-    origin: &Connection,
-    (mut sender, mut receiver): (Sender, Receiver),
+    origin: &MeshConnection,
+    (mut sender, mut receiver): (FrameSender, FrameReceiver),
 ) -> Result<(), MeshError> {
     let opened = tokio::select! {
         biased;
@@ -36,44 +36,44 @@ pub async fn forward_detour(
         }
         Ok(None) => {
             let message = "The node that serves the model cannot be reached at the moment.";
-            let failed = Failed::given_up(Code::MeshUnreachable, message, false);
-            sender.send(Kind::FAILURE, &failed.failure).await?;
+            let failed = CallError::aborted(Code::MeshUnreachable, message, false);
+            sender.send(FrameKind::FAILURE, &failed.failure).await?;
             end_with(sender, &failed.tail).await
         }
-        Err(MeshError::Reset) => end_with(sender, &gone(false, Vec::new())).await,
+        Err(MeshError::Reset) => end_with(sender, &cancelled_tail(false, Vec::new())).await,
         Err(error) => Err(error),
     }
 }
 
 /// Opens the stream to the destination; `None` when that is unknown, unreachable or not allowed.
 async fn open_onward(
-    links: &Links,
+    links: &PeerLinks,
     lookup: impl FnOnce(&Name) -> Option<NodeAddr>,
-    origin: &Connection,
-    receiver: &mut Receiver,
-) -> Result<Option<(Sender, Receiver)>, MeshError> {
-    let Detour { to, opening } = receiver.expect(Kind::RPC_REQUEST).await?;
+    origin: &MeshConnection,
+    receiver: &mut FrameReceiver,
+) -> Result<Option<(FrameSender, FrameReceiver)>, MeshError> {
+    let Detour { to, opening } = receiver.expect(FrameKind::RPC_REQUEST).await?;
     let Some(destination) = lookup(&to) else { return Ok(None) };
-    if matches!(opening, Opening::Ping(_)) {
+    if matches!(opening, StreamPurpose::Ping(_)) {
         let Ok(connection) = links.connect(&destination).await else { return Ok(None) };
         return Ok(connection.open(opening).await.ok());
     }
-    if opening != Opening::Call {
+    if opening != StreamPurpose::Call {
         return Ok(None);
     }
     let head = match receiver.recv().await? {
-        Some(frame) if frame.kind == Kind::CALL_HEAD => frame,
+        Some(frame) if frame.kind == FrameKind::CALL_HEAD => frame,
         other => {
             return Err(MeshError::Unexpected {
-                expected: Kind::CALL_HEAD,
+                expected: FrameKind::CALL_HEAD,
                 found: other.map(|frame| frame.kind),
             });
         }
     };
     // After a pause of this process the origin has already sent the call elsewhere.
-    origin.check_stands()?;
+    origin.check_alive()?;
     let (call, own): (CallHead, _) = (head.decode()?, links.endpoint().identity());
-    let is_resident = |connection: &Connection| {
+    let is_resident = |connection: &MeshConnection| {
         call.residency.allows(&own.region) && call.residency.allows(&connection.peer().region)
     };
     // The origin's pings keep this connection open, so a call never waits for a dial.
@@ -83,8 +83,11 @@ async fn open_onward(
     }
 }
 
-async fn open_call(connection: &Connection, head: Frame) -> Result<(Sender, Receiver), MeshError> {
-    let (mut sender, receiver) = connection.open(Opening::Call).await?;
+async fn open_call(
+    connection: &MeshConnection,
+    head: MeshFrame,
+) -> Result<(FrameSender, FrameReceiver), MeshError> {
+    let (mut sender, receiver) = connection.open(StreamPurpose::Call).await?;
     match sender.send_frame(head.kind, head.payload).await {
         // A destination that refuses may stop reading first; its response says why.
         Ok(()) | Err(MeshError::Stopped) => Ok((sender, receiver)),
@@ -93,7 +96,7 @@ async fn open_call(connection: &Connection, head: Frame) -> Result<(Sender, Rece
 }
 
 /// Copies one direction. An early return drops both halves, which stops the source and resets the sink.
-async fn copy(mut source: Receiver, mut sink: Sender) {
+async fn copy(mut source: FrameReceiver, mut sink: FrameSender) {
     let mut stopped = pin!(sink.stopped());
     loop {
         let frame = tokio::select! {
@@ -102,7 +105,7 @@ async fn copy(mut source: Receiver, mut sink: Sender) {
             frame = source.recv() => frame,
         };
         match frame {
-            Ok(Some(Frame { kind, payload, .. })) => {
+            Ok(Some(MeshFrame { kind, payload, .. })) => {
                 if sink.send_frame(kind, payload).await.is_err() {
                     return;
                 }
@@ -117,8 +120,8 @@ async fn copy(mut source: Receiver, mut sink: Sender) {
     }
 }
 
-async fn end_with(mut sender: Sender, tail: &Tail) -> Result<(), MeshError> {
-    sender.send(Kind::TAIL, tail).await?;
+async fn end_with(mut sender: FrameSender, tail: &CallTail) -> Result<(), MeshError> {
+    sender.send(FrameKind::TAIL, tail).await?;
     sender.finish()?;
     sender.stopped().await;
     Ok(())

@@ -13,54 +13,54 @@ use std::task::{Context, Poll, ready};
 
 use base::Code;
 use bytes::{Bytes, BytesMut};
-use dialect::Target;
+use dialect::UpstreamApi;
 use dialect::framing::sse;
 use futures_util::TryStreamExt as _;
 use http::{HeaderMap, HeaderName, HeaderValue};
-use mesh::{Connection, Frame, MeshError, Receiver, Sender};
-use runtime::{Bound, Host};
+use mesh::{FrameReceiver, FrameSender, MeshConnection, MeshError, MeshFrame};
+use runtime::{AbortOnDrop, Host};
 use tokio::sync::mpsc;
-use wire::call::{CallHead, Failure, Note, ReplyHead, Tail};
+use wire::call::{AttemptNote, CallFailure, CallHead, CallTail, ReplyHead};
 use wire::catalog::Operation;
-use wire::control::Opening;
-use wire::frame::{Kind, MAX_DATA};
+use wire::control::StreamPurpose;
+use wire::frame::{FrameKind, MAX_DATA};
 use wire::ledger::Outcome;
 
-use crate::call::source::{Limits, Timer};
-use crate::forward::progress::{Asked, Left, WITHIN};
+use crate::call::source::{AttemptTimeouts, DeadlineTimer};
+use crate::forward::progress::{CallProgress, PendingTail, TAIL_TIMEOUT};
 use crate::transport::websocket::Uplink;
-use crate::{Egress, Exchange, Failed, Payload, Reply, ReplyBody, target_of};
+use crate::{CallError, CallResult, Egress, Payload, UpstreamBody, UpstreamResponse, target_of};
 
 /// Up to this many bytes the serving node keeps a body, and can try several instances with it.
-const REPLAYED: u64 = 1 << 20;
+const MAX_REPLAYABLE_BYTES: u64 = 1 << 20;
 
 /// The answer of a forwarded call. The serving end keeps the limits of time between its pieces; here counts the whole
 /// call's, and the connection's own liveness.
 #[derive(Debug)]
-pub(crate) struct Forwarded {
+pub(crate) struct ForwardedBody {
     /// Kept open until the end: dropping it resets the stream, which cancels the call.
-    sender: Option<Sender>,
+    sender: Option<FrameSender>,
     /// In a session, a task has the sender.
-    uplink: Option<(Uplink, Bound<Sender>)>,
-    receiver: Receiver,
-    limit: Limit,
+    uplink: Option<(Uplink, AbortOnDrop<FrameSender>)>,
+    receiver: FrameReceiver,
+    deadline: CallDeadline,
     /// An item that may go on in the next frame.
-    part: BytesMut,
+    partial: BytesMut,
     /// The two items handed on last; a usage chunk may follow the one with the finish reason.
     last: [Bytes; 2],
     stream: bool,
-    target: Target,
-    end: Option<Result<Tail, Code>>,
+    target: UpstreamApi,
+    end: Option<Result<CallTail, Code>>,
 }
 
-struct Limit {
-    timer: Timer,
-    limits: Limits,
+struct CallDeadline {
+    timer: DeadlineTimer,
+    timeouts: AttemptTimeouts,
 }
 
-impl std::fmt::Debug for Limit {
+impl std::fmt::Debug for CallDeadline {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "{:?}", self.limits.deadline)
+        write!(f, "{:?}", self.timeouts.deadline)
     }
 }
 
@@ -73,101 +73,116 @@ impl Egress {
     /// [`Failed`] when no answer began: what the other node said, or that it could not be reached.
     pub async fn forward(
         &self,
-        connection: &Connection,
+        connection: &MeshConnection,
         call: CallHead,
         body: Payload,
-        left: Option<&mut Left>,
-    ) -> Exchange {
+        progress: Option<&mut CallProgress>,
+    ) -> CallResult {
         // By its certificate, whatever routing thought of it.
         if !call.residency.allows(&connection.peer().region) {
             return Err(unreachable(false));
         }
         let host = &self.shared.host;
-        let mut ongoing = Ongoing { host, sent: false, streams: None, left };
-        let limits = Limits::new(&call.timeouts, host.now());
-        let (stream, target) = (call.stream && call.operation.has_events(), target_of(call.dialect));
-        let opened = host.timeout(limits.connect, connection.open(Opening::Call)).await;
+        let mut ongoing = CancelGuard { host, sent: false, streams: None, progress };
+        let timeouts = AttemptTimeouts::new(&call.timeouts, host.now());
+        let (stream, target) = (call.stream && call.operation.uses_sse(), target_of(call.dialect));
+        let opened = host.timeout(timeouts.connect, connection.open(StreamPurpose::Call)).await;
         let Ok(Ok(streams)) = opened else {
-            ongoing.decided();
+            ongoing.disarm();
             return Err(unreachable(false));
         };
-        let rest = limits.deadline.since(host.now());
+        let remaining = timeouts.deadline.since(host.now());
         let streams = ongoing.streams.insert(streams);
-        let begun = host.timeout(rest, begin(streams, &call, body, &mut ongoing.sent)).await;
-        let Some((sender, receiver)) = ongoing.decided() else {
+        let begun = host.timeout(remaining, begin(streams, &call, body, &mut ongoing.sent)).await;
+        let Some((sender, receiver)) = ongoing.disarm() else {
             return Err(unreachable(true));
         };
         match begun {
-            Err(runtime::Late) => {
-                Err(Failed::given_up(Code::DeadlineExceeded, "the call's time limit passed", ongoing.sent))
+            Err(runtime::Elapsed) => {
+                Err(CallError::aborted(Code::DeadlineExceeded, "the call's time limit passed", ongoing.sent))
             }
             Ok(Err(error)) => {
                 tracing::debug!(peer = %connection.peer(), %error, "a forwarded call failed");
                 Err(unreachable(ongoing.sent))
             }
-            Ok(Ok(Begun::Failed(failed))) => Err(failed),
-            Ok(Ok(Begun::Reply(head, notes))) => {
-                let limit = Limit { timer: Timer::new(host.clone()), limits };
-                let (part, last) = (BytesMut::new(), [Bytes::new(), Bytes::new()]);
+            Ok(Ok(ForwardResult::Failed(failed))) => Err(failed),
+            Ok(Ok(ForwardResult::Reply(head, notes))) => {
+                let deadline = CallDeadline { timer: DeadlineTimer::new(host.clone()), timeouts };
+                let (partial, last) = (BytesMut::new(), [Bytes::new(), Bytes::new()]);
                 let (sender, uplink) = if call.operation == Operation::Realtime {
                     (None, Some(uplink(host, sender)))
                 } else {
                     (Some(sender), None)
                 };
-                let body =
-                    Forwarded { sender, uplink, receiver, limit, part, last, stream, target, end: None };
+                let body = ForwardedBody {
+                    sender,
+                    uplink,
+                    receiver,
+                    deadline,
+                    partial,
+                    last,
+                    stream,
+                    target,
+                    end: None,
+                };
                 let headers = headers(&head);
                 let (status, provider_key) = (head.status, head.provider_key);
-                Ok(Reply { status, headers, body: ReplyBody::forwarded(body), provider_key, notes })
+                Ok(UpstreamResponse {
+                    status,
+                    headers,
+                    body: UpstreamBody::forwarded(body),
+                    provider_key,
+                    notes,
+                })
             }
         }
     }
 }
 
-enum Begun {
-    Reply(ReplyHead, Vec<Note>),
-    Failed(Box<Failed>),
+enum ForwardResult {
+    Reply(ReplyHead, Vec<AttemptNote>),
+    Failed(Box<CallError>),
 }
 
 /// A call at another node until its exchange is decided. Dropped before that, its caller left.
-struct Ongoing<'a> {
+struct CancelGuard<'a> {
     host: &'a Host,
     /// Whether all of it was handed over; no upstream is asked before.
     sent: bool,
-    streams: Option<(Sender, Receiver)>,
+    streams: Option<(FrameSender, FrameReceiver)>,
     /// Who hears of it when the caller leaves.
-    left: Option<&'a mut Left>,
+    progress: Option<&'a mut CallProgress>,
 }
 
-impl Ongoing<'_> {
+impl CancelGuard<'_> {
     /// Whoever leaves from now on leaves an exchange.
-    fn decided(&mut self) -> Option<(Sender, Receiver)> {
-        if let Some(left) = self.left.take() {
-            *left = Left::Untold;
+    fn disarm(&mut self) -> Option<(FrameSender, FrameReceiver)> {
+        if let Some(progress) = self.progress.take() {
+            *progress = CallProgress::Unknown;
         }
         self.streams.take()
     }
 }
 
-impl Drop for Ongoing<'_> {
+impl Drop for CancelGuard<'_> {
     fn drop(&mut self) {
-        let Some(left) = self.left.take() else { return };
-        *left = match self.streams.take() {
+        let Some(progress) = self.progress.take() else { return };
+        *progress = match self.streams.take() {
             // Only the direction to the other node is given up.
             Some((_reset, receiver)) if self.sent => {
-                Left::Asked(Box::new(Asked::new(self.host.clone(), receiver)))
+                CallProgress::Pending(Box::new(PendingTail::new(self.host.clone(), receiver)))
             }
-            Some(_) | None => Left::untouched(),
+            Some(_) | None => CallProgress::not_started(),
         };
     }
 }
 
 async fn begin(
-    (sender, receiver): &mut (Sender, Receiver),
+    (sender, receiver): &mut (FrameSender, FrameReceiver),
     call: &CallHead,
     body: Payload,
     sent: &mut bool,
-) -> Result<Begun, MeshError> {
+) -> Result<ForwardResult, MeshError> {
     // A node that refuses may stop reading before all is sent; its answer says why.
     match send(sender, call, body).await {
         Ok(()) | Err(MeshError::Stopped) => {}
@@ -175,56 +190,59 @@ async fn begin(
     }
     *sent = true;
     let mut frame = receiver.recv().await?;
-    let mut notes: Vec<Note> = Vec::new();
-    if let Some(noted) = frame.take_if(|frame| frame.kind == Kind::NOTES) {
+    let mut notes: Vec<AttemptNote> = Vec::new();
+    if let Some(noted) = frame.take_if(|frame| frame.kind == FrameKind::NOTES) {
         notes = noted.decode()?;
         frame = receiver.recv().await?;
     }
     match frame {
-        Some(frame) if frame.kind == Kind::REPLY_HEAD => Ok(Begun::Reply(frame.decode()?, notes)),
-        Some(frame) if frame.kind == Kind::FAILURE => {
-            let failure: Failure = frame.decode()?;
-            let tail: Tail = receiver.expect(Kind::TAIL).await?;
+        Some(frame) if frame.kind == FrameKind::REPLY_HEAD => {
+            Ok(ForwardResult::Reply(frame.decode()?, notes))
+        }
+        Some(frame) if frame.kind == FrameKind::FAILURE => {
+            let failure: CallFailure = frame.decode()?;
+            let tail: CallTail = receiver.expect(FrameKind::TAIL).await?;
             finish(sender);
-            Ok(Begun::Failed(Box::new(Failed { failure, tail, notes })))
+            Ok(ForwardResult::Failed(Box::new(CallError { failure, tail, notes })))
         }
-        other => {
-            Err(MeshError::Unexpected { expected: Kind::REPLY_HEAD, found: other.map(|frame| frame.kind) })
-        }
+        other => Err(MeshError::Unexpected {
+            expected: FrameKind::REPLY_HEAD,
+            found: other.map(|frame| frame.kind),
+        }),
     }
 }
 
-async fn send(sender: &mut Sender, call: &CallHead, body: Payload) -> Result<(), MeshError> {
-    sender.send(Kind::CALL_HEAD, call).await?;
-    if let Some(whole) = body.at_hand() {
+async fn send(sender: &mut FrameSender, call: &CallHead, body: Payload) -> Result<(), MeshError> {
+    sender.send(FrameKind::CALL_HEAD, call).await?;
+    if let Some(whole) = body.as_bytes() {
         sender.send_data(whole.clone()).await?;
     } else {
-        if body.size() > REPLAYED {
-            sender.send(Kind::LENGTH, &body.size()).await?;
+        if body.size() > MAX_REPLAYABLE_BYTES {
+            sender.send(FrameKind::LENGTH, &body.size()).await?;
         }
-        let mut pieces = body.pieces();
+        let mut pieces = body.chunks();
         while let Some(piece) =
             pieces.try_next().await.map_err(|error| MeshError::Closed(error.to_string()))?
         {
             sender.send_data(piece).await?;
         }
     }
-    sender.end(Kind::MESSAGE_END).await
+    sender.end(FrameKind::MESSAGE_END).await
 }
 
 /// What a caller says in a session follows the call's end as data.
-fn uplink(host: &Host, mut sender: Sender) -> (Uplink, Bound<Sender>) {
-    let (uplink, mut said) = mpsc::channel(1);
+fn uplink(host: &Host, mut sender: FrameSender) -> (Uplink, AbortOnDrop<FrameSender>) {
+    let (uplink, mut messages) = mpsc::channel(1);
     let sending = host.spawn("uplink", async move {
-        while let Some(piece) = said.recv().await
+        while let Some(piece) = messages.recv().await
             && sender.send_data(piece).await.is_ok()
         {}
         sender
     });
-    (uplink, sending.bound())
+    (uplink, sending.abort_on_drop())
 }
 
-impl Forwarded {
+impl ForwardedBody {
     pub(crate) fn uplink(&self) -> Option<Uplink> {
         self.uplink.as_ref().map(|(uplink, _sending)| uplink.clone())
     }
@@ -238,7 +256,7 @@ impl Forwarded {
             };
             match frame {
                 Poll::Ready(Ok(Some(frame))) => {
-                    if let Some(item) = self.take(frame) {
+                    if let Some(item) = self.on_frame(frame) {
                         let [before, last] = &mut self.last;
                         *before = mem::replace(last, item.clone());
                         return Poll::Ready(Some(item));
@@ -246,7 +264,7 @@ impl Forwarded {
                 }
                 Poll::Ready(Ok(None) | Err(_)) => self.finish(Err(Code::MeshUnreachable)),
                 Poll::Pending => {
-                    ready!(self.limit.timer.poll_past(self.limit.limits.deadline, cx));
+                    ready!(self.deadline.timer.poll_deadline(self.deadline.timeouts.deadline, cx));
                     self.finish(Err(Code::DeadlineExceeded));
                 }
             }
@@ -254,10 +272,10 @@ impl Forwarded {
         Poll::Ready(None)
     }
 
-    fn take(&mut self, frame: Frame) -> Option<Bytes> {
+    fn on_frame(&mut self, frame: MeshFrame) -> Option<Bytes> {
         match frame.kind {
-            Kind::DATA => self.whole(frame.payload),
-            Kind::TAIL => {
+            FrameKind::DATA => self.reassemble(frame.payload),
+            FrameKind::TAIL => {
                 let tail = frame.decode().map_err(|_malformed| Code::MeshUnreachable);
                 self.finish(tail);
                 None
@@ -268,17 +286,17 @@ impl Forwarded {
     }
 
     /// Whole events: one that fills its frame may go on in the next.
-    fn whole(&mut self, payload: Bytes) -> Option<Bytes> {
+    fn reassemble(&mut self, payload: Bytes) -> Option<Bytes> {
         let full = payload.len() == MAX_DATA;
-        if self.part.is_empty() && (!self.stream || !full || sse::ends_event(&payload)) {
+        if self.partial.is_empty() && (!self.stream || !full || sse::ends_event(&payload)) {
             return Some(payload);
         }
-        self.part.extend_from_slice(&payload);
-        let ended = !full || sse::ends_event(&self.part);
-        ended.then(|| mem::take(&mut self.part).freeze())
+        self.partial.extend_from_slice(&payload);
+        let ended = !full || sse::ends_event(&self.partial);
+        ended.then(|| mem::take(&mut self.partial).freeze())
     }
 
-    fn finish(&mut self, end: Result<Tail, Code>) {
+    fn finish(&mut self, end: Result<CallTail, Code>) {
         if let Some(mut sender) = self.sender.take()
             && end.is_ok()
         {
@@ -293,37 +311,37 @@ impl Forwarded {
 
     /// Reads on to the tail. An unfinished answer is cancelled by resetting only the direction to the serving node, which
     /// then sends its tail; a node of the first release resets its own direction instead, and no usage is learned.
-    pub(crate) async fn leave(mut self: Box<Self>, mut unsent: impl FnMut(&Bytes)) -> Tail {
-        if !self.is_whole() {
+    pub(crate) async fn cancel(mut self: Box<Self>, mut unsent: impl FnMut(&Bytes)) -> CallTail {
+        if !self.is_complete() {
             (self.sender, self.uplink) = (None, None);
         }
-        let host = self.limit.timer.host().clone();
+        let host = self.deadline.timer.host().clone();
         let draining = async {
             while let Some(item) = poll_fn(|cx| self.poll_next(cx)).await {
                 unsent(&item);
             }
         };
-        let _late = host.timeout(WITHIN, draining).await;
+        let _elapsed = host.timeout(TAIL_TIMEOUT, draining).await;
         self.tail()
     }
 
-    fn is_whole(&self) -> bool {
-        self.stream && self.last.iter().rev().any(|events| self.target.ends(events))
+    fn is_complete(&self) -> bool {
+        self.stream && self.last.iter().rev().any(|events| self.target.has_stop_reason(events))
     }
 
-    pub(crate) fn tail(&self) -> Tail {
+    pub(crate) fn tail(&self) -> CallTail {
         let (outcome, code) = match &self.end {
             Some(Ok(tail)) => return tail.clone(),
             Some(Err(code)) => (Outcome::Cut, Some(*code)),
-            None if self.is_whole() => (Outcome::Complete, None),
+            None if self.is_complete() => (Outcome::Complete, None),
             None => (Outcome::CallerGone, Some(Code::CallerGone)),
         };
-        Tail::without_usage(outcome, code, true, Vec::new())
+        CallTail::without_usage(outcome, code, true, Vec::new())
     }
 }
 
 /// Ends our direction in good order; a stream that the peer closed needs no end.
-fn finish(sender: &mut Sender) {
+fn finish(sender: &mut FrameSender) {
     drop(sender.finish());
 }
 
@@ -338,22 +356,22 @@ fn headers(head: &ReplyHead) -> HeaderMap {
     headers
 }
 
-impl Failed {
+impl CallError {
     /// An attempt that was given up for `code`; `reached`: an upstream may have begun to work.
     #[must_use]
-    pub fn given_up(code: Code, message: &str, reached: bool) -> Box<Self> {
-        let failure = Failure {
+    pub fn aborted(code: Code, message: &str, reached: bool) -> Box<Self> {
+        let failure = CallFailure {
             code,
             message: message.to_owned(),
             upstream_status: None,
             body: None,
             retry_after_ms: None,
         };
-        let tail = Tail::without_usage(Outcome::Failed, Some(code), reached, Vec::new());
+        let tail = CallTail::without_usage(Outcome::Failed, Some(code), reached, Vec::new());
         Box::new(Self { failure, tail, notes: Vec::new() })
     }
 }
 
-fn unreachable(reached: bool) -> Box<Failed> {
-    Failed::given_up(Code::MeshUnreachable, "the node that serves the model could not be reached", reached)
+fn unreachable(reached: bool) -> Box<CallError> {
+    CallError::aborted(Code::MeshUnreachable, "the node that serves the model could not be reached", reached)
 }

@@ -16,45 +16,45 @@ use runtime::{Host, Lock};
 use tokio::sync::mpsc;
 
 /// Parts at hand are joined up to this many bytes.
-const JOINED: u64 = 64 * 1024;
+const MAX_JOINED_BYTES: u64 = 64 * 1024;
 
 /// Bytes as they are read.
-pub type Pieces = BoxStream<'static, io::Result<Bytes>>;
+pub type ChunkStream = BoxStream<'static, io::Result<Bytes>>;
 
 /// A call's body. Cheap to clone.
 #[derive(Clone)]
 pub struct Payload {
     size: u64,
-    kind: Kind,
+    kind: PayloadKind,
 }
 
 #[derive(Clone)]
-enum Kind {
-    Whole(Bytes),
+enum PayloadKind {
+    Buffered(Bytes),
     /// Read from its start for each attempt.
-    Stored(Arc<dyn Fn() -> Pieces + Send + Sync>),
+    Stored(Arc<dyn Fn() -> ChunkStream + Send + Sync>),
     /// Another node is sending it, once.
-    Arriving(Arc<Lock<Option<mpsc::Receiver<Bytes>>>>),
+    Incoming(Arc<Lock<Option<mpsc::Receiver<Bytes>>>>),
 }
 
 impl Payload {
     /// Of the `size` bytes that `read` gives each time.
-    pub fn stored(size: u64, read: impl Fn() -> Pieces + Send + Sync + 'static) -> Self {
-        Self { size, kind: Kind::Stored(Arc::new(read)) }
+    pub fn stored(size: u64, read: impl Fn() -> ChunkStream + Send + Sync + 'static) -> Self {
+        Self { size, kind: PayloadKind::Stored(Arc::new(read)) }
     }
 
-    pub(crate) fn arriving(size: u64, pieces: mpsc::Receiver<Bytes>) -> Self {
-        Self { size, kind: Kind::Arriving(Arc::new(Lock::new(Some(pieces)))) }
+    pub(crate) fn incoming(size: u64, chunks: mpsc::Receiver<Bytes>) -> Self {
+        Self { size, kind: PayloadKind::Incoming(Arc::new(Lock::new(Some(chunks)))) }
     }
 
     /// One after the other; large ones are not copied.
     pub fn concat(parts: impl IntoIterator<Item = impl Into<Self>>) -> Self {
         let parts: Vec<Self> = parts.into_iter().map(Into::into).collect();
         let size = parts.iter().map(Self::size).sum();
-        match parts.iter().map(|part| part.at_hand().cloned()).collect::<Option<Vec<_>>>() {
-            Some(all) if size <= JOINED => Bytes::from(all.concat()).into(),
+        match parts.iter().map(|part| part.as_bytes().cloned()).collect::<Option<Vec<_>>>() {
+            Some(all) if size <= MAX_JOINED_BYTES => Bytes::from(all.concat()).into(),
             Some(_) | None => {
-                Self::stored(size, move || stream::iter(parts.clone()).flat_map(|part| part.pieces()).boxed())
+                Self::stored(size, move || stream::iter(parts.clone()).flat_map(|part| part.chunks()).boxed())
             }
         }
     }
@@ -63,14 +63,14 @@ impl Payload {
     #[must_use]
     pub fn base64(self) -> Self {
         Self::stored(self.size.div_ceil(3) * 4, move || {
-            let (mut carry, mut left) = (Vec::new(), self.size);
-            let encode = move |piece: Bytes| {
-                left = left.saturating_sub(piece.len() as u64);
-                carry.extend_from_slice(&piece);
-                let rest = if left == 0 { Vec::new() } else { carry.split_off(carry.len() / 3 * 3) };
+            let (mut carry, mut remaining) = (Vec::new(), self.size);
+            let encode = move |chunk: Bytes| {
+                remaining = remaining.saturating_sub(chunk.len() as u64);
+                carry.extend_from_slice(&chunk);
+                let rest = if remaining == 0 { Vec::new() } else { carry.split_off(carry.len() / 3 * 3) };
                 STANDARD.encode(std::mem::replace(&mut carry, rest)).into()
             };
-            self.pieces().map_ok(encode).boxed()
+            self.chunks().map_ok(encode).boxed()
         })
     }
 
@@ -82,20 +82,20 @@ impl Payload {
 
     /// All of it, if it is in one piece in memory.
     #[must_use]
-    pub const fn at_hand(&self) -> Option<&Bytes> {
-        if let Kind::Whole(bytes) = &self.kind { Some(bytes) } else { None }
+    pub const fn as_bytes(&self) -> Option<&Bytes> {
+        if let PayloadKind::Buffered(bytes) = &self.kind { Some(bytes) } else { None }
     }
 
     /// Reads it from its start.
     #[must_use]
-    pub fn pieces(&self) -> Pieces {
+    pub fn chunks(&self) -> ChunkStream {
         match &self.kind {
-            Kind::Whole(bytes) => stream::iter([Ok(bytes.clone())]).boxed(),
-            Kind::Stored(read) => read(),
-            Kind::Arriving(pieces) => {
-                let mut pieces = pieces.lock().take();
+            PayloadKind::Buffered(bytes) => stream::iter([Ok(bytes.clone())]).boxed(),
+            PayloadKind::Stored(read) => read(),
+            PayloadKind::Incoming(chunks) => {
+                let mut chunks = chunks.lock().take();
                 stream::poll_fn(move |cx| {
-                    pieces.as_mut().map_or(Poll::Ready(None), |pieces| pieces.poll_recv(cx))
+                    chunks.as_mut().map_or(Poll::Ready(None), |chunks| chunks.poll_recv(cx))
                 })
                 .map(Ok)
                 .boxed()
@@ -104,19 +104,19 @@ impl Payload {
     }
 
     /// Whether it can be read once only.
-    pub(crate) const fn is_arriving(&self) -> bool {
-        matches!(self.kind, Kind::Arriving(_))
+    pub(crate) const fn is_one_shot(&self) -> bool {
+        matches!(self.kind, PayloadKind::Incoming(_))
     }
 
     /// Whether it was, so that only its sender can try again.
-    pub(crate) fn is_spent(&self) -> bool {
-        matches!(&self.kind, Kind::Arriving(pieces) if pieces.lock().is_none())
+    pub(crate) fn is_consumed(&self) -> bool {
+        matches!(&self.kind, PayloadKind::Incoming(chunks) if chunks.lock().is_none())
     }
 }
 
 impl From<Bytes> for Payload {
     fn from(bytes: Bytes) -> Self {
-        Self { size: bytes.len() as u64, kind: Kind::Whole(bytes) }
+        Self { size: bytes.len() as u64, kind: PayloadKind::Buffered(bytes) }
     }
 }
 
@@ -127,48 +127,48 @@ impl fmt::Debug for Payload {
 }
 
 /// A payload as the body of a request.
-pub(crate) enum Sending {
-    Whole(Option<Bytes>),
-    Pieces(Lock<Pieces>, Arc<Progress>),
+pub(crate) enum OutgoingBody {
+    Buffered(Option<Bytes>),
+    Chunks(Lock<ChunkStream>, Arc<UploadProgress>),
 }
 
 /// How far an upload has come.
-pub(crate) struct Progress {
+pub(crate) struct UploadProgress {
     host: Host,
     /// When the last piece was taken, and how many bytes are left.
     pub(crate) state: Lock<(Mono, u64)>,
 }
 
-impl Sending {
-    pub(crate) fn of(payload: &Payload, host: &Host) -> Self {
-        match payload.at_hand() {
+impl OutgoingBody {
+    pub(crate) fn new(payload: &Payload, host: &Host) -> Self {
+        match payload.as_bytes() {
             Some(bytes) => bytes.clone().into(),
-            None => Self::Pieces(
-                Lock::new(payload.pieces()),
-                Arc::new(Progress { host: host.clone(), state: Lock::new((host.now(), payload.size)) }),
+            None => Self::Chunks(
+                Lock::new(payload.chunks()),
+                Arc::new(UploadProgress { host: host.clone(), state: Lock::new((host.now(), payload.size)) }),
             ),
         }
     }
 
-    pub(crate) fn progress(&self) -> Option<Arc<Progress>> {
-        if let Self::Pieces(_, progress) = self { Some(Arc::clone(progress)) } else { None }
+    pub(crate) fn progress(&self) -> Option<Arc<UploadProgress>> {
+        if let Self::Chunks(_, progress) = self { Some(Arc::clone(progress)) } else { None }
     }
 
-    fn left(&self) -> u64 {
+    fn remaining(&self) -> u64 {
         match self {
-            Self::Whole(bytes) => bytes.as_ref().map_or(0, |bytes| bytes.len() as u64),
-            Self::Pieces(_, progress) => progress.state.lock().1,
+            Self::Buffered(bytes) => bytes.as_ref().map_or(0, |bytes| bytes.len() as u64),
+            Self::Chunks(_, progress) => progress.state.lock().1,
         }
     }
 }
 
-impl From<Bytes> for Sending {
+impl From<Bytes> for OutgoingBody {
     fn from(bytes: Bytes) -> Self {
-        Self::Whole(Some(bytes))
+        Self::Buffered(Some(bytes))
     }
 }
 
-impl Body for Sending {
+impl Body for OutgoingBody {
     type Data = Bytes;
     type Error = io::Error;
 
@@ -176,24 +176,24 @@ impl Body for Sending {
         if self.is_end_stream() {
             return Poll::Ready(None);
         }
-        let piece = match &mut *self {
-            Self::Whole(bytes) => bytes.take().unwrap_or_default(),
-            Self::Pieces(pieces, progress) => {
-                let piece =
-                    ready!(pieces.lock().poll_next_unpin(cx)).ok_or(io::ErrorKind::UnexpectedEof)??;
+        let chunk = match &mut *self {
+            Self::Buffered(bytes) => bytes.take().unwrap_or_default(),
+            Self::Chunks(chunks, progress) => {
+                let chunk =
+                    ready!(chunks.lock().poll_next_unpin(cx)).ok_or(io::ErrorKind::UnexpectedEof)??;
                 let mut state = progress.state.lock();
-                *state = (progress.host.now(), state.1.saturating_sub(piece.len() as u64));
-                piece
+                *state = (progress.host.now(), state.1.saturating_sub(chunk.len() as u64));
+                chunk
             }
         };
-        Poll::Ready(Some(Ok(Frame::data(piece))))
+        Poll::Ready(Some(Ok(Frame::data(chunk))))
     }
 
     fn is_end_stream(&self) -> bool {
-        self.left() == 0
+        self.remaining() == 0
     }
 
     fn size_hint(&self) -> SizeHint {
-        SizeHint::with_exact(self.left())
+        SizeHint::with_exact(self.remaining())
     }
 }

@@ -13,31 +13,31 @@ use std::time::Duration;
 
 use arc_swap::ArcSwap;
 use base::{ModelName, Mono, Name, RegionName};
-use dialect::Adapter;
-use runtime::{Bound, Host, Lock};
+use dialect::ApiAdapter;
+use runtime::{AbortOnDrop, Host, Lock};
 use telemetry::metrics::{KeyMetrics, QueueMetrics};
 use telemetry::trace::Tracer;
-use upstream::{Barred, Bounds, Terms};
+use upstream::{KeyBlock, QueueLimits, UpstreamLimits};
 use wire::call::{CallHead, ServeAt};
-use wire::catalog::mapping::Encoding;
-use wire::catalog::{Dialect, Mapping, Operation, Overrides, Schema, Serving};
+use wire::catalog::mapping::PayloadEncoding;
+use wire::catalog::{Dialect, Mapping, ModelSchema, Operation, RequestOverrides, ServingPolicy};
 
-use crate::pool::group::Group;
-use crate::pool::instance::{Instance, Keeping, Lease};
-use crate::pool::provider::{Account, Key, KeyState};
-use crate::pool::waiting::{Places, Tried, Wanted};
-use crate::{Credential, InstanceStatus, Origin, Probe, Room, Tls};
+use crate::pool::group::InstanceGroup;
+use crate::pool::instance::{InstancePermit, KeepAliveOptions, UpstreamInstance};
+use crate::pool::provider::{KeySummary, ProviderAccount, UpstreamKey};
+use crate::pool::waiting::{SlotQueue, SlotRequest, TriedTargets};
+use crate::{Credential, HealthProbe, InstanceStatus, MemoryBudget, Origin, UpstreamTls};
 
 /// How often kept connections are looked at.
-const SWEEP: Duration = Duration::from_millis(500);
+const SWEEP_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Bounds and habits.
 #[derive(Clone, Debug)]
-pub struct Options {
+pub struct EgressOptions {
     /// This node's name, in the tale of attempts.
     pub node: Name,
     /// Whom to trust among upstreams that speak TLS; `None`: those are unreachable.
-    pub tls: Option<Tls>,
+    pub tls: Option<UpstreamTls>,
     /// Instances tried for one call within one `serve`.
     pub attempts: usize,
     /// Longest answer that is no event stream, in bytes.
@@ -47,17 +47,17 @@ pub struct Options {
     /// Longest body of a forwarded call, in bytes.
     pub max_request: usize,
     /// Room for the bodies of calls.
-    pub bodies: Room,
+    pub bodies: MemoryBudget,
     /// Room for answers that are no event streams.
-    pub answers: Room,
+    pub responses: MemoryBudget,
     /// How long a connection may rest when its peer announces nothing.
-    pub idle: Duration,
+    pub idle_timeout: Duration,
     /// Most connections at rest per instance.
-    pub most_idle: usize,
+    pub max_idle: usize,
     /// Connections held ready per instance.
-    pub warm: usize,
+    pub min_idle: usize,
     /// Calls that may wait for a place at a model's instances, and how long batch work yields.
-    pub waiting: Bounds,
+    pub queue_limits: QueueLimits,
     /// What is counted of those.
     pub queue: QueueMetrics,
     /// What is counted of providers' keys.
@@ -66,7 +66,7 @@ pub struct Options {
     pub tracer: Tracer,
 }
 
-impl Options {
+impl EgressOptions {
     /// The defaults of a node: 3 attempts, answers of 32 MiB, events of 8 MiB, forwarded bodies of 64 MiB,
     /// 1 GiB of bodies and 1 GiB of answers at once, connections
     /// that rest at most 50 s (common servers close after 60 s or more, or announce less), 256 of them, 1 ready, 256
@@ -80,12 +80,12 @@ impl Options {
             max_reply: 32 << 20,
             max_event: dialect::MAX_EVENT,
             max_request: 64 << 20,
-            bodies: Room::new(1 << 30),
-            answers: Room::new(1 << 30),
-            idle: Duration::from_secs(50),
-            most_idle: 256,
-            warm: 1,
-            waiting: Bounds { all: 256, each: 128, ages: Duration::from_secs(10) },
+            bodies: MemoryBudget::new(1 << 30),
+            responses: MemoryBudget::new(1 << 30),
+            idle_timeout: Duration::from_secs(50),
+            max_idle: 256,
+            min_idle: 1,
+            queue_limits: QueueLimits { total: 256, per_tenant: 128, batch_aging: Duration::from_secs(10) },
             queue: QueueMetrics::default(),
             keys: KeyMetrics::default(),
             tracer: Tracer::default(),
@@ -105,11 +105,11 @@ pub struct Upstream {
     /// The API it speaks.
     pub dialect: Dialect,
     /// What makes chat completions of its answers, where its dialect needs that.
-    pub adapter: Option<Adapter>,
+    pub adapter: Option<ApiAdapter>,
     /// Where its requests differ from its dialect's.
-    pub request: Overrides,
+    pub request: RequestOverrides,
     /// What its model takes and gives.
-    pub schema: Arc<Schema>,
+    pub schema: Arc<ModelSchema>,
     /// Input tokens of a second of sound, where it reports seconds.
     pub tokens_per_s: Option<u32>,
     /// What it calls the model.
@@ -117,17 +117,17 @@ pub struct Upstream {
     /// Root of its API.
     pub origin: Origin,
     /// What makes us known to it, the same for every model of one name; without any, it is called without a credential.
-    pub keys: Vec<Key>,
+    pub keys: Vec<UpstreamKey>,
     /// A replica's credential. Unlike a key it has no health of its own: a refusal counts against the replica.
     pub credential: Option<Credential>,
     /// What it takes, whichever key a call is made with.
-    pub terms: Terms,
+    pub limits: UpstreamLimits,
     /// Where it is; `None`: anywhere, so it gets no calls that are bound.
     pub region: Option<RegionName>,
     /// How it is chosen and watched, the same for every server of one model.
-    pub serving: Arc<Serving>,
+    pub serving: Arc<ServingPolicy>,
     /// What it is asked when it is idle or out.
-    pub probe: Option<Probe>,
+    pub probe: Option<HealthProbe>,
 }
 
 impl Upstream {
@@ -145,57 +145,62 @@ impl Upstream {
     }
 
     /// Whether it speaks MessagePack.
-    pub(crate) fn packs(&self) -> bool {
-        self.mapping().is_some_and(|mapping| mapping.encoding == Encoding::Msgpack)
+    pub(crate) fn uses_msgpack(&self) -> bool {
+        self.mapping().is_some_and(|mapping| mapping.encoding == PayloadEncoding::Msgpack)
     }
 }
 
 /// Talks to models. Cheap to clone.
 #[derive(Clone, Debug)]
 pub struct Egress {
-    pub(crate) shared: Arc<Shared>,
+    pub(crate) shared: Arc<EgressState>,
 }
 
 #[derive(Debug)]
-pub(crate) struct Shared {
+pub(crate) struct EgressState {
     pub(crate) host: Host,
-    pub(crate) options: Options,
-    pub(crate) keeping: Keeping,
+    pub(crate) options: EgressOptions,
+    pub(crate) keep_alive: KeepAliveOptions,
     pub(crate) groups: ArcSwap<Groups>,
     /// Instances that are gone and may still have calls.
-    pub(crate) retired: Lock<Vec<Arc<Instance>>>,
+    pub(crate) retired: Lock<Vec<Arc<UpstreamInstance>>>,
     accounts: ArcSwap<Accounts>,
-    turn: AtomicU32,
-    sweeper: Lock<Option<Bound<()>>>,
+    rotation: AtomicU32,
+    sweeper: Lock<Option<AbortOnDrop<()>>>,
 }
 
-type Groups = BTreeMap<ModelName, Group>;
+type Groups = BTreeMap<ModelName, InstanceGroup>;
 
 /// The accounts of upstreams that have keys.
-type Accounts = BTreeMap<(ServeAt, Name), Arc<Account>>;
+type Accounts = BTreeMap<(ServeAt, Name), Arc<ProviderAccount>>;
 
 impl Egress {
     /// Room for answers that are no event streams.
     #[must_use]
-    pub fn answers(&self) -> &Room {
-        &self.shared.options.answers
+    pub fn response_memory(&self) -> &MemoryBudget {
+        &self.shared.options.responses
     }
 
     /// No upstreams yet. Call it within a runtime.
     #[must_use]
-    pub fn new(host: &Host, options: Options) -> Self {
-        let keeping = Keeping { idle: options.idle, most: options.most_idle, warm: options.warm };
-        let shared = Arc::new(Shared {
+    pub fn new(host: &Host, options: EgressOptions) -> Self {
+        let keep_alive = KeepAliveOptions {
+            idle_timeout: options.idle_timeout,
+            max_idle: options.max_idle,
+            min_idle: options.min_idle,
+        };
+        let shared = Arc::new(EgressState {
             host: host.clone(),
             options,
-            keeping,
+            keep_alive,
             groups: ArcSwap::default(),
             retired: Lock::default(),
             accounts: ArcSwap::default(),
-            turn: AtomicU32::new(0),
+            rotation: AtomicU32::new(0),
             sweeper: Lock::new(None),
         });
-        let sweeper = host.spawn("egress-sweep", sweep(host.clone(), Arc::downgrade(&shared))).bound();
+        let sweeper =
+            host.spawn("egress-sweep", sweep(host.clone(), Arc::downgrade(&shared))).abort_on_drop();
         *shared.sweeper.lock() = Some(sweeper);
         Self { shared }
     }
@@ -209,39 +214,45 @@ impl Egress {
         for spec in upstreams {
             let was = old.get(&spec.model);
             let before = was.and_then(|group| {
-                group.instances.iter().find(|one| one.spec.name == spec.name && one.spec.at == spec.at)
+                group
+                    .instances
+                    .iter()
+                    .find(|member| member.spec.name == spec.name && member.spec.at == spec.at)
             });
             let group = groups
                 .entry(spec.model.clone())
-                .or_insert_with(|| Group::new(was, &spec.serving, || self.shared.no_line()));
+                .or_insert_with(|| InstanceGroup::new(was, &spec.serving, || self.shared.new_queue()));
             let account = accounts.get(&(spec.at, spec.name.clone())).cloned();
             let instance = match before {
                 Some(same) if same.is_same(&spec) || base::mutant!(UpstreamKept) => Arc::clone(same),
-                Some(moved) if moved.is_at(&spec.origin) => Arc::new(moved.renewed(spec, account, now)),
-                Some(_) | None => Arc::new(group.enrol(spec, account, was.is_some(), now)),
+                Some(moved) if moved.is_at(&spec.origin) => Arc::new(moved.with_spec(spec, account, now)),
+                Some(_) | None => Arc::new(group.add_instance(spec, account, was.is_some(), now)),
             };
             group.instances.push(instance);
         }
-        for (of, account) in &accounts {
-            let has = |group: &&Group| {
-                group.instances.iter().any(|one| (one.spec.at, &one.spec.name) == (of.0, &of.1))
+        for (account_id, account) in &accounts {
+            let has = |group: &&InstanceGroup| {
+                group
+                    .instances
+                    .iter()
+                    .any(|member| (member.spec.at, &member.spec.name) == (account_id.0, &account_id.1))
             };
-            account.serves(groups.values().filter(has).map(|group| Arc::clone(&group.line)).collect());
+            account.set_queues(groups.values().filter(has).map(|group| Arc::clone(&group.queue)).collect());
         }
-        let stays = |one: &Instance| {
+        let stays = |member: &UpstreamInstance| {
             groups
-                .get(&one.spec.model)
-                .is_some_and(|group| group.instances.iter().any(|new| new.index() == one.index()))
+                .get(&member.spec.model)
+                .is_some_and(|group| group.instances.iter().any(|new| new.index() == member.index()))
         };
         let gone: Vec<_> =
-            old.values().flat_map(|group| &group.instances).filter(|one| !stays(one)).collect();
+            old.values().flat_map(|group| &group.instances).filter(|member| !stays(member)).collect();
         self.shared.retired.lock().extend(gone.iter().copied().cloned());
         self.shared.groups.store(Arc::new(groups));
-        gone.into_iter().for_each(|one| one.retire());
+        gone.into_iter().for_each(|member| member.retire());
         self.shared.accounts.store(Arc::new(accounts));
         // Also those who wait for what is gone now.
-        old.values().for_each(|group| self.shared.serve_line(&group.line));
-        self.shared.warm();
+        old.values().for_each(|group| self.shared.dispatch_queue(&group.queue));
+        self.shared.maintain_pools();
     }
 
     /// The accounts of `upstreams`. At another address nothing is known of a key.
@@ -249,14 +260,17 @@ impl Egress {
         let (old, groups) = (self.shared.accounts.load(), self.shared.groups.load());
         let mut accounts = Accounts::new();
         for spec in upstreams.iter().filter(|spec| !spec.keys.is_empty()) {
-            let of = (spec.at, spec.name.clone());
-            let stays = |one: &&Arc<Instance>| (one.spec.at, &one.spec.name) == (of.0, &of.1);
+            let account_id = (spec.at, spec.name.clone());
+            let stays = |member: &&Arc<UpstreamInstance>| {
+                (member.spec.at, &member.spec.name) == (account_id.0, &account_id.1)
+            };
             let moved = groups.values().flat_map(|group| &group.instances).find(stays);
-            let before = old.get(&of).filter(|_| moved.is_some_and(|one| one.is_at(&spec.origin)));
-            accounts.entry(of).or_insert_with(|| match before {
-                Some(same) if same.is_same(&spec.keys) => Arc::clone(same),
-                Some(changed) => Arc::new(changed.renewed(&spec.keys, now)),
-                None => Arc::new(Account::new(&spec.name, &spec.keys)),
+            let before =
+                old.get(&account_id).filter(|_| moved.is_some_and(|member| member.is_at(&spec.origin)));
+            accounts.entry(account_id).or_insert_with(|| match before {
+                Some(same) if same.has_keys(&spec.keys) => Arc::clone(same),
+                Some(changed) => Arc::new(changed.with_keys(&spec.keys, now)),
+                None => Arc::new(ProviderAccount::new(&spec.name, &spec.keys)),
             });
         }
         accounts
@@ -264,7 +278,7 @@ impl Egress {
 
     /// How the keys of every account are, for operators.
     #[must_use]
-    pub fn keys(&self) -> Vec<KeyState> {
+    pub fn keys(&self) -> Vec<KeySummary> {
         let now = self.shared.host.now();
         self.shared.accounts.load().values().flat_map(|account| account.status(now)).collect()
     }
@@ -276,19 +290,19 @@ impl Egress {
             .groups
             .load()
             .get(model)
-            .is_some_and(|group| group.instances.iter().any(|one| one.spec.at == at))
+            .is_some_and(|group| group.instances.iter().any(|member| member.spec.at == at))
     }
 
     /// Every instance, for operators.
     #[must_use]
     pub fn instances(&self) -> Vec<InstanceStatus> {
         let groups = self.shared.groups.load();
-        let status = |one: &Arc<Instance>| InstanceStatus {
-            model: one.spec.model.clone(),
-            name: one.spec.name.clone(),
-            serving: one.is_in(),
-            outstanding: one.outstanding(),
-            idle: one.idle(),
+        let status = |member: &Arc<UpstreamInstance>| InstanceStatus {
+            model: member.spec.model.clone(),
+            name: member.spec.name.clone(),
+            serving: member.is_in_service(),
+            outstanding: member.outstanding(),
+            idle: member.idle(),
         };
         groups.values().flat_map(|group| &group.instances).map(status).collect()
     }
@@ -297,80 +311,80 @@ impl Egress {
 /// A call's place, or why there is none.
 #[derive(Debug)]
 #[expect(clippy::large_enum_variant, reason = "the large one is the usual one, on the path of every call")]
-pub(crate) enum Place {
-    Taken(Lease),
+pub(crate) enum SlotResult {
+    Acquired(InstancePermit),
     /// Every instance is full.
     Full {
         /// When rates let the call pass; `None`: once a call ends.
         until: Option<Mono>,
     },
     /// Every instance is full, and so is the line before them.
-    Crowded {
+    QueueFull {
         /// When to come again.
         after: Duration,
     },
-    Out(Mono),
+    Ejected(Mono),
     /// The provider keeps every key away.
-    Barred(Barred),
+    KeysBlocked(KeyBlock),
     None,
 }
 
-impl Shared {
+impl EgressState {
     /// A place for a new call where it was not `tried`: none before the calls that wait.
-    pub(crate) fn place(self: &Arc<Self>, call: &CallHead, tried: &Tried, now: Mono) -> Place {
-        match self.line(&call.model) {
-            Some(line) if !line.is_empty() => Place::Full { until: None },
-            Some(_empty) => self.place_in_turn(Wanted::by(call, tried), now),
-            None => Place::None,
+    pub(crate) fn acquire(self: &Arc<Self>, call: &CallHead, tried: &TriedTargets, now: Mono) -> SlotResult {
+        match self.queue(&call.model) {
+            Some(queue) if !queue.is_empty() => SlotResult::Full { until: None },
+            Some(_empty) => self.acquire_now(SlotRequest::new(call, tried), now),
+            None => SlotResult::None,
         }
     }
 
     /// The line before a model's instances.
-    pub(crate) fn line(&self, model: &ModelName) -> Option<Arc<Places>> {
-        self.groups.load().get(model).map(|group| Arc::clone(&group.line))
+    pub(crate) fn queue(&self, model: &ModelName) -> Option<Arc<SlotQueue>> {
+        self.groups.load().get(model).map(|group| Arc::clone(&group.queue))
     }
 
-    pub(crate) fn no_line(&self) -> Places {
-        Places::new(self.host.clone(), self.options.waiting, self.options.queue.clone())
+    pub(crate) fn new_queue(&self) -> SlotQueue {
+        SlotQueue::new(self.host.clone(), self.options.queue_limits, self.options.queue.clone())
     }
 
     /// A place for a call whose turn it is.
-    pub(crate) fn place_in_turn(self: &Arc<Self>, wanted: Wanted<'_>, now: Mono) -> Place {
-        let turn = self.turn.fetch_add(1, Ordering::Relaxed);
+    pub(crate) fn acquire_now(self: &Arc<Self>, request: SlotRequest<'_>, now: Mono) -> SlotResult {
+        let rotation = self.rotation.fetch_add(1, Ordering::Relaxed);
         // A key or an instance may be gone by the time it is taken; by then the others' offers tell the truth.
         for _race in 0..4 {
             let groups = self.groups.load();
-            let Some(group) = groups.get(&wanted.call.model) else { return Place::None };
-            match group.place(self, wanted, turn, now) {
-                Some(Place::Out(_)) if !Arc::ptr_eq(&groups, &self.groups.load()) => {}
-                Some(place) => return place,
+            let Some(group) = groups.get(&request.call.model) else { return SlotResult::None };
+            match group.acquire(self, request, rotation, now) {
+                Some(SlotResult::Ejected(_)) if !Arc::ptr_eq(&groups, &self.groups.load()) => {}
+                Some(slot) => return slot,
                 None => {}
             }
         }
-        Place::Full { until: None }
+        SlotResult::Full { until: None }
     }
 
     /// Looks at every kept connection, and dials ahead of need.
-    fn warm(self: &Arc<Self>) {
+    fn maintain_pools(self: &Arc<Self>) {
         let now = self.host.now();
         let groups = self.groups.load();
         // What came back or was given more room is noticed here at the latest.
-        groups.values().for_each(|group| self.serve_line(&group.line));
+        groups.values().for_each(|group| self.dispatch_queue(&group.queue));
         for instance in groups.values().flat_map(|group| &group.instances) {
-            if instance.sweep(now, self.keeping) {
+            if instance.sweep(now, self.keep_alive) {
                 let (shared, instance) = (Arc::clone(self), Arc::clone(instance));
-                let dial = async move { instance.warm(&shared.host, shared.options.tls.as_ref()).await };
+                let dial = async move { instance.prewarm(&shared.host, shared.options.tls.as_ref()).await };
                 drop(self.host.spawn("egress-dial", dial));
             }
         }
     }
 }
 
-async fn sweep(host: Host, shared: Weak<Shared>) {
+async fn sweep(host: Host, shared: Weak<EgressState>) {
     loop {
-        host.sleep(SWEEP).await;
+        host.sleep(SWEEP_INTERVAL).await;
         let Some(shared) = shared.upgrade() else { return };
-        shared.warm();
-        shared.watch();
+        shared.maintain_pools();
+        shared.run_health_checks();
     }
 }

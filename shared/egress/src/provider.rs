@@ -3,12 +3,12 @@
 use std::sync::Arc;
 
 use base::Name;
-use dialect::Adapter;
-use upstream::{KeyTerms, Terms};
+use dialect::ApiAdapter;
+use upstream::{KeySettings, UpstreamLimits};
 use wire::call::ServeAt;
 use wire::catalog::{Catalog, DEFAULT_KEY, Provider, ProviderKey};
 
-use crate::{Credential, Key, Origin, Upstream};
+use crate::{Credential, Origin, Upstream, UpstreamKey};
 
 /// One upstream for each model that `provider` serves. `secret` gives the secret of a key; a key without one is left out.
 #[must_use]
@@ -32,15 +32,15 @@ pub fn provider_upstreams(
             model: model.name.clone(),
             name: provider.name.clone(),
             dialect: model.dialect,
-            adapter: Adapter::of(model.dialect, model.mapping.as_ref()),
-            request: model.request.over(&provider.request),
+            adapter: ApiAdapter::for_dialect(model.dialect, model.mapping.as_ref()),
+            request: model.request.merged_over(&provider.request),
             schema: Arc::clone(&model.schema),
             tokens_per_s: model.audio.and_then(|audio| audio.tokens_per_s),
             upstream_model: model.upstream_name().to_owned(),
             origin: origin.clone(),
             keys: keys.clone(),
             credential: None,
-            terms: Terms::default(),
+            limits: UpstreamLimits::default(),
             region: provider.region.clone(),
             // A probe would cost money that no budget holds.
             probe: None,
@@ -50,27 +50,27 @@ pub fn provider_upstreams(
 }
 
 /// The provider's keys that have a secret. A single unnamed credential is one key without limits.
-fn keys(provider: &Provider, secret: impl Fn(&Name) -> Option<String>) -> Vec<Key> {
-    let key = |terms: KeyTerms| {
-        let credential = Credential::new(provider.auth.clone(), &secret(&terms.name)?);
-        Some(Key { terms, credential })
+fn keys(provider: &Provider, secret: impl Fn(&Name) -> Option<String>) -> Vec<UpstreamKey> {
+    let key = |settings: KeySettings| {
+        let credential = Credential::new(provider.auth.clone(), &secret(&settings.name)?);
+        Some(UpstreamKey { settings, credential })
     };
     if provider.keys.is_empty() {
         let name = DEFAULT_KEY.parse().ok();
         return name
-            .and_then(|name| key(KeyTerms { name, weight: 1, terms: Terms::default() }))
+            .and_then(|name| key(KeySettings { name, weight: 1, limits: UpstreamLimits::default() }))
             .into_iter()
             .collect();
     }
-    let terms = |of: &ProviderKey| KeyTerms {
-        name: of.name.clone(),
-        weight: of.weight,
-        terms: Terms {
-            concurrency: of.concurrency,
+    let settings = |config: &ProviderKey| KeySettings {
+        name: config.name.clone(),
+        weight: config.weight,
+        limits: UpstreamLimits {
+            concurrency: config.concurrency,
             requests_per_s: None,
-            requests_per_min: of.requests_per_min,
-            tokens_per_min: of.tokens_per_min,
+            requests_per_min: config.requests_per_min,
+            tokens_per_min: config.tokens_per_min,
         },
     };
-    provider.keys.iter().filter_map(|of| key(terms(of))).collect()
+    provider.keys.iter().filter_map(|config| key(settings(config))).collect()
 }

@@ -5,7 +5,7 @@ use std::mem;
 
 use base::{Code, ModelName, Mono, Name};
 use runtime::Host;
-use telemetry::trace::{Context, Side, Span, Tracer};
+use telemetry::trace::{FinishedSpan, SpanRole, TraceContext, Tracer};
 use wire::call::CallHead;
 
 use crate::Egress;
@@ -22,16 +22,16 @@ pub(crate) struct AttemptOutcome {
 
 /// Where an attempt at an upstream stands in its call's trace.
 #[derive(Clone, Debug)]
-pub(crate) struct Trace {
-    context: Context,
+pub(crate) struct AttemptTrace {
+    context: TraceContext,
     parent: u64,
     model: ModelName,
 }
 
-impl Trace {
+impl AttemptTrace {
     /// Where the attempts of a call stand that asks to be traced at a node that traces.
-    pub(crate) fn of(tracer: &Tracer, call: &CallHead) -> Option<Self> {
-        let context = tracer.follow(call.traceparent.as_deref())?;
+    pub(crate) fn for_call(tracer: &Tracer, call: &CallHead) -> Option<Self> {
+        let context = tracer.sampled_context(call.traceparent.as_deref())?;
         Some(Self { context, parent: context.span, model: call.model.clone() })
     }
 
@@ -42,7 +42,7 @@ impl Trace {
     }
 
     /// What the upstream is sent.
-    pub(crate) const fn context(&self) -> Context {
+    pub(crate) const fn context(&self) -> TraceContext {
         self.context
     }
 
@@ -51,19 +51,19 @@ impl Trace {
         &self,
         tracer: &Tracer,
         upstream: &Name,
-        AttemptOutcome { begun, ended, status, error }: AttemptOutcome,
+        AttemptOutcome { begun: started, ended, status, error }: AttemptOutcome,
     ) {
         let mut attributes = vec![
             ("portolan.upstream", upstream.to_string().into()),
             ("gen_ai.request.model", self.model.to_string().into()),
         ];
         attributes.extend(status.map(|status| ("http.response.status_code", i64::from(status).into())));
-        tracer.finish(Span {
+        tracer.finish(FinishedSpan {
             context: self.context,
             parent: Some(self.parent),
             name: "upstream",
-            side: Side::Client,
-            begun,
+            role: SpanRole::Client,
+            started,
             ended,
             attributes,
             error: error.map(Code::as_str),
@@ -72,26 +72,26 @@ impl Trace {
 }
 
 /// A call of another node being served. Dropped before it [ended](Self::ended), its caller is gone.
-pub(crate) struct Serving {
+pub(crate) struct ServerSpan {
     tracer: Tracer,
     host: Host,
-    span: Span,
+    span: FinishedSpan,
 }
 
-impl Serving {
+impl ServerSpan {
     /// Begins to serve `call`, which from now on asks for work below this node's span; `None` when it is not traced.
     pub(crate) fn begin(egress: &Egress, call: &mut CallHead) -> Option<Box<Self>> {
         let (tracer, host) = (&egress.shared.options.tracer, &egress.shared.host);
-        let asked = tracer.follow(call.traceparent.as_deref())?;
-        let context = asked.nth(0);
+        let parent_context = tracer.sampled_context(call.traceparent.as_deref())?;
+        let context = parent_context.nth(0);
         call.traceparent = Some(context.to_string());
         let now = host.now();
-        let span = Span {
+        let span = FinishedSpan {
             context,
-            parent: Some(asked.span),
+            parent: Some(parent_context.span),
             name: "serve",
-            side: Side::Server,
-            begun: now,
+            role: SpanRole::Server,
+            started: now,
             ended: now,
             attributes: vec![
                 ("gen_ai.operation.name", call.operation.as_str().into()),
@@ -105,14 +105,14 @@ impl Serving {
     }
 
     /// The call ended, and why when it did not end well.
-    pub(crate) fn ended(&mut self, code: Option<Code>) {
+    pub(crate) fn set_result(&mut self, code: Option<Code>) {
         self.span.error = code.map(Code::as_str);
     }
 }
 
-impl Drop for Serving {
+impl Drop for ServerSpan {
     fn drop(&mut self) {
         let attributes = mem::take(&mut self.span.attributes);
-        self.tracer.finish(Span { ended: self.host.now(), attributes, ..self.span.clone() });
+        self.tracer.finish(FinishedSpan { ended: self.host.now(), attributes, ..self.span.clone() });
     }
 }

@@ -5,7 +5,7 @@ mod auth;
 mod cancelling;
 mod dialects;
 mod failing;
-mod keeping;
+mod keep_alive;
 mod keys;
 mod mesh;
 mod network;
@@ -21,12 +21,15 @@ use std::time::Duration;
 use base::{Code, Name, Priority, RequestId};
 use bytes::Bytes;
 use runtime::Host;
-use wire::call::{CallHead, ServeAt, Tail};
-use wire::catalog::{Auth, Dialect, Operation, Overrides, Timeouts};
+use wire::call::{CallHead, CallTail, ServeAt};
+use wire::catalog::{Auth, Dialect, Operation, RequestOverrides, Timeouts};
 use wire::ledger::Outcome;
 
-use self::network::{Fake, Step};
-use crate::{Credential, Egress, Exchange, Key, KeyTerms, Left, Options, Reply, Terms, Upstream};
+use self::network::{FakeUpstream, Step};
+use crate::{
+    CallProgress, CallResult, Credential, Egress, EgressOptions, KeySettings, Upstream, UpstreamKey,
+    UpstreamLimits, UpstreamResponse,
+};
 
 const BODY: &str = r#"{"model":"m","messages":[{"role":"user","content":"hi"}], "x_unknown" : 1.50}"#;
 const ANSWER: &str = r#"{"id":"c","choices":[{"index":0,"message":{"role":"assistant","content":"hello"},"finish_reason":"stop"}],"usage":{"prompt_tokens":9,"completion_tokens":2,"total_tokens":11},"x":1.50}"#;
@@ -79,7 +82,7 @@ fn call(stream: bool) -> CallHead {
         stream,
         hide_usage: true,
         timeouts: Timeouts::default(),
-        place_ms: 0,
+        queue_timeout_ms: 0,
         headers: vec![
             ("content-type".to_owned(), b"application/json".to_vec()),
             ("authorization".to_owned(), b"Bearer vk-1".to_vec()),
@@ -96,19 +99,19 @@ fn call(stream: bool) -> CallHead {
     }
 }
 
-fn at_once(concurrency: Option<u32>) -> Terms {
-    Terms { concurrency, ..Terms::default() }
+fn at_once(concurrency: Option<u32>) -> UpstreamLimits {
+    UpstreamLimits { concurrency, ..UpstreamLimits::default() }
 }
 
-fn options() -> Options {
-    Options { warm: 0, ..Options::new(node("n1")) }
+fn options() -> EgressOptions {
+    EgressOptions { min_idle: 0, ..EgressOptions::new(node("n1")) }
 }
 
 fn node(name: &str) -> Name {
     name.parse().unwrap()
 }
 
-fn upstream(name: &str, fake: &Fake) -> Upstream {
+fn upstream(name: &str, fake: &FakeUpstream) -> Upstream {
     Upstream {
         at: ServeAt::Replicas,
         model: "m".parse().unwrap(),
@@ -117,12 +120,12 @@ fn upstream(name: &str, fake: &Fake) -> Upstream {
         adapter: None,
         schema: Arc::default(),
         tokens_per_s: None,
-        request: Overrides::default(),
+        request: RequestOverrides::default(),
         upstream_model: "m".to_owned(),
         origin: fake.url().parse().unwrap(),
         keys: vec![key("sk-ours", 1)],
         credential: None,
-        terms: Terms::default(),
+        limits: UpstreamLimits::default(),
         region: None,
         serving: Arc::default(),
         probe: None,
@@ -130,25 +133,25 @@ fn upstream(name: &str, fake: &Fake) -> Upstream {
 }
 
 /// A key of a weight, named as its credential.
-fn key(secret: &str, weight: u32) -> Key {
-    let terms = KeyTerms { name: node(secret), weight, terms: Terms::default() };
-    Key { terms, credential: Credential::new(Auth::Dialect, secret) }
+fn key(secret: &str, weight: u32) -> UpstreamKey {
+    let settings = KeySettings { name: node(secret), weight, limits: UpstreamLimits::default() };
+    UpstreamKey { settings, credential: Credential::new(Auth::Dialect, secret) }
 }
 
 /// An egress whose model `m` is served by `fakes`, named a, b, c.
-fn egress(host: &Host, fakes: &[&Fake]) -> Egress {
+fn egress(host: &Host, fakes: &[&FakeUpstream]) -> Egress {
     let egress = Egress::new(host, options());
     let names = ["a", "b", "c"];
     egress.install(names.iter().zip(fakes).map(|(name, fake)| upstream(name, fake)).collect());
     egress
 }
 
-async fn ask(egress: &Egress, stream: bool) -> Exchange {
+async fn ask(egress: &Egress, stream: bool) -> CallResult {
     egress.serve(call(stream), Bytes::from_static(BODY.as_bytes()).into(), None).await
 }
 
 /// The rest of an answer and its tail.
-async fn read(mut reply: Reply) -> (String, Tail) {
+async fn read(mut reply: UpstreamResponse) -> (String, CallTail) {
     let mut all = Vec::new();
     while let Some(item) = reply.body.next().await {
         assert!(!item.is_empty());
@@ -158,21 +161,21 @@ async fn read(mut reply: Reply) -> (String, Tail) {
 }
 
 /// Where each attempt went and how it ended.
-fn hops(tail: &Tail) -> Vec<(&str, Result<u16, Code>)> {
+fn hops(tail: &CallTail) -> Vec<(&str, Result<u16, Code>)> {
     tail.hops.iter().map(|hop| (hop.upstream.as_str(), hop.result)).collect()
 }
 
 /// What was told of a call that was left at this node.
-fn told(left: Left) -> Tail {
-    let Left::Told(tail) = left else { panic!("{left:?}") };
+fn told(left: CallProgress) -> CallTail {
+    let CallProgress::Known(tail) = left else { panic!("{left:?}") };
     assert_eq!((tail.outcome, tail.code), (Outcome::CallerGone, Some(Code::CallerGone)));
     tail
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_call_crosses_untouched_but_for_credentials() {
-    let net = network::Memory::new();
-    let fake = Fake::start(&net, |_request| {
+    let net = network::MemoryNetwork::new();
+    let fake = FakeUpstream::start(&net, |_request| {
         vec![with_status("200 OK", "set-cookie: a=b\r\nx-ms: 7\r\nconnection: keep-alive\r\n", ANSWER)]
     })
     .await;
@@ -196,17 +199,17 @@ async fn a_call_crosses_untouched_but_for_credentials() {
 
 #[tokio::test(start_paused = true)]
 async fn a_model_without_a_server_is_said_so() {
-    let net = network::Memory::new();
+    let net = network::MemoryNetwork::new();
     let failed = ask(&egress(&net.host(), &[]), false).await.unwrap_err();
     assert_eq!((failed.failure.code, failed.tail.reached_upstream), (Code::NoTarget, false));
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_full_instance_takes_no_more_and_takes_again() {
-    let net = network::Memory::new();
-    let fake = Fake::start(&net, |_request| vec![sent(STREAM), chunk(TEXT), Step::Hang]).await;
+    let net = network::MemoryNetwork::new();
+    let fake = FakeUpstream::start(&net, |_request| vec![sent(STREAM), chunk(TEXT), Step::Hang]).await;
     let egress = Egress::new(&net.host(), options());
-    egress.install(vec![Upstream { terms: at_once(Some(1)), ..upstream("a", &fake) }]);
+    egress.install(vec![Upstream { limits: at_once(Some(1)), ..upstream("a", &fake) }]);
 
     let held = ask(&egress, true).await.unwrap();
     let refused = ask(&egress, true).await.unwrap_err();
@@ -219,12 +222,12 @@ async fn a_full_instance_takes_no_more_and_takes_again() {
 
 #[tokio::test(start_paused = true)]
 async fn a_new_set_keeps_what_did_not_change() {
-    let net = network::Memory::new();
-    let fake = Fake::start(&net, |_request| vec![ok(ANSWER)]).await;
+    let net = network::MemoryNetwork::new();
+    let fake = FakeUpstream::start(&net, |_request| vec![ok(ANSWER)]).await;
     let egress = egress(&net.host(), &[&fake]);
     read(ask(&egress, false).await.unwrap()).await;
 
-    egress.install(vec![Upstream { terms: at_once(Some(5)), ..upstream("a", &fake) }]);
+    egress.install(vec![Upstream { limits: at_once(Some(5)), ..upstream("a", &fake) }]);
     read(ask(&egress, false).await.unwrap()).await;
 
     assert_eq!(fake.connections(), 1);
@@ -234,9 +237,9 @@ async fn a_new_set_keeps_what_did_not_change() {
 
 #[tokio::test(start_paused = true)]
 async fn connections_stand_before_the_first_call() {
-    let net = network::Memory::new();
-    let fake = Fake::start(&net, |_request| vec![ok(ANSWER)]).await;
-    let egress = Egress::new(&net.host(), Options { warm: 1, ..options() });
+    let net = network::MemoryNetwork::new();
+    let fake = FakeUpstream::start(&net, |_request| vec![ok(ANSWER)]).await;
+    let egress = Egress::new(&net.host(), EgressOptions { min_idle: 1, ..options() });
     egress.install(vec![upstream("a", &fake)]);
     net.host().sleep(Duration::from_millis(10)).await;
 

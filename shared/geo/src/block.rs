@@ -7,9 +7,9 @@ const V6: u64 = 1 << 56;
 
 /// A /24 of IPv4 or a /56 of IPv6.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Block(pub(crate) u64);
+pub struct AddressBlock(pub(crate) u64);
 
-impl Block {
+impl AddressBlock {
     /// The block of an address, in the family that it is written in.
     #[must_use]
     pub fn of(address: IpAddr) -> Self {

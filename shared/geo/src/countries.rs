@@ -1,6 +1,6 @@
 //! A point for each country, for databases that tell no more: roughly where its people live.
 
-use crate::{Country, Point};
+use crate::{Country, GeoPoint};
 
 /// Code, degrees north, degrees east; sorted.
 #[rustfmt::skip]
@@ -49,10 +49,10 @@ const CENTRES: &[(&str, i16, i16)] = &[
     ("YT", -13, 45), ("ZA", -28, 27), ("ZM", -15, 28), ("ZW", -18, 31),
 ];
 
-pub(crate) fn centre(country: Country) -> Option<Point> {
+pub(crate) fn centre(country: Country) -> Option<GeoPoint> {
     let at = CENTRES.binary_search_by_key(&country.as_str(), |centre| centre.0).ok()?;
     let &(_code, north, east) = CENTRES.get(at)?;
-    Point::new(north.into(), east.into())
+    GeoPoint::new(north.into(), east.into())
 }
 
 #[cfg(test)]

@@ -2,15 +2,15 @@
 
 use serde::Deserialize;
 
-use crate::{Country, Place, Point};
+use crate::{Country, GeoLocation, GeoPoint};
 
 #[derive(Deserialize)]
-pub(crate) struct Record<'a> {
+pub(crate) struct GeoRecord<'a> {
     #[serde(borrow)]
-    country: Option<Nation<'a>>,
+    country: Option<CountryRecord<'a>>,
     #[serde(borrow)]
-    registered_country: Option<Nation<'a>>,
-    location: Option<Location>,
+    registered_country: Option<CountryRecord<'a>>,
+    location: Option<CoordinatesRecord>,
     country_code: Option<&'a str>,
     latitude: Option<Degrees>,
     longitude: Option<Degrees>,
@@ -18,12 +18,12 @@ pub(crate) struct Record<'a> {
 }
 
 #[derive(Deserialize)]
-struct Nation<'a> {
+struct CountryRecord<'a> {
     iso_code: Option<&'a str>,
 }
 
 #[derive(Deserialize)]
-struct Location {
+struct CoordinatesRecord {
     latitude: Option<Degrees>,
     longitude: Option<Degrees>,
 }
@@ -35,18 +35,19 @@ enum Degrees {
     Any(f64),
 }
 
-impl Record<'_> {
-    pub(crate) fn place(self) -> Place {
+impl GeoRecord<'_> {
+    pub(crate) fn into_location(self) -> GeoLocation {
         let nested = self.country.or(self.registered_country).and_then(|nation| nation.iso_code);
-        let at = self.location.unwrap_or(Location { latitude: self.latitude, longitude: self.longitude });
+        let at =
+            self.location.unwrap_or(CoordinatesRecord { latitude: self.latitude, longitude: self.longitude });
         // Databases write ZZ, and 0° north 0° east, for what they do not know.
         let degrees =
             at.latitude.zip(at.longitude).map(|(Degrees::Any(north), Degrees::Any(east))| (north, east));
         let degrees = degrees.filter(|degrees| *degrees != (0.0, 0.0));
-        Place {
+        GeoLocation {
             country: nested.or(self.country_code).filter(|code| *code != "ZZ").and_then(Country::new),
             asn: self.autonomous_system_number,
-            point: degrees.and_then(|(north, east)| Point::new(north, east)),
+            point: degrees.and_then(|(north, east)| GeoPoint::new(north, east)),
         }
     }
 }

@@ -4,27 +4,27 @@
 //! claimed. A frame that lies whole in one chunk is a slice of it.
 
 use bytes::{Buf as _, Bytes, BytesMut};
-use wire::frame::{HEADER, Header, Kind, TooLong};
+use wire::frame::{FrameHeader, FrameKind, FrameLengthError, HEADER_LEN};
 
-use crate::stream::Frame;
+use crate::stream::MeshFrame;
 
 /// A frame that ends the session.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum BadFrame {
-    TooLong(TooLong),
-    Unknown(Kind),
+pub(crate) enum FrameError {
+    TooLong(FrameLengthError),
+    Unknown(FrameKind),
 }
 
 /// Puts frames together from chunks.
 #[derive(Debug, Default)]
-pub(crate) struct Assembler {
+pub(crate) struct FrameAssembler {
     chunk: Bytes,
     /// Bytes of the current frame from earlier chunks.
-    kept: BytesMut,
-    header: Option<Header>,
+    partial: BytesMut,
+    header: Option<FrameHeader>,
 }
 
-impl Assembler {
+impl FrameAssembler {
     /// Adds what arrived. Call [`Self::next`] until it gives `None` before adding more.
     pub(crate) fn push(&mut self, chunk: Bytes) {
         debug_assert!(self.chunk.is_empty(), "a chunk was left");
@@ -33,16 +33,16 @@ impl Assembler {
 
     /// Whether nothing of a frame has arrived.
     pub(crate) fn is_at_boundary(&self) -> bool {
-        self.chunk.is_empty() && self.kept.is_empty() && self.header.is_none()
+        self.chunk.is_empty() && self.partial.is_empty() && self.header.is_none()
     }
 
     /// The next whole frame of a known kind; others are skipped.
-    pub(crate) fn next(&mut self) -> Result<Option<Frame>, BadFrame> {
+    pub(crate) fn next(&mut self) -> Result<Option<MeshFrame>, FrameError> {
         loop {
             let Some(header) = self.header()? else { return Ok(None) };
             if !header.kind.is_known() {
                 if header.kind.must_understand() {
-                    return Err(BadFrame::Unknown(header.kind));
+                    return Err(FrameError::Unknown(header.kind));
                 }
                 if !self.skip(header) {
                     return Ok(None);
@@ -51,37 +51,37 @@ impl Assembler {
             }
             let Some(payload) = self.take(header.len) else { return Ok(None) };
             self.header = None;
-            return Ok(Some(Frame { kind: header.kind, payload, supported: wire::LEVEL }));
+            return Ok(Some(MeshFrame { kind: header.kind, payload, supported: wire::LEVEL }));
         }
     }
 
-    fn header(&mut self) -> Result<Option<Header>, BadFrame> {
+    fn header(&mut self) -> Result<Option<FrameHeader>, FrameError> {
         if self.header.is_none()
-            && let Some(bytes) = self.take(HEADER)
-            && let Ok(bytes) = <[u8; HEADER]>::try_from(&*bytes)
+            && let Some(bytes) = self.take(HEADER_LEN)
+            && let Ok(bytes) = <[u8; HEADER_LEN]>::try_from(&*bytes)
         {
-            self.header = Some(Header::parse(bytes).map_err(BadFrame::TooLong)?);
+            self.header = Some(FrameHeader::parse(bytes).map_err(FrameError::TooLong)?);
         }
         Ok(self.header)
     }
 
     /// Exactly `len` bytes, or none while they are not all here.
     fn take(&mut self, len: usize) -> Option<Bytes> {
-        if self.kept.is_empty() && self.chunk.len() >= len {
+        if self.partial.is_empty() && self.chunk.len() >= len {
             return Some(self.chunk.split_to(len));
         }
-        let more = len.saturating_sub(self.kept.len()).min(self.chunk.len());
-        self.kept.extend_from_slice(&self.chunk.split_to(more));
-        (self.kept.len() == len).then(|| self.kept.split().freeze())
+        let more = len.saturating_sub(self.partial.len()).min(self.chunk.len());
+        self.partial.extend_from_slice(&self.chunk.split_to(more));
+        (self.partial.len() == len).then(|| self.partial.split().freeze())
     }
 
     /// Forgets bytes of an unknown frame; true when its end was reached.
-    fn skip(&mut self, header: Header) -> bool {
+    fn skip(&mut self, header: FrameHeader) -> bool {
         let more = header.len.min(self.chunk.len());
         self.chunk.advance(more);
-        let left = header.len - more;
-        self.header = (left > 0).then_some(Header { kind: header.kind, len: left });
-        left == 0
+        let remaining = header.len - more;
+        self.header = (remaining > 0).then_some(FrameHeader { kind: header.kind, len: remaining });
+        remaining == 0
     }
 }
 
@@ -90,17 +90,17 @@ mod tests {
     use super::*;
     use wire::frame::MAX_DATA;
 
-    const SKIPPED: Kind = Kind(0x0123);
+    const SKIPPED: FrameKind = FrameKind(0x0123);
 
     #[test]
     fn frames_are_the_same_wherever_the_bytes_are_split() {
-        let mut bytes = frame(Kind::DATA, b"hello");
+        let mut bytes = frame(FrameKind::DATA, b"hello");
         bytes.extend(frame(SKIPPED, b"from a newer minor version"));
-        bytes.extend(frame(Kind::MESSAGE_END, b""));
-        bytes.extend(frame(Kind::DATA, b"x"));
+        bytes.extend(frame(FrameKind::MESSAGE_END, b""));
+        bytes.extend(frame(FrameKind::DATA, b"x"));
         for first in 0..bytes.len() {
             for second in first..bytes.len() {
-                let mut assembler = Assembler::default();
+                let mut assembler = FrameAssembler::default();
                 let mut found = Vec::new();
                 for part in [&bytes[..first], &bytes[first..second], &bytes[second..]] {
                     assembler.push(Bytes::copy_from_slice(part));
@@ -109,9 +109,9 @@ mod tests {
                     }
                 }
                 let expected = [
-                    (Kind::DATA, Bytes::from_static(b"hello")),
-                    (Kind::MESSAGE_END, Bytes::new()),
-                    (Kind::DATA, Bytes::from_static(b"x")),
+                    (FrameKind::DATA, Bytes::from_static(b"hello")),
+                    (FrameKind::MESSAGE_END, Bytes::new()),
+                    (FrameKind::DATA, Bytes::from_static(b"x")),
                 ];
                 assert_eq!(found, expected, "split at {first} and {second}");
                 assert!(assembler.is_at_boundary());
@@ -121,30 +121,33 @@ mod tests {
 
     #[test]
     fn a_lying_length_and_an_unknown_must_understand_kind_are_refused() {
-        let mut assembler = Assembler::default();
-        let lie = Header { kind: Kind::DATA, len: MAX_DATA + 1 };
+        let mut assembler = FrameAssembler::default();
+        let lie = FrameHeader { kind: FrameKind::DATA, len: MAX_DATA + 1 };
         assembler.push(Bytes::copy_from_slice(&lie.bytes()));
         let refused = assembler.next().unwrap_err();
-        assert_eq!(refused, BadFrame::TooLong(TooLong { kind: Kind::DATA, len: MAX_DATA + 1 }));
+        assert_eq!(
+            refused,
+            FrameError::TooLong(FrameLengthError { kind: FrameKind::DATA, len: MAX_DATA + 1 })
+        );
 
-        let mut assembler = Assembler::default();
-        assembler.push(frame(Kind(0x8fff), b"").into());
-        assert_eq!(assembler.next().unwrap_err(), BadFrame::Unknown(Kind(0x8fff)));
+        let mut assembler = FrameAssembler::default();
+        assembler.push(frame(FrameKind(0x8fff), b"").into());
+        assert_eq!(assembler.next().unwrap_err(), FrameError::Unknown(FrameKind(0x8fff)));
     }
 
     #[test]
     fn memory_grows_with_what_arrived_not_with_what_was_claimed() {
-        let mut assembler = Assembler::default();
-        let header = Header { kind: Kind::TO_EDGE, len: 16 * 1024 * 1024 };
+        let mut assembler = FrameAssembler::default();
+        let header = FrameHeader { kind: FrameKind::TO_EDGE, len: 16 * 1024 * 1024 };
         assembler.push(Bytes::copy_from_slice(&header.bytes()));
         assert!(assembler.next().unwrap().is_none());
         assembler.push(Bytes::from_static(b"little"));
         assert!(assembler.next().unwrap().is_none());
-        assert!(assembler.kept.capacity() < 1024);
+        assert!(assembler.partial.capacity() < 1024);
     }
 
-    fn frame(kind: Kind, payload: &[u8]) -> Vec<u8> {
-        let mut bytes = Header { kind, len: payload.len() }.bytes().to_vec();
+    fn frame(kind: FrameKind, payload: &[u8]) -> Vec<u8> {
+        let mut bytes = FrameHeader { kind, len: payload.len() }.bytes().to_vec();
         bytes.extend_from_slice(payload);
         bytes
     }

@@ -12,66 +12,76 @@ use futures_util::StreamExt as _;
 use futures_util::stream::FuturesUnordered;
 use runtime::Host;
 use tokio::sync::Mutex;
-use wire::control::{Detour, Opening};
-use wire::frame::Kind;
+use wire::control::{Detour, StreamPurpose};
+use wire::frame::FrameKind;
 
-use crate::pulse::Pulse;
-use crate::transport::{CLOSED, IN_EARNEST};
-use crate::{Identity, MeshError, Purpose, Receiver, Sender};
+use crate::stall::StallDetector;
+use crate::transport::{CLOSED, STREAM_LIMIT_RAISE_AT};
+use crate::{ConnectionPurpose, FrameReceiver, FrameSender, MeshError, NodeIdentity};
 
 /// A stream whose first frame is not here after this long is given up.
-const OPENING_WITHIN: Duration = Duration::from_secs(5);
+const OPENING_TIMEOUT: Duration = Duration::from_secs(5);
 /// Streams whose first frame may be awaited at once; a lost packet of one does not hold up the others.
-const OPENINGS: usize = 64;
+const MAX_PENDING_OPENINGS: usize = 64;
 
-type Opened = Pin<Box<dyn Future<Output = Option<(Opening, Sender, Receiver)>> + Send>>;
+type OpeningFuture =
+    Pin<Box<dyn Future<Output = Option<(StreamPurpose, FrameSender, FrameReceiver)>> + Send>>;
 
 /// A connection whose peer is verified. Cheap to clone; it ends when all clones and streams are gone, or by
 /// [`Connection::close`].
 #[derive(Clone, Debug)]
-pub struct Connection {
-    shared: Arc<Shared>,
+pub struct MeshConnection {
+    shared: Arc<ConnectionInner>,
     /// The node that the peer forwards this handle's streams to.
     onward: Option<Name>,
 }
 
 /// A connection that this does not keep.
 #[derive(Clone, Debug)]
-pub(crate) struct WeakConnection(Weak<Shared>);
+pub(crate) struct WeakConnection(Weak<ConnectionInner>);
 
 impl WeakConnection {
-    pub(crate) fn upgrade(&self) -> Option<Connection> {
-        self.0.upgrade().map(|shared| Connection { shared, onward: None })
+    pub(crate) fn upgrade(&self) -> Option<MeshConnection> {
+        self.0.upgrade().map(|shared| MeshConnection { shared, onward: None })
     }
 }
 
 #[derive(Debug)]
-struct Shared {
+struct ConnectionInner {
     host: Host,
     quinn: quinn::Connection,
-    peer: Identity,
-    purpose: Purpose,
+    peer: NodeIdentity,
+    purpose: ConnectionPurpose,
     /// When it was made.
-    since: Mono,
-    pulse: Pulse,
-    openings: Mutex<FuturesUnordered<Opened>>,
+    established: Mono,
+    stall_detector: StallDetector,
+    openings: Mutex<FuturesUnordered<OpeningFuture>>,
     /// Streams that the peer opened.
     accepted: AtomicU32,
 }
 
-impl Connection {
+impl MeshConnection {
     pub(crate) fn new(
         host: Host,
         quinn: quinn::Connection,
-        peer: Identity,
-        purpose: Purpose,
-        pulse: Pulse,
+        peer: NodeIdentity,
+        purpose: ConnectionPurpose,
+        stall_detector: StallDetector,
     ) -> Self {
         let openings = Mutex::new(FuturesUnordered::new());
         let accepted = AtomicU32::new(0);
-        let since = host.now();
+        let established = host.now();
         Self {
-            shared: Arc::new(Shared { host, quinn, peer, purpose, since, pulse, openings, accepted }),
+            shared: Arc::new(ConnectionInner {
+                host,
+                quinn,
+                peer,
+                purpose,
+                established,
+                stall_detector,
+                openings,
+                accepted,
+            }),
             onward: None,
         }
     }
@@ -82,13 +92,13 @@ impl Connection {
 
     /// Who the peer is.
     #[must_use]
-    pub fn peer(&self) -> &Identity {
+    pub fn peer(&self) -> &NodeIdentity {
         &self.shared.peer
     }
 
     /// What the connection is for.
     #[must_use]
-    pub fn purpose(&self) -> Purpose {
+    pub fn purpose(&self) -> ConnectionPurpose {
         self.shared.purpose
     }
 
@@ -137,11 +147,11 @@ impl Connection {
     ///
     /// # Errors
     /// [`MeshError::Closed`] when it has ended.
-    pub fn check_stands(&self) -> Result<(), MeshError> {
-        const STOOD_STILL: &str = "this node stood still for longer than a silent link lives";
-        if self.shared.pulse.woke().is_some_and(|woke| woke > self.shared.since) {
-            self.close(STOOD_STILL);
-            return Err(MeshError::Closed(STOOD_STILL.to_owned()));
+    pub fn check_alive(&self) -> Result<(), MeshError> {
+        const STALLED: &str = "this node stood still for longer than a silent link lives";
+        if self.shared.stall_detector.resumed_at().is_some_and(|woke| woke > self.shared.established) {
+            self.close(STALLED);
+            return Err(MeshError::Closed(STALLED.to_owned()));
         }
         match self.shared.quinn.close_reason() {
             Some(reason) => Err(MeshError::closed(&reason)),
@@ -170,10 +180,10 @@ impl Connection {
     /// # Errors
     /// [`MeshError`] when the stream ends without that answer.
     pub async fn ping(&self) -> Result<(), MeshError> {
-        let (_open, mut receiver) = self.open(Opening::Ping(Only(()))).await?;
+        let (_open, mut receiver) = self.open(StreamPurpose::Ping(Only(()))).await?;
         match receiver.recv().await?.map(|frame| frame.kind) {
-            Some(Kind::MESSAGE_END) => Ok(()),
-            found => Err(MeshError::Unexpected { expected: Kind::MESSAGE_END, found }),
+            Some(FrameKind::MESSAGE_END) => Ok(()),
+            found => Err(MeshError::Unexpected { expected: FrameKind::MESSAGE_END, found }),
         }
     }
 
@@ -181,8 +191,8 @@ impl Connection {
     ///
     /// # Errors
     /// [`MeshError`] when the stream or connection ended.
-    pub async fn pong(mut sender: Sender) -> Result<(), MeshError> {
-        sender.end(Kind::MESSAGE_END).await?;
+    pub async fn pong(mut sender: FrameSender) -> Result<(), MeshError> {
+        sender.end(FrameKind::MESSAGE_END).await?;
         sender.finish()
     }
 
@@ -190,27 +200,27 @@ impl Connection {
     ///
     /// # Errors
     /// [`MeshError`] when the connection ended.
-    pub async fn open(&self, opening: Opening) -> Result<(Sender, Receiver), MeshError> {
+    pub async fn open(&self, opening: StreamPurpose) -> Result<(FrameSender, FrameReceiver), MeshError> {
         let (send, receive) = self.shared.quinn.open_bi().await.map_err(|lost| MeshError::closed(&lost))?;
-        let mut sender = Sender::new(send, self.shared.host.formats().clone());
+        let mut sender = FrameSender::new(send, self.shared.host.formats().clone());
         match &self.onward {
-            None => sender.send(Kind::OPENING, &opening).await?,
+            None => sender.send(FrameKind::OPENING, &opening).await?,
             Some(to) => {
-                sender.send(Kind::OPENING, &Opening::Detour(Only(()))).await?;
-                sender.send(Kind::RPC_REQUEST, &Detour { to: to.clone(), opening }).await?;
+                sender.send(FrameKind::OPENING, &StreamPurpose::Detour(Only(()))).await?;
+                sender.send(FrameKind::RPC_REQUEST, &Detour { to: to.clone(), opening }).await?;
             }
         }
-        Ok((sender, Receiver::new(receive, self.shared.quinn.clone(), self.shared.host.formats())))
+        Ok((sender, FrameReceiver::new(receive, self.shared.quinn.clone(), self.shared.host.formats())))
     }
 
     /// The next stream the peer opened. Cancel safe; calls at the same time take turns.
     ///
     /// # Errors
     /// [`MeshError`] when the connection ended.
-    pub async fn accept_stream(&self) -> Result<(Opening, Sender, Receiver), MeshError> {
+    pub async fn accept_stream(&self) -> Result<(StreamPurpose, FrameSender, FrameReceiver), MeshError> {
         let mut openings = self.shared.openings.lock().await;
         loop {
-            let room = openings.len() < OPENINGS;
+            let has_capacity = openings.len() < MAX_PENDING_OPENINGS;
             tokio::select! {
                 biased;
                 Some(opened) = openings.next() => {
@@ -218,33 +228,33 @@ impl Connection {
                         return Ok(opened);
                     }
                 }
-                accepted = self.shared.quinn.accept_bi(), if room => {
+                accepted = self.shared.quinn.accept_bi(), if has_capacity => {
                     let (send, receive) = accepted.map_err(|lost| MeshError::closed(&lost))?;
                     self.count_accepted();
-                    openings.push(self.opening(send, receive));
+                    openings.push(self.read_opening(send, receive));
                 }
             }
         }
     }
 
     fn count_accepted(&self) {
-        if self.shared.accepted.fetch_add(1, Ordering::Relaxed) + 1 == IN_EARNEST {
-            self.shared.quinn.set_max_concurrent_bi_streams(self.shared.purpose.streams().into());
+        if self.shared.accepted.fetch_add(1, Ordering::Relaxed) + 1 == STREAM_LIMIT_RAISE_AT {
+            self.shared.quinn.set_max_concurrent_bi_streams(self.shared.purpose.max_streams().into());
         }
     }
 
-    fn opening(&self, send: quinn::SendStream, receive: quinn::RecvStream) -> Opened {
+    fn read_opening(&self, send: quinn::SendStream, receive: quinn::RecvStream) -> OpeningFuture {
         let host = self.shared.host.clone();
-        let sender = Sender::new(send, self.shared.host.formats().clone());
-        let mut receiver = Receiver::new(receive, self.shared.quinn.clone(), self.shared.host.formats());
+        let sender = FrameSender::new(send, self.shared.host.formats().clone());
+        let mut receiver = FrameReceiver::new(receive, self.shared.quinn.clone(), self.shared.host.formats());
         Box::pin(async move {
-            match host.timeout(OPENING_WITHIN, receiver.expect(Kind::OPENING)).await {
+            match host.timeout(OPENING_TIMEOUT, receiver.expect(FrameKind::OPENING)).await {
                 Ok(Ok(opening)) => Some((opening, sender, receiver)),
                 Ok(Err(error)) => {
                     tracing::debug!(%error, "a stream without an opening");
                     None
                 }
-                Err(runtime::Late) => None,
+                Err(runtime::Elapsed) => None,
             }
         })
     }

@@ -13,7 +13,7 @@ use arc_swap::{ArcSwap, Guard};
 use base::WallMs;
 use bytes::Bytes;
 use ring::hmac;
-use runtime::{Host, Lock, Stop};
+use runtime::{Host, Lock, StopToken};
 use rustls::RootCertStore;
 use rustls::crypto::ring as provider;
 use rustls::pki_types::pem::PemObject as _;
@@ -23,38 +23,38 @@ use rustls::server::danger::ClientCertVerifier;
 use rustls::sign::CertifiedKey;
 
 use crate::pki::describe;
-use crate::tls::refused_chain;
-use crate::{Identity, IdentityError, Refusal};
+use crate::tls::chain_rejection;
+use crate::{IdentityError, NodeIdentity, PeerRejection};
 
 /// The node's certificate chain.
-pub const CERTIFICATE: &str = "node.pem";
+pub const CERTIFICATE_FILE: &str = "node.pem";
 /// The node's private key.
-pub const KEY: &str = "node.key";
+pub const KEY_FILE: &str = "node.key";
 /// Certificates of the authorities that the node trusts; during a change of authority, the old and the new.
-pub const AUTHORITIES: &str = "ca.pem";
+pub const CA_FILE: &str = "ca.pem";
 
 /// How often files are read again; new ones are in force after twice this.
-const POLL: Duration = Duration::from_secs(2);
+const RELOAD_INTERVAL: Duration = Duration::from_secs(2);
 /// From this much validity left, taking up warns.
 const EXPIRES_SOON: Duration = Duration::from_secs(3 * 24 * 3600);
 
 /// What a node proves itself with. Cheap to clone; all clones see a change.
 #[derive(Clone)]
-pub struct Credentials {
-    shared: Arc<Shared>,
+pub struct NodeCredentials {
+    shared: Arc<CredentialsInner>,
 }
 
-struct Shared {
+struct CredentialsInner {
     host: Host,
     dir: Option<PathBuf>,
     current: ArcSwap<Keyring>,
     /// The files last looked at, so that a broken one is reported once.
-    seen: Lock<Files>,
+    seen: Lock<PemFiles>,
 }
 
 /// One consistent set of credentials.
 pub(crate) struct Keyring {
-    pub(crate) identity: Identity,
+    pub(crate) identity: NodeIdentity,
     pub(crate) certified: Arc<CertifiedKey>,
     pub(crate) roots: Arc<RootCertStore>,
     pub(crate) clients: Arc<dyn ClientCertVerifier>,
@@ -63,7 +63,7 @@ pub(crate) struct Keyring {
 }
 
 #[derive(Clone, PartialEq, Eq)]
-struct Files {
+struct PemFiles {
     certificate: Bytes,
     key: Bytes,
     authorities: Bytes,
@@ -96,24 +96,24 @@ pub enum CredentialsError {
     Identity(#[from] IdentityError),
     /// The certificate is not valid under the authorities.
     #[error("node.pem is not valid under ca.pem: {0}")]
-    Invalid(Refusal),
+    Invalid(PeerRejection),
     /// The new certificate names another node than the one that runs.
     #[error("node.pem now names {found}, this node runs as {running}")]
     OtherNode {
         /// Named in the file.
-        found: Box<Identity>,
+        found: Box<NodeIdentity>,
         /// Running.
-        running: Box<Identity>,
+        running: Box<NodeIdentity>,
     },
 }
 
-impl Credentials {
+impl NodeCredentials {
     /// Reads `node.pem`, `node.key` and `ca.pem` in `dir`.
     ///
     /// # Errors
     /// [`CredentialsError`] names the file and what is wrong with it.
     pub async fn load(host: &Host, dir: &Path) -> Result<Self, CredentialsError> {
-        let files = Files::read(host, dir).await?;
+        let files = PemFiles::read(host, dir).await?;
         Self::new(host, Some(dir.to_owned()), files)
     }
 
@@ -127,7 +127,7 @@ impl Credentials {
         key: &str,
         authorities: &str,
     ) -> Result<Self, CredentialsError> {
-        let files = Files {
+        let files = PemFiles {
             certificate: Bytes::copy_from_slice(certificate.as_bytes()),
             key: Bytes::copy_from_slice(key.as_bytes()),
             authorities: Bytes::copy_from_slice(authorities.as_bytes()),
@@ -135,10 +135,10 @@ impl Credentials {
         Self::new(host, None, files)
     }
 
-    fn new(host: &Host, dir: Option<PathBuf>, files: Files) -> Result<Self, CredentialsError> {
+    fn new(host: &Host, dir: Option<PathBuf>, files: PemFiles) -> Result<Self, CredentialsError> {
         let keyring = Keyring::parse(&files, host.wall())?;
-        keyring.report(host.wall());
-        let shared = Shared {
+        keyring.log_expiry(host.wall());
+        let shared = CredentialsInner {
             host: host.clone(),
             dir,
             current: ArcSwap::from_pointee(keyring),
@@ -149,7 +149,7 @@ impl Credentials {
 
     /// Who this node is.
     #[must_use]
-    pub fn identity(&self) -> Identity {
+    pub fn identity(&self) -> NodeIdentity {
         self.keyring().identity.clone()
     }
 
@@ -169,18 +169,18 @@ impl Credentials {
     }
 
     /// Follows the files until `stop`: new ones are taken up, broken ones reported once and left alone.
-    pub async fn watch(&self, stop: Stop) {
+    pub async fn watch(&self, stop: StopToken) {
         let mut before = None;
         loop {
             tokio::select! {
                 biased;
-                () = stop.wanted() => return,
-                () = self.shared.host.sleep(POLL) => {}
+                () = stop.requested() => return,
+                () = self.shared.host.sleep(RELOAD_INTERVAL) => {}
             }
             // A rotation replaces three files one after the other: they are judged once they rest.
             let now = self.read().await.ok();
             if let Some(files) = now.clone().filter(|_files| now == before)
-                && let Err(error) = self.take_up(files)
+                && let Err(error) = self.install(files)
             {
                 tracing::warn!(%error, "new credentials refused, the old ones stay");
             }
@@ -194,17 +194,17 @@ impl Credentials {
     /// [`CredentialsError`] when they cannot be read or used; the old ones stay in force.
     pub async fn reload(&self) -> Result<bool, CredentialsError> {
         let files = self.read().await?;
-        self.take_up(files)
+        self.install(files)
     }
 
-    async fn read(&self) -> Result<Files, CredentialsError> {
+    async fn read(&self) -> Result<PemFiles, CredentialsError> {
         match &self.shared.dir {
-            Some(dir) => Files::read(&self.shared.host, dir).await,
+            Some(dir) => PemFiles::read(&self.shared.host, dir).await,
             None => Ok(self.shared.seen.lock().clone()),
         }
     }
 
-    fn take_up(&self, files: Files) -> Result<bool, CredentialsError> {
+    fn install(&self, files: PemFiles) -> Result<bool, CredentialsError> {
         let now = self.shared.host.wall();
         let mut seen = self.shared.seen.lock();
         if *seen == files {
@@ -217,7 +217,7 @@ impl Credentials {
             let found = Box::new(keyring.identity);
             return Err(CredentialsError::OtherNode { found, running: Box::new(running) });
         }
-        keyring.report(now);
+        keyring.log_expiry(now);
         self.shared.current.store(Arc::new(keyring));
         Ok(true)
     }
@@ -231,18 +231,18 @@ impl Credentials {
     }
 }
 
-impl fmt::Debug for Credentials {
+impl fmt::Debug for NodeCredentials {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "Credentials({})", self.keyring().identity)
     }
 }
 
-impl Files {
+impl PemFiles {
     async fn read(host: &Host, dir: &Path) -> Result<Self, CredentialsError> {
         Ok(Self {
-            certificate: read(host, dir, CERTIFICATE).await?,
-            key: read(host, dir, KEY).await?,
-            authorities: read(host, dir, AUTHORITIES).await?,
+            certificate: read(host, dir, CERTIFICATE_FILE).await?,
+            key: read(host, dir, KEY_FILE).await?,
+            authorities: read(host, dir, CA_FILE).await?,
         })
     }
 }
@@ -253,18 +253,18 @@ async fn read(host: &Host, dir: &Path, name: &str) -> Result<Bytes, CredentialsE
 }
 
 impl Keyring {
-    fn parse(files: &Files, now: WallMs) -> Result<Self, CredentialsError> {
-        let chain = certificates(CERTIFICATE, &files.certificate)?;
-        let key = PrivateKeyDer::from_pem_slice(&files.key).map_err(|error| pem(KEY, &error))?;
+    fn parse(files: &PemFiles, now: WallMs) -> Result<Self, CredentialsError> {
+        let chain = certificates(CERTIFICATE_FILE, &files.certificate)?;
+        let key = PrivateKeyDer::from_pem_slice(&files.key).map_err(|error| pem(KEY_FILE, &error))?;
         let mut roots = RootCertStore::empty();
-        for authority in certificates(AUTHORITIES, &files.authorities)? {
-            roots.add(authority).map_err(|error| pem(AUTHORITIES, &error))?;
+        for authority in certificates(CA_FILE, &files.authorities)? {
+            roots.add(authority).map_err(|error| pem(CA_FILE, &error))?;
         }
         let [leaf, intermediates @ ..] = chain.as_slice() else {
-            return Err(pem(CERTIFICATE, &"it has no certificate"));
+            return Err(pem(CERTIFICATE_FILE, &"it has no certificate"));
         };
         let (leaf, intermediates) = (leaf.clone(), intermediates.to_vec());
-        let identity = Identity::of_certificate(&leaf)?;
+        let identity = NodeIdentity::from_certificate(&leaf)?;
         let expires = describe(&leaf)?.expires;
         let provider = Arc::new(provider::default_provider());
         let certified = CertifiedKey::from_der(chain, key.clone_key(), &provider)
@@ -272,11 +272,11 @@ impl Keyring {
         let roots = Arc::new(roots);
         let clients = WebPkiClientVerifier::builder_with_provider(Arc::clone(&roots), provider)
             .build()
-            .map_err(|error| pem(AUTHORITIES, &error))?;
+            .map_err(|error| pem(CA_FILE, &error))?;
         let at = UnixTime::since_unix_epoch(Duration::from_millis(now.as_millis()));
         clients
             .verify_client_cert(&leaf, &intermediates, at)
-            .map_err(|error| CredentialsError::Invalid(refused_chain(&error, Some(&identity))))?;
+            .map_err(|error| CredentialsError::Invalid(chain_rejection(&error, Some(&identity))))?;
         Ok(Self { identity, certified: Arc::new(certified), roots, clients, expires, key })
     }
 
@@ -285,7 +285,7 @@ impl Keyring {
         self.key.secret_der()
     }
 
-    fn report(&self, now: WallMs) {
+    fn log_expiry(&self, now: WallMs) {
         let hours = self.expires.since(now).as_secs() / 3600;
         if self.expires.since(now) < EXPIRES_SOON {
             tracing::warn!(identity = %self.identity, hours, "the node's certificate expires soon");

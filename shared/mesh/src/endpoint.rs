@@ -11,57 +11,59 @@ use std::time::Duration;
 use base::{Name, Role};
 use quinn::crypto::rustls::{HandshakeData, QuicClientConfig, QuicServerConfig};
 use quinn::{ClientConfig, ConnectionError, ServerConfig};
-use runtime::{Bound, Host, Lock, QuicRuntime};
+use runtime::{AbortOnDrop, Host, Lock, QuicRuntime};
 use rustls::pki_types::CertificateDer;
 use tokio::sync::{Mutex, Semaphore, mpsc};
 
+use crate::authorize::check_roles;
 use crate::connection::WeakConnection;
-use crate::expect::check_roles;
-use crate::pulse::Pulse;
-use crate::transport::{CLOSED, REFUSED, TokenTime, endpoint_config, identifier, transport};
-use crate::{Check, Connection, Credentials, Expect, Identity, MeshError, Purpose, tls};
+use crate::stall::StallDetector;
+use crate::transport::{CLOSED, REFUSED, TokenTime, endpoint_config, random_cid, transport};
+use crate::{
+    ConnectionPurpose, ExpectedPeer, MeshConnection, MeshError, NodeCredentials, NodeIdentity, PeerCheck, tls,
+};
 
 /// Handshakes at once; more are turned away. Above half, addresses must prove themselves first.
-const HANDSHAKES: usize = 128;
+const MAX_HANDSHAKES: usize = 128;
 /// Connections accepted and not yet taken up.
 const BACKLOG: usize = 64;
 /// A handshake takes at most this long.
-const HANDSHAKE_WITHIN: Duration = Duration::from_secs(3);
+const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(3);
 /// The acceptor's first words: its newest level. Room for more in later versions.
 const WELCOME_LIMIT: usize = 64;
 
 /// Roles that may connect to a node. Operators use the admin interface.
-const NODES: &[Role] = &[Role::Central, Role::Edge];
+const NODE_ROLES: &[Role] = &[Role::Central, Role::Edge];
 
 /// The newest connection with each node that either side may open streams on.
-type Standing = Arc<Lock<BTreeMap<(Purpose, Name), WeakConnection>>>;
+type SharedConnections = Arc<Lock<BTreeMap<(ConnectionPurpose, Name), WeakConnection>>>;
 
 /// A node's end of the mesh. Cheap to clone; closes when the last clone is gone.
 #[derive(Clone, Debug)]
-pub struct Endpoint {
-    shared: Arc<Shared>,
+pub struct MeshEndpoint {
+    shared: Arc<EndpointInner>,
 }
 
 #[derive(Debug)]
-struct Shared {
+struct EndpointInner {
     host: Host,
     quinn: quinn::Endpoint,
-    credentials: Credentials,
+    credentials: NodeCredentials,
     /// Where connections that nobody serves yet go; ends with the endpoint.
-    unserved: mpsc::WeakSender<Connection>,
-    accepted: Mutex<mpsc::Receiver<Connection>>,
-    standing: Standing,
-    pulse: Pulse,
-    _acceptor: Bound<()>,
-    _beat: Bound<()>,
+    accept_queue: mpsc::WeakSender<MeshConnection>,
+    accepted: Mutex<mpsc::Receiver<MeshConnection>>,
+    connections: SharedConnections,
+    stall_detector: StallDetector,
+    _acceptor: AbortOnDrop<()>,
+    _heartbeat: AbortOnDrop<()>,
 }
 
-impl Endpoint {
+impl MeshEndpoint {
     /// Opens the endpoint at `at`; port 0 takes a free one.
     ///
     /// # Errors
     /// [`MeshError::Bind`] when the address is taken or cannot be used.
-    pub fn bind(host: &Host, at: SocketAddr, credentials: Credentials) -> Result<Self, MeshError> {
+    pub fn bind(host: &Host, at: SocketAddr, credentials: NodeCredentials) -> Result<Self, MeshError> {
         let failed = |why: String| MeshError::Bind { at, why };
         let socket = host.datagram(at).map_err(|error| failed(error.to_string()))?;
         let server = server_config(host, &credentials).map_err(|error| failed(error.to_string()))?;
@@ -70,28 +72,28 @@ impl Endpoint {
         let quinn = quinn::Endpoint::new_with_abstract_socket(config, Some(server), socket, runtime)
             .map_err(|error| failed(error.to_string()))?;
         let (sender, accepted) = mpsc::channel(BACKLOG);
-        let (pulse, beat) = Pulse::start(host);
-        let standing = Standing::default();
-        let unserved = sender.downgrade();
-        let taking = Taking {
+        let (stall_detector, heartbeat) = StallDetector::start(host);
+        let connections = SharedConnections::default();
+        let accept_queue = sender.downgrade();
+        let acceptor_state = AcceptLoop {
             host: host.clone(),
             role: credentials.identity().role,
-            pulse: pulse.clone(),
-            standing: Arc::clone(&standing),
+            stall_detector: stall_detector.clone(),
+            connections: Arc::clone(&connections),
             accepted: sender,
         };
-        let accepting = accept_all(quinn.clone(), taking);
-        let acceptor = host.spawn("mesh-accept", accepting).bound();
-        let shared = Shared {
+        let accepting = accept_all(quinn.clone(), acceptor_state);
+        let acceptor = host.spawn("mesh-accept", accepting).abort_on_drop();
+        let shared = EndpointInner {
             host: host.clone(),
             quinn,
             credentials,
-            unserved,
+            accept_queue,
             accepted: Mutex::new(accepted),
-            standing,
-            pulse,
+            connections,
+            stall_detector,
             _acceptor: acceptor,
-            _beat: beat,
+            _heartbeat: heartbeat,
         };
         Ok(Self { shared: Arc::new(shared) })
     }
@@ -106,7 +108,7 @@ impl Endpoint {
 
     /// Who this node is.
     #[must_use]
-    pub fn identity(&self) -> Identity {
+    pub fn identity(&self) -> NodeIdentity {
         self.shared.credentials.identity()
     }
 
@@ -117,15 +119,15 @@ impl Endpoint {
     pub async fn connect(
         &self,
         at: SocketAddr,
-        expect: &Expect,
-        purpose: Purpose,
-    ) -> Result<Connection, MeshError> {
-        let dialled = self.shared.host.timeout(HANDSHAKE_WITHIN, self.dial(at, expect, purpose)).await;
+        expected: &ExpectedPeer,
+        purpose: ConnectionPurpose,
+    ) -> Result<MeshConnection, MeshError> {
+        let dialled = self.shared.host.timeout(HANDSHAKE_TIMEOUT, self.dial(at, expected, purpose)).await;
         dialled.unwrap_or(Err(MeshError::Unreachable { remote: at }))
     }
 
     /// The next verified connection, one that [`crate::Links`] dialled and shares with its peer included; `None` once the endpoint is closed. Cancel safe.
-    pub async fn accept(&self) -> Option<Connection> {
+    pub async fn accept(&self) -> Option<MeshConnection> {
         self.shared.accepted.lock().await.recv().await
     }
 
@@ -133,7 +135,8 @@ impl Endpoint {
     pub async fn close(&self, reason: &str) {
         self.shared.quinn.close(CLOSED, reason.as_bytes());
         // Peers that do not acknowledge notice by themselves.
-        let _told = self.shared.host.timeout(Duration::from_secs(1), self.shared.quinn.wait_idle()).await;
+        let _acknowledged =
+            self.shared.host.timeout(Duration::from_secs(1), self.shared.quinn.wait_idle()).await;
     }
 
     pub(crate) fn host(&self) -> &Host {
@@ -147,137 +150,151 @@ impl Endpoint {
     }
 
     /// A connection with `node` that either side may open streams on, if one stands.
-    pub(crate) fn standing(&self, purpose: Purpose, node: &Name) -> Option<Connection> {
-        self.shared.standing.lock().get(&(purpose, node.clone()))?.upgrade().filter(Connection::is_open)
+    pub(crate) fn shared_connection(
+        &self,
+        purpose: ConnectionPurpose,
+        node: &Name,
+    ) -> Option<MeshConnection> {
+        self.shared
+            .connections
+            .lock()
+            .get(&(purpose, node.clone()))?
+            .upgrade()
+            .filter(MeshConnection::is_open)
     }
 
     /// Lets this node's acceptor answer what the peer opens on a connection that was dialled, and others find it.
-    pub(crate) async fn share(&self, connection: &Connection) {
-        note(&self.shared.standing, connection);
+    pub(crate) async fn share(&self, connection: &MeshConnection) {
+        register_shared(&self.shared.connections, connection);
         // A node that accepts nothing more is closing.
-        if let Some(unserved) = self.shared.unserved.upgrade() {
-            drop(unserved.send(connection.clone()).await);
+        if let Some(accept_queue) = self.shared.accept_queue.upgrade() {
+            drop(accept_queue.send(connection.clone()).await);
         }
     }
 
     async fn dial(
         &self,
         remote: SocketAddr,
-        expect: &Expect,
-        purpose: Purpose,
-    ) -> Result<Connection, MeshError> {
+        expected: &ExpectedPeer,
+        purpose: ConnectionPurpose,
+    ) -> Result<MeshConnection, MeshError> {
         let failed = |why: String| MeshError::Closed(why);
-        let config = client_config(&self.shared.host, &self.shared.credentials, expect, purpose)
+        let config = client_config(&self.shared.host, &self.shared.credentials, expected, purpose)
             .map_err(|error| failed(error.to_string()))?;
         let connecting = self
             .shared
             .quinn
             .connect_with(config, remote, tls::SERVER_NAME)
             .map_err(|error| failed(error.to_string()))?;
-        let quinn = connecting.await.map_err(|lost| report(remote, lost))?;
+        let quinn = connecting.await.map_err(|lost| handshake_error(remote, lost))?;
         // The acceptor has checked this node only when it says so.
-        let mut welcome = quinn.accept_uni().await.map_err(|lost| report(remote, lost))?;
+        let mut welcome = quinn.accept_uni().await.map_err(|lost| handshake_error(remote, lost))?;
         welcome.read_to_end(WELCOME_LIMIT).await.map_err(|error| failed(error.to_string()))?;
         let peer = peer_of(&quinn).ok_or_else(|| failed("the peer showed no certificate".to_owned()))?;
-        let (host, pulse) = (self.shared.host.clone(), self.shared.pulse.clone());
-        Ok(Connection::new(host, quinn, peer, purpose, pulse))
+        let (host, stall_detector) = (self.shared.host.clone(), self.shared.stall_detector.clone());
+        Ok(MeshConnection::new(host, quinn, peer, purpose, stall_detector))
     }
 }
 
 fn client_config(
     host: &Host,
-    credentials: &Credentials,
-    expect: &Expect,
-    purpose: Purpose,
+    credentials: &NodeCredentials,
+    expected: &ExpectedPeer,
+    purpose: ConnectionPurpose,
 ) -> Result<ClientConfig, rustls::Error> {
-    let crypto = tls::client_config(credentials, expect, &[purpose.alpn()])?;
+    let crypto = tls::client_config(credentials, expected, &[purpose.alpn()])?;
     let crypto =
         QuicClientConfig::try_from(crypto).map_err(|error| rustls::Error::General(error.to_string()))?;
     let mut config = ClientConfig::new(Arc::new(crypto));
-    let drawn_from = host.clone();
+    let entropy = host.clone();
     config
         .transport_config(transport(purpose))
-        .initial_dst_cid_provider(Arc::new(move || identifier(&drawn_from)));
+        .initial_dst_cid_provider(Arc::new(move || random_cid(&entropy)));
     Ok(config)
 }
 
-fn server_config(host: &Host, credentials: &Credentials) -> Result<ServerConfig, rustls::Error> {
-    let crypto = tls::server_config(credentials, NODES, &Purpose::ALL.map(Purpose::alpn))?;
+fn server_config(host: &Host, credentials: &NodeCredentials) -> Result<ServerConfig, rustls::Error> {
+    let crypto =
+        tls::server_config(credentials, NODE_ROLES, &ConnectionPurpose::ALL.map(ConnectionPurpose::alpn))?;
     let crypto =
         QuicServerConfig::try_from(crypto).map_err(|error| rustls::Error::General(error.to_string()))?;
     let mut config = ServerConfig::new(Arc::new(crypto), Arc::new(tls::token_key(host)));
     config
-        .transport_config(transport(Purpose::Calls))
-        .max_incoming(2 * HANDSHAKES)
+        .transport_config(transport(ConnectionPurpose::Calls))
+        .max_incoming(2 * MAX_HANDSHAKES)
         .time_source(Arc::new(TokenTime(host.clone())));
     Ok(config)
 }
 
 /// Takes connections.
 #[derive(Clone, Debug)]
-struct Taking {
+struct AcceptLoop {
     host: Host,
     role: Role,
-    pulse: Pulse,
-    standing: Standing,
-    accepted: mpsc::Sender<Connection>,
+    stall_detector: StallDetector,
+    connections: SharedConnections,
+    accepted: mpsc::Sender<MeshConnection>,
 }
 
-async fn accept_all(endpoint: quinn::Endpoint, taking: Taking) {
-    let room = Arc::new(Semaphore::new(HANDSHAKES));
+async fn accept_all(endpoint: quinn::Endpoint, acceptor_state: AcceptLoop) {
+    let permits = Arc::new(Semaphore::new(MAX_HANDSHAKES));
     while let Some(incoming) = endpoint.accept().await {
-        let Ok(permit) = Arc::clone(&room).try_acquire_owned() else {
+        let Ok(permit) = Arc::clone(&permits).try_acquire_owned() else {
             incoming.refuse();
             continue;
         };
-        if room.available_permits() < HANDSHAKES / 2 && incoming.may_retry() {
+        if permits.available_permits() < MAX_HANDSHAKES / 2 && incoming.may_retry() {
             // An address that was not asked to prove itself may be asked.
             drop(incoming.retry());
             continue;
         }
-        let of = taking.clone();
-        drop(taking.host.spawn("mesh-handshake", async move {
-            of.take(incoming).await;
+        let task_state = acceptor_state.clone();
+        drop(acceptor_state.host.spawn("mesh-handshake", async move {
+            task_state.accept_one(incoming).await;
             drop(permit);
         }));
     }
 }
 
-impl Taking {
-    async fn take(self, incoming: quinn::Incoming) {
+impl AcceptLoop {
+    async fn accept_one(self, incoming: quinn::Incoming) {
         let remote = incoming.remote_address();
-        let handshake = handshake(&self.host, self.pulse, incoming);
-        match self.host.timeout(HANDSHAKE_WITHIN, handshake).await {
+        let handshake = handshake(&self.host, self.stall_detector, incoming);
+        match self.host.timeout(HANDSHAKE_TIMEOUT, handshake).await {
             Ok(Ok(connection)) => {
                 if connection.peer().role == self.role {
-                    note(&self.standing, &connection);
+                    register_shared(&self.connections, &connection);
                 }
                 // A closed endpoint wants no connections.
                 drop(self.accepted.send(connection).await);
             }
             Ok(Err(error)) => tracing::debug!(%remote, %error, "mesh handshake failed"),
-            Err(runtime::Late) => tracing::debug!(%remote, "mesh handshake took too long"),
+            Err(runtime::Elapsed) => tracing::debug!(%remote, "mesh handshake took too long"),
         }
     }
 }
 
 /// Notes a connection that either side may open streams on, and forgets those that ended.
-fn note(standing: &Standing, connection: &Connection) {
-    let mut standing = standing.lock();
-    standing.retain(|_node, known| known.upgrade().is_some_and(|known| known.is_open()));
+fn register_shared(connections: &SharedConnections, connection: &MeshConnection) {
+    let mut connections = connections.lock();
+    connections.retain(|_node, known| known.upgrade().is_some_and(|known| known.is_open()));
     let key = (connection.purpose(), connection.peer().node.clone());
-    standing.insert(key, connection.downgrade());
+    connections.insert(key, connection.downgrade());
 }
 
-async fn handshake(host: &Host, pulse: Pulse, incoming: quinn::Incoming) -> Result<Connection, MeshError> {
+async fn handshake(
+    host: &Host,
+    stall_detector: StallDetector,
+    incoming: quinn::Incoming,
+) -> Result<MeshConnection, MeshError> {
     let remote = incoming.remote_address();
-    let quinn = incoming.await.map_err(|lost| report(remote, lost))?;
+    let quinn = incoming.await.map_err(|lost| handshake_error(remote, lost))?;
     let (Some(peer), Some(purpose)) = (peer_of(&quinn), purpose_of(&quinn)) else {
         return Err(MeshError::Closed("the handshake left no identity or protocol".to_owned()));
     };
     let allowed: &[Role] = match purpose {
-        Purpose::Calls => NODES,
-        Purpose::Consensus => &[Role::Central],
+        ConnectionPurpose::Calls => NODE_ROLES,
+        ConnectionPurpose::Consensus => &[Role::Central],
     };
     if let Err(refusal) = check_roles(allowed, &peer) {
         let reason = refusal.to_string();
@@ -286,7 +303,7 @@ async fn handshake(host: &Host, pulse: Pulse, incoming: quinn::Incoming) -> Resu
         return Err(MeshError::Refused { remote, check: refusal.check, reason });
     }
     welcome(host, &quinn).await?;
-    Ok(Connection::new(host.clone(), quinn, peer, purpose, pulse))
+    Ok(MeshConnection::new(host.clone(), quinn, peer, purpose, stall_detector))
 }
 
 async fn welcome(host: &Host, quinn: &quinn::Connection) -> Result<(), MeshError> {
@@ -295,20 +312,20 @@ async fn welcome(host: &Host, quinn: &quinn::Connection) -> Result<(), MeshError
     stream.finish().map_err(|_closed| MeshError::Closed("the welcome stream closed".to_owned()))
 }
 
-fn peer_of(quinn: &quinn::Connection) -> Option<Identity> {
+fn peer_of(quinn: &quinn::Connection) -> Option<NodeIdentity> {
     let chain = quinn.peer_identity()?.downcast::<Vec<CertificateDer<'static>>>().ok()?;
-    Identity::of_certificate(chain.first()?).ok()
+    NodeIdentity::from_certificate(chain.first()?).ok()
 }
 
-fn purpose_of(quinn: &quinn::Connection) -> Option<Purpose> {
+fn purpose_of(quinn: &quinn::Connection) -> Option<ConnectionPurpose> {
     let data = quinn.handshake_data()?.downcast::<HandshakeData>().ok()?;
-    Purpose::of_alpn(data.protocol.as_deref()?)
+    ConnectionPurpose::from_alpn(data.protocol.as_deref()?)
 }
 
 /// What a failed handshake means; a refusal is logged here, on either side.
-fn report(remote: SocketAddr, lost: ConnectionError) -> MeshError {
+fn handshake_error(remote: SocketAddr, lost: ConnectionError) -> MeshError {
     match lost {
-        ConnectionError::TransportError(ours) => match Check::named_in(&ours.reason) {
+        ConnectionError::TransportError(ours) => match PeerCheck::parse_close_reason(&ours.reason) {
             Some((check, reason)) => {
                 tracing::warn!(%remote, %check, reason, "refused a mesh peer");
                 MeshError::Refused { remote, check, reason: reason.to_owned() }
@@ -329,7 +346,7 @@ fn report(remote: SocketAddr, lost: ConnectionError) -> MeshError {
 }
 
 fn refused_by_peer(remote: SocketAddr, reason: &str) -> Option<MeshError> {
-    let (check, reason) = Check::named_in(reason)?;
+    let (check, reason) = PeerCheck::parse_close_reason(reason)?;
     tracing::warn!(%remote, %check, reason, "a mesh peer refused this node");
     Some(MeshError::RefusedByPeer { remote, check: Some(check), reason: reason.to_owned() })
 }

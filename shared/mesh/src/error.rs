@@ -4,9 +4,9 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use wire::codec::CodecError;
-use wire::frame::{Kind, TooLong};
+use wire::frame::{FrameKind, FrameLengthError};
 
-use crate::Check;
+use crate::PeerCheck;
 
 /// A connection, a stream or a frame failed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -25,7 +25,7 @@ pub enum MeshError {
         /// The peer's address.
         remote: SocketAddr,
         /// The check it failed.
-        check: Check,
+        check: PeerCheck,
         /// In words.
         reason: String,
     },
@@ -35,7 +35,7 @@ pub enum MeshError {
         /// The peer's address.
         remote: SocketAddr,
         /// The check this node failed, when the peer named it.
-        check: Option<Check>,
+        check: Option<PeerCheck>,
         /// The peer's words.
         reason: String,
     },
@@ -70,17 +70,17 @@ pub enum MeshError {
     Truncated,
     /// A frame claims more than its kind allows.
     #[error(transparent)]
-    TooLong(#[from] TooLong),
+    TooLong(#[from] FrameLengthError),
     /// A frame that must be understood and is not.
     #[error("frames of kind {:#06x} must be understood and are not", .0.0)]
-    UnknownKind(Kind),
+    UnknownKind(FrameKind),
     /// A frame of another kind than the protocol has here.
     #[error("expected a frame of kind {:#06x}, found {}", expected.0, found.map_or_else(|| "the end".to_owned(), |kind| format!("{:#06x}", kind.0)))]
     Unexpected {
         /// The kind expected.
-        expected: Kind,
+        expected: FrameKind,
         /// The kind found; `None` at the stream's end.
-        found: Option<Kind>,
+        found: Option<FrameKind>,
     },
     /// A message could not be encoded or decoded.
     #[error(transparent)]

@@ -11,7 +11,7 @@ const SCHEME: &str = "portolan://";
 
 /// A node as its certificate names it.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct Identity {
+pub struct NodeIdentity {
     /// The mesh it belongs to.
     pub mesh: Name,
     /// What it may do.
@@ -46,12 +46,12 @@ pub enum IdentityError {
     },
 }
 
-impl Identity {
+impl NodeIdentity {
     /// The identity in a certificate (DER).
     ///
     /// # Errors
     /// [`IdentityError`] when it is malformed or names none.
-    pub fn of_certificate(der: &[u8]) -> Result<Self, IdentityError> {
+    pub fn from_certificate(der: &[u8]) -> Result<Self, IdentityError> {
         let (_rest, certificate) = parse_x509_certificate(der).map_err(|_error| IdentityError::Malformed)?;
         let names = certificate.subject_alternative_name().map_err(|_error| IdentityError::Malformed)?;
         let uris: Vec<&str> = names
@@ -69,13 +69,13 @@ impl Identity {
     }
 }
 
-impl fmt::Display for Identity {
+impl fmt::Display for NodeIdentity {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{SCHEME}{}/{}/{}/{}", self.mesh, self.role, self.region, self.node)
     }
 }
 
-impl FromStr for Identity {
+impl FromStr for NodeIdentity {
     type Err = IdentityError;
 
     fn from_str(uri: &str) -> Result<Self, IdentityError> {
@@ -102,11 +102,11 @@ mod tests {
     #[test]
     fn an_identity_reads_back_and_others_are_refused() {
         let text = "portolan://demo/edge/eu/edge-1";
-        assert_eq!(text.parse::<Identity>().unwrap().to_string(), text);
+        assert_eq!(text.parse::<NodeIdentity>().unwrap().to_string(), text);
         for wrong in ["https://demo/edge/eu/e", "portolan://demo/edge/eu", "portolan://demo/edge/eu/e/x"] {
-            assert!(matches!(wrong.parse::<Identity>(), Err(IdentityError::Shape(_))), "{wrong}");
+            assert!(matches!(wrong.parse::<NodeIdentity>(), Err(IdentityError::Shape(_))), "{wrong}");
         }
-        let role = "portolan://demo/king/eu/e".parse::<Identity>().unwrap_err();
+        let role = "portolan://demo/king/eu/e".parse::<NodeIdentity>().unwrap_err();
         assert_eq!(role.to_string(), "the role \"king\" is not one of central, edge, operator");
     }
 }

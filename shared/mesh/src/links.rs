@@ -1,8 +1,8 @@
 //! One kept connection per node: dialled once however many ask, dropped when dead, tried again with growing patience.
 //!
 //! Two nodes of one role need one connection between them: what one of them dialled, the other uses, too, and both answer
-//! what comes on it. So that they do not both dial, the one whose name comes later waits a moment ([`Links::prepare`])
-//! unless it needs the connection at once ([`Links::connect`]).
+//! what comes on it. So that they do not both dial, the one whose name comes later waits a moment ([`PeerLinks::prepare`])
+//! unless it needs the connection at once ([`PeerLinks::connect`]).
 //!
 //! A failed dial is remembered for a while ([`MeshError::BackingOff`]), so that callers go elsewhere at once and a
 //! returning node meets no storm. Nobody who gives up waiting ends the dial that others wait for, and nobody waits long
@@ -18,76 +18,76 @@ use runtime::Lock;
 use tokio::sync::watch;
 use wire::control::NodeAddr;
 
-use crate::{Connection, Endpoint, Expect, MeshError, Purpose};
+use crate::{ConnectionPurpose, ExpectedPeer, MeshConnection, MeshEndpoint, MeshError};
 
 /// Patience after the first failure; doubles with each.
-const FIRST_PAUSE: Duration = Duration::from_millis(100);
+const INITIAL_BACKOFF: Duration = Duration::from_millis(100);
 /// Longest patience with a node for calls; there are others to go to.
-const LONGEST_PAUSE: Duration = Duration::from_secs(4);
+const MAX_BACKOFF: Duration = Duration::from_secs(4);
 /// Longest patience with a member of the consensus; nobody stands in for it.
-const LONGEST_CONSENSUS_PAUSE: Duration = Duration::from_millis(500);
+const MAX_CONSENSUS_BACKOFF: Duration = Duration::from_millis(500);
 
 /// How long a caller waits for a node whose last dial failed, or whose dial has taken this long already.
-const DOUBT: Duration = Duration::from_millis(300);
+const SUSPECT_DIAL_WAIT: Duration = Duration::from_millis(300);
 
 /// How long the node whose name comes later leaves it to the other to dial.
-const COURTESY: Duration = Duration::from_millis(1_500);
+const DIAL_DEFERRAL: Duration = Duration::from_millis(1_500);
 
 /// Connections to nodes, for one purpose. Cheap to clone.
 #[derive(Clone, Debug)]
-pub struct Links {
-    shared: Arc<Shared>,
+pub struct PeerLinks {
+    shared: Arc<LinksInner>,
 }
 
 #[derive(Debug)]
-struct Shared {
-    endpoint: Endpoint,
-    purpose: Purpose,
-    links: Lock<BTreeMap<Name, Arc<Link>>>,
+struct LinksInner {
+    endpoint: MeshEndpoint,
+    purpose: ConnectionPurpose,
+    links: Lock<BTreeMap<Name, Arc<PeerLink>>>,
 }
 
 #[derive(Debug)]
-struct Link {
+struct PeerLink {
     to: NodeAddr,
-    live: Lock<Option<Connection>>,
-    failures: Lock<Failures>,
+    live: Lock<Option<MeshConnection>>,
+    failures: Lock<DialBackoff>,
     /// What the dial under way will come to.
-    dial: Lock<Option<Dial>>,
+    dial: Lock<Option<PendingDial>>,
     /// Since when somebody looks for a connection and finds none.
-    missed: Lock<Option<Mono>>,
+    missing_since: Lock<Option<Mono>>,
 }
 
 /// A dial under way.
 #[derive(Clone, Debug)]
-struct Dial {
+struct PendingDial {
     since: Mono,
     /// What it came to, once it is over.
-    done: watch::Receiver<Option<Result<Connection, MeshError>>>,
+    done: watch::Receiver<Option<Result<MeshConnection, MeshError>>>,
 }
 
 #[derive(Debug, Default)]
-struct Failures {
+struct DialBackoff {
     count: u32,
     next_try: Mono,
     last: String,
 }
 
-impl Links {
+impl PeerLinks {
     /// Links for calls and control.
     #[must_use]
-    pub fn new(endpoint: Endpoint) -> Self {
-        Self::for_purpose(endpoint, Purpose::Calls)
+    pub fn new(endpoint: MeshEndpoint) -> Self {
+        Self::for_purpose(endpoint, ConnectionPurpose::Calls)
     }
 
     /// Links for `purpose`.
     #[must_use]
-    pub fn for_purpose(endpoint: Endpoint, purpose: Purpose) -> Self {
-        Self { shared: Arc::new(Shared { endpoint, purpose, links: Lock::default() }) }
+    pub fn for_purpose(endpoint: MeshEndpoint, purpose: ConnectionPurpose) -> Self {
+        Self { shared: Arc::new(LinksInner { endpoint, purpose, links: Lock::default() }) }
     }
 
     /// The endpoint they go out from.
     #[must_use]
-    pub fn endpoint(&self) -> &Endpoint {
+    pub fn endpoint(&self) -> &MeshEndpoint {
         &self.shared.endpoint
     }
 
@@ -95,19 +95,19 @@ impl Links {
     ///
     /// # Errors
     /// [`MeshError`] when it cannot be reached, refuses or is refused, or when the last try failed a moment ago.
-    pub async fn connect(&self, node: &NodeAddr) -> Result<Connection, MeshError> {
+    pub async fn connect(&self, node: &NodeAddr) -> Result<MeshConnection, MeshError> {
         let link = self.link(node);
-        if let Some(live) = self.standing(&link) {
+        if let Some(live) = self.existing_connection(&link) {
             return Ok(live);
         }
         let host = self.shared.endpoint.host();
         let failed_before = link.failures.lock().check(host.now())?;
-        let dial = self.dial_under_way(&link);
-        let is_doubtful = failed_before || host.now().since(dial.since) >= DOUBT;
+        let dial = self.join_or_start_dial(&link);
+        let is_suspect = failed_before || host.now().since(dial.since) >= SUSPECT_DIAL_WAIT;
         let dialled = dialled(dial);
-        if is_doubtful {
+        if is_suspect {
             let unreachable = Err(MeshError::Unreachable { remote: node.mesh });
-            host.timeout(DOUBT, dialled).await.unwrap_or(unreachable)
+            host.timeout(SUSPECT_DIAL_WAIT, dialled).await.unwrap_or(unreachable)
         } else {
             dialled.await
         }
@@ -117,14 +117,14 @@ impl Links {
     /// waits for nothing. For those who keep links up: asked again and again, it dials in the end.
     pub fn prepare(&self, node: &NodeAddr) {
         let link = self.link(node);
-        if self.standing(&link).is_some() {
+        if self.existing_connection(&link).is_some() {
             return;
         }
         let now = self.shared.endpoint.host().now();
-        let missed = *link.missed.lock().get_or_insert(now);
+        let missing_since = *link.missing_since.lock().get_or_insert(now);
         let may_dial = link.failures.lock().check(now).is_ok();
-        if may_dial && (now.since(missed) >= COURTESY || self.dials_first(&link.to)) {
-            drop(self.dial_under_way(&link));
+        if may_dial && (now.since(missing_since) >= DIAL_DEFERRAL || self.dials_first(&link.to)) {
+            drop(self.join_or_start_dial(&link));
         }
     }
 
@@ -135,7 +135,7 @@ impl Links {
 
     /// The kept connection to `node` if it is live; never dials.
     #[must_use]
-    pub fn live(&self, node: &Name) -> Option<Connection> {
+    pub fn live(&self, node: &Name) -> Option<MeshConnection> {
         let link = self.shared.links.lock().get(node).cloned();
         link.and_then(|link| link.live())
     }
@@ -159,42 +159,42 @@ impl Links {
     }
 
     /// The connection to a link's node: the one kept, or one that the node dialled and both share.
-    fn standing(&self, link: &Link) -> Option<Connection> {
+    fn existing_connection(&self, link: &PeerLink) -> Option<MeshConnection> {
         let live = link.live().or_else(|| self.shared_with(link));
         if live.is_some() {
-            *link.missed.lock() = None;
+            *link.missing_since.lock() = None;
         }
         live
     }
 
-    fn shared_with(&self, link: &Link) -> Option<Connection> {
+    fn shared_with(&self, link: &PeerLink) -> Option<MeshConnection> {
         let endpoint = &self.shared.endpoint;
         if !endpoint.shares_with(link.to.role) {
             return None;
         }
-        let found = endpoint.standing(self.shared.purpose, &link.to.name)?;
+        let found = endpoint.shared_connection(self.shared.purpose, &link.to.name)?;
         let is_there = canonical(found.remote()) == canonical(link.to.mesh);
-        let is_the_node = is_there && Expect::node(&link.to).check(found.peer()).is_ok();
+        let is_the_node = is_there && ExpectedPeer::node(&link.to).check(found.peer()).is_ok();
         let found = is_the_node.then_some(found)?;
-        *link.failures.lock() = Failures::default();
+        *link.failures.lock() = DialBackoff::default();
         *link.live.lock() = Some(found.clone());
         Some(found)
     }
 
-    fn longest_pause(&self) -> Duration {
+    fn max_backoff(&self) -> Duration {
         match self.shared.purpose {
-            Purpose::Calls => LONGEST_PAUSE,
-            Purpose::Consensus => LONGEST_CONSENSUS_PAUSE,
+            ConnectionPurpose::Calls => MAX_BACKOFF,
+            ConnectionPurpose::Consensus => MAX_CONSENSUS_BACKOFF,
         }
     }
 
     /// The link to `node`; a new one when it moved.
-    fn link(&self, node: &NodeAddr) -> Arc<Link> {
+    fn link(&self, node: &NodeAddr) -> Arc<PeerLink> {
         let mut links = self.shared.links.lock();
         match links.get(&node.name).filter(|link| link.to == *node) {
             Some(link) => Arc::clone(link),
             None => {
-                let link = Arc::new(Link::new(node.clone()));
+                let link = Arc::new(PeerLink::new(node.clone()));
                 links.insert(node.name.clone(), Arc::clone(&link));
                 link
             }
@@ -203,33 +203,33 @@ impl Links {
 
     /// The dial under way, or a new one. It runs as its own task: it is nobody's alone, and who leaves leaves nothing
     /// behind.
-    fn dial_under_way(&self, link: &Arc<Link>) -> Dial {
+    fn join_or_start_dial(&self, link: &Arc<PeerLink>) -> PendingDial {
         let mut dial = link.dial.lock();
         // One whose task is gone ended with the process.
-        if let Some(under_way) = dial.as_ref().filter(|dial| dial.done.has_changed().is_ok()) {
-            return under_way.clone();
+        if let Some(pending) = dial.as_ref().filter(|dial| dial.done.has_changed().is_ok()) {
+            return pending.clone();
         }
-        let (done, coming) = watch::channel(None);
+        let (done, receiver) = watch::channel(None);
         let host = self.shared.endpoint.host();
-        let under_way = Dial { since: host.now(), done: coming };
-        *dial = Some(under_way.clone());
+        let pending = PendingDial { since: host.now(), done: receiver };
+        *dial = Some(pending.clone());
         let (links, link) = (self.clone(), Arc::clone(link));
         drop(host.spawn("mesh-dial", async move {
             let dialled = links.dial(&link).await;
             *link.dial.lock() = None;
             done.send_replace(Some(dialled));
         }));
-        under_way
+        pending
     }
 
-    async fn dial(&self, link: &Link) -> Result<Connection, MeshError> {
+    async fn dial(&self, link: &PeerLink) -> Result<MeshConnection, MeshError> {
         let host = self.shared.endpoint.host();
         // Another dial may have ended since somebody looked.
-        if let Some(live) = self.standing(link) {
+        if let Some(live) = self.existing_connection(link) {
             return Ok(live);
         }
         link.failures.lock().check(host.now())?;
-        let expect = Expect::node(&link.to);
+        let expect = ExpectedPeer::node(&link.to);
         let dialled = self.shared.endpoint.connect(link.to.mesh, &expect, self.shared.purpose).await;
         if let Ok(connection) = &dialled
             && self.shared.endpoint.shares_with(link.to.role)
@@ -239,14 +239,14 @@ impl Links {
         let mut failures = link.failures.lock();
         match &dialled {
             Ok(connection) => {
-                *failures = Failures::default();
+                *failures = DialBackoff::default();
                 *link.live.lock() = Some(connection.clone());
             }
             Err(error) => {
                 tracing::debug!(node = %link.to.name, %error, "a link does not stand");
                 failures.count = failures.count.saturating_add(1);
                 failures.next_try =
-                    host.now() + pause(failures.count, host.random_u64(), self.longest_pause());
+                    host.now() + backoff(failures.count, host.random_u64(), self.max_backoff());
                 failures.last = error.to_string();
             }
         }
@@ -254,7 +254,7 @@ impl Links {
     }
 }
 
-impl Failures {
+impl DialBackoff {
     /// Whether the last dial failed.
     ///
     /// # Errors
@@ -268,18 +268,18 @@ impl Failures {
     }
 }
 
-impl Link {
+impl PeerLink {
     fn new(to: NodeAddr) -> Self {
         Self {
             to,
             live: Lock::default(),
             failures: Lock::default(),
             dial: Lock::default(),
-            missed: Lock::default(),
+            missing_since: Lock::default(),
         }
     }
 
-    fn live(&self) -> Option<Connection> {
+    fn live(&self) -> Option<MeshConnection> {
         let mut live = self.live.lock();
         if live.as_ref().is_some_and(|connection| !connection.is_open()) {
             *live = None;
@@ -293,17 +293,17 @@ fn canonical(address: SocketAddr) -> SocketAddr {
     SocketAddr::new(address.ip().to_canonical(), address.port())
 }
 
-async fn dialled(mut dial: Dial) -> Result<Connection, MeshError> {
+async fn dialled(mut dial: PendingDial) -> Result<MeshConnection, MeshError> {
     let stopping = || MeshError::Closed("the node is stopping".to_owned());
     let done = dial.done.wait_for(Option::is_some).await.map_err(|_gone| stopping())?;
     done.clone().ok_or_else(stopping)?
 }
 
 /// Time to wait after the `failures`th failure in a row, between half of it and all of it by `drawn`.
-fn pause(failures: u32, drawn: u64, longest: Duration) -> Duration {
+fn backoff(failures: u32, random: u64, max: Duration) -> Duration {
     let doublings = failures.saturating_sub(1).min(16);
-    let half = FIRST_PAUSE.saturating_mul(1 << doublings).min(longest) / 2;
-    half + half.mul_f64(f64::from(u32::try_from(drawn >> 32).unwrap_or(0)) / f64::from(u32::MAX))
+    let half = INITIAL_BACKOFF.saturating_mul(1 << doublings).min(max) / 2;
+    half + half.mul_f64(f64::from(u32::try_from(random >> 32).unwrap_or(0)) / f64::from(u32::MAX))
 }
 
 #[cfg(test)]
@@ -312,9 +312,9 @@ mod tests {
 
     #[test]
     fn patience_grows_to_a_bound_and_is_never_the_same_for_all() {
-        assert_eq!(pause(1, 0, LONGEST_PAUSE), Duration::from_millis(50));
-        assert_eq!(pause(1, u64::MAX, LONGEST_PAUSE), Duration::from_millis(100));
-        assert_eq!(pause(2, u64::MAX, LONGEST_PAUSE), Duration::from_millis(200));
-        assert_eq!(pause(u32::MAX, u64::MAX, LONGEST_PAUSE), LONGEST_PAUSE);
+        assert_eq!(backoff(1, 0, MAX_BACKOFF), Duration::from_millis(50));
+        assert_eq!(backoff(1, u64::MAX, MAX_BACKOFF), Duration::from_millis(100));
+        assert_eq!(backoff(2, u64::MAX, MAX_BACKOFF), Duration::from_millis(200));
+        assert_eq!(backoff(u32::MAX, u64::MAX, MAX_BACKOFF), MAX_BACKOFF);
     }
 }

@@ -16,10 +16,10 @@ use runtime::Host;
 use rustls::pki_types::PrivatePkcs8KeyDer;
 use time::OffsetDateTime;
 
-use crate::{Identity, IdentityError};
+use crate::{IdentityError, NodeIdentity};
 
 /// Certificates count from this long before they are made: clocks differ.
-const BACKDATED: Duration = Duration::from_secs(3600);
+const BACKDATE: Duration = Duration::from_secs(3600);
 /// What precedes the 32 bytes of an Ed25519 key in PKCS#8 (RFC 8410, section 7).
 const ED25519_PKCS8: [u8; 16] =
     [0x30, 0x2e, 0x02, 0x01, 0x00, 0x30, 0x05, 0x06, 0x03, 0x2b, 0x65, 0x70, 0x04, 0x22, 0x04, 0x20];
@@ -45,14 +45,14 @@ pub enum PkiError {
 
 /// A certificate and its private key, as PEM.
 #[derive(Clone, PartialEq, Eq)]
-pub struct Issued {
+pub struct IssuedCertificate {
     /// The certificate.
     pub certificate: String,
     /// Its private key, PKCS#8. Keep it in a file that only its owner reads.
     pub key: String,
 }
 
-impl fmt::Debug for Issued {
+impl fmt::Debug for IssuedCertificate {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Issued").field("certificate", &self.certificate).finish_non_exhaustive()
     }
@@ -62,7 +62,7 @@ impl fmt::Debug for Issued {
 ///
 /// # Errors
 /// [`PkiError`] when signing fails.
-pub fn create_authority(host: &Host, mesh: &Name, validity: Duration) -> Result<Issued, PkiError> {
+pub fn create_authority(host: &Host, mesh: &Name, validity: Duration) -> Result<IssuedCertificate, PkiError> {
     authority(host, &format!("portolan mesh {mesh}"), &ed25519(host)?, validity)
 }
 
@@ -70,7 +70,11 @@ pub fn create_authority(host: &Host, mesh: &Name, validity: Duration) -> Result<
 ///
 /// # Errors
 /// [`PkiError`] when signing fails.
-pub fn create_listener_authority(host: &Host, mesh: &Name, validity: Duration) -> Result<Issued, PkiError> {
+pub fn create_listener_authority(
+    host: &Host,
+    mesh: &Name,
+    validity: Duration,
+) -> Result<IssuedCertificate, PkiError> {
     authority(host, &format!("portolan listeners {mesh}"), &p256()?, validity)
 }
 
@@ -80,10 +84,10 @@ pub fn create_listener_authority(host: &Host, mesh: &Name, validity: Duration) -
 /// [`PkiError`] when the authority cannot be used.
 pub fn issue(
     host: &Host,
-    authority: &Issued,
-    identity: &Identity,
+    authority: &IssuedCertificate,
+    identity: &NodeIdentity,
     validity: Duration,
-) -> Result<Issued, PkiError> {
+) -> Result<IssuedCertificate, PkiError> {
     let mut params = params(identity.node.as_str(), host.wall(), validity);
     params.subject_alt_names = vec![SanType::URI(text(&identity.to_string())?)];
     if identity.role == Role::Central {
@@ -101,10 +105,10 @@ pub fn issue(
 /// [`PkiError`] when a name is malformed or the authority cannot be used.
 pub fn issue_listener(
     host: &Host,
-    authority: &Issued,
+    authority: &IssuedCertificate,
     names: &[String],
     validity: Duration,
-) -> Result<Issued, PkiError> {
+) -> Result<IssuedCertificate, PkiError> {
     let subject = names.first().map_or("listener", String::as_str);
     let mut params = params(subject, host.wall(), validity);
     params.subject_alt_names = names.iter().map(|name| listener_name(name)).collect::<Result<_, _>>()?;
@@ -114,7 +118,7 @@ pub fn issue_listener(
 
 /// What a certificate says.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Description {
+pub struct CertificateInfo {
     /// The node it names; of an authority or a listener its subject and addresses.
     pub subject: String,
     /// The authority that signed it.
@@ -131,16 +135,16 @@ pub struct Description {
 ///
 /// # Errors
 /// [`IdentityError::Malformed`] when it cannot be parsed.
-pub fn describe(der: &[u8]) -> Result<Description, IdentityError> {
+pub fn describe(der: &[u8]) -> Result<CertificateInfo, IdentityError> {
     let (_rest, parsed) =
         x509_parser::parse_x509_certificate(der).map_err(|_error| IdentityError::Malformed)?;
-    let subject =
-        Identity::of_certificate(der).map_or_else(|_none| parsed.subject().to_string(), |id| id.to_string());
+    let subject = NodeIdentity::from_certificate(der)
+        .map_or_else(|_none| parsed.subject().to_string(), |id| id.to_string());
     let at =
         |seconds: i64| WallMs::from_millis(u64::try_from(seconds).unwrap_or_default().saturating_mul(1000));
     let (begins, expires) = (parsed.validity().not_before, parsed.validity().not_after);
     let digest = ring::digest::digest(&ring::digest::SHA256, der);
-    Ok(Description {
+    Ok(CertificateInfo {
         subject,
         issuer: parsed.issuer().to_string(),
         expires: at(expires.timestamp()),
@@ -149,12 +153,17 @@ pub fn describe(der: &[u8]) -> Result<Description, IdentityError> {
     })
 }
 
-fn authority(host: &Host, subject: &str, key: &KeyPair, validity: Duration) -> Result<Issued, PkiError> {
+fn authority(
+    host: &Host,
+    subject: &str,
+    key: &KeyPair,
+    validity: Duration,
+) -> Result<IssuedCertificate, PkiError> {
     let mut params = params(subject, host.wall(), validity);
     params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
     params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
     let certificate = params.self_signed(key).map_err(|error| PkiError::Sign(error.to_string()))?;
-    Ok(Issued { certificate: certificate.pem(), key: key.serialize_pem() })
+    Ok(IssuedCertificate { certificate: certificate.pem(), key: key.serialize_pem() })
 }
 
 fn params(subject: &str, now: WallMs, validity: Duration) -> CertificateParams {
@@ -162,7 +171,7 @@ fn params(subject: &str, now: WallMs, validity: Duration) -> CertificateParams {
     params.distinguished_name.remove(DnType::CommonName);
     params.distinguished_name.push(DnType::CommonName, subject);
     params.not_before = date(WallMs::from_millis(
-        now.as_millis().saturating_sub(u64::try_from(BACKDATED.as_millis()).unwrap_or(u64::MAX)),
+        now.as_millis().saturating_sub(u64::try_from(BACKDATE.as_millis()).unwrap_or(u64::MAX)),
     ));
     params.not_after = date(now.plus(validity));
     params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
@@ -170,12 +179,16 @@ fn params(subject: &str, now: WallMs, validity: Duration) -> CertificateParams {
     params
 }
 
-fn sign(authority: &Issued, params: &CertificateParams, key: &KeyPair) -> Result<Issued, PkiError> {
+fn sign(
+    authority: &IssuedCertificate,
+    params: &CertificateParams,
+    key: &KeyPair,
+) -> Result<IssuedCertificate, PkiError> {
     let unusable = |error: rcgen::Error| PkiError::Authority(error.to_string());
     let signing = KeyPair::from_pem(&authority.key).map_err(unusable)?;
     let issuer = Issuer::from_ca_cert_pem(&authority.certificate, signing).map_err(unusable)?;
     let certificate = params.signed_by(key, &issuer).map_err(|error| PkiError::Sign(error.to_string()))?;
-    Ok(Issued { certificate: certificate.pem(), key: key.serialize_pem() })
+    Ok(IssuedCertificate { certificate: certificate.pem(), key: key.serialize_pem() })
 }
 
 /// An Ed25519 key drawn from the host.

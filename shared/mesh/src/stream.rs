@@ -4,14 +4,14 @@ use std::fmt;
 use std::future::Future;
 
 use bytes::{BufMut as _, Bytes, BytesMut};
-use runtime::Formats;
+use runtime::FormatLevels;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use wire::codec;
-use wire::frame::{self, HEADER, Header, Kind, MAX_DATA};
+use wire::frame::{self, FrameHeader, FrameKind, HEADER_LEN, MAX_DATA};
 
 use crate::MeshError;
-use crate::assembler::{Assembler, BadFrame};
+use crate::assembler::{FrameAssembler, FrameError};
 use crate::transport::{CANCELLED, PROTOCOL};
 
 /// Below this size a data frame is copied behind its header: one chunk costs less than two.
@@ -19,16 +19,16 @@ const COPY_BELOW: usize = 2048;
 
 /// One frame.
 #[derive(Clone, PartialEq, Eq)]
-pub struct Frame {
+pub struct MeshFrame {
     /// What it holds.
-    pub kind: Kind,
+    pub kind: FrameKind,
     /// Its payload.
     pub payload: Bytes,
     /// Newest format level that the receiving process supports.
     pub(crate) supported: u16,
 }
 
-impl Frame {
+impl MeshFrame {
     /// Decodes the payload.
     ///
     /// # Errors
@@ -38,7 +38,7 @@ impl Frame {
     }
 }
 
-impl fmt::Debug for Frame {
+impl fmt::Debug for MeshFrame {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "Frame({:#06x}, {} bytes)", self.kind.0, self.payload.len())
     }
@@ -48,16 +48,16 @@ impl fmt::Debug for Frame {
 ///
 /// Not cancel safe: a send that is dropped half-way makes all later sends fail with [`MeshError::HalfSent`].
 #[derive(Debug)]
-pub struct Sender {
+pub struct FrameSender {
     stream: quinn::SendStream,
     /// A send has begun and not ended.
     sending: bool,
     finished: bool,
-    formats: Formats,
+    formats: FormatLevels,
 }
 
-impl Sender {
-    pub(crate) const fn new(stream: quinn::SendStream, formats: Formats) -> Self {
+impl FrameSender {
+    pub(crate) const fn new(stream: quinn::SendStream, formats: FormatLevels) -> Self {
         Self { stream, sending: false, finished: false, formats }
     }
 
@@ -65,7 +65,11 @@ impl Sender {
     ///
     /// # Errors
     /// [`MeshError`] when it cannot be encoded or the stream or connection ended.
-    pub async fn send<T: Serialize + ?Sized>(&mut self, kind: Kind, message: &T) -> Result<(), MeshError> {
+    pub async fn send<T: Serialize + ?Sized>(
+        &mut self,
+        kind: FrameKind,
+        message: &T,
+    ) -> Result<(), MeshError> {
         self.write(&mut [frame::message(kind, message, self.formats.in_force())?]).await
     }
 
@@ -76,7 +80,7 @@ impl Sender {
     pub async fn send_data(&mut self, mut data: Bytes) -> Result<(), MeshError> {
         while !data.is_empty() {
             let part = data.split_to(data.len().min(MAX_DATA));
-            self.send_frame(Kind::DATA, part).await?;
+            self.send_frame(FrameKind::DATA, part).await?;
         }
         Ok(())
     }
@@ -85,12 +89,12 @@ impl Sender {
     ///
     /// # Errors
     /// [`MeshError`] when the payload is too long or the stream or connection ended.
-    pub async fn send_frame(&mut self, kind: Kind, payload: Bytes) -> Result<(), MeshError> {
-        let header = Header { kind, len: payload.len() };
+    pub async fn send_frame(&mut self, kind: FrameKind, payload: Bytes) -> Result<(), MeshError> {
+        let header = FrameHeader { kind, len: payload.len() };
         if payload.len() > kind.limit() {
-            return Err(frame::TooLong { kind, len: payload.len() }.into());
+            return Err(frame::FrameLengthError { kind, len: payload.len() }.into());
         }
-        let mut head = BytesMut::with_capacity(HEADER + payload.len().min(COPY_BELOW));
+        let mut head = BytesMut::with_capacity(HEADER_LEN + payload.len().min(COPY_BELOW));
         head.put_slice(&header.bytes());
         if payload.len() < COPY_BELOW {
             head.put_slice(&payload);
@@ -104,7 +108,7 @@ impl Sender {
     ///
     /// # Errors
     /// [`MeshError`] when the stream or connection ended.
-    pub async fn end(&mut self, kind: Kind) -> Result<(), MeshError> {
+    pub async fn end(&mut self, kind: FrameKind) -> Result<(), MeshError> {
         self.send_frame(kind, Bytes::new()).await
     }
 
@@ -156,7 +160,7 @@ impl Sender {
     }
 }
 
-impl Drop for Sender {
+impl Drop for FrameSender {
     fn drop(&mut self) {
         if !self.finished {
             self.reset();
@@ -166,28 +170,32 @@ impl Drop for Sender {
 
 /// The receiving direction. Dropping it tells the peer to stop.
 #[derive(Debug)]
-pub struct Receiver {
+pub struct FrameReceiver {
     stream: quinn::RecvStream,
-    assembler: Assembler,
+    assembler: FrameAssembler,
     connection: quinn::Connection,
     supported: u16,
 }
 
-impl Receiver {
-    pub(crate) fn new(stream: quinn::RecvStream, connection: quinn::Connection, formats: &Formats) -> Self {
-        Self { stream, assembler: Assembler::default(), connection, supported: formats.supported() }
+impl FrameReceiver {
+    pub(crate) fn new(
+        stream: quinn::RecvStream,
+        connection: quinn::Connection,
+        formats: &FormatLevels,
+    ) -> Self {
+        Self { stream, assembler: FrameAssembler::default(), connection, supported: formats.supported() }
     }
 
     /// The next frame; `None` at the end in good order. Cancel safe.
     ///
     /// # Errors
     /// [`MeshError`] when the peer reset the stream, broke the protocol (which ends the connection), or is gone.
-    pub async fn recv(&mut self) -> Result<Option<Frame>, MeshError> {
+    pub async fn recv(&mut self) -> Result<Option<MeshFrame>, MeshError> {
         loop {
             match self.assembler.next() {
-                Ok(Some(frame)) => return Ok(Some(Frame { supported: self.supported, ..frame })),
+                Ok(Some(frame)) => return Ok(Some(MeshFrame { supported: self.supported, ..frame })),
                 Ok(None) => {}
-                Err(bad) => return Err(self.close_session(bad)),
+                Err(violation) => return Err(self.close_session(violation)),
             }
             match self.stream.read_chunk(MAX_DATA, true).await? {
                 Some(chunk) => self.assembler.push(chunk.bytes),
@@ -201,7 +209,7 @@ impl Receiver {
     ///
     /// # Errors
     /// [`MeshError`] as [`Self::recv`], or when the frame is of another kind or malformed.
-    pub async fn expect<T: DeserializeOwned>(&mut self, kind: Kind) -> Result<T, MeshError> {
+    pub async fn expect<T: DeserializeOwned>(&mut self, kind: FrameKind) -> Result<T, MeshError> {
         match self.recv().await? {
             Some(frame) if frame.kind == kind => frame.decode(),
             other => Err(MeshError::Unexpected { expected: kind, found: other.map(|frame| frame.kind) }),
@@ -214,10 +222,10 @@ impl Receiver {
         drop(self.stream.stop(CANCELLED));
     }
 
-    fn close_session(&self, bad: BadFrame) -> MeshError {
-        let error = match bad {
-            BadFrame::TooLong(lie) => MeshError::TooLong(lie),
-            BadFrame::Unknown(kind) => MeshError::UnknownKind(kind),
+    fn close_session(&self, violation: FrameError) -> MeshError {
+        let error = match violation {
+            FrameError::TooLong(too_long) => MeshError::TooLong(too_long),
+            FrameError::Unknown(kind) => MeshError::UnknownKind(kind),
         };
         tracing::warn!(remote = %self.connection.remote_address(), %error, "closing a mesh session");
         self.connection.close(PROTOCOL, error.to_string().as_bytes());

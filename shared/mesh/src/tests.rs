@@ -1,7 +1,7 @@
 //! Nodes over loopback: what they share is here, each theme has its file.
 
 mod calls;
-mod keeping;
+mod reconnecting;
 mod refusals;
 mod rotation;
 
@@ -10,16 +10,20 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use base::{Mono, WallMs};
-use runtime::{Clock, Host, Parts};
+use runtime::{Host, HostClock, HostParts};
 
-use crate::pki::{self, Issued};
-use crate::{Connection, Credentials, Endpoint, Expect, Identity, Purpose};
+use crate::pki::{self, IssuedCertificate};
+use crate::{ConnectionPurpose, ExpectedPeer, MeshConnection, MeshEndpoint, NodeCredentials, NodeIdentity};
 
 const DAY: Duration = Duration::from_secs(24 * 3600);
 const LOOPBACK: SocketAddr = SocketAddr::V4(std::net::SocketAddrV4::new(std::net::Ipv4Addr::LOCALHOST, 0));
 
-async fn connect(from: &Endpoint, to: &Endpoint, purpose: Purpose) -> (Connection, Connection) {
-    let expect = Expect::role(to.identity().role);
+async fn connect(
+    from: &MeshEndpoint,
+    to: &MeshEndpoint,
+    purpose: ConnectionPurpose,
+) -> (MeshConnection, MeshConnection) {
+    let expect = ExpectedPeer::role(to.identity().role);
     let dialling = from.connect(to.local_addr().unwrap(), &expect, purpose);
     let (near, far) = tokio::join!(dialling, to.accept());
     (near.unwrap(), far.unwrap())
@@ -28,7 +32,7 @@ async fn connect(from: &Endpoint, to: &Endpoint, purpose: Purpose) -> (Connectio
 struct Mesh {
     host: Host,
     name: &'static str,
-    authority: Issued,
+    authority: IssuedCertificate,
 }
 
 impl Mesh {
@@ -38,36 +42,36 @@ impl Mesh {
         Self { host, name, authority }
     }
 
-    fn issue(&self, node: &str) -> Issued {
-        let identity: Identity = format!("portolan://{}/{node}", self.name).parse().unwrap();
+    fn issue(&self, node: &str) -> IssuedCertificate {
+        let identity: NodeIdentity = format!("portolan://{}/{node}", self.name).parse().unwrap();
         pki::issue(&self.host, &self.authority, &identity, DAY).unwrap()
     }
 
-    fn credentials(&self, node: &str) -> Credentials {
+    fn credentials(&self, node: &str) -> NodeCredentials {
         let issued = self.issue(node);
-        Credentials::from_pem(&self.host, &issued.certificate, &issued.key, &self.authority.certificate)
+        NodeCredentials::from_pem(&self.host, &issued.certificate, &issued.key, &self.authority.certificate)
             .unwrap()
     }
 
-    fn endpoint(&self, node: &str) -> Endpoint {
-        Endpoint::bind(&self.host, LOOPBACK, self.credentials(node)).unwrap()
+    fn endpoint(&self, node: &str) -> MeshEndpoint {
+        MeshEndpoint::bind(&self.host, LOOPBACK, self.credentials(node)).unwrap()
     }
 }
 
 /// A host whose wall clock is ahead of the real one.
 fn ahead(by: Duration) -> Host {
     let real = Host::real();
-    let clock = Arc::new(Ahead { clock: Arc::clone(&real.parts().clock), by });
-    Host::from_parts(Parts { clock, ..real.parts().clone() })
+    let clock = Arc::new(SkewedClock { clock: Arc::clone(&real.parts().clock), by });
+    Host::from_parts(HostParts { clock, ..real.parts().clone() })
 }
 
 #[derive(Debug)]
-struct Ahead {
-    clock: Arc<dyn Clock>,
+struct SkewedClock {
+    clock: Arc<dyn HostClock>,
     by: Duration,
 }
 
-impl Clock for Ahead {
+impl HostClock for SkewedClock {
     fn mono(&self) -> Mono {
         self.clock.mono()
     }

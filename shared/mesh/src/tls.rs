@@ -1,4 +1,4 @@
-//! TLS 1.3 with certificates on both sides, read from [`Credentials`] at each handshake: a rotation needs no restart.
+//! TLS 1.3 with certificates on both sides, read from [`NodeCredentials`] at each handshake: a rotation needs no restart.
 //!
 //! A peer's certificate is checked in this order: authority and validity, identity, mesh, then what this node expects.
 //! Nothing is resumed, because a resumed session skips these checks.
@@ -20,9 +20,9 @@ use rustls::time_provider::TimeProvider;
 use rustls::{CertificateError, ClientConfig, DigitallySignedStruct, DistinguishedName, ServerConfig};
 use rustls::{OtherError, SignatureScheme};
 
+use crate::authorize::{check_mesh, check_roles};
 use crate::credentials::Keyring;
-use crate::expect::{check_mesh, check_roles};
-use crate::{Check, Credentials, Expect, Identity, Refusal};
+use crate::{ExpectedPeer, NodeCredentials, NodeIdentity, PeerCheck, PeerRejection};
 
 /// The name sent in the handshake. Identities are in certificates; this one only satisfies the protocol.
 pub const SERVER_NAME: &str = "node.portolan.internal";
@@ -32,8 +32,8 @@ pub const SERVER_NAME: &str = "node.portolan.internal";
 /// # Errors
 /// When the provider lacks TLS 1.3.
 pub fn client_config(
-    credentials: &Credentials,
-    expect: &Expect,
+    credentials: &NodeCredentials,
+    expect: &ExpectedPeer,
     alpn: &[&[u8]],
 ) -> Result<ClientConfig, rustls::Error> {
     let provider = Arc::new(provider::default_provider());
@@ -58,7 +58,7 @@ pub fn client_config(
 /// # Errors
 /// When the provider lacks TLS 1.3.
 pub fn server_config(
-    credentials: &Credentials,
+    credentials: &NodeCredentials,
     roles: &'static [Role],
     alpn: &[&[u8]],
 ) -> Result<ServerConfig, rustls::Error> {
@@ -93,7 +93,7 @@ impl TimeProvider for HostTime {
 
 /// The node's certificate as it now stands.
 #[derive(Debug)]
-struct OwnCertificate(Credentials);
+struct OwnCertificate(NodeCredentials);
 
 impl ResolvesClientCert for OwnCertificate {
     fn resolve(&self, _authorities: &[&[u8]], _schemes: &[SignatureScheme]) -> Option<Arc<CertifiedKey>> {
@@ -113,8 +113,8 @@ impl ResolvesServerCert for OwnCertificate {
 
 #[derive(Debug)]
 struct ExpectedServer {
-    credentials: Credentials,
-    expect: Expect,
+    credentials: NodeCredentials,
+    expect: ExpectedPeer,
     provider: Arc<CryptoProvider>,
 }
 
@@ -135,7 +135,7 @@ impl ServerCertVerifier for ExpectedServer {
         peer(&keyring, certificate, chain)
             .and_then(|peer| self.expect.check(&peer))
             .map(|()| ServerCertVerified::assertion())
-            .map_err(refuse)
+            .map_err(into_tls_error)
     }
 
     fn verify_tls12_signature(
@@ -164,7 +164,7 @@ impl ServerCertVerifier for ExpectedServer {
 
 #[derive(Debug)]
 struct AllowedClients {
-    credentials: Credentials,
+    credentials: NodeCredentials,
     roles: &'static [Role],
     provider: Arc<CryptoProvider>,
 }
@@ -185,7 +185,7 @@ impl ClientCertVerifier for AllowedClients {
         peer(&keyring, certificate, chain)
             .and_then(|peer| check_roles(self.roles, &peer))
             .map(|()| ClientCertVerified::assertion())
-            .map_err(refuse)
+            .map_err(into_tls_error)
     }
 
     fn verify_tls12_signature(
@@ -217,44 +217,44 @@ fn peer(
     keyring: &Keyring,
     certificate: &CertificateDer<'_>,
     chain: Result<(), rustls::Error>,
-) -> Result<Identity, Refusal> {
-    let claimed = Identity::of_certificate(certificate);
+) -> Result<NodeIdentity, PeerRejection> {
+    let claimed = NodeIdentity::from_certificate(certificate);
     if let Err(error) = chain {
-        return Err(refused_chain(&error, claimed.as_ref().ok()));
+        return Err(chain_rejection(&error, claimed.as_ref().ok()));
     }
-    let peer = claimed.map_err(|error| Refusal::new(Check::Identity, error.to_string()))?;
+    let peer = claimed.map_err(|error| PeerRejection::new(PeerCheck::Identity, error.to_string()))?;
     check_mesh(&keyring.identity, &peer)?;
     Ok(peer)
 }
 
-pub(crate) fn refused_chain(error: &rustls::Error, claimed: Option<&Identity>) -> Refusal {
+pub(crate) fn chain_rejection(error: &rustls::Error, claimed: Option<&NodeIdentity>) -> PeerRejection {
     let check = match error {
         rustls::Error::InvalidCertificate(
             CertificateError::Expired | CertificateError::ExpiredContext { .. },
-        ) => Check::Expired,
+        ) => PeerCheck::Expired,
         rustls::Error::InvalidCertificate(
             CertificateError::NotValidYet | CertificateError::NotValidYetContext { .. },
-        ) => Check::NotYetValid,
+        ) => PeerCheck::NotYetValid,
         rustls::Error::InvalidCertificate(
             CertificateError::UnknownIssuer | CertificateError::BadSignature,
-        ) => Check::Authority,
-        _other => Check::Certificate,
+        ) => PeerCheck::Authority,
+        _other => PeerCheck::Certificate,
     };
     let claimed = claimed.map_or_else(|| "nobody".to_owned(), ToString::to_string);
-    Refusal::new(check, format!("{error} (it claims {claimed})"))
+    PeerRejection::new(check, format!("{error} (it claims {claimed})"))
 }
 
 /// Carries the refusal's words through TLS: they become the closing reason that the peer reads.
-fn refuse(refusal: Refusal) -> rustls::Error {
-    CertificateError::Other(OtherError(Arc::new(Words(refusal)))).into()
+fn into_tls_error(refusal: PeerRejection) -> rustls::Error {
+    CertificateError::Other(OtherError(Arc::new(RejectionMessage(refusal)))).into()
 }
 
 /// TLS shows a foreign error by its debug form alone.
 #[derive(thiserror::Error)]
 #[error("{0}")]
-struct Words(Refusal);
+struct RejectionMessage(PeerRejection);
 
-impl fmt::Debug for Words {
+impl fmt::Debug for RejectionMessage {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}", self.0)
     }

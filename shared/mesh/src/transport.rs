@@ -20,9 +20,9 @@ pub(crate) const CLOSED: VarInt = VarInt::from_u32(3);
 pub(crate) const CANCELLED: VarInt = VarInt::from_u32(1);
 
 /// A link without a packet for this long is dead. Three keep-alives.
-pub(crate) const IDLE_LIMIT: Duration = Duration::from_secs(3);
+pub(crate) const IDLE_TIMEOUT: Duration = Duration::from_secs(3);
 /// The same in milliseconds, as QUIC has it.
-const IDLE: VarInt = VarInt::from_u32(3_000);
+const IDLE_TIMEOUT_MS: VarInt = VarInt::from_u32(3_000);
 /// Packets flow at least this often.
 const KEEP_ALIVE: Duration = Duration::from_secs(1);
 /// What may be under way or unread on one stream: two data frames' worth would hide a stalled reader for longer.
@@ -31,28 +31,28 @@ const STREAM_WINDOW: u32 = 256 * 1024;
 const CALL_STREAMS: u32 = 2_048;
 /// Streams at once over a new connection: each that may come costs memory before anybody comes, and whoever dials may
 /// be nobody.
-const FIRST_STREAMS: u32 = 128;
+const INITIAL_STREAMS: u32 = 128;
 /// A connection that carried so many may have as many at once as its purpose allows.
-pub(crate) const IN_EARNEST: u32 = FIRST_STREAMS / 2;
+pub(crate) const STREAM_LIMIT_RAISE_AT: u32 = INITIAL_STREAMS / 2;
 /// Consensus has a few questions at once; snapshots go in parts.
 const CONSENSUS_STREAMS: u32 = 128;
 /// Sent and not yet acknowledged, over all streams of a connection: 100 ms at 2 Gbit/s.
 const SEND_WINDOW: u64 = 24 * 1024 * 1024;
 /// Bytes of datagrams that may wait each way; the oldest give way.
-const DATAGRAMS: usize = 64 * 1024;
+const DATAGRAM_BUFFER: usize = 64 * 1024;
 /// Length of our connection identifiers.
 const CID_LEN: usize = 12;
 
 /// What a connection is for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub enum Purpose {
+pub enum ConnectionPurpose {
     /// Control sessions, forwarded calls, questions between central nodes.
     Calls,
     /// Raft.
     Consensus,
 }
 
-impl Purpose {
+impl ConnectionPurpose {
     pub(crate) const ALL: [Self; 2] = [Self::Calls, Self::Consensus];
 
     /// The application protocol; its number is the major version.
@@ -64,12 +64,12 @@ impl Purpose {
         }
     }
 
-    pub(crate) fn of_alpn(protocol: &[u8]) -> Option<Self> {
+    pub(crate) fn from_alpn(protocol: &[u8]) -> Option<Self> {
         Self::ALL.into_iter().find(|purpose| purpose.alpn() == protocol)
     }
 
     /// How many streams a peer may have open at once.
-    pub(crate) const fn streams(self) -> u32 {
+    pub(crate) const fn max_streams(self) -> u32 {
         match self {
             Self::Calls => CALL_STREAMS,
             Self::Consensus => CONSENSUS_STREAMS,
@@ -79,20 +79,20 @@ impl Purpose {
 
 /// Limits and timers of connections for `purpose`. The acceptor learns the purpose only after the handshake, so that it
 /// starts with those of calls.
-pub(crate) fn transport(purpose: Purpose) -> Arc<TransportConfig> {
+pub(crate) fn transport(purpose: ConnectionPurpose) -> Arc<TransportConfig> {
     let mut config = TransportConfig::default();
-    let window = u64::from(STREAM_WINDOW) * u64::from(purpose.streams());
+    let window = u64::from(STREAM_WINDOW) * u64::from(purpose.max_streams());
     config
-        .max_idle_timeout(Some(IDLE.into()))
+        .max_idle_timeout(Some(IDLE_TIMEOUT_MS.into()))
         .keep_alive_interval(Some(KEEP_ALIVE))
-        .max_concurrent_bidi_streams(VarInt::from_u32(purpose.streams().min(FIRST_STREAMS)))
+        .max_concurrent_bidi_streams(VarInt::from_u32(purpose.max_streams().min(INITIAL_STREAMS)))
         .max_concurrent_uni_streams(VarInt::from_u32(1))
         .stream_receive_window(VarInt::from_u32(STREAM_WINDOW))
         // Stalled streams must not hold up the others, so that the connection's window is the sum of theirs.
         .receive_window(VarInt::from_u64(window).unwrap_or(VarInt::MAX))
         .send_window(SEND_WINDOW)
-        .datagram_send_buffer_size(DATAGRAMS)
-        .datagram_receive_buffer_size(Some(DATAGRAMS))
+        .datagram_send_buffer_size(DATAGRAM_BUFFER)
+        .datagram_receive_buffer_size(Some(DATAGRAM_BUFFER))
         .congestion_controller_factory(Arc::new(CubicConfig::default()))
         .initial_rtt(Duration::from_millis(100));
     Arc::new(config)
@@ -106,17 +106,17 @@ pub(crate) fn endpoint_config(host: &Host, node_key: &[u8]) -> EndpointConfig {
     let mut config = EndpointConfig::new(Arc::new(reset));
     let mut seed = [0; 32];
     host.fill_random(&mut seed);
-    let drawn_from = host.clone();
-    config.rng_seed(Some(seed)).cid_generator(move || Box::new(Identifiers(drawn_from.clone())));
+    let entropy = host.clone();
+    config.rng_seed(Some(seed)).cid_generator(move || Box::new(HostCidGenerator(entropy.clone())));
     config
 }
 
 /// Draws connection identifiers from the host.
-struct Identifiers(Host);
+struct HostCidGenerator(Host);
 
-impl ConnectionIdGenerator for Identifiers {
+impl ConnectionIdGenerator for HostCidGenerator {
     fn generate_cid(&mut self) -> ConnectionId {
-        identifier(&self.0)
+        random_cid(&self.0)
     }
 
     fn cid_len(&self) -> usize {
@@ -128,7 +128,7 @@ impl ConnectionIdGenerator for Identifiers {
     }
 }
 
-pub(crate) fn identifier(host: &Host) -> ConnectionId {
+pub(crate) fn random_cid(host: &Host) -> ConnectionId {
     let mut bytes = [0; CID_LEN];
     host.fill_random(&mut bytes);
     ConnectionId::new(&bytes)

@@ -10,9 +10,9 @@ use std::time::{Duration, Instant};
 
 use rustix::event::{Timespec, epoll};
 
-use crate::loopback::Datagrams;
-use crate::medium::{Medium, Taken};
-use crate::{Lateness, Loopback, NetemError, Ports, Relayed, streams};
+use crate::loopback::DatagramSockets;
+use crate::medium::{PacketIo, SentPacket};
+use crate::{EmulatorStats, ForwardedPorts, Loopback, NetemError, RelayedHost, streams};
 
 /// Packets read from one host before the others have their turn.
 const BATCH: usize = 64;
@@ -25,7 +25,7 @@ const LOOK: Duration = Duration::from_millis(2);
 
 /// What happens to one packet.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Fate {
+pub enum PacketFate {
     /// It arrives at this time since the emulator's start.
     Arrives(Duration),
     /// It arrives twice.
@@ -37,29 +37,29 @@ pub enum Fate {
 }
 
 /// Decides packets' fates. Hosts are told by their place in the list that the emulator was given.
-pub trait Fates: Send + 'static {
+pub trait LinkModel: Send + 'static {
     /// The fate of a packet of `bytes` bytes sent at `now` (since the emulator's start). `is_datagram`: it is UDP.
-    fn fate(&mut self, from: usize, to: usize, bytes: usize, is_datagram: bool, now: Duration) -> Fate;
+    fn fate(&mut self, from: usize, to: usize, bytes: usize, is_datagram: bool, now: Duration) -> PacketFate;
 }
 
 /// A running emulator. Dropping it stops it.
 #[derive(Debug)]
 pub struct Emulator<F> {
-    shared: Arc<Shared<F>>,
-    thread: Option<JoinHandle<Lateness>>,
+    shared: Arc<EmulatorShared<F>>,
+    thread: Option<JoinHandle<EmulatorStats>>,
     streams: Option<JoinHandle<()>>,
 }
 
 /// What all threads share.
 #[derive(Debug)]
-pub(crate) struct Shared<F> {
+pub(crate) struct EmulatorShared<F> {
     fates: Mutex<F>,
     changed: AtomicBool,
     stopping: AtomicBool,
     begun: Instant,
 }
 
-impl<F> Shared<F> {
+impl<F> EmulatorShared<F> {
     pub(crate) fn fates(&self) -> MutexGuard<'_, F> {
         self.fates.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -74,18 +74,18 @@ impl<F> Shared<F> {
     }
 }
 
-impl<F: Fates> Emulator<F> {
+impl<F: LinkModel> Emulator<F> {
     /// Starts to carry datagrams and streams between hosts of the loopback device. See [`Self::over`] for `raise_priority`.
     ///
     /// # Errors
     /// [`NetemError`] when an address is taken or the kernel refuses.
     pub fn on_loopback(
         loopback: Loopback,
-        ports: &Ports<'_>,
+        ports: &ForwardedPorts<'_>,
         fates: F,
         raise_priority: fn() -> bool,
     ) -> Result<Self, NetemError> {
-        let datagrams = Datagrams::bind(&loopback.relayed(ports.datagrams))?;
+        let datagrams = DatagramSockets::bind(&loopback.relayed(ports.datagrams))?;
         let mut emulator = Self::over(datagrams, fates, raise_priority)?;
         emulator.streams = Some(streams::serve(loopback, ports.streams, &emulator.shared)?);
         Ok(emulator)
@@ -95,8 +95,8 @@ impl<F: Fates> Emulator<F> {
     ///
     /// # Errors
     /// [`NetemError`] when an address is taken or the kernel refuses.
-    pub fn between(hosts: &[Relayed], fates: F) -> Result<Self, NetemError> {
-        Self::over(Datagrams::bind(hosts)?, fates, || false)
+    pub fn between(hosts: &[RelayedHost], fates: F) -> Result<Self, NetemError> {
+        Self::over(DatagramSockets::bind(hosts)?, fates, || false)
     }
 
     /// Starts to carry packets over `medium`.
@@ -105,8 +105,8 @@ impl<F: Fates> Emulator<F> {
     ///
     /// # Errors
     /// [`NetemError`] when the devices cannot be polled or the thread cannot be started.
-    pub fn over(medium: impl Medium, fates: F, raise_priority: fn() -> bool) -> Result<Self, NetemError> {
-        let shared = Arc::new(Shared {
+    pub fn over(medium: impl PacketIo, fates: F, raise_priority: fn() -> bool) -> Result<Self, NetemError> {
+        let shared = Arc::new(EmulatorShared {
             fates: Mutex::new(fates),
             changed: AtomicBool::new(false),
             stopping: AtomicBool::new(false),
@@ -119,14 +119,14 @@ impl<F: Fates> Emulator<F> {
             epoll::add(&poll, device, data, epoll::EventFlags::IN)
                 .map_err(|error| NetemError::kernel("polling a device")(error.into()))?;
         }
-        let wires = Wires {
+        let wires = EmulatorLoop {
             shared: Arc::clone(&shared),
             medium: Box::new(medium),
             poll,
             heap: BinaryHeap::new(),
             held: Vec::new(),
             sequence: 0,
-            lateness: Lateness::new(),
+            lateness: EmulatorStats::new(),
         };
         let thread = std::thread::Builder::new().name("links".to_owned());
         let thread = thread
@@ -146,7 +146,7 @@ impl<F: Fates> Emulator<F> {
     ///
     /// # Errors
     /// [`NetemError::Ended`] when the thread ended before.
-    pub fn stop(mut self) -> Result<Lateness, NetemError> {
+    pub fn stop(mut self) -> Result<EmulatorStats, NetemError> {
         self.shared.stopping.store(true, Memory::Release);
         let thread = self.thread.take().ok_or(NetemError::Ended)?;
         // Its streams end with it, in `drop`.
@@ -168,25 +168,25 @@ impl<F> Drop for Emulator<F> {
 }
 
 /// A packet under way.
-struct Packet {
+struct InFlightPacket {
     due: Duration,
     sequence: u64,
-    taken: Taken,
+    taken: SentPacket,
 }
 
 /// The emulator's thread.
-struct Wires<F> {
-    shared: Arc<Shared<F>>,
-    medium: Box<dyn Medium>,
+struct EmulatorLoop<F> {
+    shared: Arc<EmulatorShared<F>>,
+    medium: Box<dyn PacketIo>,
     poll: OwnedFd,
-    heap: BinaryHeap<Reverse<Packet>>,
-    held: Vec<Packet>,
+    heap: BinaryHeap<Reverse<InFlightPacket>>,
+    held: Vec<InFlightPacket>,
     sequence: u64,
-    lateness: Lateness,
+    lateness: EmulatorStats,
 }
 
-impl<F: Fates> Wires<F> {
-    fn run(mut self, is_urgent: bool) -> Lateness {
+impl<F: LinkModel> EmulatorLoop<F> {
+    fn run(mut self, is_urgent: bool) -> EmulatorStats {
         self.lateness.set_urgent(is_urgent);
         let mut events = Vec::with_capacity(self.medium.devices().len());
         let mut buffer = vec![0; PACKET].into_boxed_slice();
@@ -220,30 +220,30 @@ impl<F: Fates> Wires<F> {
                 self.lateness.drop_one();
                 continue;
             }
-            self.carry(Packet { due: Duration::ZERO, sequence: 0, taken });
+            self.carry(InFlightPacket { due: Duration::ZERO, sequence: 0, taken });
         }
     }
 
     /// Asks for a packet's fate.
-    fn carry(&mut self, packet: Packet) {
+    fn carry(&mut self, packet: InFlightPacket) {
         let now = self.shared.elapsed();
-        let Taken { from, to, is_datagram, bytes } = &packet.taken;
+        let SentPacket { from, to, is_datagram, bytes } = &packet.taken;
         let fate = self.shared.fates().fate(*from, *to, bytes.len(), *is_datagram, now);
         match fate {
-            Fate::Arrives(due) => self.push(Packet { due, ..packet }),
-            Fate::Twice(first, second) => {
-                let again = Packet { due: second, sequence: 0, taken: packet.taken.clone() };
-                self.push(Packet { due: first, ..packet });
+            PacketFate::Arrives(due) => self.push(InFlightPacket { due, ..packet }),
+            PacketFate::Twice(first, second) => {
+                let again = InFlightPacket { due: second, sequence: 0, taken: packet.taken.clone() };
+                self.push(InFlightPacket { due: first, ..packet });
                 self.push(again);
             }
-            Fate::Held => self.held.push(packet),
-            Fate::Lost => {}
+            PacketFate::Held => self.held.push(packet),
+            PacketFate::Lost => {}
         }
     }
 
-    fn push(&mut self, packet: Packet) {
+    fn push(&mut self, packet: InFlightPacket) {
         self.sequence += 1;
-        self.heap.push(Reverse(Packet { sequence: self.sequence, ..packet }));
+        self.heap.push(Reverse(InFlightPacket { sequence: self.sequence, ..packet }));
     }
 
     /// Hands over what is due.
@@ -263,21 +263,21 @@ impl<F: Fates> Wires<F> {
     }
 }
 
-impl PartialEq for Packet {
+impl PartialEq for InFlightPacket {
     fn eq(&self, other: &Self) -> bool {
         self.cmp(other) == Ordering::Equal
     }
 }
 
-impl Eq for Packet {}
+impl Eq for InFlightPacket {}
 
-impl PartialOrd for Packet {
+impl PartialOrd for InFlightPacket {
     fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
         Some(self.cmp(other))
     }
 }
 
-impl Ord for Packet {
+impl Ord for InFlightPacket {
     fn cmp(&self, other: &Self) -> Ordering {
         (self.due, self.sequence).cmp(&(other.due, other.sequence))
     }

@@ -14,7 +14,7 @@ const BUCKETS: usize = 10_001;
 
 /// What an emulator did.
 #[derive(Clone, Debug)]
-pub struct Lateness {
+pub struct EmulatorStats {
     /// Packets by how many [`STEP`]s late they were.
     late: Vec<u64>,
     delivered: u64,
@@ -22,7 +22,7 @@ pub struct Lateness {
     is_urgent: bool,
 }
 
-impl Lateness {
+impl EmulatorStats {
     pub(crate) fn new() -> Self {
         Self { late: vec![0; BUCKETS], delivered: 0, dropped: 0, is_urgent: false }
     }
@@ -80,7 +80,7 @@ impl Lateness {
     }
 }
 
-impl fmt::Display for Lateness {
+impl fmt::Display for EmulatorStats {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(
             f,
@@ -101,7 +101,7 @@ mod tests {
 
     #[test]
     fn a_run_is_void_when_one_packet_in_a_hundred_is_late() {
-        let mut lateness = Lateness::new();
+        let mut lateness = EmulatorStats::new();
         (0..99).for_each(|_packet| lateness.note(Duration::from_micros(35)));
         assert_eq!((lateness.within(500), lateness.is_void()), (Duration::from_micros(40), false));
         (0..2).for_each(|_packet| lateness.note(Duration::from_secs(1)));

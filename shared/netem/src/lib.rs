@@ -1,7 +1,7 @@
 //! A network emulator for real processes: one thread delays, drops, duplicates or holds every packet between two hosts.
 //!
-//! Packets come from a [`Medium`]. This package relays sockets on the loopback device, which needs no privilege and is what
-//! `portolan up --wan` uses. The simulator adds a medium of TUN devices. [`Lateness`] reports how far behind schedule
+//! Packets come from a [`PacketIo`]. This package relays sockets on the loopback device, which needs no privilege and is what
+//! `portolan up --wan` uses. The simulator adds a medium of TUN devices. [`EmulatorStats`] reports how far behind schedule
 //! packets were delivered, so that a run on an overloaded machine can be discarded.
 
 mod emulator;
@@ -10,10 +10,10 @@ mod loopback;
 mod medium;
 mod streams;
 
-pub use emulator::{Emulator, Fate, Fates};
-pub use lateness::Lateness;
-pub use loopback::{Loopback, Ports, Relayed};
-pub use medium::{Medium, Taken};
+pub use emulator::{Emulator, LinkModel, PacketFate};
+pub use lateness::EmulatorStats;
+pub use loopback::{ForwardedPorts, Loopback, RelayedHost};
+pub use medium::{PacketIo, SentPacket};
 
 /// The emulator cannot be started, or has failed.
 #[derive(Debug, thiserror::Error)]

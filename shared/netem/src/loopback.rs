@@ -11,7 +11,7 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr, UdpSocket};
 use std::os::fd::{AsFd as _, BorrowedFd};
 
 use crate::NetemError;
-use crate::medium::{Medium, Taken};
+use crate::medium::{PacketIo, SentPacket};
 
 /// Most hosts: those of one byte.
 const MOST: usize = 250;
@@ -28,7 +28,7 @@ pub struct Loopback {
 
 /// What the emulator carries on to every host.
 #[derive(Clone, Copy, Debug)]
-pub struct Ports<'a> {
+pub struct ForwardedPorts<'a> {
     /// The port of datagrams.
     pub datagrams: u16,
     /// Ports of streams.
@@ -37,7 +37,7 @@ pub struct Ports<'a> {
 
 /// A host whose datagrams are carried.
 #[derive(Clone, Copy, Debug)]
-pub struct Relayed {
+pub struct RelayedHost {
     /// Where others reach it; the emulator binds this.
     pub face: SocketAddr,
     /// What it binds itself, at an IP address that no other host has.
@@ -71,9 +71,9 @@ impl Loopback {
     }
 
     /// Every host, with its datagrams at `port`.
-    pub(crate) fn relayed(self, port: u16) -> Vec<Relayed> {
+    pub(crate) fn relayed(self, port: u16) -> Vec<RelayedHost> {
         let one =
-            |host| Relayed { face: (self.face(host), port).into(), seat: (self.seat(host), port).into() };
+            |host| RelayedHost { face: (self.face(host), port).into(), seat: (self.seat(host), port).into() };
         (0..self.hosts).map(one).collect()
     }
 
@@ -90,13 +90,13 @@ impl Loopback {
 
 /// The sockets at all faces.
 #[derive(Debug)]
-pub(crate) struct Datagrams {
+pub(crate) struct DatagramSockets {
     seats: Vec<SocketAddr>,
     sockets: Vec<UdpSocket>,
 }
 
-impl Datagrams {
-    pub(crate) fn bind(hosts: &[Relayed]) -> Result<Self, NetemError> {
+impl DatagramSockets {
+    pub(crate) fn bind(hosts: &[RelayedHost]) -> Result<Self, NetemError> {
         let bind = |at: SocketAddr| {
             let bound = UdpSocket::bind(at).and_then(|socket| {
                 socket.set_nonblocking(true)?;
@@ -109,12 +109,12 @@ impl Datagrams {
     }
 }
 
-impl Medium for Datagrams {
+impl PacketIo for DatagramSockets {
     fn devices(&self) -> Vec<BorrowedFd<'_>> {
         self.sockets.iter().map(|socket| socket.as_fd()).collect()
     }
 
-    fn take(&self, device: usize, buffer: &mut [u8]) -> Option<Option<Taken>> {
+    fn take(&self, device: usize, buffer: &mut [u8]) -> Option<Option<SentPacket>> {
         let (len, source) = match self.sockets.get(device)?.recv_from(buffer) {
             Ok(taken) => taken,
             // Somebody whom a datagram was carried on to has gone: the kernel says so once.
@@ -123,10 +123,10 @@ impl Medium for Datagrams {
         };
         let bytes = buffer.get(..len).unwrap_or_default().into();
         let from = self.seats.iter().position(|seat| seat.ip() == source.ip());
-        Some(from.map(|from| Taken { from, to: device, is_datagram: true, bytes }))
+        Some(from.map(|from| SentPacket { from, to: device, is_datagram: true, bytes }))
     }
 
-    fn deliver(&self, packet: &Taken) -> io::Result<()> {
+    fn deliver(&self, packet: &SentPacket) -> io::Result<()> {
         let socket = self.sockets.get(packet.from).ok_or(io::ErrorKind::NotConnected)?;
         socket.send_to(&packet.bytes, self.seats.get(packet.to).ok_or(io::ErrorKind::NotConnected)?)?;
         Ok(())

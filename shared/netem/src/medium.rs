@@ -5,7 +5,7 @@ use std::os::fd::BorrowedFd;
 
 /// A packet that a host sent.
 #[derive(Clone, Debug)]
-pub struct Taken {
+pub struct SentPacket {
     /// The place of the host that sent it.
     pub from: usize,
     /// The place of the host it goes to.
@@ -17,16 +17,16 @@ pub struct Taken {
 }
 
 /// Where the emulator's packets come from.
-pub trait Medium: Send + 'static {
+pub trait PacketIo: Send + 'static {
     /// What can be read, a descriptor that does not block for each host.
     fn devices(&self) -> Vec<BorrowedFd<'_>>;
 
     /// Takes one packet from a device; `None` when it has no more, `Some(None)` for one that goes nowhere.
-    fn take(&self, device: usize, buffer: &mut [u8]) -> Option<Option<Taken>>;
+    fn take(&self, device: usize, buffer: &mut [u8]) -> Option<Option<SentPacket>>;
 
     /// Hands a packet to the host it goes to.
     ///
     /// # Errors
     /// The kernel's: no room, or the host is gone.
-    fn deliver(&self, packet: &Taken) -> io::Result<()>;
+    fn deliver(&self, packet: &SentPacket) -> io::Result<()>;
 }

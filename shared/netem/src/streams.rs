@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use rustix::event::{Timespec, epoll};
 
-use crate::emulator::{Fate, Fates, Shared};
+use crate::emulator::{EmulatorShared, LinkModel, PacketFate};
 use crate::{Loopback, NetemError};
 
 /// Bytes carried as one.
@@ -30,17 +30,17 @@ const OPENING: usize = 40;
 
 /// A listener at the face of a host, and where its streams go.
 #[derive(Debug)]
-struct Door {
+struct HostListener {
     listener: TcpListener,
     host: usize,
     seat: SocketAddr,
 }
 
 /// The thread that accepts, and all that carry.
-pub(crate) fn serve<F: Fates>(
+pub(crate) fn serve<F: LinkModel>(
     loopback: Loopback,
     ports: &[u16],
-    shared: &Arc<Shared<F>>,
+    shared: &Arc<EmulatorShared<F>>,
 ) -> Result<JoinHandle<()>, NetemError> {
     let poll = epoll::create(epoll::CreateFlags::CLOEXEC);
     let poll = poll.map_err(|error| NetemError::kernel("polling listeners")(error.into()))?;
@@ -55,7 +55,7 @@ pub(crate) fn serve<F: Fates>(
         let data = epoll::EventData::new_u64(doors.len() as u64);
         epoll::add(&poll, &listener, data, epoll::EventFlags::IN)
             .map_err(|error| NetemError::kernel("polling a listener")(error.into()))?;
-        doors.push(Door { listener, host, seat: (loopback.seat(host), port).into() });
+        doors.push(HostListener { listener, host, seat: (loopback.seat(host), port).into() });
     }
     let shared = Arc::clone(shared);
     let thread = thread::Builder::new().name("streams".to_owned());
@@ -64,7 +64,12 @@ pub(crate) fn serve<F: Fates>(
         .map_err(NetemError::kernel("starting a thread"))
 }
 
-fn accept<F: Fates>(loopback: Loopback, poll: &OwnedFd, doors: &[Door], shared: &Arc<Shared<F>>) {
+fn accept<F: LinkModel>(
+    loopback: Loopback,
+    poll: &OwnedFd,
+    doors: &[HostListener],
+    shared: &Arc<EmulatorShared<F>>,
+) {
     let open = Arc::new(AtomicUsize::new(0));
     let mut events = Vec::with_capacity(doors.len());
     let wait = Timespec::try_from(LOOK).unwrap_or_default();
@@ -82,10 +87,10 @@ fn accept<F: Fates>(loopback: Loopback, poll: &OwnedFd, doors: &[Door], shared: 
                 }
                 let from = loopback.seated(source.ip());
                 let link =
-                    Link { from: from.unwrap_or(door.host), to: door.host, shared: Arc::clone(shared) };
+                    StreamLink { from: from.unwrap_or(door.host), to: door.host, shared: Arc::clone(shared) };
                 let (seat, open) = (door.seat, Arc::clone(&open));
                 open.fetch_add(1, Ordering::Relaxed);
-                let counted = Counted(open);
+                let counted = StreamCountGuard(open);
                 let thread = thread::Builder::new().name("stream".to_owned());
                 // Without a thread the stream is closed.
                 drop(thread.spawn(move || {
@@ -99,22 +104,22 @@ fn accept<F: Fates>(loopback: Loopback, poll: &OwnedFd, doors: &[Door], shared: 
 }
 
 /// Counts a stream while it lives.
-struct Counted(Arc<AtomicUsize>);
+struct StreamCountGuard(Arc<AtomicUsize>);
 
-impl Drop for Counted {
+impl Drop for StreamCountGuard {
     fn drop(&mut self) {
         self.0.fetch_sub(1, Ordering::Relaxed);
     }
 }
 
 /// A directed link, as streams use it.
-struct Link<F> {
+struct StreamLink<F> {
     from: usize,
     to: usize,
-    shared: Arc<Shared<F>>,
+    shared: Arc<EmulatorShared<F>>,
 }
 
-impl<F: Fates> Link<F> {
+impl<F: LinkModel> StreamLink<F> {
     fn back(&self) -> Self {
         Self { from: self.to, to: self.from, shared: Arc::clone(&self.shared) }
     }
@@ -125,9 +130,9 @@ impl<F: Fates> Link<F> {
             let now = self.shared.elapsed();
             let fate = self.shared.fates().fate(self.from, self.to, bytes, false, now);
             match fate {
-                Fate::Arrives(due) | Fate::Twice(due, _) => return Some(due),
-                Fate::Lost => thread::sleep(AGAIN),
-                Fate::Held => thread::sleep(LOOK),
+                PacketFate::Arrives(due) | PacketFate::Twice(due, _) => return Some(due),
+                PacketFate::Lost => thread::sleep(AGAIN),
+                PacketFate::Held => thread::sleep(LOOK),
             }
         }
         None
@@ -139,7 +144,7 @@ impl<F: Fates> Link<F> {
 }
 
 /// Connects to the seat and carries both directions until both have ended.
-fn carry<F: Fates>(stream: TcpStream, seat: SocketAddr, link: &Link<F>) -> io::Result<()> {
+fn carry<F: LinkModel>(stream: TcpStream, seat: SocketAddr, link: &StreamLink<F>) -> io::Result<()> {
     stream.set_nonblocking(false)?;
     let Some(due) = link.arrival(OPENING) else { return Ok(()) };
     link.wait_until(due);
@@ -160,9 +165,9 @@ fn carry<F: Fates>(stream: TcpStream, seat: SocketAddr, link: &Link<F>) -> io::R
 }
 
 /// A piece of a stream and when it arrives; empty at the end of the stream.
-type Piece = (Duration, Vec<u8>);
+type TimedChunk = (Duration, Vec<u8>);
 
-fn read<F: Fates>(link: &Link<F>, mut source: &TcpStream, pieces: &SyncSender<Piece>) {
+fn read<F: LinkModel>(link: &StreamLink<F>, mut source: &TcpStream, pieces: &SyncSender<TimedChunk>) {
     let mut buffer = vec![0; PIECE];
     while !link.shared.is_stopping() {
         let len = match source.read(&mut buffer) {
@@ -180,7 +185,12 @@ fn read<F: Fates>(link: &Link<F>, mut source: &TcpStream, pieces: &SyncSender<Pi
     }
 }
 
-fn write<F: Fates>(link: &Link<F>, arriving: &Receiver<Piece>, source: &TcpStream, mut sink: &TcpStream) {
+fn write<F: LinkModel>(
+    link: &StreamLink<F>,
+    arriving: &Receiver<TimedChunk>,
+    source: &TcpStream,
+    mut sink: &TcpStream,
+) {
     // The reader goes when the run ends.
     while let Ok((due, piece)) = arriving.recv() {
         link.wait_until(due);

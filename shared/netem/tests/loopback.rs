@@ -4,24 +4,31 @@ use std::io::{Read as _, Write as _};
 use std::net::{TcpListener, TcpStream, UdpSocket};
 use std::time::{Duration, Instant};
 
-use netem::{Emulator, Fate, Fates, Loopback, Ports};
+use netem::{Emulator, ForwardedPorts, LinkModel, Loopback, PacketFate};
 
 const MS: Duration = Duration::from_millis(1);
 
 /// All links take this long, and are cut when it is absent.
-struct Alike(Option<Duration>);
+struct UniformLinks(Option<Duration>);
 
-impl Fates for Alike {
-    fn fate(&mut self, _from: usize, _to: usize, _bytes: usize, _is_datagram: bool, now: Duration) -> Fate {
-        self.0.map_or(Fate::Held, |delay| Fate::Arrives(now + delay))
+impl LinkModel for UniformLinks {
+    fn fate(
+        &mut self,
+        _from: usize,
+        _to: usize,
+        _bytes: usize,
+        _is_datagram: bool,
+        now: Duration,
+    ) -> PacketFate {
+        self.0.map_or(PacketFate::Held, |delay| PacketFate::Arrives(now + delay))
     }
 }
 
 #[test]
 fn datagrams_come_from_the_face_of_their_sender_after_the_delay() {
     let (loopback, port) = (Loopback::new(2), 7_931);
-    let ports = Ports { datagrams: port, streams: &[] };
-    let emulator = Emulator::on_loopback(loopback, &ports, Alike(Some(30 * MS)), || false).unwrap();
+    let ports = ForwardedPorts { datagrams: port, streams: &[] };
+    let emulator = Emulator::on_loopback(loopback, &ports, UniformLinks(Some(30 * MS)), || false).unwrap();
     let [one, other] = [0, 1].map(|host| UdpSocket::bind((loopback.seat(host), port)).unwrap());
     let sent = Instant::now();
     one.send_to(b"hello", (loopback.face(1), port)).unwrap();
@@ -39,8 +46,8 @@ fn datagrams_come_from_the_face_of_their_sender_after_the_delay() {
 #[test]
 fn streams_are_carried_in_order_held_by_a_cut_link_and_end_as_their_sender_does() {
     let (loopback, port) = (Loopback::new(2), 7_932);
-    let ports = Ports { datagrams: port, streams: &[port] };
-    let emulator = Emulator::on_loopback(loopback, &ports, Alike(Some(MS)), || false).unwrap();
+    let ports = ForwardedPorts { datagrams: port, streams: &[port] };
+    let emulator = Emulator::on_loopback(loopback, &ports, UniformLinks(Some(MS)), || false).unwrap();
     let listener = TcpListener::bind((loopback.seat(1), port)).unwrap();
     let mut caller = TcpStream::connect((loopback.face(1), port)).unwrap();
     let (mut called, _relay) = listener.accept().unwrap();

@@ -7,11 +7,11 @@ use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
 
-use crate::Boxed;
+use crate::BoxFuture;
 
 /// How to open a file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Open {
+pub enum OpenMode {
     /// Must exist; reading only.
     Read,
     /// Must exist; reading and writing.
@@ -23,29 +23,29 @@ pub enum Open {
 /// A host's disk.
 pub trait Disk: fmt::Debug + Send + Sync {
     /// Opens a file.
-    fn open<'a>(&'a self, path: &'a Path, how: Open) -> Boxed<'a, io::Result<Box<dyn File>>>;
+    fn open<'a>(&'a self, path: &'a Path, mode: OpenMode) -> BoxFuture<'a, io::Result<Box<dyn DiskFile>>>;
 
     /// Reads a whole file.
-    fn read<'a>(&'a self, path: &'a Path) -> Boxed<'a, io::Result<Bytes>>;
+    fn read<'a>(&'a self, path: &'a Path) -> BoxFuture<'a, io::Result<Bytes>>;
 
     /// Names in a directory, sorted.
-    fn list<'a>(&'a self, dir: &'a Path) -> Boxed<'a, io::Result<Vec<String>>>;
+    fn list<'a>(&'a self, dir: &'a Path) -> BoxFuture<'a, io::Result<Vec<String>>>;
 
     /// Makes a directory and its parents, for their owner only, and syncs them; one that exists is fine.
-    fn create_dir_all<'a>(&'a self, dir: &'a Path) -> Boxed<'a, io::Result<()>>;
+    fn create_dir_all<'a>(&'a self, dir: &'a Path) -> BoxFuture<'a, io::Result<()>>;
 
     /// Renames a file over whatever has the new name.
-    fn rename<'a>(&'a self, from: &'a Path, to: &'a Path) -> Boxed<'a, io::Result<()>>;
+    fn rename<'a>(&'a self, from: &'a Path, to: &'a Path) -> BoxFuture<'a, io::Result<()>>;
 
     /// Removes a file.
-    fn remove<'a>(&'a self, path: &'a Path) -> Boxed<'a, io::Result<()>>;
+    fn remove<'a>(&'a self, path: &'a Path) -> BoxFuture<'a, io::Result<()>>;
 
     /// Makes the names in a directory durable.
-    fn sync_dir<'a>(&'a self, dir: &'a Path) -> Boxed<'a, io::Result<()>>;
+    fn sync_dir<'a>(&'a self, dir: &'a Path) -> BoxFuture<'a, io::Result<()>>;
 
     /// Takes an exclusive lock on a file, made when absent; `WouldBlock` when another process holds it. The lock
     /// ends when it is dropped or its process ends.
-    fn lock<'a>(&'a self, path: &'a Path) -> Boxed<'a, io::Result<Box<dyn DiskLock>>>;
+    fn lock<'a>(&'a self, path: &'a Path) -> BoxFuture<'a, io::Result<Box<dyn DiskLock>>>;
 
     /// Where the operating system finds the file, for libraries that open files themselves; `None` where it does not, as
     /// on a simulated disk.
@@ -55,13 +55,13 @@ pub trait Disk: fmt::Debug + Send + Sync {
 
     /// Removes group and world permissions from a file, or from a directory and the files directly in it. Symbolic links
     /// in the directory are not followed. Best effort: a path that is absent or has another owner stays as it is.
-    fn restrict<'a>(&'a self, _path: &'a Path) -> Boxed<'a, ()> {
+    fn restrict<'a>(&'a self, _path: &'a Path) -> BoxFuture<'a, ()> {
         Box::pin(async {})
     }
 
     /// Identifies the running kernel; `None` where it is unknown. While the value stays the same, writes that were
     /// not synced remain readable, even if the process that made them was killed.
-    fn boot_id(&self) -> Boxed<'_, Option<String>> {
+    fn boot_id(&self) -> BoxFuture<'_, Option<String>> {
         Box::pin(async { None })
     }
 }
@@ -70,9 +70,9 @@ pub trait Disk: fmt::Debug + Send + Sync {
 pub trait DiskLock: fmt::Debug + Send + Sync {}
 
 /// An open file.
-pub trait File: fmt::Debug + Send + Sync {
-    /// Writes all of `bytes` at `offset`. Not durable before [`File::sync_data`].
-    fn write_at(&self, offset: u64, bytes: Bytes) -> Boxed<'_, io::Result<()>>;
+pub trait DiskFile: fmt::Debug + Send + Sync {
+    /// Writes all of `bytes` at `offset`. Not durable before [`DiskFile::sync_data`].
+    fn write_at(&self, offset: u64, bytes: Bytes) -> BoxFuture<'_, io::Result<()>>;
 
     /// Writes all of `bytes` at `offset` on the calling thread, into the kernel's page cache. For short writes that
     /// must survive the process but not a power loss.
@@ -84,20 +84,20 @@ pub trait File: fmt::Debug + Send + Sync {
     }
 
     /// Reads up to `len` bytes at `offset`; fewer at the end of the file.
-    fn read_at(&self, offset: u64, len: usize) -> Boxed<'_, io::Result<Bytes>>;
+    fn read_at(&self, offset: u64, len: usize) -> BoxFuture<'_, io::Result<Bytes>>;
 
     /// Makes contents and length durable (`fdatasync`).
-    fn sync_data(&self) -> Boxed<'_, io::Result<()>>;
+    fn sync_data(&self) -> BoxFuture<'_, io::Result<()>>;
 
     /// Cuts or extends the file; an extension reads as zeros.
-    fn set_len(&self, len: u64) -> Boxed<'_, io::Result<()>>;
+    fn set_len(&self, len: u64) -> BoxFuture<'_, io::Result<()>>;
 
     /// Extends the file to `len` bytes of zeros and claims their space now, so that a full disk shows here and not at
     /// a later write. A longer file keeps its length.
-    fn allocate(&self, len: u64) -> Boxed<'_, io::Result<()>>;
+    fn allocate(&self, len: u64) -> BoxFuture<'_, io::Result<()>>;
 
     /// The file's length in bytes.
-    fn size(&self) -> Boxed<'_, io::Result<u64>>;
+    fn size(&self) -> BoxFuture<'_, io::Result<u64>>;
 }
 
 /// Replaces a file's contents so that after a crash it holds either the old or the new, whole and durable.
@@ -106,18 +106,18 @@ pub trait File: fmt::Debug + Send + Sync {
 /// What the disk said; the old contents then stand.
 pub async fn write_atomic(disk: &dyn Disk, path: &Path, bytes: Bytes) -> io::Result<()> {
     // Beside it under a name of its own: `node.pem` and `node.key` may be replaced at once.
-    let mut beside = path.as_os_str().to_owned();
-    beside.push(".new");
-    let beside = PathBuf::from(beside);
-    match disk.remove(&beside).await {
+    let mut temp_path = path.as_os_str().to_owned();
+    temp_path.push(".new");
+    let temp_path = PathBuf::from(temp_path);
+    match disk.remove(&temp_path).await {
         Ok(()) => {}
         Err(absent) if absent.kind() == io::ErrorKind::NotFound => {}
         Err(error) => return Err(error),
     }
-    let file = disk.open(&beside, Open::Create).await?;
+    let file = disk.open(&temp_path, OpenMode::Create).await?;
     file.write_at(0, bytes).await?;
     file.sync_data().await?;
-    disk.rename(&beside, path).await?;
+    disk.rename(&temp_path, path).await?;
     match path.parent() {
         Some(dir) => disk.sync_dir(dir).await,
         None => Ok(()),

@@ -7,12 +7,12 @@ use base::level::{FIRST_LEVEL, NEWEST_LEVEL};
 
 /// Format levels of a process. Clones share the level in force.
 #[derive(Clone, Debug)]
-pub struct Formats {
+pub struct FormatLevels {
     supported: u16,
     in_force: Arc<AtomicU16>,
 }
 
-impl Formats {
+impl FormatLevels {
     pub(crate) fn new(supported: u16) -> Self {
         Self { supported: supported.min(NEWEST_LEVEL), in_force: Arc::new(AtomicU16::new(FIRST_LEVEL)) }
     }

@@ -13,7 +13,7 @@ use tokio::sync::oneshot;
 use tokio::task::AbortHandle;
 
 use crate::work::{Reporting, Timed};
-use crate::{ByteStream, Disk, Formats, Listener, Parts};
+use crate::{ByteStream, Disk, FormatLevels, HostParts, StreamListener};
 
 tokio::task_local! {
     static CURRENT: Host;
@@ -28,17 +28,17 @@ pub fn current() -> Option<Host> {
 /// One node's access to the outside. Cheap to clone.
 #[derive(Clone, Debug)]
 pub struct Host {
-    parts: Arc<Parts>,
-    formats: Formats,
+    parts: Arc<HostParts>,
+    formats: FormatLevels,
 }
 
 /// The task ended without a result: it was aborted or it panicked.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Gone;
+pub struct JoinError;
 
 /// The time given ran out.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Late;
+pub struct Elapsed;
 
 impl Host {
     /// The operating system's host. Call it within a tokio runtime.
@@ -49,25 +49,25 @@ impl Host {
 
     /// A host made of `parts`.
     #[must_use]
-    pub fn from_parts(parts: Parts) -> Self {
-        Self { parts: Arc::new(parts), formats: Formats::new(base::level::NEWEST_LEVEL) }
+    pub fn from_parts(parts: HostParts) -> Self {
+        Self { parts: Arc::new(parts), formats: FormatLevels::new(base::level::NEWEST_LEVEL) }
     }
 
     /// The same host for a new process that supports formats only up to `level`, as an older release does.
     #[must_use]
     pub fn supporting(self, level: u16) -> Self {
-        Self { formats: Formats::new(level), ..self }
+        Self { formats: FormatLevels::new(level), ..self }
     }
 
     /// The format levels of this process.
     #[must_use]
-    pub const fn formats(&self) -> &Formats {
+    pub const fn formats(&self) -> &FormatLevels {
         &self.formats
     }
 
     /// What the host is made of, to build one that differs in a part.
     #[must_use]
-    pub fn parts(&self) -> &Parts {
+    pub fn parts(&self) -> &HostParts {
         &self.parts
     }
 
@@ -97,13 +97,13 @@ impl Host {
     /// Runs `work` for at most `time`.
     ///
     /// # Errors
-    /// [`Late`] when the time ran out; `work` is dropped.
+    /// [`Elapsed`] when the time ran out; `work` is dropped.
     #[expect(clippy::disallowed_methods, reason = "the one door to timers")]
     pub fn timeout<F: Future>(&self, time: Duration, work: F) -> Timed<F> {
         Timed::new(tokio::time::timeout(time, work))
     }
 
-    /// Starts a task of this host. It runs on when the returned handle is dropped; see [`Task::bound`].
+    /// Starts a task of this host. It runs on when the returned handle is dropped; see [`Task::abort_on_drop`].
     pub fn spawn<F>(&self, name: &'static str, work: F) -> Task<F::Output>
     where
         F: Future + Send + 'static,
@@ -123,14 +123,14 @@ impl Host {
     /// Runs heavy or blocking work away from the tasks.
     ///
     /// # Errors
-    /// [`Gone`] when the work panicked or the process is ending.
+    /// [`JoinError`] when the work panicked or the process is ending.
     pub async fn compute<T: Send + 'static>(
         &self,
         work: impl FnOnce() -> T + Send + 'static,
-    ) -> Result<T, Gone> {
+    ) -> Result<T, JoinError> {
         let (done, result) = oneshot::channel();
         self.parts.tasks.compute(Box::new(move || drop(done.send(work()))));
-        result.await.map_err(|_dropped| Gone)
+        result.await.map_err(|_dropped| JoinError)
     }
 
     /// Binds a datagram socket for QUIC; port 0 takes a free one.
@@ -145,7 +145,7 @@ impl Host {
     ///
     /// # Errors
     /// What the network said, such as an address in use.
-    pub async fn listen(&self, at: SocketAddr) -> io::Result<Box<dyn Listener>> {
+    pub async fn listen(&self, at: SocketAddr) -> io::Result<Box<dyn StreamListener>> {
         self.parts.net.listen(at).await
     }
 
@@ -214,32 +214,32 @@ impl<T> Task<T> {
 
     /// Ties the task to the returned guard: it ends when the guard is dropped.
     #[must_use]
-    pub fn bound(self) -> Bound<T> {
-        Bound(self)
+    pub fn abort_on_drop(self) -> AbortOnDrop<T> {
+        AbortOnDrop(self)
     }
 }
 
 impl<T> Future for Task<T> {
-    type Output = Result<T, Gone>;
+    type Output = Result<T, JoinError>;
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
-        Pin::new(&mut self.result).poll(cx).map_err(|_dropped| Gone)
+        Pin::new(&mut self.result).poll(cx).map_err(|_dropped| JoinError)
     }
 }
 
 /// A task that ends with this guard.
 #[derive(Debug)]
-pub struct Bound<T>(Task<T>);
+pub struct AbortOnDrop<T>(Task<T>);
 
-impl<T> Future for Bound<T> {
-    type Output = Result<T, Gone>;
+impl<T> Future for AbortOnDrop<T> {
+    type Output = Result<T, JoinError>;
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
         Pin::new(&mut self.0).poll(cx)
     }
 }
 
-impl<T> Drop for Bound<T> {
+impl<T> Drop for AbortOnDrop<T> {
     fn drop(&mut self) {
         self.0.abort();
     }

@@ -7,23 +7,23 @@ use std::sync::Arc;
 
 use tokio::io::{AsyncRead, AsyncWrite};
 
-use crate::Boxed;
+use crate::BoxFuture;
 
 /// A reliable byte stream between two hosts.
-pub trait Stream: AsyncRead + AsyncWrite + Send + Sync + Unpin {}
+pub trait AsyncStream: AsyncRead + AsyncWrite + Send + Sync + Unpin {}
 
-impl<T: AsyncRead + AsyncWrite + Send + Sync + Unpin> Stream for T {}
+impl<T: AsyncRead + AsyncWrite + Send + Sync + Unpin> AsyncStream for T {}
 
 /// A byte stream of whichever network the host has.
-pub type ByteStream = Box<dyn Stream>;
+pub type ByteStream = Box<dyn AsyncStream>;
 
 /// Accepts byte streams. Dropping it stops listening.
-pub trait Listener: fmt::Debug + Send + Sync {
+pub trait StreamListener: fmt::Debug + Send + Sync {
     /// The next stream and its peer. Cancel safe.
     ///
     /// # Errors
     /// What the network said; transient errors (a peer that left, no free descriptor) may be followed by streams.
-    fn accept(&self) -> Boxed<'_, io::Result<(ByteStream, SocketAddr)>>;
+    fn accept(&self) -> BoxFuture<'_, io::Result<(ByteStream, SocketAddr)>>;
 
     /// The address bound.
     ///
@@ -33,7 +33,7 @@ pub trait Listener: fmt::Debug + Send + Sync {
 }
 
 /// A host's network.
-pub trait Net: fmt::Debug + Send + Sync {
+pub trait HostNetwork: fmt::Debug + Send + Sync {
     /// Binds a datagram socket.
     ///
     /// # Errors
@@ -41,11 +41,11 @@ pub trait Net: fmt::Debug + Send + Sync {
     fn datagram(&self, at: SocketAddr) -> io::Result<Arc<dyn quinn::AsyncUdpSocket>>;
 
     /// Listens for byte streams.
-    fn listen(&self, at: SocketAddr) -> Boxed<'_, io::Result<Box<dyn Listener>>>;
+    fn listen(&self, at: SocketAddr) -> BoxFuture<'_, io::Result<Box<dyn StreamListener>>>;
 
     /// The addresses of a name, or of an address written out.
-    fn lookup<'a>(&'a self, host: &'a str, port: u16) -> Boxed<'a, io::Result<Vec<SocketAddr>>>;
+    fn lookup<'a>(&'a self, host: &'a str, port: u16) -> BoxFuture<'a, io::Result<Vec<SocketAddr>>>;
 
     /// Connects a byte stream to a name or an address.
-    fn connect<'a>(&'a self, host: &'a str, port: u16) -> Boxed<'a, io::Result<ByteStream>>;
+    fn connect<'a>(&'a self, host: &'a str, port: u16) -> BoxFuture<'a, io::Result<ByteStream>>;
 }

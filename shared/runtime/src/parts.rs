@@ -8,13 +8,13 @@ use std::sync::Arc;
 use base::{Mono, WallMs};
 use tokio::task::AbortHandle;
 
-use crate::{Disk, Net};
+use crate::{Disk, HostNetwork};
 
 /// A future behind a pointer, as object-safe traits need.
-pub type Boxed<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
+pub type BoxFuture<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
 
 /// Tells the time of one host. Timers run on tokio's clock, which the simulator pauses.
-pub trait Clock: fmt::Debug + Send + Sync {
+pub trait HostClock: fmt::Debug + Send + Sync {
     /// Monotonic time since the host started.
     fn mono(&self) -> Mono;
 
@@ -23,9 +23,9 @@ pub trait Clock: fmt::Debug + Send + Sync {
 }
 
 /// Runs a host's tasks.
-pub trait Tasks: fmt::Debug + Send + Sync {
+pub trait TaskSpawner: fmt::Debug + Send + Sync {
     /// Starts `task`; `name` tells it apart in diagnostics.
-    fn spawn(&self, name: &'static str, task: Boxed<'static, ()>) -> AbortHandle;
+    fn spawn(&self, name: &'static str, task: BoxFuture<'static, ()>) -> AbortHandle;
 
     /// Runs blocking or heavy `work` away from the tasks, or inline where time is simulated.
     fn compute(&self, work: Box<dyn FnOnce() + Send>);
@@ -39,13 +39,13 @@ pub trait Entropy: fmt::Debug + Send + Sync {
 
 /// The parts of a host.
 #[derive(Clone, Debug)]
-pub struct Parts {
+pub struct HostParts {
     /// Its clock.
-    pub clock: Arc<dyn Clock>,
+    pub clock: Arc<dyn HostClock>,
     /// Its tasks.
-    pub tasks: Arc<dyn Tasks>,
+    pub tasks: Arc<dyn TaskSpawner>,
     /// Its network.
-    pub net: Arc<dyn Net>,
+    pub net: Arc<dyn HostNetwork>,
     /// Its disk.
     pub disk: Arc<dyn Disk>,
     /// Its entropy.

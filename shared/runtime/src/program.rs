@@ -11,15 +11,16 @@ use tokio::process::Command;
 ///
 /// # Errors
 /// It cannot be started, or its status is no success.
-pub async fn run_program(words: &[String]) -> io::Result<()> {
-    let (program, arguments) = words.split_first().ok_or(io::ErrorKind::InvalidInput)?;
+pub async fn run_program(command: &[String]) -> io::Result<()> {
+    let (program, arguments) = command.split_first().ok_or(io::ErrorKind::InvalidInput)?;
     // It leads the group, and ends it unless it is told a line before its input closes.
-    let mut guard = Command::new("sh")
+    let mut watchdog = Command::new("sh")
         .args(["-c", "read -r done || kill -KILL 0"])
         .stdin(Stdio::piped())
         .process_group(0)
         .spawn()?;
-    let (mut lifeline, group) = guard.stdin.take().zip(guard.id()).ok_or(io::ErrorKind::BrokenPipe)?;
+    let (mut watchdog_stdin, group) =
+        watchdog.stdin.take().zip(watchdog.id()).ok_or(io::ErrorKind::BrokenPipe)?;
     let status = Command::new(program)
         .args(arguments)
         .stdin(Stdio::null())
@@ -28,7 +29,7 @@ pub async fn run_program(words: &[String]) -> io::Result<()> {
         .status()
         .await?;
     // A program may have ended its whole group itself.
-    drop(lifeline.write_all(b"\n").await);
-    guard.wait().await?;
+    drop(watchdog_stdin.write_all(b"\n").await);
+    watchdog.wait().await?;
     if status.success() { Ok(()) } else { Err(io::Error::other(status.to_string())) }
 }

@@ -11,10 +11,10 @@ use std::time::{SystemTime, UNIX_EPOCH};
 use base::{Mono, WallMs};
 use tokio::task::AbortHandle;
 
-use crate::{Boxed, Clock, Entropy, Parts, Tasks};
+use crate::{BoxFuture, Entropy, HostClock, HostParts, TaskSpawner};
 
-pub(crate) fn parts() -> Parts {
-    Parts {
+pub(crate) fn parts() -> HostParts {
+    HostParts {
         clock: Arc::new(SystemClock { start: tokio::time::Instant::now() }),
         tasks: Arc::new(TokioTasks),
         net: Arc::new(net::SystemNet),
@@ -28,7 +28,7 @@ struct SystemClock {
     start: tokio::time::Instant,
 }
 
-impl Clock for SystemClock {
+impl HostClock for SystemClock {
     fn mono(&self) -> Mono {
         Mono::ZERO + self.start.elapsed()
     }
@@ -42,8 +42,8 @@ impl Clock for SystemClock {
 #[derive(Debug)]
 struct TokioTasks;
 
-impl Tasks for TokioTasks {
-    fn spawn(&self, _name: &'static str, task: Boxed<'static, ()>) -> AbortHandle {
+impl TaskSpawner for TokioTasks {
+    fn spawn(&self, _name: &'static str, task: BoxFuture<'static, ()>) -> AbortHandle {
         tokio::spawn(task).abort_handle()
     }
 

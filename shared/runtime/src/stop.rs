@@ -2,20 +2,20 @@
 
 use tokio::sync::watch;
 
-/// Asks all holders of its [`Stop`] to stop. Dropping it asks too.
+/// Asks all holders of its [`StopToken`] to stop. Dropping it asks too.
 #[derive(Debug)]
-pub struct Stopper(watch::Sender<bool>);
+pub struct StopHandle(watch::Sender<bool>);
 
 /// Tells whether to stop. Cheap to clone.
 #[derive(Clone, Debug)]
-pub struct Stop(watch::Receiver<bool>);
+pub struct StopToken(watch::Receiver<bool>);
 
-impl Stopper {
+impl StopHandle {
     /// A stopper and what it controls.
     #[must_use]
-    pub fn new() -> (Self, Stop) {
+    pub fn new() -> (Self, StopToken) {
         let (sender, receiver) = watch::channel(false);
-        (Self(sender), Stop(receiver))
+        (Self(sender), StopToken(receiver))
     }
 
     /// Asks to stop.
@@ -25,20 +25,20 @@ impl Stopper {
 
     /// Another handle on what this controls.
     #[must_use]
-    pub fn watch(&self) -> Stop {
-        Stop(self.0.subscribe())
+    pub fn subscribe(&self) -> StopToken {
+        StopToken(self.0.subscribe())
     }
 }
 
-impl Stop {
+impl StopToken {
     /// Whether a stop was asked for.
     #[must_use]
-    pub fn is_wanted(&self) -> bool {
+    pub fn is_requested(&self) -> bool {
         *self.0.borrow() || self.0.has_changed().is_err()
     }
 
     /// Waits until a stop is asked for. Cancel safe.
-    pub async fn wanted(&self) {
+    pub async fn requested(&self) {
         let mut receiver = self.0.clone();
         // An error means that the stopper is gone, which asks to stop as well.
         drop(receiver.wait_for(|stop| *stop).await);
@@ -51,10 +51,10 @@ mod tests {
 
     #[tokio::test]
     async fn dropping_the_stopper_asks_to_stop() {
-        let (stopper, stop) = Stopper::new();
-        assert!(!stop.is_wanted());
+        let (stopper, stop) = StopHandle::new();
+        assert!(!stop.is_requested());
         drop(stopper);
-        stop.wanted().await;
-        assert!(stop.is_wanted());
+        stop.requested().await;
+        assert!(stop.is_requested());
     }
 }

@@ -9,7 +9,7 @@ use pin_project_lite::pin_project;
 use tokio::sync::oneshot;
 use tokio::time::Timeout;
 
-use crate::Late;
+use crate::Elapsed;
 
 pin_project! {
     /// Work whose result goes to whoever waits for it.
@@ -39,7 +39,7 @@ impl<F: Future> Future for Reporting<F> {
 }
 
 pin_project! {
-    /// Work under a limit of time; [`Late`] when it ran out.
+    /// Work under a limit of time; [`Elapsed`] when it ran out.
     #[must_use = "futures do nothing unless polled"]
     pub struct Timed<F> {
         #[pin]
@@ -60,9 +60,9 @@ impl<F> std::fmt::Debug for Timed<F> {
 }
 
 impl<F: Future> Future for Timed<F> {
-    type Output = Result<F::Output, Late>;
+    type Output = Result<F::Output, Elapsed>;
 
     fn poll(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
-        self.project().work.poll(cx).map_err(|_elapsed| Late)
+        self.project().work.poll(cx).map_err(|_elapsed| Elapsed)
     }
 }

@@ -8,7 +8,7 @@ use serde_json::Value;
 const NAME: &str = "urn:portolan:schema";
 
 /// A compiled schema.
-pub struct Validator {
+pub struct SchemaValidator {
     schemas: Schemas,
     root: SchemaIndex,
 }
@@ -16,25 +16,25 @@ pub struct Validator {
 /// A text that is no schema.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("is no JSON Schema that stands alone: {0}")]
-pub struct BadSchema(String);
+pub struct InvalidSchemaError(String);
 
 /// The first place at which a document breaks its schema.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("at {place:?}: {rule}")]
-pub struct Violation {
+#[error("at {pointer:?}: {rule}")]
+pub struct SchemaViolationError {
     /// A JSON Pointer.
-    pub place: String,
+    pub pointer: String,
     /// What is wanted there. It may quote the document, and so does not belong in logs.
     pub rule: String,
 }
 
-impl Validator {
+impl SchemaValidator {
     /// Compiles the text of a schema.
     ///
     /// # Errors
-    /// [`BadSchema`] says what is wrong.
-    pub fn new(text: &str) -> Result<Self, BadSchema> {
-        let bad = |error: &dyn fmt::Display| BadSchema(format!("{error:#}").replace('\n', " "));
+    /// [`InvalidSchemaError`] says what is wrong.
+    pub fn new(text: &str) -> Result<Self, InvalidSchemaError> {
+        let bad = |error: &dyn fmt::Display| InvalidSchemaError(format!("{error:#}").replace('\n', " "));
         let (mut schemas, mut compiler) = (Schemas::new(), Compiler::new());
         compiler.use_loader(Box::new(SchemeUrlLoader::new()));
         compiler
@@ -47,23 +47,25 @@ impl Validator {
     /// Checks a document.
     ///
     /// # Errors
-    /// [`Violation`], also when it is no JSON.
-    pub fn check(&self, document: &[u8]) -> Result<(), Violation> {
-        let document: Value = serde_json::from_slice(document)
-            .map_err(|_no_json| Violation { place: String::new(), rule: "want JSON".to_owned() })?;
+    /// [`SchemaViolationError`], also when it is no JSON.
+    pub fn check(&self, document: &[u8]) -> Result<(), SchemaViolationError> {
+        let document: Value = serde_json::from_slice(document).map_err(|_no_json| SchemaViolationError {
+            pointer: String::new(),
+            rule: "want JSON".to_owned(),
+        })?;
         self.schemas.validate(&document, self.root).map_err(|all| {
             let first =
                 std::iter::successors(Some(&all), |error| error.causes.first()).last().unwrap_or(&all);
             let short = |text: String| text.chars().take(200).collect();
-            Violation {
-                place: short(first.instance_location.to_string()),
+            SchemaViolationError {
+                pointer: short(first.instance_location.to_string()),
                 rule: short(first.kind.to_string()),
             }
         })
     }
 }
 
-impl fmt::Debug for Validator {
+impl fmt::Debug for SchemaValidator {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("Validator")
     }
@@ -75,15 +77,15 @@ mod tests {
 
     #[test]
     fn a_violation_names_its_place() {
-        let validator = Validator::new(r#"{"properties":{"a":{"items":{"maximum":1}}}}"#).unwrap();
+        let validator = SchemaValidator::new(r#"{"properties":{"a":{"items":{"maximum":1}}}}"#).unwrap();
         assert_eq!(validator.check(br#"{"a":[1]}"#), Ok(()));
-        assert_eq!(validator.check(br#"{"a":[1,2]}"#).unwrap_err().place, "/a/1");
+        assert_eq!(validator.check(br#"{"a":[1,2]}"#).unwrap_err().pointer, "/a/1");
     }
 
     #[test]
     fn no_file_is_read() {
         let file = concat!("file://", env!("CARGO_MANIFEST_DIR"), "/../tokens/fixtures/tiny.json");
-        assert!(Validator::new(&format!(r#"{{"$ref":"{file}"}}"#)).is_err());
-        assert!(Validator::new(r#"{"type":"text"}"#).is_err());
+        assert!(SchemaValidator::new(&format!(r#"{{"$ref":"{file}"}}"#)).is_err());
+        assert!(SchemaValidator::new(r#"{"type":"text"}"#).is_err());
     }
 }

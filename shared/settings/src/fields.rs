@@ -8,24 +8,24 @@ use std::str::FromStr;
 use base::NanoUsd;
 
 use crate::redact::{redact, redact_field};
-use crate::{Fault, Key, Kind, Place, Value, decimal};
+use crate::{FieldKey, SettingError, SettingValue, SourcePosition, ValueKind, decimal};
 
 /// A value and how an operator calls it.
 #[derive(Clone, Debug)]
-pub struct Node<'a> {
+pub struct SettingNode<'a> {
     /// The file's name.
     pub file: &'a str,
     /// The value's fields from the top, such as `models[2].name`; empty for the whole.
     pub path: String,
     /// The value.
-    pub value: &'a Value,
+    pub value: &'a SettingValue,
 }
 
-impl<'a> Node<'a> {
+impl<'a> SettingNode<'a> {
     /// The items of a list.
     fn items(&self) -> Option<Vec<Self>> {
-        let Kind::List(items) = &self.value.kind else { return None };
-        let item = |(at, value): (usize, &'a Value)| Self {
+        let ValueKind::List(items) = &self.value.kind else { return None };
+        let item = |(at, value): (usize, &'a SettingValue)| Self {
             file: self.file,
             path: format!("{}[{at}]", self.path),
             value,
@@ -34,79 +34,80 @@ impl<'a> Node<'a> {
     }
 
     /// A fault of this value.
-    pub fn fault(&self, what: impl Into<String>) -> Fault {
-        self.fault_at(self.value.at, what)
+    pub fn error(&self, message: impl Into<String>) -> SettingError {
+        self.error_at(self.value.at, message)
     }
 
-    fn fault_at(&self, at: Place, what: impl Into<String>) -> Fault {
-        Fault {
+    fn error_at(&self, at: SourcePosition, message: impl Into<String>) -> SettingError {
+        SettingError {
             file: self.file.to_owned(),
             line: at.line,
             column: at.column,
             field: redact(&self.path),
-            what: redact(&what.into()),
+            what: redact(&message.into()),
         }
     }
 }
 
 /// Reads a value, or says what is wrong with it.
-pub type Read<T> = fn(&Value) -> Result<T, String>;
+pub type ValueParser<T> = fn(&SettingValue) -> Result<T, String>;
 
 /// The fields of one mapping.
 #[derive(Debug)]
-pub struct Fields<'a, 'f> {
-    node: Node<'a>,
-    fields: Vec<(&'a Key, &'a Value, bool)>,
-    asked: Vec<&'static str>,
-    faults: &'f mut Vec<Fault>,
+pub struct FieldReader<'a, 'f> {
+    node: SettingNode<'a>,
+    fields: Vec<(&'a FieldKey, &'a SettingValue, bool)>,
+    known_fields: Vec<&'static str>,
+    errors: &'f mut Vec<SettingError>,
 }
 
-impl<'a, 'f> Fields<'a, 'f> {
+impl<'a, 'f> FieldReader<'a, 'f> {
     /// The fields of `node`; `None`, and a fault, when it is not a mapping.
-    pub fn open(node: &Node<'a>, faults: &'f mut Vec<Fault>) -> Option<Self> {
-        let Kind::Map(fields) = &node.value.kind else {
-            faults
-                .push(node.fault(format!("must be a mapping of fields, this is {}", node.value.describe())));
+    pub fn open(node: &SettingNode<'a>, errors: &'f mut Vec<SettingError>) -> Option<Self> {
+        let ValueKind::Map(fields) = &node.value.kind else {
+            errors
+                .push(node.error(format!("must be a mapping of fields, this is {}", node.value.describe())));
             return None;
         };
         let fields = fields.iter().map(|(key, value)| (key, value, false)).collect();
-        Some(Self { node: node.clone(), fields, asked: Vec::new(), faults })
+        Some(Self { node: node.clone(), fields, known_fields: Vec::new(), errors })
     }
 
     /// Reports every field that nobody asked for.
     pub fn finish(self) {
         for (key, _value, _taken) in self.fields.iter().filter(|(_key, _value, taken)| !taken) {
-            let known = self.asked.join(", ");
-            let what = match nearest(&key.name, &self.asked) {
+            let known = self.known_fields.join(", ");
+            let message = match nearest(&key.name, &self.known_fields) {
                 Some(near) => format!("no such field; did you mean {near:?}?"),
                 None => format!("no such field; known here are {known}"),
             };
-            let node = Node { path: join(&self.node.path, &redact_field(&key.name)), ..self.node.clone() };
-            self.faults.push(node.fault_at(key.at, what));
+            let node =
+                SettingNode { path: join(&self.node.path, &redact_field(&key.name)), ..self.node.clone() };
+            self.errors.push(node.error_at(key.at, message));
         }
     }
 
-    fn take(&mut self, name: &'static str) -> Option<Node<'a>> {
-        self.asked.push(name);
+    fn take(&mut self, name: &'static str) -> Option<SettingNode<'a>> {
+        self.known_fields.push(name);
         let field = self.fields.iter_mut().find(|(key, _value, _taken)| key.name == name)?;
         field.2 = true;
         let value = field.1;
         let given = !value.is_null();
-        given.then(|| Node { file: self.node.file, path: join(&self.node.path, name), value })
+        given.then(|| SettingNode { file: self.node.file, path: join(&self.node.path, name), value })
     }
 
-    fn read<T>(&mut self, node: &Node<'_>, read: Read<T>) -> Option<T> {
+    fn read<T>(&mut self, node: &SettingNode<'_>, read: ValueParser<T>) -> Option<T> {
         match read(node.value) {
             Ok(value) => Some(value),
-            Err(what) => {
-                self.faults.push(node.fault(what));
+            Err(message) => {
+                self.errors.push(node.error(message));
                 None
             }
         }
     }
 
     /// A field that must be there.
-    pub fn required<T>(&mut self, name: &'static str, read: Read<T>) -> Option<T> {
+    pub fn required<T>(&mut self, name: &'static str, read: ValueParser<T>) -> Option<T> {
         match self.take(name) {
             Some(node) => self.read(&node, read),
             None => {
@@ -117,20 +118,20 @@ impl<'a, 'f> Fields<'a, 'f> {
     }
 
     /// Reports that a field is absent, at the mapping that lacks it.
-    pub fn missing(&mut self, name: &str, what: impl Into<String>) {
-        let node = Node { path: join(&self.node.path, name), ..self.node.clone() };
-        self.faults.push(node.fault(what));
+    pub fn missing(&mut self, name: &str, message: impl Into<String>) {
+        let node = SettingNode { path: join(&self.node.path, name), ..self.node.clone() };
+        self.errors.push(node.error(message));
     }
 
     /// Reports a fault of a field that is there, at its value.
-    pub fn at_fault(&mut self, name: &str, what: impl Into<String>) {
-        let at = self.node.value.place_of(name);
-        let node = Node { path: join(&self.node.path, name), ..self.node.clone() };
-        self.faults.push(node.fault_at(at, what));
+    pub fn invalid(&mut self, name: &str, message: impl Into<String>) {
+        let at = self.node.value.position_of(name);
+        let node = SettingNode { path: join(&self.node.path, name), ..self.node.clone() };
+        self.errors.push(node.error_at(at, message));
     }
 
     /// A field that may be absent: outer `None` when it is at fault.
-    pub fn optional<T>(&mut self, name: &'static str, read: Read<T>) -> Option<Option<T>> {
+    pub fn optional<T>(&mut self, name: &'static str, read: ValueParser<T>) -> Option<Option<T>> {
         match self.take(name) {
             Some(node) => self.read(&node, read).map(Some),
             None => Some(None),
@@ -138,35 +139,35 @@ impl<'a, 'f> Fields<'a, 'f> {
     }
 
     /// A field that may be absent, with what then counts.
-    pub fn or<T>(&mut self, name: &'static str, read: Read<T>, default: T) -> Option<T> {
+    pub fn or<T>(&mut self, name: &'static str, read: ValueParser<T>, default: T) -> Option<T> {
         self.optional(name, read).map(|given| given.unwrap_or(default))
     }
 
     /// A field that is a list of plain values; `None` when absent.
-    pub fn list<T>(&mut self, name: &'static str, read: Read<T>) -> Option<Option<Vec<T>>> {
+    pub fn list<T>(&mut self, name: &'static str, read: ValueParser<T>) -> Option<Option<Vec<T>>> {
         if !self.has(name) {
-            self.asked.push(name);
+            self.known_fields.push(name);
             return Some(None);
         }
         let items = self.items(name);
-        let whole = items.len();
+        let count = items.len();
         let read: Vec<T> = items.iter().filter_map(|item| self.read(item, read)).collect();
-        (read.len() == whole).then_some(Some(read))
+        (read.len() == count).then_some(Some(read))
     }
 
     /// A field that is a mapping whose names are the writer's; empty when absent, `None` when at fault.
     pub fn entries<T>(
         &mut self,
         name: &'static str,
-        read_name: Read<String>,
-        read: Read<T>,
+        read_name: ValueParser<String>,
+        read: ValueParser<T>,
     ) -> Option<BTreeMap<String, T>> {
         let Some(node) = self.take(name) else { return Some(BTreeMap::new()) };
-        let fields = Fields::open(&node, self.faults)?.fields;
-        let mut entry = |key: &Key, value| {
-            let of = Node { file: node.file, path: join(&node.path, &key.name), value };
-            let name = Value { at: key.at, kind: Kind::Text(key.name.clone()) };
-            self.read(&Node { value: &name, ..of.clone() }, read_name).zip(self.read(&of, read))
+        let fields = FieldReader::open(&node, self.errors)?.fields;
+        let mut entry = |key: &FieldKey, value| {
+            let of = SettingNode { file: node.file, path: join(&node.path, &key.name), value };
+            let name = SettingValue { at: key.at, kind: ValueKind::Text(key.name.clone()) };
+            self.read(&SettingNode { value: &name, ..of.clone() }, read_name).zip(self.read(&of, read))
         };
         let entries: Vec<_> = fields.into_iter().map(|(key, value, _taken)| entry(key, value)).collect();
         entries.into_iter().collect()
@@ -177,10 +178,10 @@ impl<'a, 'f> Fields<'a, 'f> {
     }
 
     /// The items of a list; none when it is absent, and a fault when it is not a list.
-    pub fn items(&mut self, name: &'static str) -> Vec<Node<'a>> {
+    pub fn items(&mut self, name: &'static str) -> Vec<SettingNode<'a>> {
         let Some(node) = self.take(name) else { return Vec::new() };
         let Some(items) = node.items() else {
-            self.faults.push(node.fault(format!("must be a list, this is {}", node.value.describe())));
+            self.errors.push(node.error(format!("must be a list, this is {}", node.value.describe())));
             return Vec::new();
         };
         items
@@ -190,32 +191,32 @@ impl<'a, 'f> Fields<'a, 'f> {
     pub fn mappings<T>(
         &mut self,
         name: &'static str,
-        read: impl Fn(&mut Fields<'_, '_>) -> Option<T>,
+        read: impl Fn(&mut FieldReader<'_, '_>) -> Option<T>,
     ) -> Option<Vec<T>> {
-        let before = self.faults.len();
+        let before = self.errors.len();
         let items = self.items(name);
         let read: Vec<T> = items.iter().filter_map(|item| self.mapping_of(item, &read)).collect();
-        (self.faults.len() == before).then_some(read)
+        (self.errors.len() == before).then_some(read)
     }
 
     /// Reads a field that is one mapping or a list of mappings; none when it is absent, `None` when it is at fault.
     pub fn one_or_more<T>(
         &mut self,
         name: &'static str,
-        read: impl Fn(&mut Fields<'_, '_>) -> Option<T>,
+        read: impl Fn(&mut FieldReader<'_, '_>) -> Option<T>,
     ) -> Option<Vec<T>> {
         let Some(node) = self.take(name) else { return Some(Vec::new()) };
         let items = node.items().unwrap_or_else(|| vec![node]);
-        let whole = items.len();
+        let count = items.len();
         let read: Vec<T> = items.iter().filter_map(|item| self.mapping_of(item, &read)).collect();
-        (read.len() == whole).then_some(read)
+        (read.len() == count).then_some(read)
     }
 
     /// Reads a field that is a mapping; inner `None` when it is absent, outer when it is at fault.
     pub fn mapping<T>(
         &mut self,
         name: &'static str,
-        read: impl Fn(&mut Fields<'_, '_>) -> Option<T>,
+        read: impl Fn(&mut FieldReader<'_, '_>) -> Option<T>,
     ) -> Option<Option<T>> {
         match self.take(name) {
             None => Some(None),
@@ -226,19 +227,19 @@ impl<'a, 'f> Fields<'a, 'f> {
     /// Reads one mapping below this one.
     pub fn mapping_of<T>(
         &mut self,
-        node: &Node<'_>,
-        read: &impl Fn(&mut Fields<'_, '_>) -> Option<T>,
+        node: &SettingNode<'_>,
+        read: &impl Fn(&mut FieldReader<'_, '_>) -> Option<T>,
     ) -> Option<T> {
-        let before = self.faults.len();
-        let mut fields = Fields::open(node, self.faults)?;
+        let before = self.errors.len();
+        let mut fields = FieldReader::open(node, self.errors)?;
         let value = read(&mut fields);
         fields.finish();
-        value.filter(|_whole| self.faults.len() == before)
+        value.filter(|_value| self.errors.len() == before)
     }
 
     /// Records a fault of a node below this mapping.
-    pub fn fault(&mut self, fault: Fault) {
-        self.faults.push(fault);
+    pub fn push_error(&mut self, fault: SettingError) {
+        self.errors.push(fault);
     }
 }
 
@@ -249,7 +250,7 @@ fn join(path: &str, name: &str) -> String {
 /// The known name that `wrong` most likely meant.
 fn nearest<'n>(wrong: &str, known: &[&'n str]) -> Option<&'n str> {
     let scored = known.iter().map(|name| (distance(wrong, name), *name));
-    scored.min().filter(|(steps, name)| *steps <= 2.max(name.len() / 3)).map(|(_steps, name)| name)
+    scored.min().filter(|(edits, name)| *edits <= 2.max(name.len() / 3)).map(|(_edits, name)| name)
 }
 
 /// Edits that turn one word into another (Levenshtein), one row at a time.
@@ -275,12 +276,12 @@ fn distance(a: &str, b: &str) -> usize {
 ///
 /// # Errors
 /// What is wrong and the mend, in words.
-pub fn text(value: &Value) -> Result<String, String> {
+pub fn text(value: &SettingValue) -> Result<String, String> {
     match &value.kind {
-        Kind::Text(text) => Ok(text.clone()),
-        Kind::Number(digits) => Ok(digits.clone()),
-        Kind::Bool(_) => Err("must be a text, this is true or false; put it in quotes".to_owned()),
-        Kind::Null | Kind::List(_) | Kind::Map(_) => {
+        ValueKind::Text(text) => Ok(text.clone()),
+        ValueKind::Number(digits) => Ok(digits.clone()),
+        ValueKind::Bool(_) => Err("must be a text, this is true or false; put it in quotes".to_owned()),
+        ValueKind::Null | ValueKind::List(_) | ValueKind::Map(_) => {
             Err(format!("must be a text, this is {}", value.describe()))
         }
     }
@@ -290,11 +291,17 @@ pub fn text(value: &Value) -> Result<String, String> {
 ///
 /// # Errors
 /// What is wrong and the mend, in words.
-pub fn path(value: &Value) -> Result<PathBuf, String> {
+pub fn path(value: &SettingValue) -> Result<PathBuf, String> {
     match &value.kind {
-        Kind::Text(text) if text.is_empty() => Err("may not be empty; name a file or a directory".to_owned()),
-        Kind::Text(text) => Ok(text.into()),
-        Kind::Number(_) | Kind::Bool(_) | Kind::Null | Kind::List(_) | Kind::Map(_) => {
+        ValueKind::Text(text) if text.is_empty() => {
+            Err("may not be empty; name a file or a directory".to_owned())
+        }
+        ValueKind::Text(text) => Ok(text.into()),
+        ValueKind::Number(_)
+        | ValueKind::Bool(_)
+        | ValueKind::Null
+        | ValueKind::List(_)
+        | ValueKind::Map(_) => {
             Err(format!("must be a text, this is {}; put a path in quotes", value.describe()))
         }
     }
@@ -304,7 +311,7 @@ pub fn path(value: &Value) -> Result<PathBuf, String> {
 ///
 /// # Errors
 /// What is wrong and the mend, in words.
-pub fn word<T: FromStr<Err = base::IdError>>(value: &Value) -> Result<T, String> {
+pub fn word<T: FromStr<Err = base::IdError>>(value: &SettingValue) -> Result<T, String> {
     let text = text(value)?;
     text.parse().map_err(|error| format!("{text:?} {error}"))
 }
@@ -313,7 +320,7 @@ pub fn word<T: FromStr<Err = base::IdError>>(value: &Value) -> Result<T, String>
 ///
 /// # Errors
 /// What is wrong and the mend, in words.
-pub fn address(value: &Value) -> Result<SocketAddr, String> {
+pub fn address(value: &SettingValue) -> Result<SocketAddr, String> {
     let text = text(value)?;
     text.parse().map_err(|_bad| {
         format!("{text:?} is not an address and a port, such as 127.0.0.1:7000 or [::1]:7000")
@@ -324,7 +331,7 @@ pub fn address(value: &Value) -> Result<SocketAddr, String> {
 ///
 /// # Errors
 /// What is wrong and the mend, in words.
-pub fn collector(value: &Value) -> Result<String, String> {
+pub fn collector(value: &SettingValue) -> Result<String, String> {
     let given = text(value)?;
     let uri = given.parse::<http::Uri>().ok();
     let good = uri.is_some_and(|uri| {
@@ -342,12 +349,14 @@ pub fn collector(value: &Value) -> Result<String, String> {
 ///
 /// # Errors
 /// What is wrong and the mend, in words.
-pub fn flag(value: &Value) -> Result<bool, String> {
+pub fn flag(value: &SettingValue) -> Result<bool, String> {
     match value.kind {
-        Kind::Bool(flag) => Ok(flag),
-        Kind::Null | Kind::Number(_) | Kind::Text(_) | Kind::List(_) | Kind::Map(_) => {
-            Err(format!("must be true or false, this is {}", value.describe()))
-        }
+        ValueKind::Bool(flag) => Ok(flag),
+        ValueKind::Null
+        | ValueKind::Number(_)
+        | ValueKind::Text(_)
+        | ValueKind::List(_)
+        | ValueKind::Map(_) => Err(format!("must be true or false, this is {}", value.describe())),
     }
 }
 
@@ -355,8 +364,8 @@ pub fn flag(value: &Value) -> Result<bool, String> {
 ///
 /// # Errors
 /// What is wrong and the mend, in words.
-pub fn whole<T: FromStr>(value: &Value) -> Result<T, String> {
-    let (Kind::Number(digits) | Kind::Text(digits)) = &value.kind else {
+pub fn whole<T: FromStr>(value: &SettingValue) -> Result<T, String> {
+    let (ValueKind::Number(digits) | ValueKind::Text(digits)) = &value.kind else {
         return Err(format!("must be a whole number, this is {}", value.describe()));
     };
     if digits.is_empty() || !digits.bytes().all(|byte| byte.is_ascii_digit()) {
@@ -369,10 +378,10 @@ pub fn whole<T: FromStr>(value: &Value) -> Result<T, String> {
 ///
 /// # Errors
 /// What is wrong and the mend, in words.
-pub fn dollars(value: &Value) -> Result<NanoUsd, String> {
+pub fn dollars(value: &SettingValue) -> Result<NanoUsd, String> {
     match &value.kind {
-        Kind::Number(digits) | Kind::Text(digits) => decimal::dollars(digits),
-        Kind::Null | Kind::Bool(_) | Kind::List(_) | Kind::Map(_) => {
+        ValueKind::Number(digits) | ValueKind::Text(digits) => decimal::dollars(digits),
+        ValueKind::Null | ValueKind::Bool(_) | ValueKind::List(_) | ValueKind::Map(_) => {
             Err(format!("must be an amount of dollars, this is {}", value.describe()))
         }
     }
@@ -382,10 +391,10 @@ pub fn dollars(value: &Value) -> Result<NanoUsd, String> {
 ///
 /// # Errors
 /// What is wrong and the mend, in words.
-pub fn number(value: &Value) -> Result<String, String> {
+pub fn number(value: &SettingValue) -> Result<String, String> {
     match &value.kind {
-        Kind::Number(digits) | Kind::Text(digits) => Ok(digits.clone()),
-        Kind::Null | Kind::Bool(_) | Kind::List(_) | Kind::Map(_) => {
+        ValueKind::Number(digits) | ValueKind::Text(digits) => Ok(digits.clone()),
+        ValueKind::Null | ValueKind::Bool(_) | ValueKind::List(_) | ValueKind::Map(_) => {
             Err(format!("must be a number, this is {}", value.describe()))
         }
     }
@@ -395,6 +404,6 @@ pub fn number(value: &Value) -> Result<String, String> {
 ///
 /// # Errors
 /// What is wrong, in words.
-pub fn positive<T: FromStr + Default + PartialOrd>(value: &Value) -> Result<T, String> {
+pub fn positive<T: FromStr + Default + PartialOrd>(value: &SettingValue) -> Result<T, String> {
     Some(whole(value)?).filter(|number| *number > T::default()).ok_or_else(|| "must be at least 1".to_owned())
 }

@@ -4,20 +4,21 @@
 //! keep the digits that were written, so that money is never read through a float. Nothing here opens a file.
 
 pub mod decimal;
-mod fault;
+mod error;
 mod fields;
-mod place;
+mod host;
 mod redact;
 mod toml_file;
 mod value;
 mod yaml;
 
-pub use fault::{Fault, list as list_faults};
+pub use error::{SettingError, list as list_faults};
 pub use fields::{
-    Fields, Node, Read, address, collector, dollars, flag, number, path, positive, text, whole, word,
+    FieldReader, SettingNode, ValueParser, address, collector, dollars, flag, number, path, positive, text,
+    whole, word,
 };
-pub use place::{HostPort, host_port};
+pub use host::{HostPort, host_port};
 pub use redact::redact;
 pub use toml_file::toml;
-pub use value::{Broken, Key, Kind, Place, Value};
+pub use value::{FieldKey, SettingValue, SourcePosition, SyntaxError, ValueKind};
 pub use yaml::yaml;

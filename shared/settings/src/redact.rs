@@ -10,10 +10,10 @@ const PREFIXES: [&str; 14] = [
 ];
 
 /// A word with one of [`PREFIXES`] is a secret from this length on.
-const SHORTEST_PREFIXED: usize = 12;
+const MIN_PREFIXED_LEN: usize = 12;
 
 /// A run of letters and digits looks random from this length on. Names have separators long before it.
-const SHORTEST_RANDOM: usize = 20;
+const MIN_RANDOM_LEN: usize = 20;
 
 /// `text` with every word that looks like a secret replaced by stars. Digests behind `sha256:` stay.
 #[must_use]
@@ -33,7 +33,7 @@ pub fn redact(text: &str) -> String {
 /// behind the first word is starred.
 pub(crate) fn redact_field(name: &str) -> String {
     let word = name.split(|c| !is_word_character(c) || c == '=').next().unwrap_or_default();
-    let is_random = word.len() >= SHORTEST_RANDOM && word.bytes().any(|byte| byte.is_ascii_digit());
+    let is_random = word.len() >= MIN_RANDOM_LEN && word.bytes().any(|byte| byte.is_ascii_digit());
     if is_random || looks_secret(word) {
         STARS.to_owned()
     } else if word.len() < name.len() {
@@ -48,12 +48,11 @@ fn is_word_character(c: char) -> bool {
 }
 
 fn looks_secret(word: &str) -> bool {
-    let is_prefixed = |part: &str| {
-        part.len() >= SHORTEST_PREFIXED && PREFIXES.iter().any(|prefix| part.starts_with(prefix))
-    };
+    let is_prefixed =
+        |part: &str| part.len() >= MIN_PREFIXED_LEN && PREFIXES.iter().any(|prefix| part.starts_with(prefix));
     let is_random = |run: &str| {
         let digits = run.bytes().filter(u8::is_ascii_digit).count();
-        run.len() >= SHORTEST_RANDOM && (1..run.len()).contains(&digits)
+        run.len() >= MIN_RANDOM_LEN && (1..run.len()).contains(&digits)
     };
     word.split(['/', '=']).any(is_prefixed) || word.split(|c: char| !c.is_ascii_alphanumeric()).any(is_random)
 }

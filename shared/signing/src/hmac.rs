@@ -2,9 +2,9 @@
 
 use base::template;
 use data_encoding::{BASE64, HEXLOWER};
-use wire::catalog::{Encoding, Hmac};
+use wire::catalog::{Hmac, SignatureEncoding};
 
-use crate::{BadCredential, Request, calendar, mac, pair, sha256_hex};
+use crate::{CredentialFormatError, SignableRequest, mac, sha256_hex, split_credential, to_datetime};
 
 /// What both the signed text and the headers may name. The text may name `body` too, the headers `signature`.
 pub const PLACEHOLDERS: [&str; 9] =
@@ -13,13 +13,13 @@ pub const PLACEHOLDERS: [&str; 9] =
 /// The headers that sign `request`; `nonce` is drawn for it.
 ///
 /// # Errors
-/// [`BadCredential`] when it lacks the key's id.
+/// [`CredentialFormatError`] when it lacks the key's id.
 pub fn sign<'a>(
     scheme: &'a Hmac,
     credential: &str,
-    request: &Request<'_>,
+    request: &SignableRequest<'_>,
     nonce: u128,
-) -> Result<Vec<(&'a str, String)>, BadCredential> {
+) -> Result<Vec<(&'a str, String)>, CredentialFormatError> {
     let (id, secret) = key(scheme, credential)?;
     let value = |name: &str| match name {
         "method" => request.method.to_owned(),
@@ -29,21 +29,28 @@ pub fn sign<'a>(
         "body_sha256" => sha256_hex(request.body),
         "timestamp" => (request.at.as_millis() / 1_000).to_string(),
         "timestamp_ms" => request.at.as_millis().to_string(),
-        "date" => httpdate::fmt_http_date(calendar(request.at).into()),
+        "date" => httpdate::fmt_http_date(to_datetime(request.at).into()),
         "nonce" => format!("{nonce:032x}"),
         "key_id" => id.to_owned(),
         _unknown => String::new(),
     };
     let tag = mac(secret.as_bytes(), &template::fill(&scheme.sign, value));
     let signature = match scheme.encoding {
-        Encoding::Hex => HEXLOWER.encode(&tag),
-        Encoding::Base64 => BASE64.encode(&tag),
+        SignatureEncoding::Hex => HEXLOWER.encode(&tag),
+        SignatureEncoding::Base64 => BASE64.encode(&tag),
     };
     let signed = |name: &str| if name == "signature" { signature.clone() } else { value(name) };
     Ok(scheme.headers.iter().map(|(name, text)| (name.as_str(), template::fill(text, signed))).collect())
 }
 
-pub(crate) fn key<'a>(scheme: &Hmac, credential: &'a str) -> Result<(&'a str, &'a str), BadCredential> {
+pub(crate) fn key<'a>(
+    scheme: &Hmac,
+    credential: &'a str,
+) -> Result<(&'a str, &'a str), CredentialFormatError> {
     let mut names = scheme.headers.values().chain([&scheme.sign]).flat_map(|text| template::names(text));
-    if names.any(|name| name == "key_id") { pair(credential, "KEY_ID:SECRET") } else { Ok(("", credential)) }
+    if names.any(|name| name == "key_id") {
+        split_credential(credential, "KEY_ID:SECRET")
+    } else {
+        Ok(("", credential))
+    }
 }

@@ -8,16 +8,16 @@ use rustls_pki_types::pem::PemObject as _;
 use serde_json::{Value, json};
 use wire::catalog::{Jwt, JwtAlgorithm};
 
-use crate::{BadCredential, mac};
+use crate::{CredentialFormatError, mac};
 
-const NO_RSA_KEY: BadCredential =
-    BadCredential("an RSA private key of 2048, 3072 or 4096 bits in PEM, not encrypted");
+const NO_RSA_KEY: CredentialFormatError =
+    CredentialFormatError("an RSA private key of 2048, 3072 or 4096 bits in PEM, not encrypted");
 
 /// A token issued `at`; `id` is drawn for it.
 ///
 /// # Errors
-/// [`BadCredential`] when it is no key of the algorithm.
-pub fn sign(scheme: &Jwt, credential: &str, at: WallMs, id: u128) -> Result<String, BadCredential> {
+/// [`CredentialFormatError`] when it is no key of the algorithm.
+pub fn sign(scheme: &Jwt, credential: &str, at: WallMs, id: u128) -> Result<String, CredentialFormatError> {
     let key_id = scheme.key_id.as_ref().map(|id| ("kid", json!(id)));
     let header: Value =
         [("alg", json!(scheme.algorithm)), ("typ", json!("JWT"))].into_iter().chain(key_id).collect();
@@ -37,7 +37,7 @@ pub fn sign(scheme: &Jwt, credential: &str, at: WallMs, id: u128) -> Result<Stri
     Ok(format!("{signed}.{}", BASE64URL_NOPAD.encode(&signature)))
 }
 
-pub(crate) fn rsa_key(pem: &str) -> Result<RsaKeyPair, BadCredential> {
+pub(crate) fn rsa_key(pem: &str) -> Result<RsaKeyPair, CredentialFormatError> {
     let key = PrivateKeyDer::from_pem_slice(pem.as_bytes()).map_err(|_no_pem| NO_RSA_KEY)?;
     let der = key.secret_der();
     RsaKeyPair::from_pkcs8(der)
@@ -45,7 +45,7 @@ pub(crate) fn rsa_key(pem: &str) -> Result<RsaKeyPair, BadCredential> {
         .map_err(|_rejected| NO_RSA_KEY)
 }
 
-fn rsa_signature(key: &RsaKeyPair, text: &str) -> Result<Vec<u8>, BadCredential> {
+fn rsa_signature(key: &RsaKeyPair, text: &str) -> Result<Vec<u8>, CredentialFormatError> {
     #[expect(
         clippy::disallowed_methods,
         reason = "the library asks for a source that this padding never draws from"

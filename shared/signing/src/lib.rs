@@ -18,11 +18,11 @@ const RESERVED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b
 /// A credential that its scheme cannot use.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("must be {0}")]
-pub struct BadCredential(&'static str);
+pub struct CredentialFormatError(&'static str);
 
 /// A request to be signed.
 #[derive(Clone, Copy, Debug)]
-pub struct Request<'a> {
+pub struct SignableRequest<'a> {
     /// In upper case.
     pub method: &'a str,
     /// As in the header `host`.
@@ -38,13 +38,13 @@ pub struct Request<'a> {
 /// Checks that `auth` can use `credential`.
 ///
 /// # Errors
-/// [`BadCredential`] says what it takes.
-pub fn check(auth: &Auth, credential: &str) -> Result<(), BadCredential> {
+/// [`CredentialFormatError`] says what it takes.
+pub fn check(auth: &Auth, credential: &str) -> Result<(), CredentialFormatError> {
     let visible = !credential.is_empty() && credential.bytes().all(|byte| byte.is_ascii_graphic());
     match auth {
         Auth::Jwt(jwt) if jwt.algorithm == JwtAlgorithm::Rs256 => jwt::rsa_key(credential).map(drop),
         _any if !visible => {
-            Err(BadCredential("visible ASCII characters without spaces, as a header can carry"))
+            Err(CredentialFormatError("visible ASCII characters without spaces, as a header can carry"))
         }
         Auth::Oauth2(_) => oauth2::client(credential).map(drop),
         Auth::Hmac(scheme) => hmac::key(scheme, credential).map(drop),
@@ -55,15 +55,18 @@ pub fn check(auth: &Auth, credential: &str) -> Result<(), BadCredential> {
 
 /// `text` as it may stand in a segment of a path, a query or a form.
 #[must_use]
-pub fn encoded(text: &str) -> String {
+pub fn percent_encode(text: &str) -> String {
     utf8_percent_encode(text, RESERVED).to_string()
 }
 
-fn pair<'a>(credential: &'a str, form: &'static str) -> Result<(&'a str, &'a str), BadCredential> {
+fn split_credential<'a>(
+    credential: &'a str,
+    form: &'static str,
+) -> Result<(&'a str, &'a str), CredentialFormatError> {
     credential
         .split_once(':')
         .filter(|(id, secret)| !id.is_empty() && !secret.is_empty())
-        .ok_or(BadCredential(form))
+        .ok_or(CredentialFormatError(form))
 }
 
 fn sha256_hex(bytes: &[u8]) -> String {
@@ -75,7 +78,7 @@ fn mac(key: &[u8], text: &str) -> Vec<u8> {
 }
 
 /// The calendar ends with the year 9999; a clock beyond it signs nothing that is accepted.
-fn calendar(at: WallMs) -> time::OffsetDateTime {
+fn to_datetime(at: WallMs) -> time::OffsetDateTime {
     let seconds = i64::try_from(at.as_millis() / 1_000).unwrap_or_default();
     time::OffsetDateTime::from_unix_timestamp(seconds).unwrap_or(time::OffsetDateTime::UNIX_EPOCH)
 }

@@ -7,11 +7,11 @@ use percent_encoding::percent_decode_str;
 use serde_json::Value;
 use wire::catalog::{ClientAuth, Oauth2};
 
-use crate::{BadCredential, encoded, pair};
+use crate::{CredentialFormatError, percent_encode, split_credential};
 
 /// Seconds that a token is used for whose answer tells none, and that any is used for at most.
-const UNTOLD_S: u64 = 300;
-const LONGEST_S: u64 = 24 * 3_600;
+const DEFAULT_LIFETIME_S: u64 = 300;
+const MAX_LIFETIME_S: u64 = 24 * 3_600;
 
 /// The codes of RFC 6749 §5.2.
 const ERRORS: [&str; 6] = [
@@ -25,27 +25,28 @@ const ERRORS: [&str; 6] = [
 
 /// A request for a token.
 #[expect(missing_debug_implementations, reason = "all of it is secret")]
-pub struct Grant {
+pub struct TokenRequest {
     /// Its body, as `application/x-www-form-urlencoded`.
     pub form: String,
     /// Its header `authorization`.
     pub authorization: Option<String>,
 }
 
-impl Grant {
+impl TokenRequest {
     /// For client credentials. A colon within the client's id is written `%3A`.
     ///
     /// # Errors
-    /// [`BadCredential`] when it lacks the id or the secret.
-    pub fn of_client(scheme: &Oauth2, credential: &str) -> Result<Self, BadCredential> {
+    /// [`CredentialFormatError`] when it lacks the id or the secret.
+    pub fn client_credentials(scheme: &Oauth2, credential: &str) -> Result<Self, CredentialFormatError> {
         let (id, secret) = client(credential)?;
         let id = percent_decode_str(id).decode_utf8_lossy();
         let mut params = vec![("grant_type", "client_credentials")];
         params.extend(scheme.params.iter().map(|(name, value)| (name.as_str(), value.as_str())));
         let authorization = match scheme.client_auth {
-            ClientAuth::Basic => {
-                Some(format!("Basic {}", BASE64.encode([&id, secret].map(encoded).join(":").as_bytes())))
-            }
+            ClientAuth::Basic => Some(format!(
+                "Basic {}",
+                BASE64.encode([&id, secret].map(percent_encode).join(":").as_bytes())
+            )),
             ClientAuth::Post => {
                 params.extend([("client_id", &*id), ("client_secret", secret)]);
                 None
@@ -56,7 +57,7 @@ impl Grant {
 
     /// For a signed token.
     #[must_use]
-    pub fn of_assertion(token: &str) -> Self {
+    pub fn jwt_bearer(token: &str) -> Self {
         let form =
             form(&[("grant_type", "urn:ietf:params:oauth:grant-type:jwt-bearer"), ("assertion", token)]);
         Self { form, authorization: None }
@@ -73,9 +74,13 @@ pub fn token(body: &[u8]) -> Option<(String, Duration)> {
     let visible = !token.is_empty() && token.bytes().all(|byte| byte.is_ascii_graphic());
     // Microsoft's first endpoint writes the number as a string.
     let seconds =
-        body.get("expires_in").and_then(|told| told.as_u64().or_else(|| told.as_str()?.parse().ok()));
-    (bearer && visible)
-        .then(|| (token.to_owned(), Duration::from_secs(seconds.unwrap_or(UNTOLD_S).clamp(1, LONGEST_S))))
+        body.get("expires_in").and_then(|value| value.as_u64().or_else(|| value.as_str()?.parse().ok()));
+    (bearer && visible).then(|| {
+        (
+            token.to_owned(),
+            Duration::from_secs(seconds.unwrap_or(DEFAULT_LIFETIME_S).clamp(1, MAX_LIFETIME_S)),
+        )
+    })
 }
 
 /// The standard code of a refusal. Its other words are not read: they may repeat the credential.
@@ -86,12 +91,14 @@ pub fn error(body: &[u8]) -> Option<&'static str> {
     ERRORS.into_iter().find(|known| code == known)
 }
 
-pub(crate) fn client(credential: &str) -> Result<(&str, &str), BadCredential> {
-    pair(credential, "CLIENT_ID:CLIENT_SECRET")
+pub(crate) fn client(credential: &str) -> Result<(&str, &str), CredentialFormatError> {
+    split_credential(credential, "CLIENT_ID:CLIENT_SECRET")
 }
 
 fn form(params: &[(&str, &str)]) -> String {
-    let params: Vec<_> =
-        params.iter().map(|(name, value)| format!("{}={}", encoded(name), encoded(value))).collect();
+    let params: Vec<_> = params
+        .iter()
+        .map(|(name, value)| format!("{}={}", percent_encode(name), percent_encode(value)))
+        .collect();
     params.join("&")
 }

@@ -4,22 +4,24 @@ use data_encoding::HEXLOWER;
 use percent_encoding::percent_decode_str;
 use wire::catalog::Sigv4;
 
-use crate::{BadCredential, Request, calendar, encoded, mac, pair, sha256_hex};
+use crate::{
+    CredentialFormatError, SignableRequest, mac, percent_encode, sha256_hex, split_credential, to_datetime,
+};
 
 const ALGORITHM: &str = "AWS4-HMAC-SHA256";
 
 /// The headers that sign `request`: its method, target, host, time and body.
 ///
 /// # Errors
-/// [`BadCredential`] when it is no access key.
+/// [`CredentialFormatError`] when it is no access key.
 pub fn sign(
     scheme: &Sigv4,
     credential: &str,
-    request: &Request<'_>,
-) -> Result<Vec<(&'static str, String)>, BadCredential> {
+    request: &SignableRequest<'_>,
+) -> Result<Vec<(&'static str, String)>, CredentialFormatError> {
     let (id, rest) = key(credential)?;
     let (secret, token) = rest.split_once(':').map_or((rest, None), |(secret, token)| (secret, Some(token)));
-    let at = calendar(request.at);
+    let at = to_datetime(request.at);
     let day = format!("{:04}{:02}{:02}", at.year(), u8::from(at.month()), at.day());
     let time = format!("{day}T{:02}{:02}{:02}Z", at.hour(), at.minute(), at.second());
     let mut headers = vec![("x-amz-date", time.clone())];
@@ -44,15 +46,15 @@ pub fn sign(
     Ok(headers)
 }
 
-pub(crate) fn key(credential: &str) -> Result<(&str, &str), BadCredential> {
-    pair(credential, "ACCESS_KEY_ID:SECRET_ACCESS_KEY, with :SESSION_TOKEN where there is one")
+pub(crate) fn key(credential: &str) -> Result<(&str, &str), CredentialFormatError> {
+    split_credential(credential, "ACCESS_KEY_ID:SECRET_ACCESS_KEY, with :SESSION_TOKEN where there is one")
 }
 
 /// Two lines: the path, encoded once more than on the wire; and the query, encoded once and sorted.
 fn canonical_target(target: &str) -> String {
     let (path, query) = target.split_once('?').unwrap_or((target, ""));
-    let path: Vec<_> = path.split('/').map(encoded).collect();
-    let once = |text| encoded(&percent_decode_str(text).decode_utf8_lossy());
+    let path: Vec<_> = path.split('/').map(percent_encode).collect();
+    let once = |text| percent_encode(&percent_decode_str(text).decode_utf8_lossy());
     let members = query.split('&').filter(|member| !member.is_empty());
     let pairs = members.map(|member| member.split_once('=').unwrap_or((member, "")));
     let mut pairs: Vec<_> = pairs.map(|(name, value)| [once(name), once(value)]).collect();

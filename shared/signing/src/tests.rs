@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
-use wire::catalog::{ClientAuth, Encoding, Hmac, Jwt, Oauth2, Sigv4};
+use wire::catalog::{ClientAuth, Hmac, Jwt, Oauth2, SignatureEncoding, Sigv4};
 
 use super::*;
 
-const REQUEST: Request<'_> = Request {
+const REQUEST: SignableRequest<'_> = SignableRequest {
     method: "POST",
     host: "models.example:8443",
     target: "/model/arn%3Aaws%2Fv1%3A0/converse?b=2&a=x%20y",
@@ -38,8 +38,8 @@ fn aws_signatures_are_those_of_its_sdk() {
 fn a_described_text_is_signed() {
     let sign = "{{method}} {{host}} {{path}} {{timestamp}} {{timestamp_ms}} {{body_sha256}} {{body}}";
     for (encoding, signature) in [
-        (Encoding::Hex, "9f367283f23c29e57e5bbc9c13e29fb6f8a79362bfd2dcd1dde41a2a2c09b8b8"),
-        (Encoding::Base64, "nzZyg/I8KeV+W7ycE+Kftvink2K/0tzR3eQaKiwJuLg="),
+        (SignatureEncoding::Hex, "9f367283f23c29e57e5bbc9c13e29fb6f8a79362bfd2dcd1dde41a2a2c09b8b8"),
+        (SignatureEncoding::Base64, "nzZyg/I8KeV+W7ycE+Kftvink2K/0tzR3eQaKiwJuLg="),
     ] {
         let headers = [("x-sig".into(), "{{key_id}} {{date}} {{nonce}} {{signature}}".into())].into();
         let scheme = Hmac { sign: sign.into(), headers, encoding };
@@ -72,7 +72,7 @@ fn a_client_is_named_once_and_encoded() {
     let grant = |client_auth| {
         let scheme =
             Oauth2 { token_url: String::new(), params: [("scope".into(), "a b".into())].into(), client_auth };
-        let grant = oauth2::Grant::of_client(&scheme, "urn%3Aid:s&:t").unwrap();
+        let grant = oauth2::TokenRequest::client_credentials(&scheme, "urn%3Aid:s&:t").unwrap();
         (grant.form, grant.authorization)
     };
     let form = "grant_type=client_credentials&scope=a%20b";

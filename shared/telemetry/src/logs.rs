@@ -7,7 +7,7 @@ use tracing_subscriber::fmt;
 use tracing_subscriber::prelude::*;
 use tracing_subscriber::util::TryInitError;
 
-use queue::Queue;
+use queue::LogQueue;
 
 /// How log lines look.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -32,7 +32,7 @@ pub enum LogError {
     },
     /// Logs were set up before.
     #[error("logs are already set up")]
-    Again(#[from] TryInitError),
+    AlreadyInitialized(#[from] TryInitError),
     /// The operating system gave no thread.
     #[error("cannot start the thread that writes logs")]
     Thread(#[from] std::io::Error),
@@ -41,16 +41,16 @@ pub enum LogError {
 /// This process's logs. Dropping it waits for the lines so far to be written, for two seconds at most.
 #[derive(Debug)]
 #[must_use = "a process that ends before this is dropped loses its last lines"]
-pub struct Logs(Queue);
+pub struct LogGuard(LogQueue);
 
-impl Logs {
+impl LogGuard {
     /// Ends the logs with a text as it is, such as why the process fails. Written directly, that could keep it from ever ending.
     pub fn end_with(self, text: &str) {
         self.0.put_last(text);
     }
 }
 
-impl Drop for Logs {
+impl Drop for LogGuard {
     fn drop(&mut self) {
         self.0.drain();
     }
@@ -61,15 +61,16 @@ impl Drop for Logs {
 ///
 /// # Errors
 /// [`LogError`] when the filter is malformed, logs were set up before, or no thread can be started.
-pub fn init(format: Format, filter: &str) -> Result<Logs, LogError> {
+pub fn init(format: Format, filter: &str) -> Result<LogGuard, LogError> {
     let filter = EnvFilter::try_new(filter)
         .map_err(|source| LogError::Filter { filter: filter.to_owned(), source })?;
-    let tell = |lines| tracing::warn!(lines, "logs were dropped: standard error took them too slowly");
-    let queue = Queue::start(std::io::stderr(), tell)?;
+    let report_dropped =
+        |lines| tracing::warn!(lines, "logs were dropped: standard error took them too slowly");
+    let queue = LogQueue::start(std::io::stderr(), report_dropped)?;
     let registry = tracing_subscriber::registry().with(filter);
     match format {
         Format::Text => registry.with(fmt::layer().with_writer(queue.clone())).try_init()?,
         Format::Json => registry.with(fmt::layer().json().with_writer(queue.clone())).try_init()?,
     }
-    Ok(Logs(queue))
+    Ok(LogGuard(queue))
 }

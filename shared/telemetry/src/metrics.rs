@@ -13,10 +13,10 @@ mod regions;
 mod runtime;
 
 pub use central::{BudgetLevels, CentralMetrics};
-pub use edge::{BudgetGauges, EdgeMetrics, ModelMetrics, Path, TenantMetrics};
+pub use edge::{AttemptPath, BudgetGauges, EdgeMetrics, ModelMetrics, TenantMetrics};
 pub use geo::GeoMetrics;
-pub use keys::{KeyAway, KeyLevels, KeyMetrics, KeyResult};
-pub use queue::{QueueMetrics, Waits};
+pub use keys::{KeyCooldownLabel, KeyLevels, KeyMetrics, KeyResult};
+pub use queue::{QueueDepthGuard, QueueMetrics};
 pub use recalls::RecallMetrics;
 pub use regions::{PlanMetrics, SteeringMetrics};
 
@@ -26,35 +26,35 @@ use std::sync::Arc;
 use prometheus_client::encoding::text;
 use prometheus_client::registry::{Metric as Registrable, Registry};
 
-use crate::names::Metric;
+use crate::names::MetricDescriptor;
 
 /// A node's metrics, ready to be scraped.
 #[derive(Clone, Debug)]
-pub struct Exposition(Arc<Registry>);
+pub struct MetricsExporter(Arc<Registry>);
 
 /// What a scraper reads.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Page {
+pub struct MetricsPage {
     /// Its `content-type`.
     pub content_type: &'static str,
     /// The metrics.
     pub text: String,
 }
 
-impl Exposition {
+impl MetricsExporter {
     /// The text a scraper reads, by its `accept` header: `OpenMetrics` 1.0 for those who ask for it, as Prometheus does,
     /// else Prometheus' own format 0.0.4.
     ///
     /// # Errors
     /// [`fmt::Error`] when a metric cannot be written, which only a fault in the encoder causes.
-    pub fn render(&self, accept: Option<&str>) -> Result<Page, fmt::Error> {
+    pub fn render(&self, accept: Option<&str>) -> Result<MetricsPage, fmt::Error> {
         let mut text = String::new();
         text::encode(&mut text, &self.0)?;
         if accept.is_some_and(|accept| accept.contains("application/openmetrics-text")) {
             let content_type = "application/openmetrics-text; version=1.0.0; charset=utf-8";
-            return Ok(Page { content_type, text });
+            return Ok(MetricsPage { content_type, text });
         }
-        Ok(Page { content_type: "text/plain; version=0.0.4; charset=utf-8", text: plain(&text) })
+        Ok(MetricsPage { content_type: "text/plain; version=0.0.4; charset=utf-8", text: plain(&text) })
     }
 }
 
@@ -64,9 +64,9 @@ fn plain(open: &str) -> String {
     // The help stands before the type that tells a counter.
     let mut help: Option<(&str, &str)> = None;
     for line in open.lines() {
-        if let Some(told) = line.strip_prefix("# HELP ") {
-            help = told.split_once(' ');
-        } else if let Some((name, kind)) = line.strip_prefix("# TYPE ").and_then(|told| told.split_once(' '))
+        if let Some(rest) = line.strip_prefix("# HELP ") {
+            help = rest.split_once(' ');
+        } else if let Some((name, kind)) = line.strip_prefix("# TYPE ").and_then(|rest| rest.split_once(' '))
         {
             let total = if kind == "counter" { "_total" } else { "" };
             if let Some((_, text)) = help.take() {
@@ -81,7 +81,7 @@ fn plain(open: &str) -> String {
     plain
 }
 
-fn register<M: Registrable + Clone>(registry: &mut Registry, metric: Metric, value: &M) {
+fn register<M: Registrable + Clone>(registry: &mut Registry, metric: MetricDescriptor, value: &M) {
     registry.register(metric.name, metric.help, value.clone());
 }
 
@@ -104,7 +104,7 @@ mod tests {
         let mut registry = Registry::default();
         registry.register("calls", "Calls made", Counter::<u64>::default());
         registry.register("open", "Calls open", Gauge::<i64>::default());
-        let exposition = Exposition(Arc::new(registry));
+        let exposition = MetricsExporter(Arc::new(registry));
         let open =
             exposition.render(Some("application/openmetrics-text;version=1.0.0;q=0.6,*/*;q=0.1")).unwrap();
         assert!(open.text.ends_with("# EOF\n") && open.content_type.contains("openmetrics"), "{open:?}");

@@ -2,7 +2,7 @@
 
 /// Name (without the `_total` that counters get) and help of a metric.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Metric {
+pub struct MetricDescriptor {
     /// The name as registered.
     pub name: &'static str,
     /// What it counts, with its unit.
@@ -44,10 +44,10 @@ metrics! {
     TENANT_COST = "portolan_tenant_cost_nanousd", "Money charged in billionths of a dollar, by tenant";
     ATTEMPTS = "portolan_attempts", "Attempts at targets, by path (local, peer, relay, direct) and result";
     OVERHEAD_ATTEMPTS = "portolan_overhead_attempts", "Failed attempts that may have cost something at their upstream, by path";
-    SPECIAL_ENDS = "portolan_unsettled_drops", "Holds that were dropped without a settlement and charged in full";
+    UNSETTLED_DROPS = "portolan_unsettled_drops", "Holds that were dropped without a settlement and charged in full";
     RECORDS_DROPPED = "portolan_records_dropped", "Call records lost because their sink was slower than the calls";
     SPANS_DROPPED = "portolan_spans_dropped", "Trace spans lost because their sink was slower than the calls";
-    INSTANCES_OUT = "portolan_upstreams_out", "Model servers taken out after failures";
+    INSTANCES_EJECTED = "portolan_upstreams_out", "Model servers taken out after failures";
     TOKENIZERS_MISSING = "portolan_tokenizers_missing", "Tokenizers that models name and this node does not have: their calls are bounded by bytes; `portolan status` and the log say what is wrong and what to do";
     LEASE_WAITS = "portolan_lease_waits", "Calls that had to wait for credit, by result (granted, refused)";
     LEASE_GRANTED = "portolan_lease_granted", "Credit granted to this edge in the open window, in the budget's unit, by budget";
@@ -79,9 +79,9 @@ metrics! {
     SESSIONS = "portolan_edge_sessions", "Edges attached to this node";
     PROPOSAL_SECONDS = "portolan_proposal_seconds", "Time from a proposal to its application, in seconds";
     KEY_CALLS = "portolan_provider_key_calls", "Calls made with a provider's key, by provider, key and result (served, limited, refused, model: the model was refused to it, failed, other: the caller left or was at fault)";
-    KEY_AWAY = "portolan_provider_key_away", "Times that a provider's key was left alone, by provider, key and why (paced: it was limited; spent: its provider said that nothing is left of a limit; suspended: it was refused; model: one model was refused to it)";
+    KEY_COOLDOWNS = "portolan_provider_key_away", "Times that a provider's key was left alone, by provider, key and why (paced: it was limited; spent: its provider said that nothing is left of a limit; suspended: it was refused; model: one model was refused to it)";
     KEY_SERVING = "portolan_provider_key_serving", "1 while a provider's key serves, 0 while it is suspended or paced for all models, by provider and key";
-    KEY_LEFT = "portolan_provider_key_left", "What its provider said last to be left of a key's limits, the least of any model, while that is known, by provider, key and unit (requests, tokens)";
+    KEY_QUOTA_REMAINING = "portolan_provider_key_left", "What its provider said last to be left of a key's limits, the least of any model, while that is known, by provider, key and unit (requests, tokens)";
     RECEIPTS_APPLIED = "portolan_receipts_applied", "Receipts applied";
     USAGE_HEAD = "portolan_usage_head_index", "Index of the last log entry that this node's usage store knows of";
     USAGE_MISSING = "portolan_usage_missing_entries", "Log entries whose receipts this node's usage store lacks and fetches from other nodes";

@@ -10,18 +10,18 @@ use std::time::Duration;
 use base::{Code, ModelName, Name, NanoUsd, RegionName, RequestId, TenantName, Tokens, WallMs};
 use bytes::{Bytes, BytesMut};
 use prometheus_client::metrics::counter::Counter;
-use runtime::{Host, Open, Stop};
+use runtime::{Host, OpenMode, StopToken};
 use serde::Serialize;
 use tokio::sync::mpsc;
 use wire::catalog::Operation;
 use wire::ledger::{Outcome, Usage};
 
-pub use attempt::Attempt;
+pub use attempt::AttemptRecord;
 
 /// Records that may wait for the sink.
-const QUEUE: usize = 8_192;
+const QUEUE_CAPACITY: usize = 8_192;
 /// A record file's size before the next is begun, in bytes.
-const FILE_SIZE: u64 = 64 * 1024 * 1024;
+const MAX_FILE_BYTES: u64 = 64 * 1024 * 1024;
 
 /// Everything worth knowing about one call. Times are microseconds since its first byte came in.
 #[derive(Clone, Debug, Serialize)]
@@ -38,7 +38,7 @@ pub struct CallRecord {
     pub trace: Option<String>,
     /// Who asked; absent when the key was refused.
     #[serde(flatten)]
-    pub caller: Option<Principal>,
+    pub caller: Option<CallerRecord>,
     /// The HTTP version it came by.
     pub http: &'static str,
     /// What was asked to be done; absent when the path was unknown.
@@ -105,16 +105,16 @@ pub struct CallRecord {
     /// What the call cost.
     pub cost: NanoUsd,
     /// Failed attempts that providers may bill; no part of `cost`.
-    pub overhead: Vec<Overhead>,
+    pub overhead: Vec<OverheadRecord>,
     /// Whether the call waited for credit.
     pub waited_for_credit: bool,
     /// Every attempt at every hop, in order.
-    pub hops: Vec<Attempt>,
+    pub hops: Vec<AttemptRecord>,
 }
 
 /// What an attempt was charged to its provider's budgets.
 #[derive(Clone, Debug, Serialize)]
-pub struct Overhead {
+pub struct OverheadRecord {
     /// Who may bill it.
     pub provider: Name,
     /// Input and output.
@@ -128,7 +128,7 @@ pub struct Overhead {
 
 /// Who asked.
 #[derive(Clone, Debug, Serialize)]
-pub struct Principal {
+pub struct CallerRecord {
     /// The tenant.
     pub tenant: TenantName,
     /// The application.
@@ -139,7 +139,7 @@ pub struct Principal {
 
 /// Where records go.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub enum Sink {
+pub enum RecordSink {
     /// Nowhere.
     #[default]
     Off,
@@ -156,45 +156,45 @@ pub enum Sink {
 
 /// Which records are kept.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Sampling {
+pub struct RecordSampling {
     /// Of a thousand calls that ended well, how many.
     pub success_per_mille: u16,
     /// Calls that took longer are always kept.
     pub slow: Duration,
 }
 
-impl Default for Sampling {
+impl Default for RecordSampling {
     /// A tenth of the successes; everything above 10 s.
     fn default() -> Self {
         Self { success_per_mille: 100, slow: Duration::from_secs(10) }
     }
 }
 
-impl Sampling {
+impl RecordSampling {
     /// Whether to keep the record of a call; decided by its identifier, so that every node decides alike.
     #[must_use]
-    pub fn keeps(&self, request: RequestId, outcome: Outcome, total: Duration) -> bool {
-        let drawn = u16::try_from(request.0 % 1_000).unwrap_or_default();
-        outcome != Outcome::Complete || total >= self.slow || drawn < self.success_per_mille
+    pub fn should_record(&self, request: RequestId, outcome: Outcome, total: Duration) -> bool {
+        let bucket = u16::try_from(request.0 % 1_000).unwrap_or_default();
+        outcome != Outcome::Complete || total >= self.slow || bucket < self.success_per_mille
     }
 }
 
 /// Takes records. Cheap to clone.
 #[derive(Clone, Debug, Default)]
-pub struct Recorder {
+pub struct CallRecorder {
     queue: Option<mpsc::Sender<CallRecord>>,
     dropped: Counter,
 }
 
-impl Recorder {
+impl CallRecorder {
     /// A recorder that writes to `sink` until `stop`, then what is left.
     #[must_use]
-    pub fn start(host: &Host, sink: Sink, dropped: Counter, stop: Stop) -> Self {
-        if sink == Sink::Off {
+    pub fn start(host: &Host, sink: RecordSink, dropped: Counter, stop: StopToken) -> Self {
+        if sink == RecordSink::Off {
             return Self { queue: None, dropped };
         }
-        let (queue, records) = mpsc::channel(QUEUE);
-        let writer = Writer {
+        let (queue, records) = mpsc::channel(QUEUE_CAPACITY);
+        let writer = RecordWriter {
             host: host.clone(),
             sink,
             file: None,
@@ -208,12 +208,12 @@ impl Recorder {
 
     /// Whether records go anywhere.
     #[must_use]
-    pub const fn is_on(&self) -> bool {
+    pub const fn is_enabled(&self) -> bool {
         self.queue.is_some()
     }
 
     /// Hands over a record; never waits.
-    pub fn keep(&self, record: CallRecord) {
+    pub fn record(&self, record: CallRecord) {
         if let Some(queue) = &self.queue
             && queue.try_send(record).is_err()
         {
@@ -222,23 +222,23 @@ impl Recorder {
     }
 }
 
-struct Writer {
+struct RecordWriter {
     host: Host,
-    sink: Sink,
-    file: Option<(Box<dyn runtime::File>, u64)>,
+    sink: RecordSink,
+    file: Option<(Box<dyn runtime::DiskFile>, u64)>,
     next: u64,
     failing: bool,
     dropped: Counter,
 }
 
-impl Writer {
-    async fn run(mut self, mut records: mpsc::Receiver<CallRecord>, stop: Stop) {
+impl RecordWriter {
+    async fn run(mut self, mut records: mpsc::Receiver<CallRecord>, stop: StopToken) {
         let mut batch = Vec::with_capacity(256);
         loop {
             let count = tokio::select! {
                 biased;
                 count = records.recv_many(&mut batch, 256) => count,
-                () = stop.wanted() => {
+                () = stop.requested() => {
                     records.close();
                     records.recv_many(&mut batch, 256).await
                 }
@@ -268,15 +268,15 @@ impl Writer {
 
     async fn write(&mut self, lines: Bytes) -> io::Result<()> {
         match self.sink.clone() {
-            Sink::Off => Ok(()),
-            Sink::Stdout => self.host.compute(move || print(&lines)).await.unwrap_or(Ok(())),
-            Sink::Directory { path, keep } => self.append(path, keep, lines).await,
+            RecordSink::Off => Ok(()),
+            RecordSink::Stdout => self.host.compute(move || print(&lines)).await.unwrap_or(Ok(())),
+            RecordSink::Directory { path, keep } => self.append(path, keep, lines).await,
         }
     }
 
     async fn append(&mut self, dir: PathBuf, keep: u32, lines: Bytes) -> io::Result<()> {
-        if self.file.as_ref().is_none_or(|(_, size)| *size >= FILE_SIZE) {
-            self.file = Some((self.begin_file(dir, keep).await?, 0));
+        if self.file.as_ref().is_none_or(|(_, size)| *size >= MAX_FILE_BYTES) {
+            self.file = Some((self.rotate(dir, keep).await?, 0));
         }
         if let Some((file, size)) = &mut self.file {
             let len = lines.len() as u64;
@@ -286,7 +286,7 @@ impl Writer {
         Ok(())
     }
 
-    async fn begin_file(&mut self, dir: PathBuf, keep: u32) -> io::Result<Box<dyn runtime::File>> {
+    async fn rotate(&mut self, dir: PathBuf, keep: u32) -> io::Result<Box<dyn runtime::DiskFile>> {
         let disk = self.host.disk();
         disk.create_dir_all(&dir).await?;
         let mut numbers: Vec<u64> = disk.list(&dir).await?.iter().filter_map(|name| number(name)).collect();
@@ -300,7 +300,7 @@ impl Writer {
         for kept in numbers.iter().skip(surplus) {
             disk.restrict(&dir.join(format!("calls-{kept}.jsonl"))).await;
         }
-        disk.open(&dir.join(format!("calls-{}.jsonl", self.next)), Open::Create).await
+        disk.open(&dir.join(format!("calls-{}.jsonl", self.next)), OpenMode::Create).await
     }
 }
 
@@ -328,8 +328,8 @@ fn lines(records: &[CallRecord]) -> Bytes {
 
 #[cfg(test)]
 mod tests {
-    use runtime::Stopper;
-    use wire::call::{Hop, Note};
+    use runtime::StopHandle;
+    use wire::call::{AttemptNote, Hop};
 
     use super::*;
 
@@ -337,10 +337,10 @@ mod tests {
     async fn records_are_written_as_lines_and_the_rest_on_stop() {
         let dir = tempfile::tempdir().unwrap();
         let host = Host::real();
-        let (stopper, stop) = Stopper::new();
-        let sink = Sink::Directory { path: dir.path().to_owned(), keep: 2 };
-        let (queue, records) = mpsc::channel(QUEUE);
-        let writer = Writer {
+        let (stopper, stop) = StopHandle::new();
+        let sink = RecordSink::Directory { path: dir.path().to_owned(), keep: 2 };
+        let (queue, records) = mpsc::channel(QUEUE_CAPACITY);
+        let writer = RecordWriter {
             host: host.clone(),
             sink,
             file: None,
@@ -349,9 +349,9 @@ mod tests {
             dropped: Counter::default(),
         };
         let task = host.spawn("records", writer.run(records, stop));
-        let recorder = Recorder { queue: Some(queue), dropped: Counter::default() };
-        recorder.keep(record());
-        recorder.keep(record());
+        let recorder = CallRecorder { queue: Some(queue), dropped: Counter::default() };
+        recorder.record(record());
+        recorder.record(record());
         stopper.stop();
         task.await.unwrap();
         let text = host.disk().read(&dir.path().join("calls-0.jsonl")).await.unwrap();
@@ -366,14 +366,15 @@ mod tests {
 
     #[test]
     fn failures_and_slow_calls_are_always_kept() {
-        let none = Sampling { success_per_mille: 0, slow: Duration::from_secs(1) };
+        let none = RecordSampling { success_per_mille: 0, slow: Duration::from_secs(1) };
         let id = RequestId(7);
-        assert!(!none.keeps(id, Outcome::Complete, Duration::ZERO));
-        assert!(none.keeps(id, Outcome::Complete, Duration::from_secs(1)));
-        assert!(none.keeps(id, Outcome::Cut, Duration::ZERO));
-        let tenth = Sampling::default();
-        let kept =
-            (0..10_000).filter(|n| tenth.keeps(RequestId(*n), Outcome::Complete, Duration::ZERO)).count();
+        assert!(!none.should_record(id, Outcome::Complete, Duration::ZERO));
+        assert!(none.should_record(id, Outcome::Complete, Duration::from_secs(1)));
+        assert!(none.should_record(id, Outcome::Cut, Duration::ZERO));
+        let tenth = RecordSampling::default();
+        let kept = (0..10_000)
+            .filter(|n| tenth.should_record(RequestId(*n), Outcome::Complete, Duration::ZERO))
+            .count();
         assert_eq!(kept, 1_000);
     }
 
@@ -388,13 +389,13 @@ mod tests {
             first_byte_us: None,
             total_us: 2,
         };
-        let note = Note {
+        let note = AttemptNote {
             hop: 0,
             status: Some(500),
-            said: "no".to_owned(),
+            message: "no".to_owned(),
             usage: base::Since(Some(Usage::default())),
         };
-        let hops = vec![Attempt::new(&hop, Some(&note))];
+        let hops = vec![AttemptRecord::new(&hop, Some(&note))];
         let record = serde_json::to_value(CallRecord { hops, ..record() }).unwrap();
         let fields =
             |value: &serde_json::Value| value.as_object().unwrap().keys().cloned().collect::<Vec<_>>();
@@ -412,7 +413,7 @@ mod tests {
     }
 
     fn record() -> CallRecord {
-        let principal = Principal {
+        let principal = CallerRecord {
             tenant: "acme".parse().unwrap(),
             app: "web".parse().unwrap(),
             key: "web-1".parse().unwrap(),

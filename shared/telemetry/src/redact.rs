@@ -3,26 +3,26 @@
 
 /// A run of letters and digits without a break is taken for a secret from this length on. Words and names are shorter;
 /// a key of 80 bits in base 32 is as long.
-const LONGEST_WORD: usize = 16;
+const MIN_SECRET_RUN: usize = 16;
 
-const TAKEN_OUT: &str = "[redacted]";
+const REDACTED: &str = "[redacted]";
 
 /// At most `most` characters of `text`, redacted.
 #[must_use]
-pub fn redact(text: &str, most: usize) -> String {
+pub fn redact(text: &str, max_chars: usize) -> String {
     let mut out = String::new();
     let mut after_bearer = false;
     // More is not looked at: what is cut off is not shown.
-    let start: String = text.chars().take(most.saturating_mul(4)).collect();
+    let start: String = text.chars().take(max_chars.saturating_mul(4)).collect();
     for word in start.split(|c: char| c.is_whitespace() || c.is_control()).filter(|word| !word.is_empty()) {
         if !out.is_empty() {
             out.push(' ');
         }
         let secret = after_bearer || is_secret(word);
-        out.push_str(if secret { TAKEN_OUT } else { word });
+        out.push_str(if secret { REDACTED } else { word });
         after_bearer = word.to_ascii_lowercase().ends_with("bearer");
     }
-    match out.char_indices().nth(most) {
+    match out.char_indices().nth(max_chars) {
         Some((end, _cut)) => format!("{}…", out.get(..end).unwrap_or_default().trim_end()),
         None => out,
     }
@@ -31,7 +31,7 @@ pub fn redact(text: &str, most: usize) -> String {
 fn is_secret(word: &str) -> bool {
     let lower = word.to_ascii_lowercase();
     lower.contains("sk-")
-        || lower.split(|c: char| !c.is_ascii_alphanumeric()).any(|run| run.len() >= LONGEST_WORD)
+        || lower.split(|c: char| !c.is_ascii_alphanumeric()).any(|run| run.len() >= MIN_SECRET_RUN)
 }
 
 #[cfg(test)]
@@ -49,7 +49,7 @@ mod tests {
             "key 0123456789abcdef0123456789abcdef is unknown",
         ] {
             let shown = redact(secret, 300);
-            assert!(shown.contains(TAKEN_OUT), "{shown}");
+            assert!(shown.contains(REDACTED), "{shown}");
             for part in ["sk-", "1234", "short1"] {
                 assert!(!shown.contains(part), "{shown}");
             }

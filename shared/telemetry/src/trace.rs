@@ -15,15 +15,15 @@ use opentelemetry_otlp::{SpanExporter, WithExportConfig as _};
 use opentelemetry_sdk::Resource;
 use opentelemetry_sdk::trace::SpanExporter as _;
 use prometheus_client::metrics::counter::Counter;
-use runtime::{Host, Stop};
+use runtime::{Host, StopToken};
 use tokio::sync::mpsc;
 
 /// Spans that may wait for the exporter; more are dropped and counted.
-const QUEUE: usize = 4_096;
+const QUEUE_CAPACITY: usize = 4_096;
 
 /// Where in a trace a piece of work stands.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Context {
+pub struct TraceContext {
     /// The whole trace; never zero.
     pub trace: u128,
     /// This span; never zero.
@@ -32,7 +32,7 @@ pub struct Context {
     pub sampled: bool,
 }
 
-impl Context {
+impl TraceContext {
     /// Reads a `traceparent` header (W3C Trace Context §3.2); a malformed one is `None` and starts a new trace.
     #[must_use]
     pub fn parse(header: &str) -> Option<Self> {
@@ -75,7 +75,7 @@ impl Context {
     }
 }
 
-impl fmt::Display for Context {
+impl fmt::Display for TraceContext {
     /// The `traceparent` header.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "00-{:032x}-{:016x}-{:02x}", self.trace, self.span, u8::from(self.sampled))
@@ -84,28 +84,28 @@ impl fmt::Display for Context {
 
 /// Which side of a call a span describes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Side {
+pub enum SpanRole {
     /// Answering someone.
     Server,
     /// Asking someone.
     Client,
     /// Neither: work within a node.
-    Inner,
+    Internal,
 }
 
 /// A finished piece of work.
 #[derive(Clone, Debug)]
-pub struct Span {
+pub struct FinishedSpan {
     /// Where it stands.
-    pub context: Context,
+    pub context: TraceContext,
     /// The span that caused it.
     pub parent: Option<u64>,
     /// Its name, of low cardinality.
     pub name: &'static str,
     /// Which side it describes.
-    pub side: Side,
+    pub role: SpanRole,
     /// When it began.
-    pub begun: Mono,
+    pub started: Mono,
     /// When it ended.
     pub ended: Mono,
     /// Facts, under OpenTelemetry's names.
@@ -117,7 +117,7 @@ pub struct Span {
 /// Takes finished spans. Cheap to clone; without an exporter it drops them.
 #[derive(Clone, Debug, Default)]
 pub struct Tracer {
-    queue: Option<mpsc::Sender<Span>>,
+    queue: Option<mpsc::Sender<FinishedSpan>>,
     dropped: Counter,
 }
 
@@ -138,9 +138,9 @@ impl Tracer {
     pub fn otlp(
         host: &Host,
         endpoint: &str,
-        node: &Node,
+        node: &TraceResource,
         dropped: Counter,
-        stop: Stop,
+        stop: StopToken,
     ) -> Result<Self, TraceError> {
         let mut exporter = SpanExporter::builder()
             .with_http()
@@ -156,32 +156,32 @@ impl Tracer {
 
     /// A tracer whose spans wait for whoever takes them.
     #[must_use]
-    pub fn queue(dropped: Counter) -> (Self, mpsc::Receiver<Span>) {
-        let (queue, spans) = mpsc::channel(QUEUE);
+    pub fn queue(dropped: Counter) -> (Self, mpsc::Receiver<FinishedSpan>) {
+        let (queue, spans) = mpsc::channel(QUEUE_CAPACITY);
         (Self { queue: Some(queue), dropped }, spans)
     }
 
     /// Whether spans go anywhere.
     #[must_use]
-    pub const fn is_on(&self) -> bool {
+    pub const fn is_enabled(&self) -> bool {
         self.queue.is_some()
     }
 
     /// Whether spans of this trace go anywhere.
     #[must_use]
-    pub const fn traces(&self, context: Context) -> bool {
-        self.is_on() && context.sampled
+    pub const fn is_exported(&self, context: TraceContext) -> bool {
+        self.is_enabled() && context.sampled
     }
 
     /// Where work belongs that a `traceparent` header asks for, if its spans go anywhere.
     #[must_use]
-    pub fn follow(&self, header: Option<&str>) -> Option<Context> {
-        let header = header.filter(|_header| self.is_on())?;
-        Context::parse(header).filter(|context| context.sampled)
+    pub fn sampled_context(&self, header: Option<&str>) -> Option<TraceContext> {
+        let header = header.filter(|_header| self.is_enabled())?;
+        TraceContext::parse(header).filter(|context| context.sampled)
     }
 
     /// Hands over a finished span; never waits.
-    pub fn finish(&self, span: Span) {
+    pub fn finish(&self, span: FinishedSpan) {
         if let Some(queue) = self.queue.as_ref().filter(|_| span.context.sampled)
             && queue.try_send(span).is_err()
         {
@@ -192,7 +192,7 @@ impl Tracer {
 
 /// Which node the spans come from.
 #[derive(Clone, Debug)]
-pub struct Node {
+pub struct TraceResource {
     /// `portolan-edge` or `portolan-central`.
     pub service: &'static str,
     /// The node's name.
@@ -203,7 +203,7 @@ pub struct Node {
     pub version: &'static str,
 }
 
-impl Node {
+impl TraceResource {
     fn resource(&self) -> Resource {
         Resource::builder_empty()
             .with_attributes([
@@ -225,7 +225,7 @@ mod tests {
     #[test]
     fn a_traceparent_reads_back_and_a_malformed_one_starts_anew() {
         let header = "00-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-01";
-        let context = Context::parse(header).unwrap();
+        let context = TraceContext::parse(header).unwrap();
         assert!(context.sampled);
         assert_eq!(context.to_string(), header);
         assert_eq!(context.child(5).trace, context.trace);
@@ -237,11 +237,13 @@ mod tests {
             "ff-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-01",
             "00-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-01-more",
         ] {
-            assert_eq!(Context::parse(bad), None, "{bad}");
+            assert_eq!(TraceContext::parse(bad), None, "{bad}");
         }
         let children: BTreeSet<_> =
             (0..4).flat_map(|n| [context.nth(n), context.nth(n).nth(0)]).map(|one| one.span).collect();
-        assert_eq!((children.len(), context.nth(3)), (8, Context::parse(header).unwrap().nth(3)));
-        assert!(Context::parse("01-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-01-more").is_some());
+        assert_eq!((children.len(), context.nth(3)), (8, TraceContext::parse(header).unwrap().nth(3)));
+        assert!(
+            TraceContext::parse("01-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-01-more").is_some()
+        );
     }
 }

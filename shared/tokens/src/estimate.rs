@@ -12,32 +12,32 @@ pub const ERROR_PER_MILLE: u64 = 150;
 
 /// An estimate that grows with its text. Where the text is cut into pieces does not matter.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Estimate {
+pub struct TokenEstimator {
     milli_tokens: u64,
     /// The kind of the last characters, and how many there were.
-    run: Option<(Kind, u32)>,
+    run: Option<(CharClass, u32)>,
     /// Whether the run before it was a blank or a line break.
-    spaced: bool,
+    after_space: bool,
 }
 
 /// Kinds of characters.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Kind {
+enum CharClass {
     /// Latin letters; a capital behind a small one begins a word of its own.
-    Small,
+    Lowercase,
     /// Latin capitals.
-    Capital,
+    Uppercase,
     Digit,
     /// Spaces and tabs.
     Blank,
-    Line,
+    Newline,
     /// ASCII punctuation.
-    Mark,
+    Punctuation,
     Han,
     /// Kana and Hangul.
     Syllable,
     /// Punctuation and full-width forms of East Asian scripts.
-    WideMark,
+    WidePunctuation,
     Cyrillic,
     /// Letters of other scripts.
     Letter,
@@ -45,10 +45,10 @@ enum Kind {
     Symbol,
 }
 
-impl Estimate {
+impl TokenEstimator {
     /// The estimate of a whole text.
     #[must_use]
-    pub fn of(text: &str) -> Tokens {
+    pub fn estimate_text(text: &str) -> Tokens {
         let mut estimate = Self::default();
         estimate.add(text);
         estimate.tokens()
@@ -56,7 +56,7 @@ impl Estimate {
 
     /// More of the text.
     pub fn add(&mut self, more: &str) {
-        more.chars().for_each(|character| self.take(Kind::of(character)));
+        more.chars().for_each(|character| self.add_char(CharClass::classify(character)));
     }
 
     /// Tokens so far, rounded up.
@@ -65,33 +65,36 @@ impl Estimate {
         Tokens(self.milli_tokens.div_ceil(1_000))
     }
 
-    fn take(&mut self, kind: Kind) {
-        let place = match self.run {
-            Some((last, count)) if kind.goes_on(last) => count.saturating_add(1),
+    fn add_char(&mut self, kind: CharClass) {
+        let position = match self.run {
+            Some((last, count)) if kind.continues_run(last) => count.saturating_add(1),
             last => {
-                self.spaced = matches!(last, Some((Kind::Blank | Kind::Line, _)));
+                self.after_space = matches!(last, Some((CharClass::Blank | CharClass::Newline, _)));
                 1
             }
         };
-        self.run = Some((kind, place));
-        self.milli_tokens = self.milli_tokens.saturating_add(kind.share(place, self.spaced));
+        self.run = Some((kind, position));
+        self.milli_tokens =
+            self.milli_tokens.saturating_add(kind.milli_token_cost(position, self.after_space));
     }
 }
 
-impl Kind {
-    fn of(character: char) -> Self {
+impl CharClass {
+    fn classify(character: char) -> Self {
         match character {
-            'a'..='z' | 'ß'..='ö' | 'ø'..='ÿ' | '\'' => Self::Small,
-            'A'..='Z' | 'À'..='Ö' | 'Ø'..='Þ' => Self::Capital,
+            'a'..='z' | 'ß'..='ö' | 'ø'..='ÿ' | '\'' => Self::Lowercase,
+            'A'..='Z' | 'À'..='Ö' | 'Ø'..='Þ' => Self::Uppercase,
             '0'..='9' => Self::Digit,
             ' ' | '\t' => Self::Blank,
-            '\n' | '\r' => Self::Line,
-            '!'..='~' => Self::Mark,
-            '\u{100}'..='\u{24f}' | '\u{1e00}'..='\u{1eff}' => Self::Small,
+            '\n' | '\r' => Self::Newline,
+            '!'..='~' => Self::Punctuation,
+            '\u{100}'..='\u{24f}' | '\u{1e00}'..='\u{1eff}' => Self::Lowercase,
             '\u{400}'..='\u{52f}' => Self::Cyrillic,
             '\u{3400}'..='\u{4dbf}' | '\u{4e00}'..='\u{9fff}' | '\u{20000}'..='\u{3ffff}' => Self::Han,
             '\u{3041}'..='\u{30ff}' | '\u{ac00}'..='\u{d7a3}' => Self::Syllable,
-            '\u{2010}'..='\u{201f}' | '\u{3000}'..='\u{303f}' | '\u{ff00}'..='\u{ffef}' => Self::WideMark,
+            '\u{2010}'..='\u{201f}' | '\u{3000}'..='\u{303f}' | '\u{ff00}'..='\u{ffef}' => {
+                Self::WidePunctuation
+            }
             letter if letter.is_alphabetic() => Self::Letter,
             // Signs of vowels and the like belong to the letters before them.
             '\u{300}'..='\u{36f}' | '\u{600}'..='\u{1fff}' => Self::Letter,
@@ -100,15 +103,15 @@ impl Kind {
     }
 
     /// Whether it belongs to the run that `last` ended.
-    const fn goes_on(self, last: Self) -> bool {
+    const fn continues_run(self, last: Self) -> bool {
         matches!(
             (last, self),
-            (Self::Small | Self::Capital, Self::Small)
-                | (Self::Capital, Self::Capital)
+            (Self::Lowercase | Self::Uppercase, Self::Lowercase)
+                | (Self::Uppercase, Self::Uppercase)
                 | (Self::Digit, Self::Digit)
                 | (Self::Blank, Self::Blank)
-                | (Self::Line, Self::Line | Self::Blank)
-                | (Self::Mark, Self::Mark)
+                | (Self::Newline, Self::Newline | Self::Blank)
+                | (Self::Punctuation, Self::Punctuation)
                 | (Self::Cyrillic, Self::Cyrillic)
                 | (Self::Letter, Self::Letter)
         )
@@ -116,24 +119,26 @@ impl Kind {
 
     /// Thousandths of a token that the character at this place of its run costs, from 1; `spaced`: the run follows a blank or
     /// a line break.
-    const fn share(self, place: u32, spaced: bool) -> u64 {
-        match (self, place) {
-            (Self::Small | Self::Capital, 1) => 1_000,
-            (Self::Small | Self::Capital, 6..=11) => 80,
-            (Self::Small | Self::Capital, 12..) => 380,
-            (Self::Digit, _) if place % 3 == 1 => 1_000 + if place == 1 && spaced { 800 } else { 0 },
+    const fn milli_token_cost(self, position: u32, after_space: bool) -> u64 {
+        match (self, position) {
+            (Self::Lowercase | Self::Uppercase, 1) => 1_000,
+            (Self::Lowercase | Self::Uppercase, 6..=11) => 80,
+            (Self::Lowercase | Self::Uppercase, 12..) => 380,
+            (Self::Digit, _) if position % 3 == 1 => {
+                1_000 + if position == 1 && after_space { 800 } else { 0 }
+            }
             (Self::Blank, 2) => 1_000,
-            (Self::Line, 1) => 250,
-            (Self::Mark, 1) => 800,
-            (Self::Mark, _) => 50,
+            (Self::Newline, 1) => 250,
+            (Self::Punctuation, 1) => 800,
+            (Self::Punctuation, _) => 50,
             (Self::Han, _) => 740,
             (Self::Syllable, _) => 790,
-            (Self::WideMark, _) => 950,
+            (Self::WidePunctuation, _) => 950,
             (Self::Cyrillic | Self::Letter, 1) => 1_000,
             (Self::Cyrillic, _) => 125,
             (Self::Letter, _) => 210,
             (Self::Symbol, _) => 1_500,
-            (Self::Small | Self::Capital | Self::Digit | Self::Blank | Self::Line, _) => 0,
+            (Self::Lowercase | Self::Uppercase | Self::Digit | Self::Blank | Self::Newline, _) => 0,
         }
     }
 }

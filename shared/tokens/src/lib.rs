@@ -4,12 +4,12 @@
 //! ordinary texts and bounds nothing. Counts of long texts that come again and again are remembered. Nothing here does
 //! I/O, reads a clock or draws a random number.
 
-mod counts;
+mod cache;
 pub mod estimate;
 mod file;
 mod tokenizer;
 
-pub use counts::{Counts, Digest};
-pub use estimate::Estimate;
-pub use file::{Unusable, Vocabulary};
-pub use tokenizer::{Id, Tokenizer};
+pub use cache::{ContentDigest, TokenCountCache};
+pub use estimate::TokenEstimator;
+pub use file::{FileTokenizer, TokenizerLoadError};
+pub use tokenizer::{Tokenizer, TokenizerId};

@@ -6,8 +6,8 @@ use std::sync::Arc;
 
 use base::Tokens;
 
-use crate::Digest;
-use crate::file::Vocabulary;
+use crate::ContentDigest;
+use crate::file::FileTokenizer;
 
 /// A tokenizer that counts exactly. Cheap to clone. Text that looks like a special token is counted as the text that it is,
 /// which is never fewer tokens.
@@ -18,18 +18,18 @@ pub enum Tokenizer {
     /// OpenAI's from GPT-4o on.
     O200kBase,
     /// A model's own, read from its `tokenizer.json`.
-    File(Arc<Vocabulary>),
+    File(Arc<FileTokenizer>),
 }
 
 /// Which tokenizer it is, in its version.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Id {
+pub enum TokenizerId {
     /// [`Tokenizer::Cl100kBase`].
     Cl100kBase,
     /// [`Tokenizer::O200kBase`].
     O200kBase,
     /// That of the file with this digest.
-    File(Digest),
+    File(ContentDigest),
 }
 
 impl Tokenizer {
@@ -38,7 +38,7 @@ impl Tokenizer {
 
     /// The tokenizer of a name; `None`: none that this build has.
     #[must_use]
-    pub fn named(name: &str) -> Option<Self> {
+    pub fn from_name(name: &str) -> Option<Self> {
         Self::BUILT_IN.into_iter().find(|known| known.name() == Some(name))
     }
 
@@ -54,11 +54,11 @@ impl Tokenizer {
 
     /// Which it is.
     #[must_use]
-    pub fn id(&self) -> Id {
+    pub fn id(&self) -> TokenizerId {
         match self {
-            Self::Cl100kBase => Id::Cl100kBase,
-            Self::O200kBase => Id::O200kBase,
-            Self::File(vocabulary) => Id::File(vocabulary.digest()),
+            Self::Cl100kBase => TokenizerId::Cl100kBase,
+            Self::O200kBase => TokenizerId::O200kBase,
+            Self::File(vocabulary) => TokenizerId::File(vocabulary.digest()),
         }
     }
 
@@ -76,19 +76,19 @@ impl Tokenizer {
 
     /// Tokens that it puts around each text of its own, such as those that begin and end an input of an embedding.
     #[must_use]
-    pub fn around(&self) -> Tokens {
+    pub fn special_tokens(&self) -> Tokens {
         match self {
             Self::Cl100kBase | Self::O200kBase => Tokens(0),
-            Self::File(vocabulary) => vocabulary.around(),
+            Self::File(vocabulary) => vocabulary.special_tokens(),
         }
     }
 
     /// The most tokens that it may make of one byte; at least 1. More than one where it rewrites texts before it cuts them.
     #[must_use]
-    pub fn per_byte(&self) -> u64 {
+    pub fn max_tokens_per_byte(&self) -> u64 {
         match self {
             Self::Cl100kBase | Self::O200kBase => 1,
-            Self::File(vocabulary) => vocabulary.per_byte(),
+            Self::File(vocabulary) => vocabulary.max_tokens_per_byte(),
         }
     }
 }
@@ -152,8 +152,8 @@ mod tests {
 
     #[test]
     fn only_known_names_stand_for_a_tokenizer() {
-        assert_eq!(Tokenizer::named("o200k_base"), Some(Tokenizer::O200kBase));
-        assert_eq!(Tokenizer::named("llama-3"), None);
+        assert_eq!(Tokenizer::from_name("o200k_base"), Some(Tokenizer::O200kBase));
+        assert_eq!(Tokenizer::from_name("llama-3"), None);
     }
 
     proptest! {

@@ -7,21 +7,21 @@ use std::time::Duration;
 use base::{Mono, Tokens};
 
 /// How long a model server is taken to keep a prefix.
-const KEPT: Duration = Duration::from_secs(600);
+const PREFIX_TTL: Duration = Duration::from_secs(600);
 
 /// Places of type `T` by key. A key is a hash of the tenant and of the session or prefix.
 #[derive(Clone, Debug)]
-pub struct Affinity<T>(Vec<Option<Entry<T>>>);
+pub struct AffinityTable<T>(Vec<Option<AffinityEntry<T>>>);
 
 #[derive(Clone, Copy, Debug)]
-struct Entry<T> {
+struct AffinityEntry<T> {
     key: u64,
-    place: T,
+    target: T,
     tokens: Tokens,
     until: Mono,
 }
 
-impl<T: Copy> Affinity<T> {
+impl<T: Copy> AffinityTable<T> {
     /// A table of `size` entries, 40 bytes each; 0 turns affinity off.
     #[must_use]
     pub fn new(size: usize) -> Self {
@@ -32,13 +32,13 @@ impl<T: Copy> Affinity<T> {
     #[must_use]
     pub fn get(&self, key: u64, now: Mono) -> Option<(T, Tokens)> {
         let entry = self.0.get(self.index(key)?)?.as_ref()?;
-        (entry.key == key && now < entry.until).then_some((entry.place, entry.tokens))
+        (entry.key == key && now < entry.until).then_some((entry.target, entry.tokens))
     }
 
     /// An input of `tokens` was served at `place`.
-    pub fn insert(&mut self, key: u64, place: T, tokens: Tokens, now: Mono) {
+    pub fn insert(&mut self, key: u64, target: T, tokens: Tokens, now: Mono) {
         if let Some(entry) = self.index(key).and_then(|index| self.0.get_mut(index)) {
-            *entry = Some(Entry { key, place, tokens, until: now + KEPT });
+            *entry = Some(AffinityEntry { key, target, tokens, until: now + PREFIX_TTL });
         }
     }
 

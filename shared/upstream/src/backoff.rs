@@ -16,12 +16,12 @@ pub struct Backoff {
 impl Backoff {
     /// The wait of this `round`, from 0; `draw` is any random number.
     #[must_use]
-    pub fn wait(self, round: u32, draw: u64) -> Duration {
+    pub fn delay(self, round: u32, random: u64) -> Duration {
         let full = self.first.saturating_mul(1 << round.min(20)).min(self.cap);
         let nanos = u64::try_from(full.as_nanos()).unwrap_or(u64::MAX);
         let half = nanos / 2;
-        let drawn = (u128::from(draw) * u128::from(nanos - half)) >> 64;
-        Duration::from_nanos(half.saturating_add(u64::try_from(drawn).unwrap_or(0)))
+        let jitter = (u128::from(random) * u128::from(nanos - half)) >> 64;
+        Duration::from_nanos(half.saturating_add(u64::try_from(jitter).unwrap_or(0)))
     }
 }
 
@@ -43,10 +43,10 @@ mod tests {
     #[test]
     fn waits_double_within_their_bounds() {
         let backoff = Backoff { first: Duration::from_millis(300), cap: Duration::from_secs(2) };
-        assert_eq!(backoff.wait(0, 0), Duration::from_millis(150));
-        assert!(backoff.wait(0, u64::MAX) < Duration::from_millis(300));
-        assert_eq!(backoff.wait(2, 0), Duration::from_millis(600));
-        assert_eq!(backoff.wait(u32::MAX, 0), Duration::from_secs(1));
+        assert_eq!(backoff.delay(0, 0), Duration::from_millis(150));
+        assert!(backoff.delay(0, u64::MAX) < Duration::from_millis(300));
+        assert_eq!(backoff.delay(2, 0), Duration::from_millis(600));
+        assert_eq!(backoff.delay(u32::MAX, 0), Duration::from_secs(1));
     }
 
     /// Case B086.

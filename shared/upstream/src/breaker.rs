@@ -7,21 +7,21 @@ use std::time::Duration;
 
 use base::Mono;
 
-use crate::{Backoff, Outcome, Trip, Window};
+use crate::{Backoff, BreakerOutcome, OutcomeWindow, TripReason};
 
 /// How long an instance is out. Short at first: a restarted model server is back within seconds.
-const OUT: Backoff = Backoff { first: Duration::from_secs(1), cap: Duration::from_secs(30) };
+const OPEN_BACKOFF: Backoff = Backoff { first: Duration::from_secs(1), cap: Duration::from_secs(30) };
 /// After this long without an answer a closed one is probed (RES-5).
-const PROBE_CLOSED: Duration = Duration::from_secs(15);
+const CLOSED_PROBE_INTERVAL: Duration = Duration::from_secs(15);
 
 /// Between probes while half-open, and after a failure.
-const PROBE_HALF_OPEN: Duration = Duration::from_secs(1);
+const HALF_OPEN_PROBE_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Shares of calls after a return, two seconds each (RES-5: a tenth, doubling).
-const WARM_UP: [f64; 4] = [0.1, 0.2, 0.4, 0.8];
+const SLOW_START_SHARES: [f64; 4] = [0.1, 0.2, 0.4, 0.8];
 
 /// Closed for this long, a breaker forgets that it was open.
-const FORGIVEN: Duration = Duration::from_secs(30);
+const BACKOFF_RESET_AFTER: Duration = Duration::from_secs(30);
 
 /// What operators may set.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -40,78 +40,78 @@ impl Default for BreakerOptions {
 
 /// Ties an outcome to the state in which its call began. Losing it harms nothing.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Pass(u64);
+pub struct BreakerGeneration(u64);
 
 /// One instance's breaker.
 #[derive(Clone, Debug)]
-pub struct Breaker {
+pub struct CircuitBreaker {
     latch_after: Option<Duration>,
-    window: Window,
-    state: State,
+    window: OutcomeWindow,
+    state: BreakerState,
     generation: u64,
     /// Since when and how often it opened without being forgiven.
-    trouble: Option<(Mono, u32)>,
+    open_streak: Option<(Mono, u32)>,
     next_probe: Mono,
     /// Since its last answer a call has ended in a way that only a probe can judge.
-    is_doubted: bool,
+    is_suspect: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum State {
+enum BreakerState {
     Closed {
-        returned: Option<Mono>,
+        recovered_at: Option<Mono>,
     },
     /// Half-open from the first probe on.
-    Open(Trip),
+    Open(TripReason),
     Latched,
 }
 
-impl Breaker {
+impl CircuitBreaker {
     /// A closed breaker that lets all calls pass.
     #[must_use]
     pub fn new(options: BreakerOptions, now: Mono) -> Self {
         Self {
             latch_after: options.latch_after,
-            window: Window::new(options.slow),
-            state: State::Closed { returned: None },
+            window: OutcomeWindow::new(options.slow),
+            state: BreakerState::Closed { recovered_at: None },
             generation: 0,
-            trouble: None,
-            is_doubted: false,
-            next_probe: now + PROBE_CLOSED,
+            open_streak: None,
+            is_suspect: false,
+            next_probe: now + CLOSED_PROBE_INTERVAL,
         }
     }
 
     /// The share of calls that may be offered to the instance, 0 to 1.
     #[must_use]
-    pub fn share(&self, now: Mono) -> f64 {
+    pub fn traffic_share(&self, now: Mono) -> f64 {
         match self.state {
-            State::Closed { returned } => {
-                let step = returned.and_then(|at| usize::try_from(now.since(at).as_secs() / 2).ok());
-                step.and_then(|step| WARM_UP.get(step)).copied().unwrap_or(1.0)
+            BreakerState::Closed { recovered_at } => {
+                let step = recovered_at.and_then(|at| usize::try_from(now.since(at).as_secs() / 2).ok());
+                step.and_then(|step| SLOW_START_SHARES.get(step)).copied().unwrap_or(1.0)
             }
-            State::Open(_) | State::Latched => 0.0,
+            BreakerState::Open(_) | BreakerState::Latched => 0.0,
         }
     }
 
     /// Why it is open or half-open, if it is.
     #[must_use]
-    pub const fn tripped(&self) -> Option<Trip> {
+    pub const fn tripped(&self) -> Option<TripReason> {
         match self.state {
-            State::Open(trip) => Some(trip),
-            State::Closed { .. } | State::Latched => None,
+            BreakerState::Open(trip) => Some(trip),
+            BreakerState::Closed { .. } | BreakerState::Latched => None,
         }
     }
 
-    /// Whether it waits for [`Breaker::reset`].
+    /// Whether it waits for [`CircuitBreaker::reset`].
     #[must_use]
     pub fn is_latched(&self) -> bool {
-        self.state == State::Latched
+        self.state == BreakerState::Latched
     }
 
     /// The pass of a call that begins now.
     #[must_use]
-    pub const fn pass(&self) -> Pass {
-        Pass(self.generation)
+    pub const fn generation(&self) -> BreakerGeneration {
+        BreakerGeneration(self.generation)
     }
 
     /// When the next probe is due.
@@ -121,100 +121,114 @@ impl Breaker {
     }
 
     /// A call ended without an outcome. If it was a probe, the next is due at once.
-    pub fn abandon(&mut self, pass: Pass, now: Mono) {
-        if pass == self.pass() && self.tripped().is_some() {
+    pub fn abandon(&mut self, generation: BreakerGeneration, now: Mono) {
+        if generation == self.generation() && self.tripped().is_some() {
             self.next_probe = if base::mutant!(BreakerStuck) { Mono::FAR } else { now };
         }
     }
 
     /// Asks for a probe at once, however busy the instance is. Says whether something has failed since its last answer.
-    pub fn doubt(&mut self, now: Mono) -> bool {
-        if self.share(now) > 0.0 {
-            (self.is_doubted, self.next_probe) = (true, now);
+    pub fn mark_suspect(&mut self, now: Mono) -> bool {
+        if self.traffic_share(now) > 0.0 {
+            (self.is_suspect, self.next_probe) = (true, now);
         }
-        self.window.in_a_row() > 0
+        self.window.consecutive_failures() > 0
     }
 
-    pub(crate) const fn is_doubted(&self) -> bool {
-        self.is_doubted
+    pub(crate) const fn is_suspect(&self) -> bool {
+        self.is_suspect
     }
 
     pub(crate) fn configure(&mut self, options: BreakerOptions) {
-        (self.latch_after, self.window) = (options.latch_after, Window::new(options.slow));
+        (self.latch_after, self.window) = (options.latch_after, OutcomeWindow::new(options.slow));
     }
 
     /// Whether a probe is to be made now: an inference of one token, or a caller's call.
     pub fn take_probe(&mut self, now: Mono) -> bool {
         let due = now >= self.next_probe && !self.is_latched();
         if due {
-            self.next_probe = now + self.tripped().map_or(PROBE_CLOSED, |_| PROBE_HALF_OPEN);
+            self.next_probe =
+                now + self.tripped().map_or(CLOSED_PROBE_INTERVAL, |_| HALF_OPEN_PROBE_INTERVAL);
         }
         due
     }
 
     /// Takes the outcome of a call or a probe. `draw` is any random number.
-    pub fn record(&mut self, pass: Pass, outcome: Outcome, now: Mono, draw: u64) {
-        self.judge(pass, outcome, true, now, draw);
+    pub fn record(&mut self, generation: BreakerGeneration, outcome: BreakerOutcome, now: Mono, random: u64) {
+        self.record_with_alternative(generation, outcome, true, now, random);
     }
 
     /// Without a stand-in, an instance that answers most of its calls is better than none.
-    pub(crate) fn judge(&mut self, pass: Pass, outcome: Outcome, has_stand_in: bool, now: Mono, draw: u64) {
-        if pass != self.pass() {
+    pub(crate) fn record_with_alternative(
+        &mut self,
+        generation: BreakerGeneration,
+        outcome: BreakerOutcome,
+        has_alternative: bool,
+        now: Mono,
+        random: u64,
+    ) {
+        if generation != self.generation() {
             return;
         }
-        self.is_doubted &= !matches!(outcome, Outcome::Answered(_));
+        self.is_suspect &= !matches!(outcome, BreakerOutcome::Responded(_));
         match self.state {
-            State::Closed { .. } => {
+            BreakerState::Closed { .. } => {
                 let trip = self.window.record(outcome, now);
-                self.next_probe =
-                    now + if self.window.in_a_row() == 0 { PROBE_CLOSED } else { PROBE_HALF_OPEN };
-                if let Some(trip) =
-                    trip.filter(|trip| has_stand_in || !matches!(trip, Trip::Burst | Trip::Timeouts))
-                {
-                    self.open(trip, now, draw);
+                self.next_probe = now
+                    + if self.window.consecutive_failures() == 0 {
+                        CLOSED_PROBE_INTERVAL
+                    } else {
+                        HALF_OPEN_PROBE_INTERVAL
+                    };
+                if let Some(trip) = trip.filter(|trip| {
+                    has_alternative || !matches!(trip, TripReason::Burst | TripReason::Timeouts)
+                }) {
+                    self.open(trip, now, random);
                 }
             }
-            State::Open(_) if matches!(outcome, Outcome::Answered(_)) => self.close(now),
-            State::Open(trip) => self.open(trip, now, draw),
-            State::Latched => {}
+            BreakerState::Open(_) if matches!(outcome, BreakerOutcome::Responded(_)) => self.close(now),
+            BreakerState::Open(trip) => self.open(trip, now, random),
+            BreakerState::Latched => {}
         }
     }
 
     /// Opens it, for twice as long as the time before. `draw` is any random number.
-    pub fn open(&mut self, trip: Trip, now: Mono, draw: u64) {
+    pub fn open(&mut self, trip: TripReason, now: Mono, random: u64) {
         match self.state {
-            State::Latched => return,
-            State::Closed { returned: Some(at) } if now.since(at) >= FORGIVEN => self.trouble = None,
-            State::Closed { .. } | State::Open(_) => {}
+            BreakerState::Latched => return,
+            BreakerState::Closed { recovered_at: Some(at) } if now.since(at) >= BACKOFF_RESET_AFTER => {
+                self.open_streak = None
+            }
+            BreakerState::Closed { .. } | BreakerState::Open(_) => {}
         }
-        let (since, round) = self.trouble.unwrap_or((now, 0));
-        self.trouble = Some((since, round.saturating_add(1)));
+        let (since, round) = self.open_streak.unwrap_or((now, 0));
+        self.open_streak = Some((since, round.saturating_add(1)));
         let latches = self.latch_after.is_some_and(|after| now.since(since) >= after);
-        self.enter(if latches { State::Latched } else { State::Open(trip) });
-        self.next_probe = now + OUT.wait(round, draw);
+        self.enter(if latches { BreakerState::Latched } else { BreakerState::Open(trip) });
+        self.next_probe = now + OPEN_BACKOFF.delay(round, random);
     }
 
-    /// Keeps all calls and probes away until [`Breaker::reset`].
+    /// Keeps all calls and probes away until [`CircuitBreaker::reset`].
     pub fn latch(&mut self) {
-        self.enter(State::Latched);
+        self.enter(BreakerState::Latched);
     }
 
     /// Closes it whatever its state, with a warm-up: a human released the latch, or the instance is new.
     pub fn reset(&mut self, now: Mono) {
-        self.trouble = None;
+        self.open_streak = None;
         self.close(now);
     }
 
-    pub(crate) const fn window(&self) -> &Window {
+    pub(crate) const fn window(&self) -> &OutcomeWindow {
         &self.window
     }
 
     fn close(&mut self, now: Mono) {
-        self.enter(State::Closed { returned: Some(now) });
-        self.next_probe = now + PROBE_CLOSED;
+        self.enter(BreakerState::Closed { recovered_at: Some(now) });
+        self.next_probe = now + CLOSED_PROBE_INTERVAL;
     }
 
-    fn enter(&mut self, state: State) {
+    fn enter(&mut self, state: BreakerState) {
         self.state = state;
         self.generation += 1;
         self.window.clear();

@@ -2,7 +2,7 @@
 //!
 //! The names are those in the metrics references of vLLM, `SGLang`, llama.cpp and Triton. Nonsense counts as not said.
 
-const CALLS: [&str; 7] = [
+const CALL_METRICS: [&str; 7] = [
     "num_requests_running",
     "num_requests_waiting",
     "num_running_reqs",
@@ -11,7 +11,7 @@ const CALLS: [&str; 7] = [
     "requests_deferred",
     "nv_inference_pending_request_count",
 ];
-const MEMORY: [&str; 6] = [
+const MEMORY_METRICS: [&str; 6] = [
     "kv_cache_usage_perc",
     "gpu_cache_usage_perc",
     "token_usage",
@@ -22,18 +22,18 @@ const MEMORY: [&str; 6] = [
 
 /// A server's word on its load.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Gauges {
+pub struct ServerLoad {
     /// Calls that run or wait there, whoever sent them.
     pub calls: Option<u32>,
     /// Percent in use of its KV cache, or else of its GPUs' memory.
     pub memory_percent: Option<u8>,
 }
 
-impl Gauges {
+impl ServerLoad {
     /// From a page in Prometheus's text format. Of Triton's models only `model` counts.
     #[must_use]
-    pub fn of_page(page: &str, model: &str) -> Self {
-        Self::of(page.lines().filter_map(|line| {
+    pub fn from_prometheus(page: &str, model: &str) -> Self {
+        Self::from_samples(page.lines().filter_map(|line| {
             let (name, rest) = line.split_once(['{', ' '])?;
             let (labels, value) = rest.rsplit_once('}').unwrap_or(("", rest));
             let named = labels.split(',').find_map(|label| label.strip_prefix("model="));
@@ -45,9 +45,9 @@ impl Gauges {
 
     /// From the header `endpoint-load-metrics`, in its format `TEXT` or `JSON`.
     #[must_use]
-    pub fn of_orca(header: &str) -> Self {
+    pub fn from_orca(header: &str) -> Self {
         let fields = header.split_once(' ').map_or("", |(_format, fields)| fields);
-        Self::of(fields.split([',', '{', '}']).filter_map(|field| field.rsplit_once(['=', ':'])))
+        Self::from_samples(fields.split([',', '{', '}']).filter_map(|field| field.rsplit_once(['=', ':'])))
     }
 
     #[expect(
@@ -55,7 +55,7 @@ impl Gauges {
         clippy::cast_sign_loss,
         reason = "not negative, and meant to saturate"
     )]
-    fn of<'a>(samples: impl Iterator<Item = (&'a str, &'a str)>) -> Self {
+    fn from_samples<'a>(samples: impl Iterator<Item = (&'a str, &'a str)>) -> Self {
         let (mut calls, mut cache, mut used, mut total) = (None, None, 0.0, 0.0);
         for (name, value) in samples {
             let Some(value) =
@@ -64,8 +64,8 @@ impl Gauges {
                 continue;
             };
             match name.trim_matches([' ', '"']).rsplit([':', '.']).next().unwrap_or_default() {
-                name if CALLS.contains(&name) => *calls.get_or_insert(0.0) += value,
-                name if MEMORY.contains(&name) => cache = Some(value.max(cache.unwrap_or(0.0))),
+                name if CALL_METRICS.contains(&name) => *calls.get_or_insert(0.0) += value,
+                name if MEMORY_METRICS.contains(&name) => cache = Some(value.max(cache.unwrap_or(0.0))),
                 "nv_gpu_memory_used_bytes" => used += value,
                 "nv_gpu_memory_total_bytes" => total += value,
                 _other => {}
@@ -94,14 +94,16 @@ mod tests {
             "TEXT named_metrics.kv_cache_usage_perc=0.25, named_metrics.num_requests_waiting=5",
             r#"JSON {"mem_utilization": 0.25, "named_metrics": {"num_requests_waiting": 5.0}}"#,
         ];
-        for gauges in
-            pages.map(|page| Gauges::of_page(page, "m")).into_iter().chain(headers.map(Gauges::of_orca))
+        for gauges in pages
+            .map(|page| ServerLoad::from_prometheus(page, "m"))
+            .into_iter()
+            .chain(headers.map(ServerLoad::from_orca))
         {
-            assert_eq!(gauges, Gauges { calls: Some(5), memory_percent: Some(25) });
+            assert_eq!(gauges, ServerLoad { calls: Some(5), memory_percent: Some(25) });
         }
         assert_eq!(
-            Gauges::of_orca("TEXT mem_utilization=NaN, num_requests_waiting=-1, ="),
-            Gauges::default()
+            ServerLoad::from_orca("TEXT mem_utilization=NaN, num_requests_waiting=-1, ="),
+            ServerLoad::default()
         );
     }
 }

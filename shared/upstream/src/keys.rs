@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use base::{ModelName, Mono, Name};
 
-use crate::{Backoff, Health, Quota, Terms};
+use crate::{Backoff, HealthSignal, ProviderQuota, UpstreamLimits};
 
 mod key;
 mod models;
@@ -22,36 +22,36 @@ mod state;
 #[cfg(test)]
 mod tests;
 
-use key::{Can, End, Key};
+use key::{CallEnd, KeyReadiness, PooledKey};
 
 /// How long a key is left alone whose credential was refused. Longer than a model server that failed: a key seldom comes
 /// back by itself, and each probe costs a call one round trip.
-const SUSPENDED: Backoff = Backoff { first: Duration::from_secs(20), cap: Duration::from_secs(600) };
+const SUSPENSION_BACKOFF: Backoff = Backoff { first: Duration::from_secs(20), cap: Duration::from_secs(600) };
 
 /// Longest time for which a provider's `Retry-After` keeps a key away.
-const MAX_PACE: Duration = Duration::from_secs(600);
+const MAX_RETRY_AFTER: Duration = Duration::from_secs(600);
 
 /// How long a key is left alone that was limited, its provider saying nothing of when. Rates come free within a minute.
-const SLOWED: Backoff = Backoff { first: Duration::from_secs(2), cap: Duration::from_secs(60) };
+const RATE_LIMIT_BACKOFF: Backoff = Backoff { first: Duration::from_secs(2), cap: Duration::from_secs(60) };
 
 /// Until limits are whole again calls wait, as they do for a place, for as long at most as they would wait for one; a key of
 /// which they had to wait longer is away.
-const WAITED: Duration = Duration::from_secs(20);
+const MAX_QUOTA_WAIT: Duration = Duration::from_secs(20);
 
 /// What a key is given.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct KeyTerms {
+pub struct KeySettings {
     /// Its name, unique in its account.
     pub name: Name,
     /// Its share of calls, against the other keys'; 0 counts as 1.
     pub weight: u32,
     /// What it takes, of all models together.
-    pub terms: Terms,
+    pub limits: UpstreamLimits,
 }
 
 /// What a call wants of a key.
 #[derive(Clone, Copy, Debug)]
-pub struct KeyCall<'a> {
+pub struct KeyRequest<'a> {
     /// Its model.
     pub model: &'a ModelName,
     /// The most tokens that it can be.
@@ -60,7 +60,7 @@ pub struct KeyCall<'a> {
 
 /// What the keys can do for a call now.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum KeysOffer {
+pub enum KeyAvailability {
     /// One of them takes it.
     Free,
     /// Those that could serve it have as many calls, or as much in a span of time, as they may.
@@ -69,43 +69,43 @@ pub enum KeysOffer {
         until: Option<Mono>,
     },
     /// Each is kept away from its provider.
-    Barred(Barred),
+    Blocked(KeyBlock),
     /// The call was tried with each.
     None,
 }
 
 /// Why no key serves, as of the one that is back first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Barred {
+pub struct KeyBlock {
     /// When it is back.
     pub until: Mono,
     /// What keeps it away.
-    pub why: Barrier,
+    pub reason: KeyBlockReason,
 }
 
 /// What keeps a key away from its provider.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Barrier {
+pub enum KeyBlockReason {
     /// The provider asked it to wait, or lets it have no more for now.
-    Paced,
+    RateLimited,
     /// The provider refused its credential, or the model to it.
     Suspended,
 }
 
 /// How a key came to be left alone.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Away {
+pub enum CooldownCause {
     /// It was limited.
-    Paced,
+    RateLimited,
     /// Its provider said that nothing is left of a limit for one model.
-    Spent,
+    QuotaExhausted,
     /// Its credential was refused.
     Suspended,
     /// A model was refused to it.
     SuspendedForModel,
 }
 
-/// A call's place at a key. Hand it back with [`Keys::end`], whatever happened.
+/// A call's place at a key. Hand it back with [`KeyPool::end`], whatever happened.
 #[derive(Debug, PartialEq, Eq)]
 pub struct KeyTicket {
     name: Name,
@@ -113,7 +113,7 @@ pub struct KeyTicket {
     serial: u64,
     tokens: u64,
     /// When those come free.
-    free: Mono,
+    replenished_at: Mono,
 }
 
 /// How a key is, for operators.
@@ -128,7 +128,7 @@ pub struct KeyStatus {
     /// Until when it is suspended; past once a probe is due.
     pub suspended: Option<Mono>,
     /// Until when it waits as its provider asked.
-    pub paced: Option<Mono>,
+    pub rate_limited: Option<Mono>,
     /// What is known of it for single models.
     pub models: Vec<KeyModelStatus>,
 }
@@ -141,7 +141,7 @@ pub struct KeyModelStatus {
     /// Until when it is suspended for the model; past once a probe is due.
     pub suspended: Option<Mono>,
     /// Until when nothing is left of a limit.
-    pub spent: Option<Mono>,
+    pub exhausted: Option<Mono>,
     /// Calls that are left, as the provider said last.
     pub requests: Option<u64>,
     /// Tokens that are left, as the provider said last.
@@ -150,113 +150,132 @@ pub struct KeyModelStatus {
 
 /// The keys of one account.
 #[derive(Clone, Debug)]
-pub struct Keys {
-    keys: Vec<Key>,
+pub struct KeyPool {
+    keys: Vec<PooledKey>,
     serial: u64,
 }
 
-impl Keys {
+impl KeyPool {
     /// Keys of which nothing is known yet.
     #[must_use]
-    pub fn new(terms: &[KeyTerms]) -> Self {
-        Self { keys: terms.iter().map(|terms| Key::new(terms, 0)).collect(), serial: 0 }
+    pub fn new(settings: &[KeySettings]) -> Self {
+        Self { keys: settings.iter().map(|settings| PooledKey::new(settings, 0)).collect(), serial: 0 }
     }
 
     /// Changes which keys there are and what they take; calls under way go on. A key that `is_new` has another credential
     /// than before: what was known of the old one is forgotten.
-    pub fn change(&mut self, terms: &[KeyTerms], is_new: impl Fn(&Name) -> bool, now: Mono) {
+    pub fn reconfigure(&mut self, settings: &[KeySettings], is_new: impl Fn(&Name) -> bool, now: Mono) {
         let old = std::mem::take(&mut self.keys);
-        let renewed = |terms: &KeyTerms| {
-            let before = old.iter().find(|key| key.terms.name == terms.name);
+        let renewed = |settings: &KeySettings| {
+            let before = old.iter().find(|key| key.settings.name == settings.name);
             before.map_or_else(
-                || Key::new(terms, self.serial),
-                |key| key.under(terms, is_new(&terms.name), now),
+                || PooledKey::new(settings, self.serial),
+                |key| key.with_settings(settings, is_new(&settings.name), now),
             )
         };
-        self.keys = terms.iter().map(renewed).collect();
+        self.keys = settings.iter().map(renewed).collect();
     }
 
     /// What they can do at `now` for a call that failed with the keys `tried`.
     #[must_use]
-    pub fn offer(&self, call: KeyCall<'_>, tried: &[Name], now: Mono) -> KeysOffer {
-        let (mut full, mut barred) = (None, None);
+    pub fn availability(&self, call: KeyRequest<'_>, tried: &[Name], now: Mono) -> KeyAvailability {
+        let (mut full, mut blocked) = (None, None);
         for key in &self.keys {
-            match key.can(call, now) {
-                Can::Barred(bar) => barred = Some(barred.map_or(bar, |first: Barred| first.min(bar))),
-                _tried if tried.contains(&key.terms.name) => {}
-                Can::Probe | Can::Serve => return KeysOffer::Free,
-                Can::Wait(until) => full = Some([full.flatten(), until].into_iter().flatten().min()),
+            match key.readiness(call, now) {
+                KeyReadiness::Blocked(block) => {
+                    blocked = Some(blocked.map_or(block, |first: KeyBlock| first.min(block)))
+                }
+                _tried if tried.contains(&key.settings.name) => {}
+                KeyReadiness::Probe | KeyReadiness::Serve => return KeyAvailability::Free,
+                KeyReadiness::Wait(until) => full = Some([full.flatten(), until].into_iter().flatten().min()),
             }
         }
-        match (full, barred) {
-            (Some(until), _) => KeysOffer::Full { until },
-            (None, Some(barred)) => KeysOffer::Barred(barred),
-            (None, None) => KeysOffer::None,
+        match (full, blocked) {
+            (Some(until), _) => KeyAvailability::Full { until },
+            (None, Some(blocked)) => KeyAvailability::Blocked(blocked),
+            (None, None) => KeyAvailability::None,
         }
     }
 
     /// Takes a call, at a key not among those `tried`; `None` when the offer changed since it was made. `draw` is any random
     /// number.
-    pub fn take(&mut self, call: KeyCall<'_>, tried: &[Name], now: Mono, draw: u64) -> Option<KeyTicket> {
+    pub fn acquire(
+        &mut self,
+        call: KeyRequest<'_>,
+        tried: &[Name],
+        now: Mono,
+        random: u64,
+    ) -> Option<KeyTicket> {
         let chosen = self.choose(call, tried, now)?;
         self.serial += 1;
         let (serial, key) = (self.serial, self.keys.get_mut(chosen)?);
-        let free = key.take(serial, call, now, draw);
-        let (name, model) = (key.terms.name.clone(), call.model.clone());
-        Some(KeyTicket { name, model, serial, tokens: call.tokens, free })
+        let replenished_at = key.acquire(serial, call, now, random);
+        let (name, model) = (key.settings.name.clone(), call.model.clone());
+        Some(KeyTicket { name, model, serial, tokens: call.tokens, replenished_at })
     }
 
     /// A probe that is due, else the key that is owed most: each that could serve is owed its weight, and the one that
     /// serves gives the sum of them.
-    fn choose(&mut self, call: KeyCall<'_>, tried: &[Name], now: Mono) -> Option<usize> {
-        let mut able = Vec::with_capacity(self.keys.len());
+    fn choose(&mut self, call: KeyRequest<'_>, tried: &[Name], now: Mono) -> Option<usize> {
+        let mut eligible = Vec::with_capacity(self.keys.len());
         for (index, key) in self.keys.iter().enumerate() {
-            match key.can(call, now) {
-                _any if tried.contains(&key.terms.name) => {}
-                Can::Probe => return Some(index),
-                Can::Serve => able.push(index),
-                Can::Wait(_) | Can::Barred(_) => {}
+            match key.readiness(call, now) {
+                _any if tried.contains(&key.settings.name) => {}
+                KeyReadiness::Probe => return Some(index),
+                KeyReadiness::Serve => eligible.push(index),
+                KeyReadiness::Wait(_) | KeyReadiness::Blocked(_) => {}
             }
         }
-        let (mut sum, mut most) = (0, None);
-        for index in able {
+        let (mut sum, mut best) = (0, None);
+        for index in eligible {
             let key = self.keys.get_mut(index)?;
-            let weight = i64::from(key.terms.weight.max(1));
-            (sum, key.owed) = (sum + weight, key.owed + weight);
-            if most.is_none_or(|(owed, _first)| key.owed > owed) {
-                most = Some((key.owed, index));
+            let weight = i64::from(key.settings.weight.max(1));
+            (sum, key.current_weight) = (sum + weight, key.current_weight + weight);
+            if best.is_none_or(|(current_weight, _first)| key.current_weight > current_weight) {
+                best = Some((key.current_weight, index));
             }
         }
-        let (_owed, index) = most?;
-        self.keys.get_mut(index)?.owed -= sum;
+        let (_owed, index) = best?;
+        self.keys.get_mut(index)?.current_weight -= sum;
         Some(index)
     }
 
     /// The provider said what is left of the limits of a call's key for its model. Tells whether the key is left alone
     /// from now on.
-    pub fn learn(&mut self, ticket: &KeyTicket, quota: &Quota, now: Mono) -> Option<Away> {
-        self.of(ticket)?.learn(&ticket.model, quota, now).then_some(Away::Spent)
+    pub fn update_quota(
+        &mut self,
+        ticket: &KeyTicket,
+        quota: &ProviderQuota,
+        now: Mono,
+    ) -> Option<CooldownCause> {
+        self.key_for(ticket)?.update_quota(&ticket.model, quota, now).then_some(CooldownCause::QuotaExhausted)
     }
 
     /// An answer began: the provider knows the key, though the call goes on.
-    pub fn answered(&mut self, ticket: &KeyTicket) {
-        if let Some(key) = self.of(ticket) {
-            key.answered(ticket);
+    pub fn record_response(&mut self, ticket: &KeyTicket) {
+        if let Some(key) = self.key_for(ticket) {
+            key.record_response(ticket);
         }
     }
 
     /// It is known of how many tokens a call was.
     pub fn settle(&mut self, ticket: &mut KeyTicket, tokens: u64) {
-        if let Some(key) = self.of(ticket) {
+        if let Some(key) = self.key_for(ticket) {
             key.settle(ticket, tokens);
         }
         ticket.tokens = tokens;
     }
 
     /// A call ended. `draw` is any random number. Tells whether its key is left alone from now on.
-    pub fn end(&mut self, ticket: &KeyTicket, health: Health, now: Mono, draw: u64) -> Option<Away> {
-        let last = self.serial;
-        self.of(ticket)?.end(End { ticket, health, now, draw, last })
+    pub fn end(
+        &mut self,
+        ticket: &KeyTicket,
+        health: HealthSignal,
+        now: Mono,
+        random: u64,
+    ) -> Option<CooldownCause> {
+        let last_serial = self.serial;
+        self.key_for(ticket)?.end(CallEnd { ticket, health, now, random, last_serial })
     }
 
     /// How each is at `now`.
@@ -265,8 +284,10 @@ impl Keys {
         self.keys.iter().map(|key| key.status(now)).collect()
     }
 
-    fn of(&mut self, ticket: &KeyTicket) -> Option<&mut Key> {
-        self.keys.iter_mut().find(|key| key.terms.name == ticket.name && key.born < ticket.serial)
+    fn key_for(&mut self, ticket: &KeyTicket) -> Option<&mut PooledKey> {
+        self.keys
+            .iter_mut()
+            .find(|key| key.settings.name == ticket.name && key.created_serial < ticket.serial)
     }
 }
 
@@ -285,7 +306,10 @@ impl KeyTicket {
 }
 
 impl KeyModelStatus {
-    fn tells(&self) -> bool {
-        self.suspended.is_some() || self.spent.is_some() || self.requests.is_some() || self.tokens.is_some()
+    fn has_data(&self) -> bool {
+        self.suspended.is_some()
+            || self.exhausted.is_some()
+            || self.requests.is_some()
+            || self.tokens.is_some()
     }
 }

@@ -1,9 +1,9 @@
 //! Which instance of a model serves a call, and what a call's end says about the instance that served it.
 //!
-//! Decided here: the choice among instances ([`Replicas`]) and
-//! among the keys of a provider ([`Keys`]), what an answer says to be left of a key's limits ([`Quota`]), when one is out and how it comes back ([`Breaker`]), whose
-//! fault an answer or a broken connection is ([`of_status`], [`of_fault`]), how long to wait ([`Backoff`],
-//! [`retry_after`]), and in which order calls are served that wait ([`Queue`]). From: offers, outcomes, the time and drawn numbers, all handed in. Nothing here does I/O, reads a
+//! Decided here: the choice among instances ([`ReplicaBalancer`]) and
+//! among the keys of a provider ([`KeyPool`]), what an answer says to be left of a key's limits ([`ProviderQuota`]), when one is out and how it comes back ([`CircuitBreaker`]), whose
+//! fault an answer or a broken connection is ([`classify_status`], [`classify_fault`]), how long to wait ([`Backoff`],
+//! [`retry_after`]), and in which order calls are served that wait ([`WeightedFairQueue`]). From: offers, outcomes, the time and drawn numbers, all handed in. Nothing here does I/O, reads a
 //! clock or draws.
 
 mod affinity;
@@ -12,28 +12,31 @@ mod breaker;
 mod gauges;
 mod instance;
 mod keys;
+mod limits;
 mod queue;
 mod quota;
 mod replicas;
 mod speed;
-mod terms;
+mod tenant_failures;
 mod verdict;
 mod window;
-mod witnesses;
 
-pub use affinity::Affinity;
+pub use affinity::AffinityTable;
 pub use backoff::{Backoff, retry_after};
-pub use breaker::{Breaker, BreakerOptions, Pass};
-pub use gauges::Gauges;
-pub use instance::{Health, Instance, Offer, Ticket};
+pub use breaker::{BreakerGeneration, BreakerOptions, CircuitBreaker};
+pub use gauges::ServerLoad;
+pub use instance::{Availability, HealthSignal, InstanceLimiter, InstanceTicket};
 pub use keys::{
-    Away, Barred, Barrier, KeyCall, KeyModelStatus, KeyStatus, KeyTerms, KeyTicket, Keys, KeysOffer,
+    CooldownCause, KeyAvailability, KeyBlock, KeyBlockReason, KeyModelStatus, KeyPool, KeyRequest,
+    KeySettings, KeyStatus, KeyTicket,
 };
-pub use queue::{Bounds, Crowded, Lack, Queue, Served, Turn, Waiter};
-pub use quota::{Left, Quota};
-pub use replicas::{Occupancy, Replicas, Seat};
-pub use speed::Speed;
-pub use terms::Terms;
-pub use verdict::{Fault, Verdict, of_fault, of_status};
-pub use window::{Counts, Outcome, Trip, Window};
-pub use witnesses::Witnesses;
+pub use limits::UpstreamLimits;
+pub use queue::{
+    Dequeued, QueueEntryId, QueueFullError, QueueLimits, QueueRequest, ResourceId, WeightedFairQueue,
+};
+pub use quota::{ProviderQuota, QuotaRemainder};
+pub use replicas::{Occupancy, ReplicaBalancer, ReplicaTicket};
+pub use speed::ModelSpeed;
+pub use tenant_failures::TenantFailureFilter;
+pub use verdict::{FailureVerdict, UpstreamFault, classify_fault, classify_status};
+pub use window::{BreakerOutcome, OutcomeCounts, OutcomeWindow, TripReason};

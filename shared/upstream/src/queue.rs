@@ -3,11 +3,11 @@
 //! Start-time fair queueing: each tenant has a tag that moves on by one over its weight with each call served, and the
 //! tenant with the least tag is next; within a tenant the longest waiting. So tenants that keep waiting are served in
 //! proportion to their weights, within one call each, and one that waits seldom is served soon. A call that leaves
-//! moves no tag. Batch work is served when no interactive call can be; once it has waited for [`Bounds::ages`], it
+//! moves no tag. Batch work is served when no interactive call can be; once it has waited for [`QueueLimits::batch_aging`], it
 //! counts as interactive of its tenant, so that it waits no longer than any other from then on.
 //!
 //! Not every call can use what came free: whoever asks for the next says who can, and what the others lack. Tags are kept
-//! apart by what is lacked ([`Lack`]): tenants are held to their weights against those who want the same, and what is served to
+//! apart by what is lacked ([`ResourceId`]): tenants are held to their weights against those who want the same, and what is served to
 //! one moves nothing of those who wait for something else. Nothing here reads a clock, wakes anyone or knows what is waited
 //! for.
 
@@ -20,26 +20,26 @@ use base::{Mono, Priority, TenantName};
 const STRIDE: u64 = 1 << 32;
 
 /// The shortest time after which one who found the queue full should come again.
-const SOON: Duration = Duration::from_secs(1);
+const MIN_RETRY_AFTER: Duration = Duration::from_secs(1);
 
 /// How many may wait, and how long batch work yields.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Bounds {
+pub struct QueueLimits {
     /// Calls of all tenants together.
-    pub all: usize,
+    pub total: usize,
     /// Calls of one tenant.
-    pub each: usize,
+    pub per_tenant: usize,
     /// After so long a batch call counts as interactive.
-    pub ages: Duration,
+    pub batch_aging: Duration,
 }
 
 /// What a call lacks, by a number that says nothing else: calls of the same number wait for the same.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Lack(pub u64);
+pub struct ResourceId(pub u64);
 
 /// Who waits.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Waiter {
+pub struct QueueRequest {
     /// Whose call it is.
     pub tenant: TenantName,
     /// The tenant's share against others'; 0 counts as 1.
@@ -49,35 +49,35 @@ pub struct Waiter {
     /// From then on it is not served any more; whoever waits takes it out.
     pub until: Mono,
     /// What it lacks as it joins.
-    pub lack: Lack,
+    pub resource: ResourceId,
 }
 
 /// There is no place in the queue.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("as many calls wait as may")]
-pub struct Crowded {
+pub struct QueueFullError {
     /// When to come again: after as long as the call served last had waited, at least a second.
     pub after: Duration,
 }
 
 /// A place in a queue.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Turn(u64);
+pub struct QueueEntryId(u64);
 
 /// Calls that wait, each with what its owner needs to serve it.
 #[derive(Debug)]
-pub struct Queue<T> {
-    bounds: Bounds,
-    flows: BTreeMap<TenantName, Flow<T>>,
-    lacks: BTreeMap<Lack, Lacked>,
-    joined: u64,
+pub struct WeightedFairQueue<T> {
+    limits: QueueLimits,
+    flows: BTreeMap<TenantName, TenantFlow<T>>,
+    resources: BTreeMap<ResourceId, ResourceState>,
+    last_id: u64,
     depths: [usize; 2],
     waited: Duration,
 }
 
 /// What some calls lack.
 #[derive(Clone, Copy, Debug, Default)]
-struct Lacked {
+struct ResourceState {
     /// How many calls; at least one.
     waiting: usize,
     /// The tag served last, of each priority.
@@ -86,20 +86,20 @@ struct Lacked {
 
 /// A tenant's calls.
 #[derive(Debug)]
-struct Flow<T> {
+struct TenantFlow<T> {
     weight: u32,
-    lines: [VecDeque<Entry<T>>; 2],
+    queues: [VecDeque<QueueEntry<T>>; 2],
     /// When it is next, of each priority.
-    tags: BTreeMap<Lack, [u64; 2]>,
+    tags: BTreeMap<ResourceId, [u64; 2]>,
 }
 
 #[derive(Debug)]
-struct Entry<T> {
-    turn: Turn,
+struct QueueEntry<T> {
+    id: QueueEntryId,
     since: Mono,
     until: Mono,
-    lack: Lack,
-    what: T,
+    resource: ResourceId,
+    item: T,
 }
 
 /// A call that may be next: the least is.
@@ -108,33 +108,33 @@ struct Candidate {
     tag: u64,
     /// Which tenant's, by name.
     flow: usize,
-    turn: Turn,
+    id: QueueEntryId,
     /// The line that it joined.
     priority: Priority,
 }
 
 /// What was served.
 #[derive(Debug, PartialEq, Eq)]
-pub struct Served<T, S> {
+pub struct Dequeued<T, S> {
     /// What the call's owner left in the queue.
-    pub what: T,
+    pub item: T,
     /// What it got.
-    pub with: S,
+    pub granted: S,
     /// How pressing it was when it joined.
     pub priority: Priority,
     /// How long it waited.
     pub waited: Duration,
 }
 
-impl<T> Queue<T> {
+impl<T> WeightedFairQueue<T> {
     /// Nobody waits.
     #[must_use]
-    pub const fn new(bounds: Bounds) -> Self {
+    pub const fn new(limits: QueueLimits) -> Self {
         Self {
-            bounds,
+            limits,
             flows: BTreeMap::new(),
-            lacks: BTreeMap::new(),
-            joined: 0,
+            resources: BTreeMap::new(),
+            last_id: 0,
             depths: [0; 2],
             waited: Duration::ZERO,
         }
@@ -159,55 +159,60 @@ impl<T> Queue<T> {
     /// A call waits from now on.
     ///
     /// # Errors
-    /// [`Crowded`] when too many do.
-    pub fn join(&mut self, waiter: Waiter, what: T, now: Mono) -> Result<Turn, Crowded> {
-        let Waiter { tenant, weight, mut priority, until, lack } = waiter;
+    /// [`QueueFullError`] when too many do.
+    pub fn enqueue(
+        &mut self,
+        waiter: QueueRequest,
+        item: T,
+        now: Mono,
+    ) -> Result<QueueEntryId, QueueFullError> {
+        let QueueRequest { tenant, weight, mut priority, until, resource } = waiter;
         if base::mutant!(BatchUnyielding) {
             priority = Priority::Interactive;
         }
-        let of_tenant = self.flows.get(&tenant).map_or(0, Flow::len);
-        if self.depths.iter().sum::<usize>() >= self.bounds.all || of_tenant >= self.bounds.each {
-            return Err(Crowded { after: self.waited.max(SOON) });
+        let of_tenant = self.flows.get(&tenant).map_or(0, TenantFlow::len);
+        if self.depths.iter().sum::<usize>() >= self.limits.total || of_tenant >= self.limits.per_tenant {
+            return Err(QueueFullError { after: self.waited.max(MIN_RETRY_AFTER) });
         }
-        self.joined += 1;
-        let turn = Turn(self.joined);
-        let flow = self.flows.entry(tenant).or_insert_with(Flow::new);
+        self.last_id += 1;
+        let id = QueueEntryId(self.last_id);
+        let flow = self.flows.entry(tenant).or_insert_with(TenantFlow::new);
         flow.weight = if base::mutant!(WeightIgnored) { 1 } else { weight.max(1) };
-        flow.line(priority).push_back(Entry { turn, since: now, until, lack, what });
-        self.lacks.entry(lack).or_default().waiting += 1;
+        flow.queue(priority).push_back(QueueEntry { id, since: now, until, resource, item });
+        self.resources.entry(resource).or_default().waiting += 1;
         self.count(priority, true);
-        Ok(turn)
+        Ok(id)
     }
 
     /// A call waits no longer. True if it did.
-    pub fn leave(&mut self, turn: Turn) -> bool {
+    pub fn remove(&mut self, id: QueueEntryId) -> bool {
         if base::mutant!(WaiterKept) {
             return false;
         }
-        let left = self.flows.values_mut().find_map(|flow| {
-            let mut lines = Priority::ALL.into_iter();
-            lines.find_map(|priority| Some((priority, flow.take(priority, turn)?.lack)))
+        let removed = self.flows.values_mut().find_map(|flow| {
+            let mut queues = Priority::ALL.into_iter();
+            queues.find_map(|priority| Some((priority, flow.take(priority, id)?.resource)))
         });
-        if let Some((priority, lack)) = left {
+        if let Some((priority, resource)) = removed {
             self.count(priority, false);
-            less(&mut self.lacks, lack);
-            self.forget();
+            decrement_waiting(&mut self.resources, resource);
+            self.prune();
         }
-        left.is_some()
+        removed.is_some()
     }
 
     /// Takes out the call that is next among those to which `offer` gives something; to the others it says what they lack.
     pub fn next<S>(
         &mut self,
         now: Mono,
-        mut offer: impl FnMut(&T) -> Result<S, Lack>,
-    ) -> Option<Served<T, S>> {
-        let served = Priority::ALL.into_iter().find_map(|class| self.next_of(class, now, &mut offer));
+        mut try_acquire: impl FnMut(&T) -> Result<S, ResourceId>,
+    ) -> Option<Dequeued<T, S>> {
+        let served = Priority::ALL.into_iter().find_map(|class| self.next_of(class, now, &mut try_acquire));
         if let Some(served) = &served {
             self.count(served.priority, false);
             self.waited = served.waited;
         }
-        self.forget();
+        self.prune();
         served
     }
 
@@ -216,28 +221,30 @@ impl<T> Queue<T> {
         &mut self,
         class: Priority,
         now: Mono,
-        offer: &mut impl FnMut(&T) -> Result<S, Lack>,
-    ) -> Option<Served<T, S>> {
+        try_acquire: &mut impl FnMut(&T) -> Result<S, ResourceId>,
+    ) -> Option<Dequeued<T, S>> {
         let candidates = self.candidates(class, now);
         let mut flows: Vec<_> = self.flows.values_mut().collect();
-        for Candidate { tag, flow, turn, priority } in candidates {
+        for Candidate { tag, flow, id, priority } in candidates {
             let Some(flow) = flows.get_mut(flow) else { continue };
-            let Some(entry) = flow.entry(priority, turn) else { continue };
-            let lack = entry.lack;
-            match offer(&entry.what) {
+            let Some(entry) = flow.entry(priority, id) else { continue };
+            let resource = entry.resource;
+            match try_acquire(&entry.item) {
                 Err(other) => {
-                    entry.lack = other;
-                    self.lacks.entry(other).or_default().waiting += 1;
-                    less(&mut self.lacks, lack);
+                    entry.resource = other;
+                    self.resources.entry(other).or_default().waiting += 1;
+                    decrement_waiting(&mut self.resources, resource);
                 }
-                Ok(with) => {
-                    let Entry { what, since, .. } = flow.take(priority, turn)?;
-                    flow.moves_on(lack, class, tag);
-                    if let Some(clock) = self.lacks.entry(lack).or_default().clocks.get_mut(class as usize) {
+                Ok(granted) => {
+                    let QueueEntry { item, since, .. } = flow.take(priority, id)?;
+                    flow.advance_tag(resource, class, tag);
+                    if let Some(clock) =
+                        self.resources.entry(resource).or_default().clocks.get_mut(class as usize)
+                    {
                         *clock = tag;
                     }
-                    less(&mut self.lacks, lack);
-                    return Some(Served { what, with, priority, waited: now.since(since) });
+                    decrement_waiting(&mut self.resources, resource);
+                    return Some(Dequeued { item, granted, priority, waited: now.since(since) });
                 }
             }
         }
@@ -246,14 +253,18 @@ impl<T> Queue<T> {
 
     /// Those that may be next of `class`, the first first.
     fn candidates(&self, class: Priority, now: Mono) -> Vec<Candidate> {
-        let ages = self.bounds.ages;
+        let batch_aging = self.limits.batch_aging;
         let mut candidates = Vec::new();
         for (at, flow) in self.flows.values().enumerate() {
-            for (priority, entry) in flow.of_class(class, |since| now.since(since) >= ages) {
+            for (priority, entry) in flow.of_class(class, |since| now.since(since) >= batch_aging) {
                 if entry.until > now {
-                    let clock = self.lacks.get(&entry.lack).map_or(0, |lacked| of(&lacked.clocks, class));
-                    let tag = flow.tags.get(&entry.lack).map_or(0, |tags| of(tags, class)).max(clock);
-                    candidates.push(Candidate { tag, flow: at, turn: entry.turn, priority });
+                    let clock = self
+                        .resources
+                        .get(&entry.resource)
+                        .map_or(0, |resource_state| for_class(&resource_state.clocks, class));
+                    let tag =
+                        flow.tags.get(&entry.resource).map_or(0, |tags| for_class(tags, class)).max(clock);
+                    candidates.push(Candidate { tag, flow: at, id: entry.id, priority });
                 }
             }
         }
@@ -268,27 +279,28 @@ impl<T> Queue<T> {
     }
 
     /// Forgets what nobody lacks any more, and tenants of whom nobody waits and whose tags say nothing.
-    fn forget(&mut self) {
-        self.lacks.retain(|_lack, lacked| lacked.waiting > 0);
-        let lacks = &self.lacks;
+    fn prune(&mut self) {
+        self.resources.retain(|_resource, resource_state| resource_state.waiting > 0);
+        let resources = &self.resources;
         for flow in self.flows.values_mut() {
             let is_ahead =
                 |tags: &[u64; 2], clocks: &[u64; 2]| tags.iter().zip(clocks).any(|(tag, clock)| tag > clock);
-            flow.tags
-                .retain(|lack, tags| lacks.get(lack).is_some_and(|lacked| is_ahead(tags, &lacked.clocks)));
+            flow.tags.retain(|resource, tags| {
+                resources.get(resource).is_some_and(|resource_state| is_ahead(tags, &resource_state.clocks))
+            });
         }
         self.flows.retain(|_tenant, flow| flow.len() > 0 || !flow.tags.is_empty());
     }
 }
 
 /// One call less lacks it.
-fn less(lacks: &mut BTreeMap<Lack, Lacked>, lack: Lack) {
-    if let Some(lacked) = lacks.get_mut(&lack) {
-        lacked.waiting = lacked.waiting.saturating_sub(1);
+fn decrement_waiting(resources: &mut BTreeMap<ResourceId, ResourceState>, resource: ResourceId) {
+    if let Some(resource_state) = resources.get_mut(&resource) {
+        resource_state.waiting = resource_state.waiting.saturating_sub(1);
     }
 }
 
-const fn of(pair: &[u64; 2], class: Priority) -> u64 {
+const fn for_class(pair: &[u64; 2], class: Priority) -> u64 {
     let [interactive, batch] = pair;
     match class {
         Priority::Interactive => *interactive,
@@ -296,39 +308,39 @@ const fn of(pair: &[u64; 2], class: Priority) -> u64 {
     }
 }
 
-impl<T> Flow<T> {
+impl<T> TenantFlow<T> {
     const fn new() -> Self {
-        Self { weight: 1, lines: [VecDeque::new(), VecDeque::new()], tags: BTreeMap::new() }
+        Self { weight: 1, queues: [VecDeque::new(), VecDeque::new()], tags: BTreeMap::new() }
     }
 
     fn len(&self) -> usize {
-        self.lines.iter().map(VecDeque::len).sum()
+        self.queues.iter().map(VecDeque::len).sum()
     }
 
-    const fn line(&mut self, priority: Priority) -> &mut VecDeque<Entry<T>> {
-        let [interactive, batch] = &mut self.lines;
+    const fn queue(&mut self, priority: Priority) -> &mut VecDeque<QueueEntry<T>> {
+        let [interactive, batch] = &mut self.queues;
         match priority {
             Priority::Interactive => interactive,
             Priority::Batch => batch,
         }
     }
 
-    fn entry(&mut self, priority: Priority, turn: Turn) -> Option<&mut Entry<T>> {
-        let line = self.line(priority);
-        let at = line.binary_search_by_key(&turn, |entry| entry.turn).ok()?;
-        line.get_mut(at)
+    fn entry(&mut self, priority: Priority, id: QueueEntryId) -> Option<&mut QueueEntry<T>> {
+        let queue = self.queue(priority);
+        let at = queue.binary_search_by_key(&id, |entry| entry.id).ok()?;
+        queue.get_mut(at)
     }
 
-    fn take(&mut self, priority: Priority, turn: Turn) -> Option<Entry<T>> {
-        let line = self.line(priority);
-        let at = line.binary_search_by_key(&turn, |entry| entry.turn).ok()?;
-        line.remove(at)
+    fn take(&mut self, priority: Priority, id: QueueEntryId) -> Option<QueueEntry<T>> {
+        let queue = self.queue(priority);
+        let at = queue.binary_search_by_key(&id, |entry| entry.id).ok()?;
+        queue.remove(at)
     }
 
     /// One of its calls was served at `tag`.
-    fn moves_on(&mut self, lack: Lack, class: Priority, tag: u64) {
+    fn advance_tag(&mut self, resource: ResourceId, class: Priority, tag: u64) {
         let next = tag.saturating_add(STRIDE / u64::from(self.weight));
-        if let Some(slot) = self.tags.entry(lack).or_default().get_mut(class as usize) {
+        if let Some(slot) = self.tags.entry(resource).or_default().get_mut(class as usize) {
             *slot = next;
         }
     }
@@ -338,8 +350,8 @@ impl<T> Flow<T> {
         &self,
         class: Priority,
         aged: impl Fn(Mono) -> bool,
-    ) -> impl Iterator<Item = (Priority, &Entry<T>)> {
-        let [interactive, batch] = &self.lines;
+    ) -> impl Iterator<Item = (Priority, &QueueEntry<T>)> {
+        let [interactive, batch] = &self.queues;
         let old = batch.iter().take_while(|entry| aged(entry.since)).count();
         let (first, from, until) = match class {
             Priority::Interactive => (interactive.len(), 0, old),

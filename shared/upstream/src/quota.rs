@@ -17,10 +17,10 @@ use jiff::Timestamp;
 const MAX_RESET: Duration = Duration::from_secs(600);
 
 /// Names of a limit's headers: the limit, what is left of it, and when it is whole again.
-type Headers = [&'static str; 3];
+type QuotaHeaders = [&'static str; 3];
 
-/// By the field of [`Quota`]; the first that says what is left counts.
-const REQUESTS: [Headers; 2] = [
+/// By the field of [`ProviderQuota`]; the first that says what is left counts.
+const REQUESTS: [QuotaHeaders; 2] = [
     ["x-ratelimit-limit-requests", "x-ratelimit-remaining-requests", "x-ratelimit-reset-requests"],
     [
         "anthropic-ratelimit-requests-limit",
@@ -28,7 +28,7 @@ const REQUESTS: [Headers; 2] = [
         "anthropic-ratelimit-requests-reset",
     ],
 ];
-const TOKENS: [Headers; 2] = [
+const TOKENS: [QuotaHeaders; 2] = [
     ["x-ratelimit-limit-tokens", "x-ratelimit-remaining-tokens", "x-ratelimit-reset-tokens"],
     [
         "anthropic-ratelimit-tokens-limit",
@@ -36,12 +36,12 @@ const TOKENS: [Headers; 2] = [
         "anthropic-ratelimit-tokens-reset",
     ],
 ];
-const INPUT: [Headers; 1] = [[
+const INPUT: [QuotaHeaders; 1] = [[
     "anthropic-ratelimit-input-tokens-limit",
     "anthropic-ratelimit-input-tokens-remaining",
     "anthropic-ratelimit-input-tokens-reset",
 ]];
-const OUTPUT: [Headers; 1] = [[
+const OUTPUT: [QuotaHeaders; 1] = [[
     "anthropic-ratelimit-output-tokens-limit",
     "anthropic-ratelimit-output-tokens-remaining",
     "anthropic-ratelimit-output-tokens-reset",
@@ -49,7 +49,7 @@ const OUTPUT: [Headers; 1] = [[
 
 /// What is left of one limit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Left {
+pub struct QuotaRemainder {
     /// All of it, where that was said.
     pub limit: Option<u64>,
     /// What is left.
@@ -60,22 +60,23 @@ pub struct Left {
 
 /// What one answer says to be left of the limits of its key and model.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Quota {
+pub struct ProviderQuota {
     /// Calls.
-    pub requests: Option<Left>,
+    pub requests: Option<QuotaRemainder>,
     /// Tokens, input and output together.
-    pub tokens: Option<Left>,
+    pub tokens: Option<QuotaRemainder>,
     /// Input tokens.
-    pub input: Option<Left>,
+    pub input: Option<QuotaRemainder>,
     /// Output tokens.
-    pub output: Option<Left>,
+    pub output: Option<QuotaRemainder>,
 }
 
-impl Quota {
+impl ProviderQuota {
     /// Reads headers at the wall time `now`.
     #[must_use]
     pub fn read<'a>(header: impl Fn(&'static str) -> Option<&'a str>, now: WallMs) -> Self {
-        let first = |names: &[Headers]| names.iter().find_map(|of| left(*of, &header, now));
+        let first =
+            |names: &[QuotaHeaders]| names.iter().find_map(|names| parse_remainder(*names, &header, now));
         Self {
             requests: first(&REQUESTS),
             tokens: first(&TOKENS),
@@ -85,19 +86,19 @@ impl Quota {
     }
 }
 
-fn left<'a>(
-    [limit, remaining, reset]: Headers,
+fn parse_remainder<'a>(
+    [limit, remaining, reset]: QuotaHeaders,
     header: &impl Fn(&'static str) -> Option<&'a str>,
     now: WallMs,
-) -> Option<Left> {
+) -> Option<QuotaRemainder> {
     let number = |name| header(name)?.trim().parse::<u64>().ok();
     let reset = header(reset)?.trim();
     let reset = duration(reset).or_else(|| instant(reset, now))?;
-    let said = |reset: &Duration| !reset.is_zero() && *reset <= MAX_RESET;
+    let is_plausible = |reset: &Duration| !reset.is_zero() && *reset <= MAX_RESET;
     let remaining = number(remaining)?;
     // More than all is left of nothing.
     let limit = number(limit).filter(|limit| *limit >= remaining);
-    Some(Left { limit, remaining, reset: Some(reset).filter(said)? })
+    Some(QuotaRemainder { limit, remaining, reset: Some(reset).filter(is_plausible)? })
 }
 
 /// `6m0s`, `1.5s`, `28ms`, or bare seconds.
@@ -140,8 +141,11 @@ mod tests {
     /// 2026-01-01T00:00:00Z.
     const NOW: WallMs = WallMs::from_millis(1_767_225_600_000);
 
-    fn read(headers: &[(&str, &str)]) -> Quota {
-        Quota::read(|name| headers.iter().find(|(of, _)| *of == name).map(|(_, value)| *value), NOW)
+    fn read(headers: &[(&str, &str)]) -> ProviderQuota {
+        ProviderQuota::read(
+            |name| headers.iter().find(|(names, _)| *names == name).map(|(_, value)| *value),
+            NOW,
+        )
     }
 
     fn tokens(remaining: &str, reset: &str) -> Option<(u64, Duration)> {
@@ -150,7 +154,7 @@ mod tests {
             ("x-ratelimit-remaining-tokens", remaining),
             ("x-ratelimit-reset-tokens", reset),
         ];
-        read(&headers).tokens.map(|left| (left.remaining, left.reset))
+        read(&headers).tokens.map(|parse_remainder| (parse_remainder.remaining, parse_remainder.reset))
     }
 
     #[test]
@@ -160,8 +164,8 @@ mod tests {
             ("x-ratelimit-remaining-requests", "59"),
             ("x-ratelimit-reset-requests", "1s"),
         ]);
-        let requests = Left { limit: Some(60), remaining: 59, reset: Duration::from_secs(1) };
-        assert_eq!(openai, Quota { requests: Some(requests), ..Quota::default() });
+        let requests = QuotaRemainder { limit: Some(60), remaining: 59, reset: Duration::from_secs(1) };
+        assert_eq!(openai, ProviderQuota { requests: Some(requests), ..ProviderQuota::default() });
         let anthropic = read(&[
             ("anthropic-ratelimit-tokens-remaining", "0"),
             ("anthropic-ratelimit-tokens-reset", "2026-01-01T00:00:30Z"),
@@ -169,9 +173,10 @@ mod tests {
             ("anthropic-ratelimit-output-tokens-remaining", "500"),
             ("anthropic-ratelimit-output-tokens-reset", "2026-01-01T01:01:00+01:00"),
         ]);
-        let left = |limit, remaining, s| Some(Left { limit, remaining, reset: Duration::from_secs(s) });
-        let (tokens, output) = (left(None, 0, 30), left(Some(8_000), 500, 60));
-        assert_eq!(anthropic, Quota { tokens, output, ..Quota::default() });
+        let parse_remainder =
+            |limit, remaining, s| Some(QuotaRemainder { limit, remaining, reset: Duration::from_secs(s) });
+        let (tokens, output) = (parse_remainder(None, 0, 30), parse_remainder(Some(8_000), 500, 60));
+        assert_eq!(anthropic, ProviderQuota { tokens, output, ..ProviderQuota::default() });
     }
 
     #[test]
@@ -201,15 +206,15 @@ mod tests {
         for remaining in ["-1", "", "many", "1e3", "99999999999999999999"] {
             assert_eq!(tokens(remaining, "1s"), None, "{remaining}");
         }
-        assert_eq!(read(&[("x-ratelimit-remaining-requests", "0")]), Quota::default());
+        assert_eq!(read(&[("x-ratelimit-remaining-requests", "0")]), ProviderQuota::default());
     }
 
     proptest! {
         /// Whatever a provider sends is read without a fault, and nothing of it keeps a key away for longer than is believed.
         #[test]
         fn anything_may_be_sent(remaining in "\\PC{0,12}", reset in "[0-9.hmsuµnT:Z+-]{0,16}") {
-            let said = tokens(&remaining, &reset);
-            prop_assert!(said.is_none_or(|(_, reset)| !reset.is_zero() && reset <= MAX_RESET));
+            let is_plausible = tokens(&remaining, &reset);
+            prop_assert!(is_plausible.is_none_or(|(_, reset)| !reset.is_zero() && reset <= MAX_RESET));
         }
     }
 }

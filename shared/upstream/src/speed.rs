@@ -3,12 +3,12 @@
 use std::time::Duration;
 
 use base::{Tokens, Usage};
-use wire::catalog::Measured;
+use wire::catalog::SpeedProfile;
 use wire::regions::OUTPUT_WEIGHT;
 
 /// A replica reads one input at a time (prefill) and writes many outputs at once (decode).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Speed {
+pub struct ModelSpeed {
     /// Prefill of an empty input, in microseconds.
     pub prefill_us: u32,
     /// Added for each token, in nanoseconds.
@@ -23,10 +23,10 @@ pub struct Speed {
     pub call_ms: u32,
 }
 
-impl Speed {
+impl ModelSpeed {
     /// As it was measured. What was not takes no time and is never full.
     #[must_use]
-    pub fn of(measured: Option<Measured>) -> Self {
+    pub fn from_measured(measured: Option<SpeedProfile>) -> Self {
         let unknown =
             Self { prefill_us: 0, token_ns: 0, square_ps: 0, decode_us: 0, slots: u32::MAX, call_ms: 0 };
         let Some(measured) = measured else { return unknown };
@@ -44,8 +44,8 @@ impl Speed {
 
     /// Tokens of work that a replica does in a second: it reads one input at a time, and has so many slots.
     #[must_use]
-    pub fn peak(measured: Measured) -> u32 {
-        let (speed, input) = (Self::of(Some(measured)), u64::from(measured.input_tokens));
+    pub fn peak(measured: SpeedProfile) -> u32 {
+        let (speed, input) = (Self::from_measured(Some(measured)), u64::from(measured.input_tokens));
         let each = speed
             .prefill(Tokens(input), Tokens(0))
             .max(Duration::from_millis(speed.call_ms.into()) / speed.slots.max(1));
@@ -55,10 +55,10 @@ impl Speed {
 
     /// The part of a whole answer's time that would have passed until its first token; zero where that cannot be told.
     #[must_use]
-    pub fn first_token_of(&self, whole: Duration, usage: Option<&Usage>) -> Duration {
+    pub fn estimate_first_token(&self, total: Duration, usage: Option<&Usage>) -> Duration {
         let Some(usage) = usage.filter(|_| self.prefill_us > 0) else { return Duration::ZERO };
         let prefill = self.prefill(usage.input, Tokens(0));
-        whole.mul_f64(prefill.div_duration_f64(prefill + self.decode(usage.output)))
+        total.mul_f64(prefill.div_duration_f64(prefill + self.decode(usage.output)))
     }
 
     fn decode(&self, output: Tokens) -> Duration {

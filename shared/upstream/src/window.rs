@@ -11,9 +11,9 @@ const BUCKET_NS: u64 = 500_000_000;
 
 /// How an attempt went. What is the caller's fault has no outcome.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Outcome {
+pub enum BreakerOutcome {
     /// Its first byte came after this long; zero where that tells nothing of its speed.
-    Answered(Duration),
+    Responded(Duration),
     /// An error of the server's (5xx).
     Failed,
     /// No first or no next byte in time.
@@ -24,7 +24,7 @@ pub enum Outcome {
 
 /// Why a breaker opens.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Trip {
+pub enum TripReason {
     /// Three failures in a row.
     Consecutive,
     /// More than half of ten or more calls failed, in two seconds or in ten.
@@ -41,7 +41,7 @@ pub enum Trip {
     Broken,
 }
 
-impl Trip {
+impl TripReason {
     /// In words, for operators.
     #[must_use]
     pub const fn as_str(self) -> &'static str {
@@ -59,7 +59,7 @@ impl Trip {
 
 /// Outcomes in a span of time.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Counts {
+pub struct OutcomeCounts {
     /// All.
     pub calls: u64,
     /// Those that were not answered.
@@ -72,22 +72,22 @@ pub struct Counts {
 
 /// The recent outcomes of one instance, provider or region.
 #[derive(Clone, Debug)]
-pub struct Window {
+pub struct OutcomeWindow {
     limit: Duration,
-    buckets: [(u64, Counts); BUCKETS],
+    buckets: [(u64, OutcomeCounts); BUCKETS],
     /// The last server errors, oldest first.
     errors: [Option<Mono>; 3],
-    in_a_row: u32,
+    consecutive_failures: u32,
 }
 
-impl Window {
+impl OutcomeWindow {
     /// How far back it sees.
     pub const SPAN: Duration = Duration::from_nanos(BUCKET_NS * BUCKETS as u64);
 
     /// An empty window in which a first byte is late after `limit`.
     #[must_use]
     pub fn new(limit: Duration) -> Self {
-        Self { limit, buckets: Default::default(), errors: [None; 3], in_a_row: 0 }
+        Self { limit, buckets: Default::default(), errors: [None; 3], consecutive_failures: 0 }
     }
 
     /// Forgets all outcomes.
@@ -96,39 +96,42 @@ impl Window {
     }
 
     /// Counts an outcome, and says which rule on failures it trips.
-    pub fn record(&mut self, outcome: Outcome, now: Mono) -> Option<Trip> {
+    pub fn record(&mut self, outcome: BreakerOutcome, now: Mono) -> Option<TripReason> {
         let number = now.as_nanos() / BUCKET_NS;
-        let (of, counts) = self.buckets.get_mut(usize::try_from(number % BUCKETS as u64).ok()?)?;
-        if *of < number {
-            (*of, *counts) = (number, Counts::default());
+        let (bucket_number, counts) = self.buckets.get_mut(usize::try_from(number % BUCKETS as u64).ok()?)?;
+        if *bucket_number < number {
+            (*bucket_number, *counts) = (number, OutcomeCounts::default());
         }
         counts.calls += 1;
         match outcome {
-            Outcome::Answered(after) => {
+            BreakerOutcome::Responded(after) => {
                 counts.late += u64::from(after > self.limit);
-                self.in_a_row = 0;
+                self.consecutive_failures = 0;
                 return None;
             }
-            Outcome::Failed => self.errors = [self.errors[1], self.errors[2], Some(now)],
-            Outcome::TimedOut => counts.timeouts += 1,
-            Outcome::Unreachable => {}
+            BreakerOutcome::Failed => self.errors = [self.errors[1], self.errors[2], Some(now)],
+            BreakerOutcome::TimedOut => counts.timeouts += 1,
+            BreakerOutcome::Unreachable => {}
         }
         counts.failures += 1;
-        self.in_a_row = self.in_a_row.saturating_add(1);
+        self.consecutive_failures = self.consecutive_failures.saturating_add(1);
         self.trip(now)
     }
 
     /// Failures since the last answer.
     #[must_use]
-    pub const fn in_a_row(&self) -> u32 {
-        self.in_a_row
+    pub const fn consecutive_failures(&self) -> u32 {
+        self.consecutive_failures
     }
 
     /// The outcomes of the last `span`, to half a second.
     #[must_use]
-    pub fn counts(&self, span: Duration, now: Mono) -> Counts {
-        let recent = self.buckets.iter().filter(|(of, _)| now < Mono::from_nanos(of * BUCKET_NS) + span);
-        recent.fold(Counts::default(), |sum, (_, counts)| Counts {
+    pub fn counts(&self, span: Duration, now: Mono) -> OutcomeCounts {
+        let recent = self
+            .buckets
+            .iter()
+            .filter(|(bucket_number, _)| now < Mono::from_nanos(bucket_number * BUCKET_NS) + span);
+        recent.fold(OutcomeCounts::default(), |sum, (_, counts)| OutcomeCounts {
             calls: sum.calls + counts.calls,
             failures: sum.failures + counts.failures,
             timeouts: sum.timeouts + counts.timeouts,
@@ -143,15 +146,15 @@ impl Window {
         counts.late >= 3 && counts.late * 100 > counts.calls - counts.failures
     }
 
-    fn trip(&self, now: Mono) -> Option<Trip> {
+    fn trip(&self, now: Mono) -> Option<TripReason> {
         let [second, two, all] = [1, 2, 10].map(|span| self.counts(Duration::from_secs(span), now));
-        let mostly_failed = |counts: Counts| counts.calls >= 10 && counts.failures * 2 > counts.calls;
+        let mostly_failed = |counts: OutcomeCounts| counts.calls >= 10 && counts.failures * 2 > counts.calls;
         let three_errors = self.errors[0].is_some_and(|at| now.since(at) <= Duration::from_secs(1));
         let rules = [
-            (self.in_a_row >= 3, Trip::Consecutive),
-            (mostly_failed(two) || mostly_failed(all), Trip::FailureShare),
-            (three_errors && second.failures * 5 >= second.calls, Trip::Burst),
-            (all.timeouts >= 3 && all.timeouts * 5 >= all.calls, Trip::Timeouts),
+            (self.consecutive_failures >= 3, TripReason::Consecutive),
+            (mostly_failed(two) || mostly_failed(all), TripReason::FailureShare),
+            (three_errors && second.failures * 5 >= second.calls, TripReason::Burst),
+            (all.timeouts >= 3 && all.timeouts * 5 >= all.calls, TripReason::Timeouts),
         ];
         rules.into_iter().find_map(|(holds, trip)| holds.then_some(trip))
     }

@@ -32,7 +32,7 @@ pub enum WalError {
     Full,
     /// More waits to be written than the log holds in memory. Nothing was written; a later append may succeed.
     #[error("too much waits to be written to the log")]
-    Behind,
+    Backlogged,
     /// A write or sync failed. What was not acknowledged before may or may not be on disk, and nothing is written
     /// any more.
     #[error("writing the log failed: {0}")]

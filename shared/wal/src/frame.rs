@@ -7,7 +7,7 @@
 
 use bytes::{BufMut, BytesMut};
 
-pub(crate) const HEADER: usize = 32;
+pub(crate) const HEADER_LEN: usize = 32;
 pub(crate) const ALIGN: usize = 8;
 
 /// A mark of the log's own: everything before it is synced. The next record overwrites it.
@@ -19,7 +19,7 @@ const MAGIC: [u8; 2] = *b"PR";
 
 /// A record as read from disk.
 #[derive(Debug)]
-pub(crate) struct Frame<'a> {
+pub(crate) struct RecordFrame<'a> {
     pub(crate) kind: u8,
     pub(crate) crc: u32,
     pub(crate) prev: u32,
@@ -30,7 +30,7 @@ pub(crate) struct Frame<'a> {
 
 /// What a frame says beside its payload.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Head {
+pub(crate) struct RecordHeader {
     pub(crate) kind: u8,
     pub(crate) prev: u32,
     pub(crate) seq: u64,
@@ -39,11 +39,11 @@ pub(crate) struct Head {
 
 /// Bytes a payload of this length takes on disk.
 pub(crate) const fn size(payload: usize) -> usize {
-    (HEADER + payload).next_multiple_of(ALIGN)
+    (HEADER_LEN + payload).next_multiple_of(ALIGN)
 }
 
 /// Appends a frame to `out` and returns its checksum.
-pub(crate) fn put(out: &mut BytesMut, head: Head, payload: &[u8]) -> u32 {
+pub(crate) fn put(out: &mut BytesMut, head: RecordHeader, payload: &[u8]) -> u32 {
     let len = u32::try_from(payload.len()).unwrap_or(u32::MAX);
     let front = front(head.kind, len);
     let back = back(head.prev, head.seq, head.synced);
@@ -52,12 +52,12 @@ pub(crate) fn put(out: &mut BytesMut, head: Head, payload: &[u8]) -> u32 {
     out.put_u32_le(crc);
     out.put_slice(&back);
     out.put_slice(payload);
-    out.put_bytes(0, size(payload.len()) - HEADER - payload.len());
+    out.put_bytes(0, size(payload.len()) - HEADER_LEN - payload.len());
     crc
 }
 
 /// Reads the frame at `at`, or `None` when no whole and unharmed frame is there.
-pub(crate) fn read(segment: &[u8], at: usize) -> Option<Frame<'_>> {
+pub(crate) fn read(segment: &[u8], at: usize) -> Option<RecordFrame<'_>> {
     let rest = segment.get(at..)?;
     let (front, rest) = rest.split_first_chunk::<8>()?;
     let (crc, rest) = rest.split_first_chunk::<4>()?;
@@ -75,7 +75,7 @@ pub(crate) fn read(segment: &[u8], at: usize) -> Option<Frame<'_>> {
     let (prev, rest) = back.split_first_chunk::<4>()?;
     let (seq, synced) = rest.split_first_chunk::<8>()?;
     let synced = synced.first_chunk::<8>()?;
-    Some(Frame {
+    Some(RecordFrame {
         kind,
         crc,
         prev: u32::from_le_bytes(*prev),

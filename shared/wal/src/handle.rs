@@ -11,17 +11,17 @@ use bytes::Bytes;
 use runtime::{Host, Lock};
 use tokio::sync::{mpsc, oneshot};
 
-use crate::writer::{self, Job, Writer};
-use crate::{FIRST_RESERVED_KIND, Options, Record, WalError, frame, recover};
+use crate::writer::{self, WalJob, WalWriter};
+use crate::{FIRST_RESERVED_KIND, WalError, WalOptions, WalRecord, frame, recover};
 
 /// Bytes that may wait in memory for the writer; an append beyond is refused.
-const MAX_WAITING: usize = 256 * 1024 * 1024;
+const MAX_BACKLOG_BYTES: usize = 256 * 1024 * 1024;
 
 /// What the handles and the writer share.
 #[derive(Debug, Default)]
-pub(crate) struct Shared {
+pub(crate) struct WalState {
     /// Bytes that wait for the writer.
-    pub(crate) waiting: AtomicUsize,
+    pub(crate) backlog: AtomicUsize,
     /// Why the log is dead.
     pub(crate) failed: Lock<Option<WalError>>,
 }
@@ -29,17 +29,17 @@ pub(crate) struct Shared {
 /// An open log. Cheap to clone; the log is closed when the last handle is gone and what waited is written.
 #[derive(Clone, Debug)]
 pub struct Wal {
-    jobs: mpsc::UnboundedSender<Job>,
-    shared: Arc<Shared>,
+    jobs: mpsc::UnboundedSender<WalJob>,
+    shared: Arc<WalState>,
     max_append: usize,
     max_record: usize,
 }
 
 /// Tells when an append is durable: the number of its last record. Dropping it does not take the append back.
 #[derive(Debug)]
-pub struct Ticket(oneshot::Receiver<Result<u64, WalError>>);
+pub struct AppendTicket(oneshot::Receiver<Result<u64, WalError>>);
 
-impl Future for Ticket {
+impl Future for AppendTicket {
     type Output = Result<u64, WalError>;
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
@@ -52,7 +52,11 @@ impl Wal {
     ///
     /// # Errors
     /// [`WalError::Locked`], [`WalError::Corrupt`], [`WalError::Open`], or [`WalError::Full`].
-    pub async fn open(host: &Host, dir: &Path, options: Options) -> Result<(Self, Vec<Record>), WalError> {
+    pub async fn open(
+        host: &Host,
+        dir: &Path,
+        options: WalOptions,
+    ) -> Result<(Self, Vec<WalRecord>), WalError> {
         let disk = Arc::clone(host.disk());
         disk.create_dir_all(dir).await.map_err(WalError::opening(dir))?;
         disk.restrict(dir).await;
@@ -62,16 +66,16 @@ impl Wal {
         })?;
         let found = recover::recover(disk.as_ref(), dir).await?;
         tracing::debug!(dir = %dir.display(), records = found.records.len(), "log opened");
-        let shared = Arc::new(Shared::default());
+        let shared = Arc::new(WalState::default());
         let (jobs, queue) = mpsc::unbounded_channel();
-        let writer = Writer::new(host, dir, options.segment_bytes, Arc::clone(&shared), found.tail);
+        let writer = WalWriter::new(host, dir, options.segment_bytes, Arc::clone(&shared), found.tail);
         drop(host.spawn("wal", async move {
             let closers = writer.run(queue).await;
             drop(lock);
             drop(closers);
         }));
-        let room = usize::try_from(writer::room(options.segment_bytes)).unwrap_or(usize::MAX);
-        let max_append = room.min(options.max_record.saturating_add(frame::HEADER + frame::ALIGN));
+        let usable = usize::try_from(writer::usable_bytes(options.segment_bytes)).unwrap_or(usize::MAX);
+        let max_append = usable.min(options.max_record.saturating_add(frame::HEADER_LEN + frame::ALIGN));
         Ok((Self { jobs, shared, max_append, max_record: options.max_record }, found.records))
     }
 
@@ -79,7 +83,7 @@ impl Wal {
     ///
     /// # Errors
     /// At once when the log failed or is closed or behind, or the record is too large; later through the ticket.
-    pub fn append(&self, kind: u8, payload: Bytes) -> Result<Ticket, WalError> {
+    pub fn append(&self, kind: u8, payload: Bytes) -> Result<AppendTicket, WalError> {
         self.append_all(vec![(kind, payload)])
     }
 
@@ -88,8 +92,8 @@ impl Wal {
     ///
     /// # Errors
     /// As [`Wal::append`].
-    pub fn append_all(&self, records: Vec<(u8, Bytes)>) -> Result<Ticket, WalError> {
-        self.submit(records, |records, done| Job::Append { records, done })
+    pub fn append_all(&self, records: Vec<(u8, Bytes)>) -> Result<AppendTicket, WalError> {
+        self.submit(records, |records, done| WalJob::Append { records, done })
     }
 
     /// Gives up the records below `before`. `carry` is appended first and durable before anything is removed; it may
@@ -98,8 +102,8 @@ impl Wal {
     ///
     /// # Errors
     /// As [`Wal::append`].
-    pub fn purge_before(&self, before: u64, carry: Vec<(u8, Bytes)>) -> Result<Ticket, WalError> {
-        self.submit(carry, |carry, done| Job::Purge { before, carry, done })
+    pub fn purge_before(&self, before: u64, carry: Vec<(u8, Bytes)>) -> Result<AppendTicket, WalError> {
+        self.submit(carry, |carry, done| WalJob::Purge { before, carry, done })
     }
 
     /// Why the log is dead; `None` while it lives.
@@ -118,7 +122,7 @@ impl Wal {
     pub async fn close(&self) {
         let (done, closed) = oneshot::channel();
         // The writer is gone when either is an error; it never answers, it lets go.
-        if self.jobs.send(Job::Close { done }).is_ok() {
+        if self.jobs.send(WalJob::Close { done }).is_ok() {
             drop(closed.await);
         }
     }
@@ -126,8 +130,8 @@ impl Wal {
     fn submit(
         &self,
         records: Vec<(u8, Bytes)>,
-        job: impl FnOnce(Vec<(u8, Bytes)>, writer::Done) -> Job,
-    ) -> Result<Ticket, WalError> {
+        job: impl FnOnce(Vec<(u8, Bytes)>, writer::AckSender) -> WalJob,
+    ) -> Result<AppendTicket, WalError> {
         let len = writer::size(&records);
         if let Some((kind, _)) = records.iter().find(|(kind, _)| *kind >= FIRST_RESERVED_KIND) {
             return Err(WalError::ReservedKind(*kind));
@@ -138,13 +142,13 @@ impl Wal {
         if let Some(failed) = self.failed() {
             return Err(failed);
         }
-        let waiting = self.shared.waiting.fetch_add(len, Ordering::Relaxed);
-        if waiting > MAX_WAITING {
-            self.shared.waiting.fetch_sub(len, Ordering::Relaxed);
-            return Err(WalError::Behind);
+        let backlog = self.shared.backlog.fetch_add(len, Ordering::Relaxed);
+        if backlog > MAX_BACKLOG_BYTES {
+            self.shared.backlog.fetch_sub(len, Ordering::Relaxed);
+            return Err(WalError::Backlogged);
         }
         let (done, ticket) = oneshot::channel();
         self.jobs.send(job(records, done)).map_err(|_gone| self.failed().unwrap_or(WalError::Closed))?;
-        Ok(Ticket(ticket))
+        Ok(AppendTicket(ticket))
     }
 }

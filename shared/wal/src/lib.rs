@@ -19,7 +19,7 @@ mod tests;
 mod writer;
 
 pub use error::WalError;
-pub use handle::{Ticket, Wal};
+pub use handle::{AppendTicket, Wal};
 
 use bytes::Bytes;
 
@@ -28,7 +28,7 @@ pub const FIRST_RESERVED_KIND: u8 = 0xf0;
 
 /// How a log is laid out.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Options {
+pub struct WalOptions {
     /// Size of a segment in bytes; claimed at once. Purging frees whole segments. An append that needs more gets a
     /// larger segment.
     pub segment_bytes: u64,
@@ -36,7 +36,7 @@ pub struct Options {
     pub max_record: usize,
 }
 
-impl Default for Options {
+impl Default for WalOptions {
     /// Segments of 64 MiB: long enough that claiming one is rare.
     fn default() -> Self {
         Self { segment_bytes: 64 * 1024 * 1024, max_record: 16 * 1024 * 1024 }
@@ -45,7 +45,7 @@ impl Default for Options {
 
 /// One record of a log.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Record {
+pub struct WalRecord {
     /// Its number; counts up by one, from 1. The log's own marks take numbers too.
     pub seq: u64,
     /// What it is; below [`FIRST_RESERVED_KIND`].

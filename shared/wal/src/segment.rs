@@ -8,20 +8,20 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use bytes::{BufMut, Bytes, BytesMut};
-use runtime::{Disk, File, Open};
+use runtime::{Disk, DiskFile, OpenMode};
 
 use crate::WalError;
 use crate::error::is_full;
 
-pub(crate) const HEADER: usize = 64;
+pub(crate) const HEADER_LEN: usize = 64;
 
 const MAGIC: [u8; 8] = *b"PORTOWAL";
 const FORMAT: u32 = 1;
-const CHECKED: usize = HEADER - 4;
+const CHECKSUMMED_LEN: usize = HEADER_LEN - 4;
 
 /// What a segment says of itself.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Header {
+pub(crate) struct SegmentHeader {
     /// Counts up by one, from 1.
     pub(crate) id: u64,
     /// Sequence number of its first record.
@@ -34,9 +34,9 @@ pub(crate) struct Header {
     pub(crate) capacity: u64,
 }
 
-impl Header {
+impl SegmentHeader {
     pub(crate) fn bytes(self) -> Bytes {
-        let mut out = BytesMut::with_capacity(HEADER);
+        let mut out = BytesMut::with_capacity(HEADER_LEN);
         out.put_slice(&MAGIC);
         out.put_u32_le(FORMAT);
         out.put_u32_le(0);
@@ -45,7 +45,7 @@ impl Header {
         out.put_u64_le(self.prev_end);
         out.put_u32_le(self.prev_crc);
         out.put_u64_le(self.capacity);
-        out.put_bytes(0, CHECKED - out.len());
+        out.put_bytes(0, CHECKSUMMED_LEN - out.len());
         let crc = crc32c::crc32c(&out);
         out.put_u32_le(crc);
         out.freeze()
@@ -53,7 +53,7 @@ impl Header {
 
     /// Reads a header, or `None` when it is not whole or of another format.
     pub(crate) fn parse(segment: &[u8]) -> Option<Self> {
-        let (checked, rest) = segment.split_at_checked(CHECKED)?;
+        let (checked, rest) = segment.split_at_checked(CHECKSUMMED_LEN)?;
         if crc32c::crc32c(checked) != u32::from_le_bytes(*rest.first_chunk()?) {
             return None;
         }
@@ -69,8 +69,8 @@ impl Header {
 
 /// A segment that takes records.
 #[derive(Debug)]
-pub(crate) struct Active {
-    pub(crate) file: Box<dyn File>,
+pub(crate) struct ActiveSegment {
+    pub(crate) file: Box<dyn DiskFile>,
     pub(crate) id: u64,
     pub(crate) first_seq: u64,
     /// Where the next record goes.
@@ -93,10 +93,14 @@ pub(crate) fn parse_name(name: &str) -> Option<u64> {
 ///
 /// # Errors
 /// [`WalError::Full`] when its space cannot be claimed, and then nothing is left of it; else [`WalError::Failed`].
-pub(crate) async fn create(disk: &dyn Disk, dir: &Path, header: Header) -> Result<Active, WalError> {
-    let Header { id, first_seq, capacity, .. } = header;
+pub(crate) async fn create(
+    disk: &dyn Disk,
+    dir: &Path,
+    header: SegmentHeader,
+) -> Result<ActiveSegment, WalError> {
+    let SegmentHeader { id, first_seq, capacity, .. } = header;
     let path = path(dir, id);
-    let file = match claim(disk, &path, capacity).await {
+    let file = match preallocate(disk, &path, capacity).await {
         Ok(file) => file,
         Err(error) if is_full(&error) => {
             remove(disk, &path).await.map_err(|error| WalError::failed(&error))?;
@@ -110,11 +114,11 @@ pub(crate) async fn create(disk: &dyn Disk, dir: &Path, header: Header) -> Resul
         disk.sync_dir(dir).await
     };
     made.await.map_err(|error| WalError::failed(&error))?;
-    Ok(Active { file, id, first_seq, end: HEADER as u64, capacity })
+    Ok(ActiveSegment { file, id, first_seq, end: HEADER_LEN as u64, capacity })
 }
 
-async fn claim(disk: &dyn Disk, path: &Path, capacity: u64) -> io::Result<Box<dyn File>> {
-    let file = disk.open(path, Open::Create).await?;
+async fn preallocate(disk: &dyn Disk, path: &Path, capacity: u64) -> io::Result<Box<dyn DiskFile>> {
+    let file = disk.open(path, OpenMode::Create).await?;
     file.allocate(capacity).await?;
     Ok(file)
 }

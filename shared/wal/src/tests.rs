@@ -13,13 +13,13 @@ use proptest::prelude::*;
 use super::*;
 use disk::MemDisk;
 
-const SMALL: Options = Options { segment_bytes: 1_024, max_record: 600 };
+const SMALL: WalOptions = WalOptions { segment_bytes: 1_024, max_record: 600 };
 
 fn dir() -> &'static Path {
     Path::new("/log")
 }
 
-async fn open(disk: &MemDisk) -> Result<(Wal, Vec<Record>), WalError> {
+async fn open(disk: &MemDisk) -> Result<(Wal, Vec<WalRecord>), WalError> {
     Wal::open(&disk.host(), dir(), SMALL).await
 }
 
@@ -113,7 +113,7 @@ impl Model {
 
     /// Acknowledged records survived, and what was found is a prefix of what was appended; the model then is what was
     /// found.
-    fn check(&mut self, found: &[Record]) {
+    fn check(&mut self, found: &[WalRecord]) {
         let kept = |entry: &&Entry, before: u64| entry.acked.is_none_or(|seq| seq >= before);
         let fits = |before: u64| {
             let expected: Vec<_> = self.entries.iter().filter(|entry| kept(entry, before)).collect();
@@ -125,7 +125,8 @@ impl Model {
         assert!(fits(self.purged) || fits(self.purging), "found {found:?}\nexpected {self:?}");
         let seqs = found.iter().map(|record| record.seq);
         assert!(seqs.clone().zip(seqs.skip(1)).all(|(a, b)| a < b));
-        let as_found = |record: &Record| Entry { payload: record.payload.clone(), acked: Some(record.seq) };
+        let as_found =
+            |record: &WalRecord| Entry { payload: record.payload.clone(), acked: Some(record.seq) };
         self.entries = found.iter().map(as_found).collect();
     }
 }
@@ -249,7 +250,7 @@ fn a_file_that_was_cut_short_is_refused() {
         wal.close().await;
     });
     for (path, len) in disk.files() {
-        for left in [segment::HEADER + 256, len / 2, len - 1] {
+        for left in [segment::HEADER_LEN + 256, len / 2, len - 1] {
             let cut = disk.copy();
             cut.cut(&path, left);
             assert!(matches!(run(open(&cut)), Err(WalError::Corrupt { .. })), "{} of {len}", left);
@@ -317,7 +318,7 @@ async fn one_process_at_a_time_has_the_log_open_also_on_a_real_disk() {
     wal.append(3, Bytes::from_static(b"hello")).unwrap().await.unwrap();
     wal.close().await;
     let (_, found) = Wal::open(&host, dir.path(), SMALL).await.unwrap();
-    assert_eq!(found, [Record { seq: 1, kind: 3, payload: Bytes::from_static(b"hello") }]);
+    assert_eq!(found, [WalRecord { seq: 1, kind: 3, payload: Bytes::from_static(b"hello") }]);
 }
 
 #[test]

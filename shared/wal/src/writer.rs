@@ -9,37 +9,37 @@ use runtime::{Disk, Host};
 use tokio::sync::{mpsc, oneshot};
 
 use crate::WalError;
-use crate::frame::{self, Head};
-use crate::handle::Shared;
-use crate::recover::{Purged, Sealed, Tail};
-use crate::segment::{self, Active};
+use crate::frame::{self, RecordHeader};
+use crate::handle::WalState;
+use crate::recover::{PurgeMarker, SealedSegment, WritePosition};
+use crate::segment::{self, ActiveSegment};
 
 /// Most appends taken together.
 const MAX_JOBS: usize = 4_096;
 /// A write is not made longer once it has this many bytes.
 const MAX_WRITE: usize = 4 * 1024 * 1024;
 /// The part of a segment that only purges may use.
-const RESERVE: u64 = 16;
+const PURGE_RESERVE_DIVISOR: u64 = 16;
 
-pub(crate) type Done = oneshot::Sender<Result<u64, WalError>>;
+pub(crate) type AckSender = oneshot::Sender<Result<u64, WalError>>;
 
 /// What a handle asks for.
 #[derive(Debug)]
-pub(crate) enum Job {
-    Append { records: Vec<(u8, Bytes)>, done: Done },
-    Purge { before: u64, carry: Vec<(u8, Bytes)>, done: Done },
+pub(crate) enum WalJob {
+    Append { records: Vec<(u8, Bytes)>, done: AckSender },
+    Purge { before: u64, carry: Vec<(u8, Bytes)>, done: AckSender },
     Close { done: oneshot::Sender<()> },
 }
 
 /// Bytes that appends may use in a segment of this size.
-pub(crate) const fn room(segment: u64) -> u64 {
-    segment.saturating_sub(segment::HEADER as u64 + segment / RESERVE)
+pub(crate) const fn usable_bytes(segment: u64) -> u64 {
+    segment.saturating_sub(segment::HEADER_LEN as u64 + segment / PURGE_RESERVE_DIVISOR)
 }
 
 /// The size of a segment in which appends may use `len` bytes.
 const fn capacity_for(len: u64) -> u64 {
-    let needed = len.saturating_add(segment::HEADER as u64);
-    needed.saturating_add(needed.div_ceil(RESERVE - 1))
+    let needed = len.saturating_add(segment::HEADER_LEN as u64);
+    needed.saturating_add(needed.div_ceil(PURGE_RESERVE_DIVISOR - 1))
 }
 
 /// Bytes that records take on disk.
@@ -48,35 +48,44 @@ pub(crate) fn size(records: &[(u8, Bytes)]) -> usize {
 }
 
 #[derive(Debug)]
-pub(crate) struct Writer {
+pub(crate) struct WalWriter {
     disk: Arc<dyn Disk>,
     dir: PathBuf,
     segment_bytes: u64,
-    shared: Arc<Shared>,
-    tail: Tail,
-    batch: Batch,
+    shared: Arc<WalState>,
+    tail: WritePosition,
+    batch: WriteBatch,
 }
 
 /// Records encoded and not yet written, and who waits for them.
 #[derive(Debug, Default)]
-struct Batch {
+struct WriteBatch {
     bytes: BytesMut,
-    done: Vec<(u64, Done)>,
+    done: Vec<(u64, AckSender)>,
 }
 
-impl Writer {
-    pub(crate) fn new(host: &Host, dir: &Path, segment_bytes: u64, shared: Arc<Shared>, tail: Tail) -> Self {
+impl WalWriter {
+    pub(crate) fn new(
+        host: &Host,
+        dir: &Path,
+        segment_bytes: u64,
+        shared: Arc<WalState>,
+        tail: WritePosition,
+    ) -> Self {
         let (disk, dir) = (Arc::clone(host.disk()), dir.to_owned());
-        Self { disk, dir, segment_bytes, shared, tail, batch: Batch::default() }
+        Self { disk, dir, segment_bytes, shared, tail, batch: WriteBatch::default() }
     }
 
     /// Works until the last handle is gone or the log is closed; gives back who waits for that. After a failure it
     /// only answers.
-    pub(crate) async fn run(mut self, mut queue: mpsc::UnboundedReceiver<Job>) -> Vec<oneshot::Sender<()>> {
+    pub(crate) async fn run(
+        mut self,
+        mut queue: mpsc::UnboundedReceiver<WalJob>,
+    ) -> Vec<oneshot::Sender<()>> {
         let (mut jobs, mut closers) = (Vec::new(), Vec::new());
         while queue.recv_many(&mut jobs, MAX_JOBS).await > 0 {
             for job in jobs.drain(..) {
-                if let Some(closer) = self.take(job).await {
+                if let Some(closer) = self.handle_job(job).await {
                     queue.close();
                     closers.push(closer);
                 }
@@ -90,29 +99,29 @@ impl Writer {
     }
 
     /// Takes a job; gives back who waits for the log to close.
-    async fn take(&mut self, job: Job) -> Option<oneshot::Sender<()>> {
+    async fn handle_job(&mut self, job: WalJob) -> Option<oneshot::Sender<()>> {
         match job {
-            Job::Append { records, done } => {
-                self.shared.waiting.fetch_sub(size(&records), Ordering::Relaxed);
+            WalJob::Append { records, done } => {
+                self.shared.backlog.fetch_sub(size(&records), Ordering::Relaxed);
                 self.append(&records, done).await;
                 None
             }
-            Job::Purge { before, carry, done } => {
-                self.shared.waiting.fetch_sub(size(&carry), Ordering::Relaxed);
+            WalJob::Purge { before, carry, done } => {
+                self.shared.backlog.fetch_sub(size(&carry), Ordering::Relaxed);
                 let result = self.purge(before, &carry).await;
                 // Who asked may not wait for the answer.
                 drop(done.send(result));
                 None
             }
-            Job::Close { done } => Some(done),
+            WalJob::Close { done } => Some(done),
         }
     }
 
-    async fn append(&mut self, records: &[(u8, Bytes)], done: Done) {
+    async fn append(&mut self, records: &[(u8, Bytes)], done: AckSender) {
         if self.batch.bytes.len() >= MAX_WRITE {
             self.flush().await;
         }
-        if let Err(error) = self.make_room(size(records), true).await {
+        if let Err(error) = self.ensure_space(size(records), true).await {
             drop(done.send(Err(error)));
             return;
         }
@@ -123,17 +132,17 @@ impl Writer {
     }
 
     /// Sees to it that the active segment has room for `len` more bytes; appends leave the reserve to purges.
-    async fn make_room(&mut self, len: usize, keep_reserve: bool) -> Result<(), WalError> {
-        let fits = |active: &Active, waiting: usize| {
-            let kept = if keep_reserve { active.capacity / RESERVE } else { 0 };
-            active.end + (waiting + len) as u64 + kept <= active.capacity
+    async fn ensure_space(&mut self, len: usize, keep_reserve: bool) -> Result<(), WalError> {
+        let fits = |active: &ActiveSegment, waiting: usize| {
+            let reserve = if keep_reserve { active.capacity / PURGE_RESERVE_DIVISOR } else { 0 };
+            active.end + (waiting + len) as u64 + reserve <= active.capacity
         };
         if self.tail.active.as_ref().is_some_and(|active| fits(active, self.batch.bytes.len())) {
-            return self.alive();
+            return self.check_healthy();
         }
         self.flush().await;
-        self.alive()?;
-        self.roll(len as u64).await.inspect_err(|error| self.note(error))
+        self.check_healthy()?;
+        self.roll(len as u64).await.inspect_err(|error| self.record_error(error))
     }
 
     /// Starts a new segment with room for at least `len` bytes; everything in the one before is synced.
@@ -144,29 +153,29 @@ impl Writer {
         };
         let capacity = self.segment_bytes.max(capacity_for(len));
         let (first_seq, prev_crc) = (self.tail.next_seq, self.tail.chain);
-        let header = segment::Header { id, first_seq, prev_end, prev_crc, capacity };
+        let header = segment::SegmentHeader { id, first_seq, prev_end, prev_crc, capacity };
         let fresh = segment::create(self.disk.as_ref(), &self.dir, header).await?;
         if let Some(full) = self.tail.active.replace(fresh) {
-            self.tail.sealed.push(Sealed { id: full.id, first_seq: full.first_seq });
+            self.tail.sealed.push(SealedSegment { id: full.id, first_seq: full.first_seq });
         }
         Ok(())
     }
 
     fn encode(&mut self, kind: u8, payload: &[u8]) {
         let synced = self.tail.active.as_ref().map_or(0, |active| active.end);
-        let head = Head { kind, prev: self.tail.chain, seq: self.tail.next_seq, synced };
+        let head = RecordHeader { kind, prev: self.tail.chain, seq: self.tail.next_seq, synced };
         self.tail.chain = frame::put(&mut self.batch.bytes, head, payload);
         self.tail.next_seq += 1;
     }
 
     /// Writes and syncs the batch, and answers who waits for it.
     async fn flush(&mut self) {
-        let Batch { bytes, done } = std::mem::take(&mut self.batch);
+        let WriteBatch { bytes, done } = std::mem::take(&mut self.batch);
         if bytes.is_empty() {
             return;
         }
-        let result = match self.alive() {
-            Ok(()) => self.write(bytes.freeze()).await.inspect_err(|error| self.note(error)),
+        let result = match self.check_healthy() {
+            Ok(()) => self.write(bytes.freeze()).await.inspect_err(|error| self.record_error(error)),
             Err(error) => Err(error),
         };
         for (seq, done) in done {
@@ -193,8 +202,8 @@ impl Writer {
     /// Says, where the next record will go, that everything before is synced. It is not synced itself: damage to the
     /// last record is told from a torn write only while the mark survives.
     async fn mark_synced(&mut self) {
-        let Some(active) = self.tail.active.as_ref().filter(|_| self.alive().is_ok()) else { return };
-        let head = Head {
+        let Some(active) = self.tail.active.as_ref().filter(|_| self.check_healthy().is_ok()) else { return };
+        let head = RecordHeader {
             kind: frame::KIND_SYNCED,
             prev: self.tail.chain,
             seq: self.tail.next_seq,
@@ -205,29 +214,29 @@ impl Writer {
         if active.end + mark.len() as u64 <= active.capacity
             && let Err(error) = active.file.write_at(active.end, mark.freeze()).await
         {
-            self.note(&WalError::failed(&error));
+            self.record_error(&WalError::failed(&error));
         }
     }
 
     async fn purge(&mut self, before: u64, carry: &[(u8, Bytes)]) -> Result<u64, WalError> {
-        let mark_len = frame::size(Purged::default().bytes().len());
-        self.make_room(size(carry) + mark_len, false).await?;
+        let mark_len = frame::size(PurgeMarker::default().bytes().len());
+        self.ensure_space(size(carry) + mark_len, false).await?;
         let before = before.max(self.tail.purged_before);
-        let kept = self.first_kept(before);
+        let first_segment = self.first_retained_segment(before);
         for (kind, payload) in carry {
             self.encode(*kind, payload);
         }
-        self.encode(frame::KIND_PURGED, &Purged { before, kept }.bytes());
+        self.encode(frame::KIND_PURGED, &PurgeMarker { before, first_segment }.bytes());
         let seq = self.tail.next_seq - 1;
         self.flush().await;
-        self.alive()?;
+        self.check_healthy()?;
         self.tail.purged_before = before;
-        self.remove_below(kept).await.inspect_err(|error| self.note(error))?;
+        self.remove_below(first_segment).await.inspect_err(|error| self.record_error(error))?;
         Ok(seq)
     }
 
     /// The first segment that holds a record which is not given up; the active one at the latest.
-    fn first_kept(&self, before: u64) -> u64 {
+    fn first_retained_segment(&self, before: u64) -> u64 {
         let active = self.tail.active.as_ref();
         let starts = self.tail.sealed.iter().map(|sealed| (sealed.id, sealed.first_seq));
         let starts = starts.chain(active.map(|active| (active.id, active.first_seq)));
@@ -252,12 +261,12 @@ impl Writer {
         Ok(())
     }
 
-    fn alive(&self) -> Result<(), WalError> {
+    fn check_healthy(&self) -> Result<(), WalError> {
         self.shared.failed.lock().clone().map_or(Ok(()), Err)
     }
 
     /// Remembers a failure; want of space is none.
-    fn note(&self, error: &WalError) {
+    fn record_error(&self, error: &WalError) {
         if matches!(error, WalError::Full) {
             tracing::warn!(dir = %self.dir.display(), "no space left for the log");
             return;

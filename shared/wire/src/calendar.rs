@@ -1,5 +1,5 @@
 //! Where the windows of budgets begin and end: calendar arithmetic over wall milliseconds, without leap seconds. Days
-//! and months begin at midnight of a [`Zone`], minutes and hours of UTC. A total, and what rolls, has one window, 0, that
+//! and months begin at midnight of a [`BudgetTimeZone`], minutes and hours of UTC. A total, and what rolls, has one window, 0, that
 //! never ends.
 //!
 //! A zone brings its offsets with it: what a day is must not depend on which node's tables say so.
@@ -15,14 +15,14 @@ const DAY: u64 = 24 * HOUR;
 
 /// The time of day at some place.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-pub struct Zone {
+pub struct BudgetTimeZone {
     /// Its name in the time zone database; empty: UTC.
     pub name: String,
     /// Seconds by which its clocks are ahead of UTC, and from when on, in order; before the first, the first. None: UTC.
     pub offsets: Vec<(WallMs, i32)>,
 }
 
-impl Zone {
+impl BudgetTimeZone {
     /// The first instant at which clocks show `local` or later, in milliseconds since 1970 of both.
     fn first_at(&self, local: u64) -> u64 {
         let mut spans = self.offsets.iter().enumerate().map(|(at, (from, offset))| {
@@ -48,7 +48,7 @@ fn millis(offset: i32) -> i64 {
 impl Window {
     /// The window that contains `at`.
     #[must_use]
-    pub fn at(self, at: WallMs, zone: &Zone) -> WindowId {
+    pub fn at(self, at: WallMs, zone: &BudgetTimeZone) -> WindowId {
         let ms = at.as_millis();
         match self {
             Self::Minute => WindowId(ms - ms % MINUTE),
@@ -66,7 +66,7 @@ impl Window {
 
     /// The first instant behind `window`; `None` when it never ends.
     #[must_use]
-    pub fn end(self, window: WindowId, zone: &Zone) -> Option<WallMs> {
+    pub fn end(self, window: WindowId, zone: &BudgetTimeZone) -> Option<WallMs> {
         let start = window.0;
         let end = match self {
             Self::Minute => start.saturating_add(MINUTE),
@@ -109,11 +109,11 @@ impl Window {
 /// Days of the 400 years after which the Gregorian calendar repeats.
 const ERA_DAYS: u64 = 146_097;
 /// Days from 1 March of year 0 to 1 January 1970.
-const SHIFT: u64 = 719_468;
+const EPOCH_SHIFT_DAYS: u64 = 719_468;
 
 /// Year and month of a day counted from 1970-01-01. Years begin in March, so that the leap day is their last.
 const fn civil_month(day: u64) -> (u64, u64) {
-    let day = day.saturating_add(SHIFT);
+    let day = day.saturating_add(EPOCH_SHIFT_DAYS);
     let (era, of_era) = (day / ERA_DAYS, day % ERA_DAYS);
     let year_of_era = (of_era - of_era / 1_460 + of_era / 36_524 - of_era / 146_096) / 365;
     let day_of_year = of_era - (365 * year_of_era + year_of_era / 4 - year_of_era / 100);
@@ -128,7 +128,7 @@ const fn first_day(year: u64, month: u64) -> u64 {
     let (era, year_of_era) = (year / 400, year % 400);
     let day_of_year = (153 * from_march + 2) / 5;
     let of_era = year_of_era * 365 + year_of_era / 4 - year_of_era / 100 + day_of_year;
-    era.saturating_mul(ERA_DAYS).saturating_add(of_era).saturating_sub(SHIFT)
+    era.saturating_mul(ERA_DAYS).saturating_add(of_era).saturating_sub(EPOCH_SHIFT_DAYS)
 }
 
 #[cfg(test)]
@@ -140,26 +140,26 @@ mod tests {
     const SPRING: u64 = 1_774_746_000_000; // 2026-03-29T01:00Z
     const AUTUMN: u64 = 1_792_890_000_000; // 2026-10-25T01:00Z
 
-    fn berlin() -> Zone {
+    fn berlin() -> BudgetTimeZone {
         let offsets = [(0, 3_600), (SPRING, 7_200), (AUTUMN, 3_600)];
         let offsets = offsets.map(|(from, offset)| (WallMs::from_millis(from), offset)).into();
-        Zone { name: "Europe/Berlin".to_owned(), offsets }
+        BudgetTimeZone { name: "Europe/Berlin".to_owned(), offsets }
     }
 
     /// A place whose clocks go forward over midnight, and back over it.
-    fn odd() -> Zone {
+    fn odd() -> BudgetTimeZone {
         let offsets = [(0, 0), (10 * DAY, 3_600), (20 * DAY - HOUR + MINUTE, 0)];
         let offsets = offsets.map(|(from, offset)| (WallMs::from_millis(from), offset)).into();
-        Zone { name: "Odd".to_owned(), offsets }
+        BudgetTimeZone { name: "Odd".to_owned(), offsets }
     }
 
-    fn span(window: Window, ms: u64, zone: &Zone) -> (u64, u64) {
+    fn span(window: Window, ms: u64, zone: &BudgetTimeZone) -> (u64, u64) {
         let start = window.at(WallMs::from_millis(ms), zone);
         (start.0, window.end(start, zone).unwrap().as_millis())
     }
 
     fn month_at(ms: u64) -> (u64, u64) {
-        span(Window::Month, ms, &Zone::default())
+        span(Window::Month, ms, &BudgetTimeZone::default())
     }
 
     #[test]
@@ -196,7 +196,7 @@ mod tests {
             ms in 40 * DAY..4_000_000_000_000, early in 0..60 * DAY, zone in 0usize..3,
         ) {
             let (zone, ms) = match zone {
-                0 => (Zone::default(), ms),
+                0 => (BudgetTimeZone::default(), ms),
                 1 => (berlin(), ms),
                 _ => (odd(), early),
             };

@@ -44,7 +44,7 @@ pub struct CallHead {
     /// Time left for the whole call in milliseconds, and the other limits.
     pub timeouts: Timeouts,
     /// How long the call may wait for a place when every instance is full, in milliseconds; 0: it is refused at once.
-    pub place_ms: u32,
+    pub queue_timeout_ms: u32,
     /// Headers for the upstream, hop-by-hop ones and credentials removed.
     pub headers: Vec<(String, Vec<u8>)>,
     /// W3C `traceparent` of the caller's side.
@@ -69,7 +69,7 @@ pub struct CallHead {
 impl CallHead {
     /// Whether its answer begins as soon as its input is read, rather than when all output is written.
     #[must_use]
-    pub const fn is_prompt(&self) -> bool {
+    pub const fn responds_early(&self) -> bool {
         self.stream
             || matches!(self.operation, Operation::Embeddings | Operation::Rerank | Operation::Moderations)
     }
@@ -88,7 +88,7 @@ pub struct ReplyHead {
 
 /// The call failed before the answer began.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Failure {
+pub struct CallFailure {
     /// What happened.
     pub code: Code,
     /// For the caller: what happened and what to do; no secrets, no internals.
@@ -103,7 +103,7 @@ pub struct Failure {
 
 /// How the call ended at the serving side; always the last frame.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Tail {
+pub struct CallTail {
     /// How it ended.
     pub outcome: Outcome,
     /// Why, when it did not end well.
@@ -118,7 +118,7 @@ pub struct Tail {
     pub unreported_bytes: Since<2, Option<u64>>,
 }
 
-impl Tail {
+impl CallTail {
     /// The tail of a call for which no usage was reported.
     #[must_use]
     pub const fn without_usage(
@@ -133,13 +133,13 @@ impl Tail {
 
 /// What an upstream said to an attempt that came to nothing, for operators; never for callers.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Note {
+pub struct AttemptNote {
     /// The attempt's place among the hops of the exchange that it belongs to, from 0.
     pub hop: u16,
     /// The upstream's HTTP status, when it gave one.
     pub status: Option<u16>,
     /// Its words, shortened and without what looks like a secret; empty when it gave none.
-    pub said: String,
+    pub message: String,
     /// The usage that it reported despite the failure.
     pub usage: Since<2, Option<Usage>>,
 }

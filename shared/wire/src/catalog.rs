@@ -9,7 +9,7 @@ use std::sync::Arc;
 use base::{Epoch, KeyHash, ModelName, Name, Price, Priority, RegionName, SharedMap, TenantName, Tokens};
 use serde::{Deserialize, Serialize};
 
-use crate::idempotency::Fallback;
+use crate::idempotency::IdempotencyFallback;
 
 mod auth;
 mod budget;
@@ -27,20 +27,20 @@ mod steering;
 mod thresholds;
 mod transport;
 
-pub use auth::{Auth, ClientAuth, Encoding, Hmac, Jwt, JwtAlgorithm, Oauth2, Sigv4};
-pub use budget::{Budget, Mode, Scope, Window};
-pub use credit::{CreditPolicy, LONGEST_STANDING_MS, WhenShort};
+pub use auth::{Auth, ClientAuth, Hmac, Jwt, JwtAlgorithm, Oauth2, SignatureEncoding, Sigv4};
+pub use budget::{Budget, BudgetMode, BudgetScope, Window};
+pub use credit::{CreditPolicy, MAX_STANDING_MS, WhenShort};
 pub use dialect::Dialect;
 pub use diff::take_part;
 pub use mapping::Mapping;
 pub use operation::Operation;
-pub use overrides::Overrides;
-pub use pricing::{DefaultPrices, GUARDED_FIELDS, TIER_FIELDS, Unpriced, UnpricedPolicy};
-pub use schema::Schema;
-pub use scoring::{Emphasis, Rating, Scoring, Term};
-pub use serving::{Alarm, Balance, Measured, PLACED, Resources, Serving};
-pub use steering::{Residency, Steering, UNKNOWN_COUNTRY};
-pub use thresholds::{Action, Feature, Threshold};
+pub use overrides::RequestOverrides;
+pub use pricing::{DefaultPrices, GUARDED_FIELDS, TIER_FIELDS, UnpricedAction, UnpricedPolicy};
+pub use schema::ModelSchema;
+pub use scoring::{GroupScoring, ModelRating, ScoreTerm, ScoreWeights};
+pub use serving::{BalancePolicy, LatchAlarm, PLACED_PREFIX, ResourceProfile, ServingPolicy, SpeedProfile};
+pub use steering::{Residency, TenantSteering, UNKNOWN_COUNTRY};
+pub use thresholds::{CallFeature, Threshold, ThresholdAction};
 pub use transport::Transport;
 
 /// Limits at one level; `None` is unlimited.
@@ -74,9 +74,9 @@ pub struct Tenant {
     /// How pressing its calls are at most.
     pub priority: Priority,
     /// What becomes of its calls with an idempotency key while central cannot be asked.
-    pub idempotency_fallback: Fallback,
+    pub idempotency_fallback: IdempotencyFallback,
     /// Where its calls may go.
-    pub steering: Arc<Steering>,
+    pub steering: Arc<TenantSteering>,
 }
 
 /// One of a tenant's applications.
@@ -127,7 +127,7 @@ pub struct Provider {
     /// How a credential makes us known to it.
     pub auth: Auth,
     /// Where its requests differ from its dialect's.
-    pub request: Overrides,
+    pub request: RequestOverrides,
     /// Where it processes calls; `None`: anywhere, so it gets none that are bound.
     pub region: Option<RegionName>,
     /// Prices that its models have unless they give their own.
@@ -229,7 +229,7 @@ pub struct Model {
     /// Most input tokens of one image; `None`: nothing but `context` bounds calls with images.
     pub image_tokens: Option<Tokens>,
     /// What bounds the input tokens of sound; `None`: nothing but `context` does.
-    pub audio: Option<Audio>,
+    pub audio: Option<AudioBounds>,
     /// Most input tokens of one file; `None`: nothing but `context` bounds calls with files.
     pub file_tokens: Option<Tokens>,
     /// Model servers.
@@ -241,13 +241,13 @@ pub struct Model {
     /// Limits of its calls at one edge, whoever calls and wherever it is served.
     pub limits: Limits,
     /// Where its requests differ from its dialect's; counts before its provider's.
-    pub request: Box<Overrides>,
+    pub request: Box<RequestOverrides>,
     /// Its API, where its dialect is [`Dialect::Mapped`].
     pub mapping: Option<Arc<Mapping>>,
     /// What it takes and gives.
-    pub schema: Arc<Schema>,
+    pub schema: Arc<ModelSchema>,
     /// How its servers are used.
-    pub serving: Arc<Serving>,
+    pub serving: Arc<ServingPolicy>,
 }
 
 impl Model {
@@ -260,7 +260,7 @@ impl Model {
 
 /// What bounds the input tokens of sound in a call: its length, a most for each piece, or the smaller of both.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Audio {
+pub struct AudioBounds {
     /// Input tokens of a second of it.
     pub tokens_per_s: Option<u32>,
     /// The lowest bit rate, in 1000 bits a second, of sound that tells none, which is all but uncompressed WAV; `None`: the
@@ -272,19 +272,19 @@ pub struct Audio {
 
 /// A capability that several models have.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Group {
+pub struct ModelGroup {
     /// What callers may ask for.
     pub name: ModelName,
     /// Models, best first.
     pub models: Vec<ModelName>,
     /// With it, each call orders them anew.
-    pub scoring: Option<Arc<Scoring>>,
+    pub scoring: Option<Arc<GroupScoring>>,
 }
 
 /// How a route picks among its targets.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Strategy {
+pub enum RouteStrategy {
     /// The first that can serve.
     Ordered,
     /// Drawn by weight, the others after it by weight.
@@ -293,10 +293,10 @@ pub enum Strategy {
 
 /// One of a route's targets.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Target {
+pub struct RouteTarget {
     /// A model or a group.
     pub model: ModelName,
-    /// Its share under [`Strategy::Weighted`].
+    /// Its share under [`RouteStrategy::Weighted`].
     pub weight: u32,
 }
 
@@ -308,9 +308,9 @@ pub struct Route {
     /// Other names for the same.
     pub aliases: Vec<ModelName>,
     /// How to pick.
-    pub strategy: Strategy,
+    pub strategy: RouteStrategy,
     /// From what to pick; never empty.
-    pub targets: Vec<Target>,
+    pub targets: Vec<RouteTarget>,
     /// For how many seconds an answer is kept, to be given to the same call when every target fails (RFC 5861, section 4).
     pub stale_if_error_s: Option<u32>,
     /// The model that is asked when every target fails and no answer is kept; none of the targets.
@@ -319,7 +319,7 @@ pub struct Route {
 
 /// Any configured object. A new form of an object is a new variant at the end.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Object {
+pub enum CatalogObject {
     /// A tenant.
     Tenant(Tenant),
     /// An application.
@@ -331,7 +331,7 @@ pub enum Object {
     /// A model.
     Model(Model),
     /// A group.
-    Group(Group),
+    Group(ModelGroup),
     /// A route.
     Route(Route),
     /// A budget.
@@ -359,7 +359,7 @@ pub enum ObjectId {
     Budget(Name),
 }
 
-impl Object {
+impl CatalogObject {
     /// The object's name among all.
     #[must_use]
     pub fn id(&self) -> ObjectId {
@@ -399,7 +399,7 @@ impl fmt::Display for ObjectId {
 )]
 pub enum Change {
     /// The object is new or replaces the one of its name.
-    Put(Object),
+    Put(CatalogObject),
     /// The object is gone.
     Remove(ObjectId),
 }
@@ -420,7 +420,7 @@ pub struct Catalog {
     /// Models.
     pub models: SharedMap<ModelName, Model>,
     /// Groups.
-    pub groups: SharedMap<ModelName, Group>,
+    pub groups: SharedMap<ModelName, ModelGroup>,
     /// Routes.
     pub routes: SharedMap<ModelName, Route>,
     /// Budgets, by name.
@@ -436,16 +436,16 @@ impl Catalog {
         }
     }
 
-    fn put(&mut self, object: Object) {
+    fn put(&mut self, object: CatalogObject) {
         match object {
-            Object::Tenant(tenant) => drop(self.tenants.insert(tenant.name.clone(), tenant)),
-            Object::App(app) => drop(self.apps.insert((app.tenant.clone(), app.name.clone()), app)),
-            Object::Key(key) => drop(self.keys.insert(key.name.clone(), key)),
-            Object::Provider(provider) => drop(self.providers.insert(provider.name.clone(), provider)),
-            Object::Model(model) => drop(self.models.insert(model.name.clone(), model)),
-            Object::Group(group) => drop(self.groups.insert(group.name.clone(), group)),
-            Object::Route(route) => drop(self.routes.insert(route.name.clone(), route)),
-            Object::Budget(budget) => drop(self.budgets.insert(budget.name.clone(), budget)),
+            CatalogObject::Tenant(tenant) => drop(self.tenants.insert(tenant.name.clone(), tenant)),
+            CatalogObject::App(app) => drop(self.apps.insert((app.tenant.clone(), app.name.clone()), app)),
+            CatalogObject::Key(key) => drop(self.keys.insert(key.name.clone(), key)),
+            CatalogObject::Provider(provider) => drop(self.providers.insert(provider.name.clone(), provider)),
+            CatalogObject::Model(model) => drop(self.models.insert(model.name.clone(), model)),
+            CatalogObject::Group(group) => drop(self.groups.insert(group.name.clone(), group)),
+            CatalogObject::Route(route) => drop(self.routes.insert(route.name.clone(), route)),
+            CatalogObject::Budget(budget) => drop(self.budgets.insert(budget.name.clone(), budget)),
         }
     }
 
@@ -463,15 +463,15 @@ impl Catalog {
     }
 
     /// Every object, in an order in which each follows what it mentions.
-    pub fn objects(&self) -> impl Iterator<Item = Object> {
-        let tenants = self.tenants.values().cloned().map(Object::Tenant);
-        let apps = self.apps.values().cloned().map(Object::App);
-        let keys = self.keys.values().cloned().map(Object::Key);
-        let providers = self.providers.values().cloned().map(Object::Provider);
-        let models = self.models.values().cloned().map(Object::Model);
-        let groups = self.groups.values().cloned().map(Object::Group);
-        let routes = self.routes.values().cloned().map(Object::Route);
-        let budgets = self.budgets.values().cloned().map(Object::Budget);
+    pub fn objects(&self) -> impl Iterator<Item = CatalogObject> {
+        let tenants = self.tenants.values().cloned().map(CatalogObject::Tenant);
+        let apps = self.apps.values().cloned().map(CatalogObject::App);
+        let keys = self.keys.values().cloned().map(CatalogObject::Key);
+        let providers = self.providers.values().cloned().map(CatalogObject::Provider);
+        let models = self.models.values().cloned().map(CatalogObject::Model);
+        let groups = self.groups.values().cloned().map(CatalogObject::Group);
+        let routes = self.routes.values().cloned().map(CatalogObject::Route);
+        let budgets = self.budgets.values().cloned().map(CatalogObject::Budget);
         tenants
             .chain(apps)
             .chain(keys)

@@ -21,7 +21,7 @@ pub const MAX_STATE: usize = 1024 * 1024 * 1024;
 
 /// bincode's decoder counts each integer at its full width, up to 16 bytes for one encoded byte. Its limit is this many times
 /// the encoder's, so that whatever was encoded can be decoded. The limit still bounds what a false length can allocate.
-const WIDEST: usize = 16;
+const MAX_INTEGER_WIDTH: usize = 16;
 
 /// First byte of a payload above level 1.
 const LEVEL_PREFIX: u8 = 0xFF;
@@ -133,7 +133,7 @@ fn at_lowest_level<R>(ceiling: u16, pass: impl Fn(u16) -> Result<R, EncodeError>
 /// # Errors
 /// [`CodecError`] when the bytes are not exactly one message of this type.
 pub fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, CodecError> {
-    decode_within::<T, { WIDEST * MAX_MESSAGE }>(bytes, LEVEL)
+    decode_within::<T, { MAX_INTEGER_WIDTH * MAX_MESSAGE }>(bytes, LEVEL)
 }
 
 /// Decodes a whole message as a build does that knows levels up to `newest`.
@@ -141,7 +141,7 @@ pub fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, CodecError> {
 /// # Errors
 /// As [`decode`], and [`CodecError::Level`] when the payload's level is above `newest`.
 pub fn decode_at<T: DeserializeOwned>(bytes: &[u8], newest: u16) -> Result<T, CodecError> {
-    decode_within::<T, { WIDEST * MAX_MESSAGE }>(bytes, newest)
+    decode_within::<T, { MAX_INTEGER_WIDTH * MAX_MESSAGE }>(bytes, newest)
 }
 
 /// Decodes a whole state, which may be larger than a message.
@@ -149,18 +149,18 @@ pub fn decode_at<T: DeserializeOwned>(bytes: &[u8], newest: u16) -> Result<T, Co
 /// # Errors
 /// [`CodecError`] when the bytes are not exactly one state of this type.
 pub fn decode_state<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, CodecError> {
-    decode_within::<T, { WIDEST * MAX_STATE }>(bytes, LEVEL)
+    decode_within::<T, { MAX_INTEGER_WIDTH * MAX_STATE }>(bytes, LEVEL)
 }
 
 fn decode_within<T: DeserializeOwned, const LIMIT: usize>(
     bytes: &[u8],
     newest: u16,
 ) -> Result<T, CodecError> {
-    if bytes.len() > LIMIT / WIDEST {
+    if bytes.len() > LIMIT / MAX_INTEGER_WIDTH {
         return Err(CodecError::Decode(format!(
             "{} bytes exceed the limit of {}",
             bytes.len(),
-            LIMIT / WIDEST
+            LIMIT / MAX_INTEGER_WIDTH
         )));
     }
     let (level, body) = match bytes {
@@ -192,7 +192,7 @@ fn decode_body<T: DeserializeOwned, const LIMIT: usize>(
 /// Whether `T` may grow beyond level 1 as the root of a payload: no level 1 encoding of it begins with `0xFF`.
 #[must_use]
 pub fn can_carry_level<T: DeserializeOwned>() -> bool {
-    let probed = decode_body::<T, { WIDEST * MAX_MESSAGE }>(&[LEVEL_PREFIX], FIRST_LEVEL);
+    let probed = decode_body::<T, { MAX_INTEGER_WIDTH * MAX_MESSAGE }>(&[LEVEL_PREFIX], FIRST_LEVEL);
     !matches!(probed, Ok(_) | Err(DecodeError::UnexpectedEnd { .. }))
 }
 

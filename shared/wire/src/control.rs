@@ -5,12 +5,12 @@ use std::net::SocketAddr;
 use base::{Epoch, Era, Incarnation, Name, Only, RegionName, Role, Stamp};
 use serde::{Deserialize, Serialize};
 
-use crate::catalog::{Change, Object};
-use crate::ledger::{FinalReport, Grants, ReceiptBatch, Report};
+use crate::catalog::{CatalogObject, Change};
+use crate::ledger::{CreditGrants, CreditReport, FinalReport, ReceiptBatch};
 
 /// What a stream is for; its first frame.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Opening {
+pub enum StreamPurpose {
     /// An edge's control session.
     Control,
     /// One forwarded call.
@@ -28,9 +28,9 @@ pub enum Opening {
     /// An edge asks another for a stored answer.
     Replay,
     /// An edge asks another for a stream, a file or a batch that it keeps.
-    Kept,
+    Stored,
     /// An edge that is a name server asks another to keep saying how it is.
-    Vitals,
+    Health,
     /// An edge tells a central node what it sees of regions, and hears the plan.
     Regions,
     /// An edge subscribes to its region's [`crate::credentials::CredentialSet`] at a central node.
@@ -46,8 +46,8 @@ pub enum Opening {
 pub struct Detour {
     /// The node that gets the stream.
     pub to: Name,
-    /// The stream's opening at that node: [`Opening::Call`] or [`Opening::Ping`].
-    pub opening: Opening,
+    /// The stream's opening at that node: [`StreamPurpose::Call`] or [`StreamPurpose::Ping`].
+    pub opening: StreamPurpose,
 }
 
 /// What an edge sends.
@@ -56,11 +56,11 @@ pub enum ToCentral {
     /// First message.
     Hello(Hello),
     /// Counters of budgets.
-    Report(Report),
+    Report(CreditReport),
     /// Receipts from the spool.
     Receipts(ReceiptBatch),
     /// An earlier incarnation's last word.
-    Final(FinalReport),
+    FinalReport(FinalReport),
     /// The configuration now in force at the edge.
     Applied {
         /// Of which stamp.
@@ -69,7 +69,7 @@ pub enum ToCentral {
         epoch: Epoch,
     },
     /// What the edge sees; latest wins.
-    Health(Health),
+    Health(EdgeHealth),
     /// The edge leaves in good order: everything settled and returned.
     Bye,
 }
@@ -86,7 +86,7 @@ pub enum ToEdge {
         /// Version.
         epoch: Epoch,
         /// Every object, each after what it mentions.
-        objects: Vec<Object>,
+        objects: Vec<CatalogObject>,
     },
     /// What changed since `from`.
     Delta {
@@ -107,7 +107,7 @@ pub enum ToEdge {
         nodes: Vec<NodeAddr>,
     },
     /// Credit.
-    Grants(Grants),
+    Grants(CreditGrants),
     /// Receipts up to here are applied for ever; the spool may forget them.
     ReceiptsApplied {
         /// Of which incarnation.
@@ -130,7 +130,7 @@ pub enum ToEdge {
     /// This central node cannot serve the session now; try another.
     Unavailable {
         /// Why, in words.
-        why: String,
+        reason: String,
     },
     /// The mesh's format level was raised to this during the session.
     Level(Only<2, u16>),
@@ -143,7 +143,7 @@ pub enum ToEdge {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CatalogPart {
     /// Whether it belongs to a snapshot, and so builds on an empty configuration.
-    pub is_whole: bool,
+    pub is_snapshot: bool,
     /// Changes, in order.
     pub changes: Vec<Change>,
 }
@@ -180,7 +180,7 @@ pub struct Welcome {
 
 /// What an edge sees of itself and its links.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Health {
+pub struct EdgeHealth {
     /// Calls in progress.
     pub in_flight: u32,
     /// Whether it is leaving.
@@ -195,9 +195,9 @@ pub struct MissingTokenizer {
     /// As models name it.
     pub name: String,
     /// What is wrong, in words.
-    pub why: String,
+    pub error: String,
     /// What mends it, in words.
-    pub mend: String,
+    pub hint: String,
 }
 
 /// Where a node is.

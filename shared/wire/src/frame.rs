@@ -8,7 +8,7 @@ use bytes::{BufMut, Bytes, BytesMut};
 use crate::codec::{self, CodecError, MAX_MESSAGE};
 
 /// Length of a frame's header in bytes.
-pub const HEADER: usize = 6;
+pub const HEADER_LEN: usize = 6;
 
 /// Largest payload of a data frame, in bytes.
 pub const MAX_DATA: usize = 256 * 1024;
@@ -17,9 +17,9 @@ const MUST_UNDERSTAND: u16 = 0x8000;
 
 /// What a frame holds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct Kind(pub u16);
+pub struct FrameKind(pub u16);
 
-impl Kind {
+impl FrameKind {
     /// First frame of a stream that either side opens: a [`crate::control::Opening`].
     pub const OPENING: Self = Self(0x8001);
     /// A [`crate::control::ToCentral`].
@@ -46,7 +46,7 @@ impl Kind {
     pub const LENGTH: Self = Self(0x0027);
     /// A request between central nodes; its payload is central's own.
     pub const RPC_REQUEST: Self = Self(0x8030);
-    /// The answer to [`Kind::RPC_REQUEST`].
+    /// The answer to [`FrameKind::RPC_REQUEST`].
     pub const RPC_REPLY: Self = Self(0x8031);
 
     /// Whether this build knows the kind.
@@ -90,9 +90,9 @@ impl Kind {
 
 /// A frame's header, its length already checked.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Header {
+pub struct FrameHeader {
     /// What the frame holds.
-    pub kind: Kind,
+    pub kind: FrameKind,
     /// Length of its payload in bytes.
     pub len: usize,
 }
@@ -100,28 +100,28 @@ pub struct Header {
 /// A frame claims more than its kind may hold.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("a frame of kind {:#06x} claims {len} bytes, at most {} are allowed", kind.0, kind.limit())]
-pub struct TooLong {
+pub struct FrameLengthError {
     /// The frame's kind.
-    pub kind: Kind,
+    pub kind: FrameKind,
     /// The length it claims.
     pub len: usize,
 }
 
-impl Header {
+impl FrameHeader {
     /// Reads a header.
     ///
     /// # Errors
-    /// [`TooLong`] when the length exceeds the kind's limit.
-    pub const fn parse(bytes: [u8; HEADER]) -> Result<Self, TooLong> {
+    /// [`FrameLengthError`] when the length exceeds the kind's limit.
+    pub const fn parse(bytes: [u8; HEADER_LEN]) -> Result<Self, FrameLengthError> {
         let [k0, k1, l0, l1, l2, l3] = bytes;
-        let kind = Kind(u16::from_be_bytes([k0, k1]));
+        let kind = FrameKind(u16::from_be_bytes([k0, k1]));
         let len = u32::from_be_bytes([l0, l1, l2, l3]) as usize;
-        if len > kind.limit() { Err(TooLong { kind, len }) } else { Ok(Self { kind, len }) }
+        if len > kind.limit() { Err(FrameLengthError { kind, len }) } else { Ok(Self { kind, len }) }
     }
 
     /// The header's bytes. A payload never exceeds [`MAX_MESSAGE`], so that its length fits.
     #[must_use]
-    pub fn bytes(self) -> [u8; HEADER] {
+    pub fn bytes(self) -> [u8; HEADER_LEN] {
         let [k0, k1] = self.kind.0.to_be_bytes();
         let [l0, l1, l2, l3] = u32::try_from(self.len).unwrap_or(u32::MAX).to_be_bytes();
         [k0, k1, l0, l1, l2, l3]
@@ -133,13 +133,13 @@ impl Header {
 /// # Errors
 /// [`CodecError`] when the message cannot be encoded or is too large.
 pub fn message<T: serde::Serialize + ?Sized>(
-    kind: Kind,
+    kind: FrameKind,
     message: &T,
     ceiling: u16,
 ) -> Result<Bytes, CodecError> {
     let payload = codec::encode_at(message, ceiling)?;
-    let mut frame = BytesMut::with_capacity(HEADER + payload.len());
-    frame.put_slice(&Header { kind, len: payload.len() }.bytes());
+    let mut frame = BytesMut::with_capacity(HEADER_LEN + payload.len());
+    frame.put_slice(&FrameHeader { kind, len: payload.len() }.bytes());
     frame.put_slice(&payload);
     Ok(frame.freeze())
 }
@@ -150,9 +150,12 @@ mod tests {
 
     #[test]
     fn a_header_reads_back_and_a_lie_is_refused() {
-        let header = Header { kind: Kind::DATA, len: 17 };
-        assert_eq!(Header::parse(header.bytes()), Ok(header));
-        let lie = Header { kind: Kind::DATA, len: MAX_DATA + 1 };
-        assert_eq!(Header::parse(lie.bytes()), Err(TooLong { kind: Kind::DATA, len: MAX_DATA + 1 }));
+        let header = FrameHeader { kind: FrameKind::DATA, len: 17 };
+        assert_eq!(FrameHeader::parse(header.bytes()), Ok(header));
+        let lie = FrameHeader { kind: FrameKind::DATA, len: MAX_DATA + 1 };
+        assert_eq!(
+            FrameHeader::parse(lie.bytes()),
+            Err(FrameLengthError { kind: FrameKind::DATA, len: MAX_DATA + 1 })
+        );
     }
 }

@@ -5,11 +5,11 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 /// Between two words.
-pub const BEAT: Duration = Duration::from_millis(250);
+pub const REPORT_INTERVAL: Duration = Duration::from_millis(250);
 
 /// How an edge is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Vitals {
+pub struct HealthReport {
     /// Whether it wants new callers.
     pub ready: bool,
     /// Thousandths in use of whichever of its bounds is nearest.

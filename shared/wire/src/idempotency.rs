@@ -13,14 +13,14 @@ use crate::ledger::Outcome;
 /// How long a key stays taken after it was claimed; Stripe's API keeps its keys as long.
 pub const KEY_LIFETIME: Duration = Duration::from_secs(24 * 3_600);
 
-/// Most conclusions in one [`Ask::Conclude`].
+/// Most conclusions in one [`ClaimRequest::Conclude`].
 pub const MAX_CONCLUSIONS: usize = 1_024;
 
 /// The first 128 bits of a SHA-256.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub struct Digest(pub [u8; 16]);
+pub struct ShortDigest(pub [u8; 16]);
 
-impl fmt::Display for Digest {
+impl fmt::Display for ShortDigest {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{:032x}", u128::from_be_bytes(self.0))
     }
@@ -28,20 +28,20 @@ impl fmt::Display for Digest {
 
 /// An idempotency key of a tenant.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub struct Key {
+pub struct IdempotencyKey {
     /// The hash of the header's value.
-    pub hash: Digest,
+    pub hash: ShortDigest,
     /// Whose it is.
     pub tenant: TenantName,
 }
 
 /// A request's claim to a key.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Claim {
+pub struct KeyClaim {
     /// The key.
-    pub key: Key,
+    pub key: IdempotencyKey,
     /// The hash of the request's path and body.
-    pub fingerprint: Digest,
+    pub fingerprint: ShortDigest,
     /// The request.
     pub request: RequestId,
 }
@@ -49,16 +49,16 @@ pub struct Claim {
 /// What an edge asks of central; asking again changes nothing. The answer is an `Option<Verdict>`: `None` when the node does
 /// not know it to be committed.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Ask {
+pub enum ClaimRequest {
     /// May this request be dispatched?
-    Claim(Claim),
+    Claim(KeyClaim),
     /// These requests are over; at most [`MAX_CONCLUSIONS`].
-    Conclude(Vec<(Claim, Conclusion)>),
+    Conclude(Vec<(KeyClaim, ClaimConclusion)>),
 }
 
 /// What becomes of a key when its request is over.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Conclusion {
+pub enum ClaimConclusion {
     /// Nothing was charged: the key is free again.
     Release,
     /// The call was charged and ended so: the key stays taken.
@@ -67,11 +67,11 @@ pub enum Conclusion {
 
 /// What central committed.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Verdict {
+pub enum ClaimResponse {
     /// The key is this request's.
     Granted,
     /// Another request came first.
-    Taken(Holder),
+    Taken(ClaimHolder),
     /// The tenant, or the mesh, has as many keys as it may.
     Full,
     /// The conclusions are recorded; to a claim: its request was released already.
@@ -80,11 +80,11 @@ pub enum Verdict {
 
 /// The request that has a key.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Holder {
+pub struct ClaimHolder {
     /// Which.
     pub request: RequestId,
     /// The hash of its path and body.
-    pub fingerprint: Digest,
+    pub fingerprint: ShortDigest,
     /// The edge that took it.
     pub edge: Name,
     /// How it ended; `None`: it is in progress.
@@ -93,7 +93,7 @@ pub struct Holder {
 
 /// An edge asks another for an answer that it gave, and gets an `Option<StoredAnswer>` whose body follows in data frames.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Replay {
+pub struct ReplayRequest {
     /// The request that was answered.
     pub request: RequestId,
     /// The API key of the repeat; only that of the first request gets the answer.
@@ -102,7 +102,7 @@ pub struct Replay {
 
 /// A whole answer as its first caller was sent it.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct StoredAnswer {
+pub struct ReplayedResponse {
     /// The HTTP status.
     pub status: u16,
     /// The headers that describe the body.
@@ -112,7 +112,7 @@ pub struct StoredAnswer {
     pub body: Bytes,
 }
 
-impl fmt::Debug for StoredAnswer {
+impl fmt::Debug for ReplayedResponse {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "StoredAnswer({}, {} bytes)", self.status, self.body.len())
     }
@@ -120,7 +120,7 @@ impl fmt::Debug for StoredAnswer {
 
 /// What an edge does with a tenant's calls that have an idempotency key while central cannot be asked.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Fallback {
+pub enum IdempotencyFallback {
     /// It refuses them.
     #[default]
     Refuse,
@@ -128,7 +128,7 @@ pub enum Fallback {
     Local,
 }
 
-impl Fallback {
+impl IdempotencyFallback {
     /// As configuration files spell it.
     #[must_use]
     pub const fn as_str(self) -> &'static str {

@@ -22,7 +22,7 @@ pub const fn standing_limit(limit: Amount, remaining: Amount) -> Amount {
 
 /// An edge's counters for one budget and window.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct UsageRow {
+pub struct CreditReportRow {
     /// Which budget.
     pub budget: BudgetId,
     /// Which window; the edge reports a window until central closed it.
@@ -32,26 +32,26 @@ pub struct UsageRow {
     /// Credit given back; durable at the edge before it is sent.
     pub returned: Amount,
     /// Credit the edge would like to have unspent (its target), holds included.
-    pub want: Amount,
+    pub demand: Amount,
     /// What the waiting call that lacks least lacks, at the least one unit; zero when no call waits.
-    pub waiting: Amount,
+    pub shortfall: Amount,
     /// Rises with each row of this budget that says something new; 0 while the edge does not know the
     /// window. The highest says what is wanted, whatever arrives after it, and is repeated until central heard it.
-    pub number: u64,
+    pub sequence: u64,
     /// The edge knows nothing of this account any more; should it ask again, it begins where central says.
-    pub forgotten: bool,
+    pub evicted: bool,
 }
 
 /// An edge's counters. Sent each 250 ms, or at once when a call waits or surplus goes back.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Report {
+pub struct CreditReport {
     /// The era the edge knows.
     pub era: Era,
     /// Whose counters these are.
     pub incarnation: Incarnation,
     /// Rows that changed, and rows whose answer is overdue. A budget's first row asks for its first grant; the
     /// edge, not knowing the window, names it 0 and central answers with the window that is open.
-    pub rows: Vec<UsageRow>,
+    pub rows: Vec<CreditReportRow>,
 }
 
 /// What a window is good for.
@@ -75,11 +75,11 @@ pub struct GrantRow {
     /// Everything ever granted to this incarnation in this window, committed.
     pub granted: Amount,
     /// The highest number of a row that central heard: `granted` is all that came of it and of those before.
-    pub heard: u64,
+    pub acked_sequence: u64,
     /// What central knows that this incarnation spent in this window.
-    pub heard_spent: Amount,
+    pub acked_spent: Amount,
     /// What central knows that it gave back.
-    pub heard_returned: Amount,
+    pub acked_returned: Amount,
     /// What the window is good for.
     pub state: WindowState,
     /// When set: return what exceeds this much unspent credit.
@@ -89,14 +89,14 @@ pub struct GrantRow {
     /// Spent in this window at all edges, as far as central knows.
     pub spent: Amount,
     /// Most that could still be granted here: what was never granted and what other edges may give back.
-    pub left: Amount,
+    pub remaining: Amount,
     /// Whether nothing is left to grant and nothing can come back: refuse at once rather than wait.
     pub exhausted: bool,
 }
 
 /// Central's answer to reports, sent only after its entry committed.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Grants {
+pub struct CreditGrants {
     /// The era in force.
     pub era: Era,
     /// For which incarnation; any other ignores it.

@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 
 /// A call of a known caller that was refused before it was made.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Refusal {
+pub struct RefusalRecord {
     /// Which call.
     pub request: RequestId,
     /// When it came.
@@ -18,11 +18,11 @@ pub struct Refusal {
     /// The key, by name.
     pub key: Name,
     /// What was asked for, when that was read.
-    pub asked: Option<ModelName>,
+    pub requested_model: Option<ModelName>,
     /// Why.
     pub code: Code,
     /// What its caller was told.
-    pub told: String,
+    pub message: String,
     /// The limit that refused it, as `tenant.concurrency`.
     pub limit: Option<String>,
     /// The budget that did.
@@ -30,12 +30,12 @@ pub struct Refusal {
     /// Whether the edge was attached to central.
     pub attached: bool,
     /// The budgets that were to pay for it, at the edge.
-    pub budgets: Vec<Stood>,
+    pub budgets: Vec<BudgetAtRefusal>,
 }
 
 /// A budget at an edge, at the moment of a refusal; amounts in the budget's unit.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Stood {
+pub struct BudgetAtRefusal {
     /// The budget, or the end user's account of it.
     pub account: BudgetId,
     /// Its name.
@@ -47,18 +47,18 @@ pub struct Stood {
     /// Credit at the edge that calls held.
     pub held: Amount,
     /// What central had said last; `None`: nothing yet.
-    pub said: Option<Said>,
+    pub last_grant: Option<LastGrantInfo>,
 }
 
 /// What central says of a budget beside its grants.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Said {
+pub struct LastGrantInfo {
     /// What may be spent in the window.
     pub limit: Amount,
     /// What was spent.
     pub spent: Amount,
     /// What could still be granted.
-    pub left: Amount,
+    pub remaining: Amount,
     /// How long before the refusal, in milliseconds.
     pub ms_before: u32,
 }

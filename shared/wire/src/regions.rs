@@ -4,7 +4,7 @@
 //! pool that may go to the same sites. Central gives each its number. *Work* is counted in tokens: the input's, and the
 //! output's times a weight of the pool. All numbers are integers, so no message holds a NaN.
 
-mod beacon;
+mod datagram;
 mod fleet;
 mod ids;
 mod reports;
@@ -15,12 +15,15 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-pub use beacon::{Beacon, Signal, replica_key};
-pub use fleet::{Fleet, Placed, Stage, gpus_for};
-pub use ids::{Legend, SiteName};
-pub use reports::{Bulletin, Digest, Latch, Notice, Outage, PoolDigest, Status, Update};
-pub use sites::{Site, Sites};
-pub use table::{Delta, Order, OrderKind, Row, Table, WHOLE, Weights};
+pub use datagram::{LoadDatagram, LoadSignal, replica_key};
+pub use fleet::{Fleet, PlacedReplica, ReplicaStage, gpus_for};
+pub use ids::{IdMap, SiteName};
+pub use reports::{
+    EdgeObservations, Latch, PlanMetadata, PlanUpdate, PoolObservations, ReplicaOutage, SiteStatus,
+    TableUpdate,
+};
+pub use sites::{Site, SiteSet};
+pub use table::{ClassWeights, OrderKind, SiteWeights, TOTAL_WEIGHT, TableDelta, TrafficOrder, TrafficTable};
 
 /// Tokens of input that are as much work as one of output.
 pub const OUTPUT_WEIGHT: u64 = 10;
@@ -35,7 +38,7 @@ pub struct ClassId(pub u16);
 
 /// How busy one pool is in one region; sent to every edge and to central. The latest wins.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Load {
+pub struct PoolLoadReport {
     /// Rises with each report of a sender.
     pub sequence: u64,
     /// Milliseconds between measuring and sending.
@@ -57,7 +60,7 @@ pub struct EdgeReport {
     /// Work by class, in tokens.
     pub work: BTreeMap<ClassId, u64>,
     /// Sites that it takes for down.
-    pub down: Sites,
+    pub down: SiteSet,
     /// How many times slower than it should be each site is that lately answered, queues aside, in thousandths.
     pub slowdown: BTreeMap<Site, u32>,
 }

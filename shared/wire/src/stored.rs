@@ -6,16 +6,16 @@ use serde::{Deserialize, Serialize};
 
 /// A caller's question. The edge that answers identifies the caller anew.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Question {
+pub struct StoredRequest {
     /// Who asks.
     pub api_key: KeyHash,
     /// For what.
-    pub ask: Ask,
+    pub operation: StoredOperation,
 }
 
 /// What is asked for. Files and batches are named by their ids.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Ask {
+pub enum StoredOperation {
     /// A call's stream after so many events.
     Resume(RequestId, u64),
     /// All files.

@@ -12,9 +12,9 @@ mod thread;
 mod tun;
 
 pub use mounts::{SmallDisk, isolate};
-pub use namespace::{Host, Namespace, forget_dead};
-pub use process::Process;
-pub use thread::{Actor, Ending, urgent};
+pub use namespace::{HostSpec, Namespace, forget_dead};
+pub use process::HostProcess;
+pub use thread::{ActorThread, StopSignal, urgent};
 pub use tun::connect_namespaces;
 
 /// The network of real processes cannot be set up or run.

@@ -17,7 +17,7 @@ const DEVICE: &str = "mesh0";
 
 /// A host to be made.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Host {
+pub struct HostSpec {
     /// Its name, unique in the run.
     pub name: String,
     /// Its address in 10.0.0.0/8.
@@ -38,7 +38,7 @@ impl Namespace {
     ///
     /// # Errors
     /// [`ChaosError`] when the kernel or `ip` refuses, which it does without `CAP_NET_ADMIN`.
-    pub fn new(prefix: &str, host: &Host) -> Result<Self, ChaosError> {
+    pub fn new(prefix: &str, host: &HostSpec) -> Result<Self, ChaosError> {
         let name = format!("{prefix}-{}", host.name);
         ip(&["netns", "add", &name])?;
         let mut made = Self { name, address: host.address, tun: None };

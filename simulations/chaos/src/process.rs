@@ -14,11 +14,11 @@ use crate::{ChaosError, Namespace, namespace};
 
 /// A process.
 #[derive(Debug)]
-pub struct Process {
+pub struct HostProcess {
     child: Child,
 }
 
-impl Process {
+impl HostProcess {
     /// Runs `program` in `host`, or in the network of this process; what it says is added to the file `log`. It finds
     /// `environment` beside what this process has.
     ///
@@ -105,7 +105,7 @@ impl Process {
     }
 }
 
-impl Drop for Process {
+impl Drop for HostProcess {
     fn drop(&mut self) {
         self.kill();
     }

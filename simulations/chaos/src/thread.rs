@@ -17,16 +17,16 @@ pub fn urgent() -> bool {
 
 /// A thread that lives in a host and runs work until it is told to end.
 #[derive(Debug)]
-pub struct Actor {
+pub struct ActorThread {
     end: Option<mpsc::Sender<()>>,
     thread: Option<JoinHandle<()>>,
 }
 
 /// What an actor's work waits on to end.
 #[derive(Debug)]
-pub struct Ending(mpsc::Receiver<()>);
+pub struct StopSignal(mpsc::Receiver<()>);
 
-impl Ending {
+impl StopSignal {
     /// Blocks until the actor is to end.
     pub fn wait(&self) {
         // The sender says nothing: it goes.
@@ -34,14 +34,14 @@ impl Ending {
     }
 }
 
-impl Actor {
+impl ActorThread {
     /// Starts a thread in `host`, or in the network of this process, that runs `work`, and waits for what `work` tells through the sender first.
     ///
     /// # Errors
     /// [`ChaosError`] when there is no thread, the host is gone, or `work` told nothing.
     pub fn start<T: Send + 'static>(
         host: Option<&Namespace>,
-        work: impl FnOnce(&dyn Fn(T), &Ending) + Send + 'static,
+        work: impl FnOnce(&dyn Fn(T), &StopSignal) + Send + 'static,
     ) -> Result<(Self, T), ChaosError> {
         let (end, ending) = mpsc::channel();
         let (tell, told) = mpsc::channel();
@@ -50,7 +50,7 @@ impl Actor {
         let thread = thread.spawn(move || {
             match name.as_deref().map_or(Ok(()), namespace::enter) {
                 // Nobody listens any more when the one who started the thread is gone.
-                Ok(()) => work(&|it| drop(tell.send(Ok(it))), &Ending(ending)),
+                Ok(()) => work(&|it| drop(tell.send(Ok(it))), &StopSignal(ending)),
                 Err(error) => drop(tell.send(Err(error))),
             }
         });
@@ -61,7 +61,7 @@ impl Actor {
     }
 }
 
-impl Drop for Actor {
+impl Drop for ActorThread {
     fn drop(&mut self) {
         self.end = None;
         if let Some(thread) = self.thread.take() {

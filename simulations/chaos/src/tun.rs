@@ -4,7 +4,7 @@ use std::io;
 use std::net::Ipv4Addr;
 use std::os::fd::{AsFd as _, BorrowedFd, OwnedFd};
 
-use netem::{Emulator, Fates, Medium, Taken};
+use netem::{Emulator, LinkModel, PacketIo, SentPacket};
 use rustix::fs::{Mode, OFlags, open as open_file};
 use rustix::ioctl::{Updater, ioctl};
 
@@ -27,7 +27,7 @@ const UDP: u8 = 17;
 
 /// `struct ifreq` as `TUNSETIFF` reads it: a name and flags.
 #[repr(C)]
-struct Request {
+struct InterfaceRequest {
     name: [u8; NAME],
     flags: u16,
     rest: [u8; 22],
@@ -36,16 +36,16 @@ struct Request {
 /// Makes a device in the calling thread's namespace; each read of the result is one packet sent by the host, each write
 /// one that arrives there.
 pub(crate) fn open(name: &str) -> io::Result<OwnedFd> {
-    let mut request = Request { name: [0; NAME], flags: IFF_TUN | IFF_NO_PI, rest: [0; 22] };
+    let mut request = InterfaceRequest { name: [0; NAME], flags: IFF_TUN | IFF_NO_PI, rest: [0; 22] };
     let room = request.name.iter_mut().take(NAME - 1);
     for (slot, byte) in room.zip(name.bytes()) {
         *slot = byte;
     }
     let flags = OFlags::RDWR | OFlags::NONBLOCK | OFlags::CLOEXEC;
     let device = open_file("/dev/net/tun", flags, Mode::empty())?;
-    // SAFETY: `TUNSETIFF` reads and writes one `struct ifreq`, of which `Request` has the size and the layout, and keeps
+    // SAFETY: `TUNSETIFF` reads and writes one `struct ifreq`, of which `InterfaceRequest` has the size and the layout, and keeps
     // no pointer to it.
-    unsafe { ioctl(&device, Updater::<TUNSETIFF, Request>::new(&mut request)) }?;
+    unsafe { ioctl(&device, Updater::<TUNSETIFF, InterfaceRequest>::new(&mut request)) }?;
     Ok(device)
 }
 
@@ -53,18 +53,21 @@ pub(crate) fn open(name: &str) -> io::Result<OwnedFd> {
 ///
 /// # Errors
 /// [`ChaosError`] when a host's device is taken already or the kernel refuses.
-pub fn connect_namespaces<F: Fates>(hosts: &mut [Namespace], fates: F) -> Result<Emulator<F>, ChaosError> {
-    Ok(Emulator::over(Tuns::of(hosts)?, fates, thread::urgent)?)
+pub fn connect_namespaces<F: LinkModel>(
+    hosts: &mut [Namespace],
+    fates: F,
+) -> Result<Emulator<F>, ChaosError> {
+    Ok(Emulator::over(TunDevices::of(hosts)?, fates, thread::urgent)?)
 }
 
 /// The devices of all hosts.
 #[derive(Debug)]
-pub(crate) struct Tuns {
+pub(crate) struct TunDevices {
     devices: Vec<OwnedFd>,
     addresses: Vec<Ipv4Addr>,
 }
 
-impl Tuns {
+impl TunDevices {
     pub(crate) fn of(hosts: &mut [Namespace]) -> Result<Self, ChaosError> {
         let addresses = hosts.iter().map(Namespace::address).collect();
         let devices: Option<Vec<OwnedFd>> = hosts.iter_mut().map(Namespace::take_tun).collect();
@@ -72,12 +75,12 @@ impl Tuns {
     }
 }
 
-impl Medium for Tuns {
+impl PacketIo for TunDevices {
     fn devices(&self) -> Vec<BorrowedFd<'_>> {
         self.devices.iter().map(OwnedFd::as_fd).collect()
     }
 
-    fn take(&self, device: usize, buffer: &mut [u8]) -> Option<Option<Taken>> {
+    fn take(&self, device: usize, buffer: &mut [u8]) -> Option<Option<SentPacket>> {
         let len = rustix::io::read(self.devices.get(device)?, &mut *buffer).ok()?;
         let bytes = buffer.get(..len).unwrap_or_default();
         // Multicast, IPv6 and the like have nowhere to go.
@@ -86,10 +89,10 @@ impl Medium for Tuns {
         let to = destination.map(Ipv4Addr::from).filter(|_| is_ip4);
         let to = to.and_then(|to| self.addresses.iter().position(|at| *at == to));
         let is_datagram = bytes.get(PROTOCOL) == Some(&UDP);
-        Some(to.map(|to| Taken { from: device, to, is_datagram, bytes: bytes.into() }))
+        Some(to.map(|to| SentPacket { from: device, to, is_datagram, bytes: bytes.into() }))
     }
 
-    fn deliver(&self, packet: &Taken) -> io::Result<()> {
+    fn deliver(&self, packet: &SentPacket) -> io::Result<()> {
         let device = self.devices.get(packet.to).ok_or(io::ErrorKind::NotConnected)?;
         rustix::io::write(device, &packet.bytes)?;
         Ok(())

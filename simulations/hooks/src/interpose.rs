@@ -8,12 +8,12 @@ use std::sync::atomic::{AtomicPtr, Ordering};
 const SECOND_NS: u64 = 1_000_000_000;
 
 /// The C library's own definition of a symbol, looked up once.
-struct Real {
+struct LibcSymbol {
     name: &'static CStr,
     found: AtomicPtr<c_void>,
 }
 
-impl Real {
+impl LibcSymbol {
     const fn new(name: &'static CStr) -> Self {
         Self { name, found: AtomicPtr::new(std::ptr::null_mut()) }
     }
@@ -32,10 +32,10 @@ impl Real {
     }
 }
 
-static GETRANDOM: Real = Real::new(c"getrandom");
-static GETENTROPY: Real = Real::new(c"getentropy");
-static CLOCK_GETTIME: Real = Real::new(c"clock_gettime");
-static SYSCALL: Real = Real::new(c"syscall");
+static GETRANDOM: LibcSymbol = LibcSymbol::new(c"getrandom");
+static GETENTROPY: LibcSymbol = LibcSymbol::new(c"getentropy");
+static CLOCK_GETTIME: LibcSymbol = LibcSymbol::new(c"clock_gettime");
+static SYSCALL: LibcSymbol = LibcSymbol::new(c"syscall");
 
 type GetRandom = unsafe extern "C" fn(*mut c_void, usize, c_uint) -> isize;
 type GetEntropy = unsafe extern "C" fn(*mut c_void, usize) -> c_int;

@@ -15,13 +15,13 @@ mod steps;
 use std::cell::Cell;
 
 pub use random::Random;
-pub use steps::{STEPS, Steps};
+pub use steps::{ClockOffset, STEPS};
 
 thread_local! {
-    static STATE: State = const { State::new() };
+    static STATE: HookState = const { HookState::new() };
 }
 
-struct State {
+struct HookState {
     on: Cell<bool>,
     stream: Cell<Option<Random>>,
     stray: Cell<Random>,
@@ -31,7 +31,7 @@ struct State {
     stray_draws: Cell<u64>,
 }
 
-impl State {
+impl HookState {
     const fn new() -> Self {
         Self {
             on: Cell::new(false),
@@ -47,7 +47,7 @@ impl State {
 
 /// How often a thread drew entropy through the C library.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Draws {
+pub struct EntropyDraws {
     /// Draws answered from a host's stream.
     pub hosted: u64,
     /// Draws made while no host was running: they tie the result to something other than the hosts.
@@ -83,8 +83,8 @@ pub fn mono_ns() -> u64 {
 
 /// Counts of this thread since [`enter`] or the last [`forget_draws`].
 #[must_use]
-pub fn draws() -> Draws {
-    STATE.with(|state| Draws { hosted: state.draws.get(), stray: state.stray_draws.get() })
+pub fn draws() -> EntropyDraws {
+    STATE.with(|state| EntropyDraws { hosted: state.draws.get(), stray: state.stray_draws.get() })
 }
 
 /// Starts the counts of this thread again.

@@ -2,7 +2,7 @@
 //!
 //! This package is also built as a library that a real process is started with (`LD_PRELOAD`). The environment then
 //! names a file of eight bytes: how many nanoseconds its `CLOCK_REALTIME` is ahead, in the machine's order of bytes. Who
-//! started it holds the same file as [`Steps`]. Threads that are simulated never look here.
+//! started it holds the same file as [`ClockOffset`]. Threads that are simulated never look here.
 
 use std::ffi::{CStr, CString, c_char};
 use std::io;
@@ -54,11 +54,11 @@ pub(crate) fn put_ahead(clock: libc::clockid_t, time: &mut libc::timespec) {
 
 /// The clock of processes that were started with a file in [`STEPS`].
 #[derive(Debug)]
-pub struct Steps {
+pub struct ClockOffset {
     ahead: &'static AtomicI64,
 }
 
-impl Steps {
+impl ClockOffset {
     /// Makes the file; the clock is not ahead yet.
     ///
     /// # Errors

@@ -6,99 +6,102 @@ use super::EDGES;
 
 /// One life of an edge: the incarnation that central gave it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub(crate) struct Life {
+pub(crate) struct EdgeIncarnation {
     pub(crate) edge: usize,
     pub(crate) incarnation: u8,
 }
 
 /// Counters of one life.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
-pub(crate) struct Holder {
+pub(crate) struct HolderCounters {
     pub(crate) granted: u8,
     pub(crate) spent: u8,
     pub(crate) returned: u8,
     /// The highest number of its rows.
-    pub(crate) number: u8,
+    pub(crate) sequence: u8,
     /// Its last word was applied.
     pub(crate) closed: bool,
 }
 
-impl Holder {
+impl HolderCounters {
     /// Credit charged to it: what it may spend, or did.
-    pub(crate) const fn out(self) -> u8 {
+    pub(crate) const fn charged(self) -> u8 {
         self.granted - self.returned
     }
 }
 
 /// Which process speaks for an edge, and under which incarnation.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
-struct Seat {
+struct EdgeRegistration {
     boot: Option<u8>,
     current: u8,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
-pub(crate) struct Ledger {
-    seats: [Seat; EDGES],
-    holders: BTreeMap<Life, Holder>,
+pub(crate) struct ModelLedger {
+    registrations: [EdgeRegistration; EDGES],
+    holders: BTreeMap<EdgeIncarnation, HolderCounters>,
 }
 
-impl Ledger {
-    pub(crate) fn holders(&self) -> impl Iterator<Item = (Life, Holder)> {
+impl ModelLedger {
+    pub(crate) fn holders(&self) -> impl Iterator<Item = (EdgeIncarnation, HolderCounters)> {
         self.holders.iter().map(|(life, holder)| (*life, *holder))
     }
 
-    pub(crate) fn holder(&self, life: Life) -> Holder {
+    pub(crate) fn holder(&self, life: EdgeIncarnation) -> HolderCounters {
         self.holders.get(&life).copied().unwrap_or_default()
     }
 
     /// The incarnation of this process; another than the one before begins a new one.
     pub(crate) fn register(&mut self, edge: usize, boot: u8) -> u8 {
-        let seat = &mut self.seats[edge];
-        if seat.boot != Some(boot) {
-            *seat = Seat { boot: Some(boot), current: seat.current + 1 };
-            self.holders.insert(Life { edge, incarnation: seat.current }, Holder::default());
+        let registration = &mut self.registrations[edge];
+        if registration.boot != Some(boot) {
+            *registration = EdgeRegistration { boot: Some(boot), current: registration.current + 1 };
+            self.holders.insert(
+                EdgeIncarnation { edge, incarnation: registration.current },
+                HolderCounters::default(),
+            );
         }
-        seat.current
+        registration.current
     }
 
-    pub(crate) fn may_spend(&self, life: Life) -> bool {
-        self.seats[life.edge].current == life.incarnation && !self.holder(life).closed
+    pub(crate) fn may_spend(&self, life: EdgeIncarnation) -> bool {
+        self.registrations[life.edge].current == life.incarnation && !self.holder(life).closed
     }
 
-    pub(crate) fn out(&self) -> u8 {
-        self.holders.values().map(|holder| holder.out()).sum()
+    pub(crate) fn total_charged(&self) -> u8 {
+        self.holders.values().map(|holder| holder.charged()).sum()
     }
 
     pub(crate) fn pool(&self, limit: u8) -> u8 {
-        limit.saturating_sub(self.out())
+        limit.saturating_sub(self.total_charged())
     }
 
     /// Merges counters by maximum; those that no lawful edge sends are ignored.
-    pub(crate) fn merge(&mut self, life: Life, (spent, returned, number): (u8, u8, u8)) {
+    pub(crate) fn merge(&mut self, life: EdgeIncarnation, (spent, returned, sequence): (u8, u8, u8)) {
         let Some(holder) = self.holders.get_mut(&life).filter(|holder| !holder.closed) else { return };
-        holder.number = holder.number.max(number);
+        holder.sequence = holder.sequence.max(sequence);
         let (spent, returned) = (spent.max(holder.spent), returned.max(holder.returned));
         if spent + returned <= holder.granted {
             (holder.spent, holder.returned) = (spent, returned);
         }
     }
 
-    pub(crate) fn grant(&mut self, life: Life, more: u8) {
+    pub(crate) fn grant(&mut self, life: EdgeIncarnation, more: u8) {
         if let Some(holder) = self.holders.get_mut(&life) {
             holder.granted += more;
         }
     }
 
     /// Ends a life that spent at most `said`: this is charged, the rest comes back.
-    pub(crate) fn close(&mut self, life: Life, said: u8) {
+    pub(crate) fn close(&mut self, life: EdgeIncarnation, reported: u8) {
         let Some(holder) = self.holders.get_mut(&life).filter(|holder| !holder.closed) else { return };
-        let spent = said.max(holder.spent).min(holder.out());
-        *holder = Holder { spent, returned: holder.granted - spent, closed: true, ..*holder };
+        let spent = reported.max(holder.spent).min(holder.charged());
+        *holder = HolderCounters { spent, returned: holder.granted - spent, closed: true, ..*holder };
     }
 
     /// The broken rule that what was not reported in time was not spent.
-    pub(crate) fn reclaim(&mut self, life: Life) {
+    pub(crate) fn reclaim(&mut self, life: EdgeIncarnation) {
         if let Some(holder) = self.holders.get_mut(&life) {
             holder.returned = holder.granted - holder.spent;
         }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 /// What a journal record says of an account.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
-pub(crate) struct Level {
+pub(crate) struct DurableCounters {
     granted: u8,
     returned: u8,
     ceiling: u8,
@@ -12,24 +12,24 @@ pub(crate) struct Level {
 
 /// Counters of one life, and how far the disk knows them.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
-pub(crate) struct Account {
+pub(crate) struct ModelAccount {
     pub(crate) granted: u8,
     pub(crate) returned: u8,
     pub(crate) spent: u8,
     pub(crate) held: u8,
     /// The number of the row last sent, once the window is known: odd when it asks for nothing, even when it asks. (In the
     /// product new counters take new numbers, too; here they are repeated until the ledger has them.)
-    pub(crate) number: u8,
+    pub(crate) sequence: u8,
     /// The highest number that central heard.
-    pub(crate) heard: u8,
-    durable: Level,
-    flying: Option<Level>,
+    pub(crate) acknowledged: u8,
+    durable: DurableCounters,
+    pending_write: Option<DurableCounters>,
 }
 
-impl Account {
+impl ModelAccount {
     /// Everything below the ceiling counts as spent.
-    fn recovered(level: Level) -> Self {
-        let Level { granted, returned, ceiling } = level;
+    fn recovered(level: DurableCounters) -> Self {
+        let DurableCounters { granted, returned, ceiling } = level;
         Self { granted, returned, spent: ceiling, durable: level, ..Self::default() }
     }
 
@@ -46,42 +46,42 @@ impl Account {
     }
 
     pub(crate) fn ceiling(&self) -> u8 {
-        let flying = self.flying.map_or(self.durable.ceiling, |level| level.ceiling);
-        self.durable.ceiling.min(flying).min(self.granted - self.returned)
+        let pending_write = self.pending_write.map_or(self.durable.ceiling, |level| level.ceiling);
+        self.durable.ceiling.min(pending_write).min(self.granted - self.returned)
     }
 
     /// The next record to make durable, with room for `block` more; one is on its way at a time.
-    fn next_level(&self, block: u8) -> Option<Level> {
+    fn next_record(&self, block: u8) -> Option<DurableCounters> {
         let goal = if block > 0 { self.used() + block } else { 0 };
-        let most = self.granted - self.returned;
-        let ceiling = self.durable.ceiling.max(goal).min(most).max(self.used());
-        let next = Level { granted: self.granted, returned: self.returned, ceiling };
-        (self.flying.is_none() && next != self.durable).then_some(next)
+        let max_ceiling = self.granted - self.returned;
+        let ceiling = self.durable.ceiling.max(goal).min(max_ceiling).max(self.used());
+        let next = DurableCounters { granted: self.granted, returned: self.returned, ceiling };
+        (self.pending_write.is_none() && next != self.durable).then_some(next)
     }
 }
 
 /// A journal record; what is written is found again in this order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-enum Record {
+enum ModelRecord {
     /// Central gave this incarnation; earlier ones never spend again.
-    Began(u8),
-    Mark(u8, Level),
+    Started(u8),
+    Mark(u8, DurableCounters),
 }
 
 /// What is known of one life at its edge.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
-pub(crate) struct Known {
-    pub(crate) account: Account,
+pub(crate) struct IncarnationState {
+    pub(crate) account: ModelAccount,
     /// It is durable that it never spends again.
-    pub(crate) over: bool,
+    pub(crate) ended: bool,
 }
 
 /// One edge: a process, the records on their way to its disk, and the disk.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
-pub(crate) struct Edge {
+pub(crate) struct ModelEdge {
     /// Which process this is, counted.
     pub(crate) boot: u8,
-    pub(crate) lives: BTreeMap<u8, Known>,
+    pub(crate) incarnations: BTreeMap<u8, IncarnationState>,
     /// Under which calls take holds.
     pub(crate) current: Option<u8>,
     /// The current one was taken up from the journal, without central.
@@ -90,17 +90,17 @@ pub(crate) struct Edge {
     pub(crate) open: bool,
     /// Credit was asked for under the current one, and no answer came.
     pub(crate) unanswered: bool,
-    queue: Vec<Record>,
-    journal: BTreeMap<u8, (Level, bool)>,
+    queue: Vec<ModelRecord>,
+    journal: BTreeMap<u8, (DurableCounters, bool)>,
 }
 
-impl Edge {
-    pub(crate) fn account(&self) -> Option<&Account> {
-        self.current.and_then(|current| self.lives.get(&current)).map(|known| &known.account)
+impl ModelEdge {
+    pub(crate) fn account(&self) -> Option<&ModelAccount> {
+        self.current.and_then(|current| self.incarnations.get(&current)).map(|state| &state.account)
     }
 
-    pub(crate) fn account_mut(&mut self) -> Option<&mut Account> {
-        self.current.and_then(|current| self.lives.get_mut(&current)).map(|known| &mut known.account)
+    pub(crate) fn account_mut(&mut self) -> Option<&mut ModelAccount> {
+        self.current.and_then(|current| self.incarnations.get_mut(&current)).map(|state| &mut state.account)
     }
 
     /// The incarnation in which it speaks to central.
@@ -108,21 +108,21 @@ impl Edge {
         self.current.filter(|_current| !self.adopted)
     }
 
-    pub(crate) fn records(&self) -> usize {
+    pub(crate) fn queued_records(&self) -> usize {
         self.queue.len()
     }
 
-    pub(crate) fn remembers(&self, incarnation: u8) -> bool {
+    pub(crate) fn has_journaled(&self, incarnation: u8) -> bool {
         self.journal.contains_key(&incarnation)
     }
 
     /// Lives of which a last word may be sent, and what it says. `early`: the broken rule that their end need not be
     /// durable.
-    pub(crate) fn last_words(&self, early: bool) -> impl Iterator<Item = (u8, u8)> {
-        let ended = self.lives.iter().filter(move |(incarnation, known)| {
-            (known.over || (early && self.attached() > Some(**incarnation))) && known.account.held == 0
+    pub(crate) fn final_reports(&self, early: bool) -> impl Iterator<Item = (u8, u8)> {
+        let ended = self.incarnations.iter().filter(move |(incarnation, state)| {
+            (state.ended || (early && self.attached() > Some(**incarnation))) && state.account.held == 0
         });
-        ended.map(|(incarnation, known)| (*incarnation, known.account.spent))
+        ended.map(|(incarnation, state)| (*incarnation, state.account.spent))
     }
 
     pub(crate) fn welcome(&mut self, incarnation: u8) {
@@ -130,26 +130,26 @@ impl Edge {
             return;
         }
         (self.current, self.adopted, self.open, self.unanswered) = (Some(incarnation), false, false, false);
-        self.lives.insert(incarnation, Known::default());
-        self.queue.push(Record::Began(incarnation));
+        self.incarnations.insert(incarnation, IncarnationState::default());
+        self.queue.push(ModelRecord::Started(incarnation));
     }
 
     /// Takes up the newest life of the journal while central is away.
     pub(crate) fn adopt(&mut self) {
-        let newest = self.journal.last_key_value().filter(|(_incarnation, (_level, over))| !over);
+        let newest = self.journal.last_key_value().filter(|(_incarnation, (_level, ended))| !ended);
         if let (None, Some((incarnation, _))) = (self.current, newest) {
             (self.current, self.adopted, self.open) = (Some(*incarnation), true, true);
         }
     }
 
     /// Makes a record, if one is due.
-    pub(crate) fn note(&mut self, block: u8) {
+    pub(crate) fn queue_record(&mut self, block: u8) {
         let Some(current) = self.current else { return };
         if let Some(account) = self.account_mut()
-            && let Some(level) = account.next_level(block)
+            && let Some(level) = account.next_record(block)
         {
-            account.flying = Some(level);
-            self.queue.push(Record::Mark(current, level));
+            account.pending_write = Some(level);
+            self.queue.push(ModelRecord::Mark(current, level));
         }
     }
 
@@ -159,38 +159,39 @@ impl Edge {
             return;
         }
         let record = self.queue.remove(0);
-        self.keep(record);
+        self.persist(record);
         match record {
-            Record::Began(incarnation) => {
-                self.lives.range_mut(..incarnation).for_each(|(_earlier, known)| known.over = true);
+            ModelRecord::Started(incarnation) => {
+                self.incarnations.range_mut(..incarnation).for_each(|(_earlier, state)| state.ended = true);
             }
-            Record::Mark(incarnation, level) => {
-                if let Some(known) = self.lives.get_mut(&incarnation) {
-                    (known.account.durable, known.account.flying) = (level, None);
+            ModelRecord::Mark(incarnation, level) => {
+                if let Some(state) = self.incarnations.get_mut(&incarnation) {
+                    (state.account.durable, state.account.pending_write) = (level, None);
                 }
             }
         }
     }
 
-    fn keep(&mut self, record: Record) {
+    fn persist(&mut self, record: ModelRecord) {
         match record {
-            Record::Began(incarnation) => {
-                self.journal.values_mut().for_each(|(_level, over)| *over = true);
+            ModelRecord::Started(incarnation) => {
+                self.journal.values_mut().for_each(|(_level, ended)| *ended = true);
                 self.journal.entry(incarnation).or_default();
             }
-            Record::Mark(incarnation, level) => self.journal.entry(incarnation).or_default().0 = level,
+            ModelRecord::Mark(incarnation, level) => self.journal.entry(incarnation).or_default().0 = level,
         }
     }
 
     /// The process ends at once and another starts. Of the records on their way the disk keeps the first `kept`.
     pub(crate) fn crash(&mut self, kept: usize) {
         for record in std::mem::take(&mut self.queue).into_iter().take(kept) {
-            self.keep(record);
+            self.persist(record);
         }
         let journal = std::mem::take(&mut self.journal);
-        let recover = |(level, over)| Known { account: Account::recovered(level), over };
-        let lives = journal.iter().map(|(incarnation, found)| (*incarnation, recover(*found))).collect();
-        *self = Self { boot: self.boot + 1, lives, journal, ..Self::default() };
+        let recover = |(level, ended)| IncarnationState { account: ModelAccount::recovered(level), ended };
+        let incarnations =
+            journal.iter().map(|(incarnation, found)| (*incarnation, recover(*found))).collect();
+        *self = Self { boot: self.boot + 1, incarnations, journal, ..Self::default() };
     }
 
     /// A crash after which the disk is empty.

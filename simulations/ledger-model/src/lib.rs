@@ -62,7 +62,7 @@ mod central;
 #[cfg(test)]
 mod edge;
 #[cfg(test)]
-mod healing;
+mod recovery;
 #[cfg(test)]
 mod tests;
 #[cfg(test)]

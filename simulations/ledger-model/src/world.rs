@@ -5,13 +5,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use stateright::{Model, Property};
 
 use super::EDGES;
-use super::central::{Ledger, Life};
-use super::edge::{Account, Edge};
-use super::healing;
+use super::central::{EdgeIncarnation, ModelLedger};
+use super::edge::{ModelAccount, ModelEdge};
+use super::recovery;
 
 /// A rule of the protocol, left out.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Broken {
+pub(crate) enum BrokenRule {
     /// Credit that was not reported when a perfectly synchronised deadline passed comes back to the pool.
     ReclaimAtExpiry,
     /// A grant tells how much more, not how much in all.
@@ -23,21 +23,21 @@ pub(crate) enum Broken {
     /// A grant is sent though its entry may never commit.
     GrantBeforeCommit,
     /// The last word of a life is sent before its end is durable.
-    LastWordTooEarly,
+    FinalReportTooEarly,
     /// An edge that wants nothing any more does not ask what became of its ask.
     SilentWhenIdle,
     /// Any answer counts as the answer to the last row.
-    AnswersUnnumbered,
+    ResponsesUnnumbered,
     /// A row that asks does so though a later one asked for nothing.
-    LateAsksCount,
+    LateRequestsCount,
     /// Credit is asked for before it is durable that the life began.
-    LifeNotNoted,
+    IncarnationNotJournaled,
 }
 
 /// The protocol, whole or broken, and how much of it is visited.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Protocol {
-    pub(crate) broken: Option<Broken>,
+pub(crate) struct ProtocolModel {
+    pub(crate) broken: Option<BrokenRule>,
     /// The budget, in units.
     pub(crate) limit: u8,
     /// Crashes in all, those included that empty a disk.
@@ -48,35 +48,35 @@ pub(crate) struct Protocol {
     /// Messages that can still change something, at most.
     pub(crate) messages: usize,
     /// Rows with a number of their own that one life sends, at most.
-    pub(crate) rows: u8,
+    pub(crate) reports: u8,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub(crate) enum Message {
-    Report { life: Life, spent: u8, returned: u8, asks: bool, number: u8 },
-    Grants { life: Life, granted: u8, heard: u8 },
-    LastWord { life: Life, spent: u8 },
+pub(crate) enum ModelMessage {
+    Report { life: EdgeIncarnation, spent: u8, returned: u8, requests_credit: bool, sequence: u8 },
+    Grants { life: EdgeIncarnation, granted: u8, acknowledged: u8 },
+    FinalReport { life: EdgeIncarnation, spent: u8 },
 }
 
 /// One step.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Step {
+pub(crate) enum ModelStep {
     /// A process registers, and hears under which incarnation it may spend.
     Attach(usize),
     /// A process takes up what its journal proves.
     Adopt(usize),
     Report {
         edge: usize,
-        asks: bool,
+        requests_credit: bool,
     },
-    Take(usize),
+    Hold(usize),
     Settle {
         edge: usize,
         incarnation: u8,
         charge: u8,
     },
-    GiveBack(usize),
-    Note {
+    Return(usize),
+    QueueRecord {
         edge: usize,
         block: u8,
     },
@@ -86,45 +86,45 @@ pub(crate) enum Step {
         kept: usize,
     },
     LoseDisk(usize),
-    LastWord {
-        life: Life,
+    FinalReport {
+        life: EdgeIncarnation,
         spent: u8,
     },
     /// An entry with this message commits; its grant is so much.
     Commit {
-        message: Message,
+        message: ModelMessage,
         grant: u8,
     },
     /// The answer is sent, and the entry lost.
-    Answer {
-        message: Message,
+    RespondUncommitted {
+        message: ModelMessage,
         grant: u8,
     },
-    Deliver(Message),
+    Deliver(ModelMessage),
     Expire(usize),
 }
 
 /// A state of everything.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
-pub(crate) struct World {
-    pub(crate) ledger: Ledger,
-    pub(crate) edges: [Edge; EDGES],
+pub(crate) struct ModelState {
+    pub(crate) ledger: ModelLedger,
+    pub(crate) edges: [ModelEdge; EDGES],
     /// All that was ever sent and can still change something: what is never taken from here is lost, what is taken
     /// twice is duplicated.
-    pub(crate) sent: BTreeSet<Message>,
+    pub(crate) sent: BTreeSet<ModelMessage>,
     crashes: u8,
     disk_losses: u8,
     /// What calls really cost, by the life that paid: known to no node.
-    costs: BTreeMap<Life, u8>,
+    costs: BTreeMap<EdgeIncarnation, u8>,
     /// Lives that no disk remembers.
-    pub(crate) forgotten: BTreeSet<Life>,
+    pub(crate) forgotten: BTreeSet<EdgeIncarnation>,
 }
 
-impl World {
+impl ModelState {
     /// What a life spent, and may be spending.
-    fn cost(&self, life: Life) -> u8 {
-        let known = self.edges[life.edge].lives.get(&life.incarnation);
-        self.costs.get(&life).copied().unwrap_or(0) + known.map_or(0, |known| known.account.held)
+    fn cost(&self, life: EdgeIncarnation) -> u8 {
+        let state = self.edges[life.edge].incarnations.get(&life.incarnation);
+        self.costs.get(&life).copied().unwrap_or(0) + state.map_or(0, |state| state.account.held)
     }
 
     fn total_cost(&self) -> u8 {
@@ -136,22 +136,22 @@ impl World {
         edge.welcome(self.ledger.register(at, edge.boot));
     }
 
-    pub(crate) fn settle(&mut self, life: Life, charge: u8) {
-        let Some(known) = self.edges[life.edge].lives.get_mut(&life.incarnation) else { return };
-        known.account.held -= 1;
-        known.account.spent += charge;
+    pub(crate) fn settle(&mut self, life: EdgeIncarnation, charge: u8) {
+        let Some(state) = self.edges[life.edge].incarnations.get_mut(&life.incarnation) else { return };
+        state.account.held -= 1;
+        state.account.spent += charge;
         if charge > 0 {
             *self.costs.entry(life).or_default() += charge;
         }
     }
 
     /// Calls in progress at a process that ends cost their full holds.
-    fn end_process(&mut self, edge: usize, restart: impl FnOnce(&mut Edge)) {
+    fn end_process(&mut self, edge: usize, restart: impl FnOnce(&mut ModelEdge)) {
         self.crashes += 1;
-        for (incarnation, known) in &self.edges[edge].lives {
-            if known.account.held > 0 {
-                *self.costs.entry(Life { edge, incarnation: *incarnation }).or_default() +=
-                    known.account.held;
+        for (incarnation, state) in &self.edges[edge].incarnations {
+            if state.account.held > 0 {
+                *self.costs.entry(EdgeIncarnation { edge, incarnation: *incarnation }).or_default() +=
+                    state.account.held;
             }
         }
         restart(&mut self.edges[edge]);
@@ -161,23 +161,24 @@ impl World {
         self.disk_losses += 1;
         let lost = self.ledger.holders().filter(|(life, holder)| life.edge == at && !holder.closed);
         self.forgotten.extend(lost.map(|(life, _holder)| life));
-        self.end_process(at, Edge::lose_disk);
+        self.end_process(at, ModelEdge::lose_disk);
     }
 
     /// Forgets messages that change nothing any more, whatever else happens.
-    fn tidy(&mut self, grants_add: bool, late_asks: bool) {
+    fn drop_obsolete_messages(&mut self, grants_add: bool, late_requests: bool) {
         let (ledger, edges) = (&self.ledger, &self.edges);
         self.sent.retain(|message| match *message {
-            Message::Grants { life, granted, heard } => {
+            ModelMessage::Grants { life, granted, acknowledged } => {
                 let edge = &edges[life.edge];
-                let news = |account: &Account| granted > account.granted || heard > account.heard;
-                let known = edge.account().is_some_and(|account| edge.open && !news(account));
-                edge.attached() == Some(life.incarnation) && (grants_add || !known)
+                let news =
+                    |account: &ModelAccount| granted > account.granted || acknowledged > account.acknowledged;
+                let state = edge.account().is_some_and(|account| edge.open && !news(account));
+                edge.attached() == Some(life.incarnation) && (grants_add || !state)
             }
-            Message::LastWord { life, .. } => !ledger.holder(life).closed,
-            Message::Report { life, spent, returned, number, .. } => {
+            ModelMessage::FinalReport { life, .. } => !ledger.holder(life).closed,
+            ModelMessage::Report { life, spent, returned, sequence, .. } => {
                 let holder = ledger.holder(life);
-                let newest = late_asks || number >= holder.number;
+                let newest = late_requests || sequence >= holder.sequence;
                 let alive = newest && edges[life.edge].attached() == Some(life.incarnation);
                 let news = spent > holder.spent || returned > holder.returned;
                 !holder.closed && (ledger.may_spend(life) && alive || news)
@@ -186,189 +187,230 @@ impl World {
     }
 }
 
-impl Protocol {
-    pub(crate) fn is(self, broken: Broken) -> bool {
+impl ProtocolModel {
+    pub(crate) fn breaks(self, broken: BrokenRule) -> bool {
         self.broken == Some(broken)
     }
 
-    fn usable(self, account: &Account) -> u8 {
-        if self.is(Broken::CeilingIgnored) {
+    fn usable(self, account: &ModelAccount) -> u8 {
+        if self.breaks(BrokenRule::CeilingIgnored) {
             return account.available();
         }
         account.ceiling().saturating_sub(account.used())
     }
 
     /// The row that an edge sends now.
-    pub(crate) fn row(self, ledger: &Ledger, edge: &mut Edge, (at, asks): (usize, bool)) -> Option<Message> {
-        let life = Life { edge: at, incarnation: edge.attached()? };
-        let noted = edge.remembers(life.incarnation) || self.is(Broken::LifeNotNoted);
+    pub(crate) fn next_report(
+        self,
+        ledger: &ModelLedger,
+        edge: &mut ModelEdge,
+        (at, requests_credit): (usize, bool),
+    ) -> Option<ModelMessage> {
+        let life = EdgeIncarnation { edge: at, incarnation: edge.attached()? };
+        let noted = edge.has_journaled(life.incarnation) || self.breaks(BrokenRule::IncarnationNotJournaled);
         let (open, unanswered) = (edge.open, edge.unanswered);
         let account = edge.account_mut().filter(|_account| noted)?;
-        let returned = match self.is(Broken::ReturnTooEarly) {
+        let returned = match self.breaks(BrokenRule::ReturnTooEarly) {
             true => account.returned,
             false => account.returned_durably(),
         };
-        if open && account.number.is_multiple_of(2) != asks {
-            account.number += 1;
+        if open && account.sequence.is_multiple_of(2) != requests_credit {
+            account.sequence += 1;
         }
-        let (spent, number) = (account.spent, account.number);
+        let (spent, sequence) = (account.spent, account.sequence);
         let holder = ledger.holder(life);
-        let unheard = number > account.heard || spent > holder.spent || returned > holder.returned;
-        let due = asks || (open && unheard) || unanswered;
-        edge.unanswered |= asks && !open && !self.is(Broken::SilentWhenIdle);
-        due.then_some(Message::Report { life, spent, returned, asks, number })
+        let unacknowledged =
+            sequence > account.acknowledged || spent > holder.spent || returned > holder.returned;
+        let due = requests_credit || (open && unacknowledged) || unanswered;
+        edge.unanswered |= requests_credit && !open && !self.breaks(BrokenRule::SilentWhenIdle);
+        due.then_some(ModelMessage::Report { life, spent, returned, requests_credit, sequence })
     }
 
-    fn report(self, world: &mut World, at: usize, asks: bool) {
-        world.sent.extend(self.row(&world.ledger, &mut world.edges[at], (at, asks)));
+    fn report(self, world: &mut ModelState, at: usize, requests_credit: bool) {
+        world.sent.extend(self.next_report(&world.ledger, &mut world.edges[at], (at, requests_credit)));
     }
 
     /// Applies an entry; what it answers.
-    pub(crate) fn commit(self, ledger: &mut Ledger, message: Message, grant: u8) -> Option<Message> {
+    pub(crate) fn commit(
+        self,
+        ledger: &mut ModelLedger,
+        message: ModelMessage,
+        grant: u8,
+    ) -> Option<ModelMessage> {
         match message {
-            Message::Report { life, spent, returned, number, .. } => {
-                ledger.merge(life, (spent, returned, number));
+            ModelMessage::Report { life, spent, returned, sequence, .. } => {
+                ledger.merge(life, (spent, returned, sequence));
                 ledger.grant(life, grant);
                 let holder = ledger.holder(life);
-                let granted = if self.is(Broken::GrantsSummed) { grant } else { holder.granted };
-                ledger.may_spend(life).then_some(Message::Grants { life, granted, heard: holder.number })
+                let granted = if self.breaks(BrokenRule::GrantsSummed) { grant } else { holder.granted };
+                ledger.may_spend(life).then_some(ModelMessage::Grants {
+                    life,
+                    granted,
+                    acknowledged: holder.sequence,
+                })
             }
-            Message::LastWord { life, spent } => {
+            ModelMessage::FinalReport { life, spent } => {
                 ledger.close(life, spent);
                 None
             }
-            Message::Grants { .. } => None,
+            ModelMessage::Grants { .. } => None,
         }
     }
 
     /// Central's word arrives.
-    pub(crate) fn deliver(self, edges: &mut [Edge; EDGES], message: Message) {
-        let Message::Grants { life, granted, heard } = message else { return };
+    pub(crate) fn deliver(self, edges: &mut [ModelEdge; EDGES], message: ModelMessage) {
+        let ModelMessage::Grants { life, granted, acknowledged } = message else { return };
         let edge = &mut edges[life.edge];
         if edge.attached() != Some(life.incarnation) {
             return;
         }
         (edge.open, edge.unanswered) = (true, false);
         if let Some(account) = edge.account_mut() {
-            account.number = account.number.max(1);
-            let heard = if self.is(Broken::AnswersUnnumbered) { account.number } else { heard };
-            account.heard = account.heard.max(heard);
+            account.sequence = account.sequence.max(1);
+            let acknowledged =
+                if self.breaks(BrokenRule::ResponsesUnnumbered) { account.sequence } else { acknowledged };
+            account.acknowledged = account.acknowledged.max(acknowledged);
             let summed = account.granted + granted;
             account.granted =
-                if self.is(Broken::GrantsSummed) { summed } else { account.granted.max(granted) };
+                if self.breaks(BrokenRule::GrantsSummed) { summed } else { account.granted.max(granted) };
         }
     }
 
-    fn expire(world: &mut World, at: usize) {
+    fn expire(world: &mut ModelState, at: usize) {
         let edge = &mut world.edges[at];
         let Some(incarnation) = edge.attached() else { return };
         if let Some(account) = edge.account_mut() {
             account.returned += account.available();
-            world.ledger.reclaim(Life { edge: at, incarnation });
+            world.ledger.reclaim(EdgeIncarnation { edge: at, incarnation });
         }
     }
 
-    fn steps_of(self, world: &World, at: usize, steps: &mut Vec<Step>) {
+    fn steps_of(self, world: &ModelState, at: usize, steps: &mut Vec<ModelStep>) {
         let edge = &world.edges[at];
-        steps.extend([Step::Attach(at), Step::Adopt(at), Step::Write(at)]);
-        steps.extend([false, true].map(|asks| Step::Report { edge: at, asks }));
+        steps.extend([ModelStep::Attach(at), ModelStep::Adopt(at), ModelStep::Write(at)]);
+        steps.extend([false, true].map(|requests_credit| ModelStep::Report { edge: at, requests_credit }));
         if let Some(account) = edge.account() {
-            steps.extend([0, 1].map(|block| Step::Note { edge: at, block }));
-            steps.extend((self.usable(account) > 0).then_some(Step::Take(at)));
-            steps.extend((account.available() > 0).then_some(Step::GiveBack(at)));
+            steps.extend([0, 1].map(|block| ModelStep::QueueRecord { edge: at, block }));
+            steps.extend((self.usable(account) > 0).then_some(ModelStep::Hold(at)));
+            steps.extend((account.available() > 0).then_some(ModelStep::Return(at)));
             // At its kindest: no call in progress, no grant on its way.
             let granted = edge
                 .attached()
-                .map(|incarnation| world.ledger.holder(Life { edge: at, incarnation }).granted);
+                .map(|incarnation| world.ledger.holder(EdgeIncarnation { edge: at, incarnation }).granted);
             let still = account.held == 0 && granted == Some(account.granted);
-            let expires = self.is(Broken::ReclaimAtExpiry) && still;
-            steps.extend(expires.then_some(Step::Expire(at)));
+            let expires = self.breaks(BrokenRule::ReclaimAtExpiry) && still;
+            steps.extend(expires.then_some(ModelStep::Expire(at)));
         }
-        for (incarnation, _known) in edge.lives.iter().filter(|(_incarnation, known)| known.account.held > 0)
+        for (incarnation, _known) in
+            edge.incarnations.iter().filter(|(_incarnation, state)| state.account.held > 0)
         {
-            steps.extend([0, 1].map(|charge| Step::Settle { edge: at, incarnation: *incarnation, charge }));
+            steps.extend([0, 1].map(|charge| ModelStep::Settle {
+                edge: at,
+                incarnation: *incarnation,
+                charge,
+            }));
         }
-        for (incarnation, spent) in edge.last_words(self.is(Broken::LastWordTooEarly)) {
-            let life = Life { edge: at, incarnation };
-            steps.extend((!world.ledger.holder(life).closed).then_some(Step::LastWord { life, spent }));
+        for (incarnation, spent) in edge.final_reports(self.breaks(BrokenRule::FinalReportTooEarly)) {
+            let life = EdgeIncarnation { edge: at, incarnation };
+            steps.extend(
+                (!world.ledger.holder(life).closed).then_some(ModelStep::FinalReport { life, spent }),
+            );
         }
-        if world.crashes < self.crashes && !edge.lives.is_empty() {
-            steps.extend((0..=edge.records()).map(|kept| Step::Crash { edge: at, kept }));
-            steps.extend((world.disk_losses < self.disk_losses).then_some(Step::LoseDisk(at)));
+        if world.crashes < self.crashes && !edge.incarnations.is_empty() {
+            steps.extend((0..=edge.queued_records()).map(|kept| ModelStep::Crash { edge: at, kept }));
+            steps.extend((world.disk_losses < self.disk_losses).then_some(ModelStep::LoseDisk(at)));
         }
     }
 
-    fn take(self, world: &mut World, step: Step) {
+    fn apply_step(self, world: &mut ModelState, step: ModelStep) {
         match step {
-            Step::Attach(at) => world.attach(at),
-            Step::Adopt(at) => world.edges[at].adopt(),
-            Step::Report { edge, asks } => self.report(world, edge, asks),
-            Step::Take(at) => world.edges[at].account_mut().into_iter().for_each(|account| account.held += 1),
-            Step::Settle { edge, incarnation, charge } => world.settle(Life { edge, incarnation }, charge),
-            Step::GiveBack(at) => {
+            ModelStep::Attach(at) => world.attach(at),
+            ModelStep::Adopt(at) => world.edges[at].adopt(),
+            ModelStep::Report { edge, requests_credit } => self.report(world, edge, requests_credit),
+            ModelStep::Hold(at) => {
+                world.edges[at].account_mut().into_iter().for_each(|account| account.held += 1)
+            }
+            ModelStep::Settle { edge, incarnation, charge } => {
+                world.settle(EdgeIncarnation { edge, incarnation }, charge)
+            }
+            ModelStep::Return(at) => {
                 world.edges[at].account_mut().into_iter().for_each(|account| account.returned += 1);
             }
-            Step::Note { edge, block } => world.edges[edge].note(block),
-            Step::Write(at) => world.edges[at].write(),
-            Step::Crash { edge, kept } => world.end_process(edge, |edge| edge.crash(kept)),
-            Step::LoseDisk(at) => world.lose_disk(at),
-            Step::LastWord { life, spent } => drop(world.sent.insert(Message::LastWord { life, spent })),
-            Step::Commit { message, grant } => {
-                let answer = self.commit(&mut world.ledger, message, grant);
-                world.sent.extend(answer);
+            ModelStep::QueueRecord { edge, block } => world.edges[edge].queue_record(block),
+            ModelStep::Write(at) => world.edges[at].write(),
+            ModelStep::Crash { edge, kept } => world.end_process(edge, |edge| edge.crash(kept)),
+            ModelStep::LoseDisk(at) => world.lose_disk(at),
+            ModelStep::FinalReport { life, spent } => {
+                drop(world.sent.insert(ModelMessage::FinalReport { life, spent }))
             }
-            Step::Answer { message, grant } => {
-                let answer = self.commit(&mut world.ledger.clone(), message, grant);
-                world.sent.extend(answer);
+            ModelStep::Commit { message, grant } => {
+                let response = self.commit(&mut world.ledger, message, grant);
+                world.sent.extend(response);
             }
-            Step::Deliver(message) => self.deliver(&mut world.edges, message),
-            Step::Expire(at) => Self::expire(world, at),
+            ModelStep::RespondUncommitted { message, grant } => {
+                let response = self.commit(&mut world.ledger.clone(), message, grant);
+                world.sent.extend(response);
+            }
+            ModelStep::Deliver(message) => self.deliver(&mut world.edges, message),
+            ModelStep::Expire(at) => Self::expire(world, at),
         }
     }
 }
 
-impl Model for Protocol {
-    type State = World;
-    type Action = Step;
+impl Model for ProtocolModel {
+    type State = ModelState;
+    type Action = ModelStep;
 
-    fn init_states(&self) -> Vec<World> {
-        vec![World::default()]
+    fn init_states(&self) -> Vec<ModelState> {
+        vec![ModelState::default()]
     }
 
-    fn actions(&self, world: &World, steps: &mut Vec<Step>) {
+    fn actions(&self, world: &ModelState, steps: &mut Vec<ModelStep>) {
         for at in 0..EDGES {
             self.steps_of(world, at, steps);
         }
         for message in world.sent.iter().copied() {
-            let most = match message {
-                Message::Grants { .. } => {
-                    steps.push(Step::Deliver(message));
+            let max_grant = match message {
+                ModelMessage::Grants { .. } => {
+                    steps.push(ModelStep::Deliver(message));
                     continue;
                 }
-                Message::Report { life, asks: true, number, .. } if world.ledger.may_spend(life) => {
-                    let late = number < world.ledger.holder(life).number && !self.is(Broken::LateAsksCount);
+                ModelMessage::Report { life, requests_credit: true, sequence, .. }
+                    if world.ledger.may_spend(life) =>
+                {
+                    let late = sequence < world.ledger.holder(life).sequence
+                        && !self.breaks(BrokenRule::LateRequestsCount);
                     if late { 0 } else { world.ledger.pool(self.limit) }
                 }
-                Message::Report { .. } | Message::LastWord { .. } => 0,
+                ModelMessage::Report { .. } | ModelMessage::FinalReport { .. } => 0,
             };
-            for grant in 0..=most {
-                steps.push(Step::Commit { message, grant });
-                steps.extend(self.is(Broken::GrantBeforeCommit).then_some(Step::Answer { message, grant }));
+            for grant in 0..=max_grant {
+                steps.push(ModelStep::Commit { message, grant });
+                steps.extend(
+                    self.breaks(BrokenRule::GrantBeforeCommit)
+                        .then_some(ModelStep::RespondUncommitted { message, grant }),
+                );
             }
         }
     }
 
-    fn next_state(&self, last: &World, step: Step) -> Option<World> {
+    fn next_state(&self, last: &ModelState, step: ModelStep) -> Option<ModelState> {
         let mut next = last.clone();
-        self.take(&mut next, step);
-        next.tidy(self.is(Broken::GrantsSummed), self.is(Broken::LateAsksCount));
+        self.apply_step(&mut next, step);
+        next.drop_obsolete_messages(
+            self.breaks(BrokenRule::GrantsSummed),
+            self.breaks(BrokenRule::LateRequestsCount),
+        );
         (next != *last).then_some(next)
     }
 
-    fn within_boundary(&self, world: &World) -> bool {
+    fn within_boundary(&self, world: &ModelState) -> bool {
         world.sent.len() <= self.messages
             && world.ledger.holders().all(|(_life, holder)| holder.granted <= self.granted)
-            && world.edges.iter().all(|edge| edge.account().is_none_or(|account| account.number <= self.rows))
+            && world
+                .edges
+                .iter()
+                .all(|edge| edge.account().is_none_or(|account| account.sequence <= self.reports))
     }
 
     fn properties(&self) -> Vec<Property<Self>> {
@@ -376,7 +418,10 @@ impl Model for Protocol {
             Property::always(NO_OVERSPENDING, Self::spends_within_the_limit),
             Property::always("no more is out than the limit", Self::grants_within_the_limit),
             Property::always("what a life spends is charged to it", Self::charges_all),
-            Property::always("an edge stays within its grant and its ceiling", Self::stays_within),
+            Property::always(
+                "an edge stays within its grant and its ceiling",
+                Self::stays_within_grant_and_ceiling,
+            ),
             Property::always(NOTHING_STRANDED, Self::strands_nothing),
             Property::sometimes("the whole limit is spent", Self::has_spent_all),
             Property::sometimes("credit that came back is spent elsewhere", Self::has_spent_returns),
@@ -388,28 +433,28 @@ pub(crate) const NO_OVERSPENDING: &str = "no more is spent than the limit";
 pub(crate) const NOTHING_STRANDED: &str = "when all is well again, all credit comes back";
 
 /// The properties.
-impl Protocol {
-    fn spends_within_the_limit(&self, world: &World) -> bool {
+impl ProtocolModel {
+    fn spends_within_the_limit(&self, world: &ModelState) -> bool {
         world.total_cost() <= self.limit
     }
 
-    fn grants_within_the_limit(&self, world: &World) -> bool {
-        world.ledger.out() <= self.limit
+    fn grants_within_the_limit(&self, world: &ModelState) -> bool {
+        world.ledger.total_charged() <= self.limit
     }
 
-    fn charges_all(&self, world: &World) -> bool {
+    fn charges_all(&self, world: &ModelState) -> bool {
         world.ledger.holders().all(|(life, holder)| {
-            holder.spent + holder.returned <= holder.granted && world.cost(life) <= holder.out()
+            holder.spent + holder.returned <= holder.granted && world.cost(life) <= holder.charged()
         })
     }
 
     /// An edge knows of no more credit than was granted, uses none beyond its ceiling, and told of no return that its
     /// disk may not know.
-    fn stays_within(&self, world: &World) -> bool {
+    fn stays_within_grant_and_ceiling(&self, world: &ModelState) -> bool {
         world.edges.iter().enumerate().all(|(at, edge)| {
-            edge.lives.iter().all(|(incarnation, known)| {
-                let holder = world.ledger.holder(Life { edge: at, incarnation: *incarnation });
-                let account = &known.account;
+            edge.incarnations.iter().all(|(incarnation, state)| {
+                let holder = world.ledger.holder(EdgeIncarnation { edge: at, incarnation: *incarnation });
+                let account = &state.account;
                 (holder.closed || holder.returned <= account.returned_durably())
                     && account.granted <= holder.granted
                     && account.used() <= account.ceiling()
@@ -417,15 +462,15 @@ impl Protocol {
         })
     }
 
-    fn strands_nothing(&self, world: &World) -> bool {
-        healing::all_comes_back(*self, world)
+    fn strands_nothing(&self, world: &ModelState) -> bool {
+        recovery::all_credit_returns(*self, world)
     }
 
-    fn has_spent_all(&self, world: &World) -> bool {
+    fn has_spent_all(&self, world: &ModelState) -> bool {
         world.costs.values().sum::<u8>() == self.limit
     }
 
-    fn has_spent_returns(&self, world: &World) -> bool {
+    fn has_spent_returns(&self, world: &ModelState) -> bool {
         let gave_back =
             |edge| world.ledger.holders().any(|(life, holder)| life.edge == edge && holder.returned > 0);
         let spent_all = |edge| {

@@ -6,13 +6,13 @@ use std::time::Duration;
 
 use base::{Mono, Tokens};
 use fastrand::Rng;
-use upstream::{Backoff, Outcome};
-use wire::regions::{Load, Sites};
+use upstream::{Backoff, BreakerOutcome};
+use wire::regions::{PoolLoadReport, SiteSet};
 
 use crate::policy::Policy;
 use crate::server::SLOTS;
 use crate::setup::{Planet, site};
-use crate::workload::{Request, mix, session};
+use crate::workload::{WorkloadRequest, mix, session};
 
 /// Linkerd's defaults, in seconds: the decay, the first estimate, and what a failure counts.
 const DECAY: f64 = 10.0;
@@ -23,29 +23,29 @@ const PENALTY: f64 = 5.0;
 const EJECTED: Backoff = Backoff { first: Duration::from_secs(5), cap: Duration::from_secs(5) };
 
 /// A region, and the replica if the policy picks that too.
-pub(crate) type Place = (usize, Option<usize>);
+pub(crate) type Destination = (usize, Option<usize>);
 
 /// What a region tells.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Report {
-    pub(crate) load: Load,
+pub(crate) struct RegionReport {
+    pub(crate) load: PoolLoadReport,
     /// Calls and prefill in flight, by replica; `None` for one that is out.
     pub(crate) replicas: Vec<Option<(u32, Duration)>>,
     pub(crate) all_queue: bool,
 }
 
 #[derive(Debug)]
-pub(crate) struct Balancer<'a> {
+pub(crate) struct BaselineBalancer<'a> {
     planet: &'a Planet<'a>,
     edge: usize,
     nearest: Vec<usize>,
-    regions: Vec<Region>,
-    replicas: Vec<Replica>,
+    regions: Vec<RegionView>,
+    replicas: Vec<ReplicaView>,
     turn: usize,
 }
 
 #[derive(Debug, Default)]
-struct Region {
+struct RegionView {
     members: Range<usize>,
     failures: u32,
     ejected_until: Mono,
@@ -53,7 +53,7 @@ struct Region {
 }
 
 #[derive(Debug, Default)]
-struct Replica {
+struct ReplicaView {
     region: usize,
     index: usize,
     outstanding: u32,
@@ -65,24 +65,27 @@ struct Replica {
     free: Mono,
 }
 
-impl<'a> Balancer<'a> {
+impl<'a> BaselineBalancer<'a> {
     pub(crate) fn new(planet: &'a Planet<'a>, edge: usize) -> Self {
         let mut nearest: Vec<_> = planet.regions().collect();
         nearest.sort_by_key(|region| (*region != edge, planet.rtt(edge, *region)));
         let (mut regions, mut replicas) = (Vec::new(), Vec::new());
         for (region, count) in planet.replicas.iter().enumerate() {
-            regions.push(Region { members: replicas.len()..replicas.len() + count, ..Region::default() });
-            replicas.extend((0..*count).map(|index| Replica {
+            regions.push(RegionView {
+                members: replicas.len()..replicas.len() + count,
+                ..RegionView::default()
+            });
+            replicas.extend((0..*count).map(|index| ReplicaView {
                 region,
                 index,
                 ewma: FIRST,
-                ..Replica::default()
+                ..ReplicaView::default()
             }));
         }
         Self { planet, edge, nearest, regions, replicas, turn: edge }
     }
 
-    pub(crate) fn hear(&mut self, region: usize, report: &Report, now: Mono) {
+    pub(crate) fn hear(&mut self, region: usize, report: &RegionReport, now: Mono) {
         self.regions[region].all_queue = report.all_queue;
         for (replica, told) in
             self.replicas[self.regions[region].members.clone()].iter_mut().zip(&report.replicas)
@@ -96,11 +99,11 @@ impl<'a> Balancer<'a> {
     pub(crate) fn take(
         &mut self,
         policy: Policy,
-        request: &Request<'_>,
-        untried: Sites,
+        request: &WorkloadRequest<'_>,
+        untried: SiteSet,
         now: Mono,
         rng: &mut Rng,
-    ) -> Option<Place> {
+    ) -> Option<Destination> {
         let is_in = |region: &usize| now >= self.regions[*region].ejected_until;
         let healthy = untried & self.planet.regions().filter(is_in).map(site).collect();
         let open = if healthy.is_empty() || policy == Policy::Nearest { untried } else { healthy };
@@ -111,7 +114,7 @@ impl<'a> Balancer<'a> {
         };
         let region = &mut self.regions[place.0];
         if region.failures >= 3 {
-            region.ejected_until = now + EJECTED.wait(0, rng.u64(..));
+            region.ejected_until = now + EJECTED.delay(0, rng.u64(..));
         }
         let members = self.replicas[region.members.clone()].iter_mut();
         let replica = members.min_by_key(|replica| {
@@ -125,11 +128,13 @@ impl<'a> Balancer<'a> {
     }
 
     /// Says whether this ejects the region.
-    pub(crate) fn record(&mut self, place: Place, outcome: Outcome, now: Mono) -> bool {
+    pub(crate) fn record(&mut self, place: Destination, outcome: BreakerOutcome, now: Mono) -> bool {
         let region = &mut self.regions[place.0];
         let (sample, failures) = match outcome {
-            Outcome::Answered(after) => (after.as_secs_f64(), 0),
-            Outcome::Failed | Outcome::TimedOut | Outcome::Unreachable => (PENALTY, region.failures + 1),
+            BreakerOutcome::Responded(after) => (after.as_secs_f64(), 0),
+            BreakerOutcome::Failed | BreakerOutcome::TimedOut | BreakerOutcome::Unreachable => {
+                (PENALTY, region.failures + 1)
+            }
         };
         (region.failures, region.ejected_until) =
             (failures, if failures >= 3 { now + EJECTED.first } else { now });
@@ -141,7 +146,7 @@ impl<'a> Balancer<'a> {
         failures == 3
     }
 
-    pub(crate) fn end(&mut self, (region, index): Place) {
+    pub(crate) fn end(&mut self, (region, index): Destination) {
         let members = self.replicas[self.regions[region].members.clone()].iter_mut();
         if let Some(replica) = members.max_by_key(|replica| (Some(replica.index) == index, replica.calls)) {
             replica.outstanding = replica.outstanding.saturating_sub(1);
@@ -153,11 +158,11 @@ impl<'a> Balancer<'a> {
     fn replica(
         &self,
         policy: Policy,
-        request: &Request<'_>,
-        open: Sites,
+        request: &WorkloadRequest<'_>,
+        open: SiteSet,
         now: Mono,
         rng: &mut Rng,
-    ) -> Option<&Replica> {
+    ) -> Option<&ReplicaView> {
         let all =
             || self.replicas.iter().filter(|replica| open.contains(site(replica.region)) && !replica.is_out);
         match policy {
@@ -169,8 +174,9 @@ impl<'a> Balancer<'a> {
             }
             Policy::LeastOutstanding => all().min_by_key(|replica| (replica.outstanding, rng.u32(..))),
             Policy::PeakEwma => {
-                let cost =
-                    |replica: &Replica| replica.ewma * replica.kept(now) * f64::from(replica.outstanding + 1);
+                let cost = |replica: &ReplicaView| {
+                    replica.ewma * replica.kept(now) * f64::from(replica.outstanding + 1)
+                };
                 rng.choose_multiple(all(), 2).into_iter().min_by(|a, b| cost(a).total_cmp(&cost(b)))
             }
             Policy::Prequal => {
@@ -189,7 +195,7 @@ impl<'a> Balancer<'a> {
         }
     }
 
-    fn region(&self, policy: Policy, open: Sites, now: Mono, rng: &mut Rng) -> Option<usize> {
+    fn region(&self, policy: Policy, open: SiteSet, now: Mono, rng: &mut Rng) -> Option<usize> {
         let all = || self.nearest.iter().copied().filter(|region| open.contains(site(*region)));
         let serving = |region: usize| {
             self.replicas[self.regions[region].members.clone()].iter().filter(|replica| !replica.is_out)
@@ -221,13 +227,13 @@ impl<'a> Balancer<'a> {
         }
     }
 
-    fn latency(&self, replica: &Replica, now: Mono) -> Duration {
+    fn latency(&self, replica: &ReplicaView, now: Mono) -> Duration {
         self.planet.rtt(self.edge, replica.region)
             + replica.free.since(now).max(self.planet.speed.slot_wait(replica.calls, 1))
     }
 }
 
-impl Replica {
+impl ReplicaView {
     fn kept(&self, now: Mono) -> f64 {
         (-now.since(self.sampled).as_secs_f64() / DECAY).exp()
     }

@@ -14,7 +14,7 @@ pub(crate) const SLOWED: usize = 2;
 pub(crate) const CENTRAL: usize = 1;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
-pub(crate) enum Fault {
+pub(crate) enum PlanetFault {
     /// Nothing.
     None,
     /// A region answers nothing, and returns with cold caches.
@@ -57,7 +57,7 @@ pub(crate) enum Fault {
     GroupLost,
 }
 
-impl Fault {
+impl PlanetFault {
     pub(crate) fn after(self, seconds: u64) -> Self {
         match self {
             Self::Flapping if seconds % 40 < 20 => Self::BlackHole,

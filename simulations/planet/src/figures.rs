@@ -4,14 +4,14 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 
 use base::Mono;
-use scheduler::{Event, Plan};
-use wire::regions::WHOLE;
+use scheduler::{PlannerEvent, RoutingPlan};
+use wire::regions::TOTAL_WEIGHT;
 
-use crate::setup::{Setup, instant};
-use crate::workload::Request;
+use crate::setup::{RunSetup, instant};
+use crate::workload::WorkloadRequest;
 
 #[derive(Debug, Default, PartialEq)]
-pub(crate) struct Figures {
+pub(crate) struct PlanetMetrics {
     /// When each call was made, and milliseconds to its first byte.
     calls: Vec<(Mono, f64)>,
     fault_at: f64,
@@ -36,8 +36,8 @@ pub(crate) struct Figures {
     pub(crate) churn: f64,
 }
 
-impl Figures {
-    pub(crate) fn new(setup: &Setup, requests: &[Request<'_>]) -> Self {
+impl PlanetMetrics {
+    pub(crate) fn new(setup: &RunSetup, requests: &[WorkloadRequest<'_>]) -> Self {
         Self {
             calls: requests.iter().map(|request| (request.at, f64::INFINITY)).collect(),
             fault_at: setup.fault_at.into(),
@@ -53,9 +53,16 @@ impl Figures {
         self.remote += u32::from(is_remote);
     }
 
-    pub(crate) fn planned(&mut self, old: &Plan, new: &Plan, events: &[Event], now: Mono) {
+    pub(crate) fn planned(
+        &mut self,
+        old: &RoutingPlan,
+        new: &RoutingPlan,
+        events: &[PlannerEvent],
+        now: Mono,
+    ) {
         self.verdict = self.verdict.or_else(|| (!new.down.is_empty()).then_some(now));
-        self.deficits += events.iter().filter(|event| matches!(event, Event::Deficit(..))).count() as u32;
+        self.deficits +=
+            events.iter().filter(|event| matches!(event, PlannerEvent::Deficit(..))).count() as u32;
         for (origin, rows) in &new.rows {
             for (class, row) in rows {
                 let Some(before) = old.rows.get(origin).and_then(|rows| rows.get(class)) else { continue };
@@ -65,7 +72,7 @@ impl Figures {
                 let moved: u16 =
                     row.weights.iter().map(|(site, weight)| weight.saturating_sub(had(*site))).sum();
                 self.churn += 100.0 * f64::from(moved)
-                    / f64::from(WHOLE)
+                    / f64::from(TOTAL_WEIGHT)
                     / (rows.len() * new.rows.len()) as f64
                     / self.minutes;
             }

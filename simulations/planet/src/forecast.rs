@@ -4,22 +4,22 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use base::WallMs;
-use scheduler::Forecast;
+use scheduler::DemandForecast;
 
-use crate::inputs::Inputs;
+use crate::inputs::DataSets;
 use crate::table::{Estimate, Table};
 
 const HOUR: u64 = 3_600;
 const DAY: u64 = 24 * HOUR;
 
-pub(crate) fn study(inputs: &Inputs) -> Table {
+pub(crate) fn study(inputs: &DataSets) -> Table {
     let columns =
         ["error, %", "of \"as now\"", "of \"as yesterday\"", "% of steps covered", "provided, % of demand"];
     let mut table = Table::new("an hour ahead", columns);
     for (kind, series) in &inputs.rates {
         let rates: BTreeMap<u64, f64> =
             series.iter().map(|(second, rate)| ((*second).into(), rate * 1e3)).collect();
-        let (mut forecast, mut steps) = (Forecast::default(), Vec::new());
+        let (mut forecast, mut steps) = (DemandForecast::default(), Vec::new());
         for (second, rate) in &rates {
             let (at, hour) = (WallMs::from_millis(second * 1_000), Duration::from_secs(HOUR));
             forecast.observe(*rate as u32, at);

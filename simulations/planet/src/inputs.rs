@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use serde::Deserialize;
 
-use crate::outside::{self, Error};
+use crate::system::{self, PlanetError};
 
 /// The regions that every planet has.
 const FIRST: [&str; 6] =
@@ -18,13 +18,13 @@ pub(crate) const MOST_REGIONS: u8 = 60;
 const LOCAL_RTT: Duration = Duration::from_millis(2);
 
 #[derive(Debug, Default)]
-pub(crate) struct Inputs {
+pub(crate) struct DataSets {
     /// By region, in degrees east.
     pub(crate) longitudes: Vec<f64>,
     pub(crate) rtts: Vec<Vec<Duration>>,
-    pub(crate) conversation: Vec<Traced>,
-    pub(crate) code: Vec<Traced>,
-    pub(crate) sessions: Vec<Traced>,
+    pub(crate) conversation: Vec<TraceEntry>,
+    pub(crate) code: Vec<TraceEntry>,
+    pub(crate) sessions: Vec<TraceEntry>,
     /// Calls a second of one large model: client, hour, rate.
     pub(crate) clients: Vec<(usize, usize, f64)>,
     /// Calls a second by kind of model: second, rate.
@@ -33,7 +33,7 @@ pub(crate) struct Inputs {
 
 /// One call of a trace, in the shape of Mooncake's.
 #[derive(Clone, Debug, Default, Deserialize)]
-pub(crate) struct Traced {
+pub(crate) struct TraceEntry {
     /// In milliseconds.
     pub(crate) timestamp: u32,
     pub(crate) input_length: u32,
@@ -42,8 +42,8 @@ pub(crate) struct Traced {
     pub(crate) hash_ids: Vec<u32>,
 }
 
-impl Inputs {
-    pub(crate) fn load(folder: &Path) -> Result<Self, Error> {
+impl DataSets {
+    pub(crate) fn load(folder: &Path) -> Result<Self, PlanetError> {
         let (longitudes, rtts) = regions(&folder.join("cloud-rtt-skyplane-2022"))?;
         let clients =
             csv(&folder.join("servegen-demand/client_hourly_rate.csv"), |[kind, client, hour, rate]| {
@@ -73,7 +73,7 @@ impl Inputs {
 }
 
 /// The first six regions, then always the one farthest from those before.
-fn regions(folder: &Path) -> Result<(Vec<f64>, Vec<Vec<Duration>>), Error> {
+fn regions(folder: &Path) -> Result<(Vec<f64>, Vec<Vec<Duration>>), PlanetError> {
     let mut places =
         csv(&folder.join("region_coords.csv"), |[name, _, east]| Some((name.to_owned(), number(east)?)))?;
     let mut pairs = BTreeMap::<String, BTreeMap<String, Duration>>::new();
@@ -95,18 +95,18 @@ fn regions(folder: &Path) -> Result<(Vec<f64>, Vec<Vec<Duration>>), Error> {
             None => (0..places.len())
                 .max_by_key(|at| chosen.iter().map(|(name, _)| rtt(name, &places[*at].0)).min()),
         };
-        chosen.push(places.remove(next.ok_or(Error::Lacks("regions"))?));
+        chosen.push(places.remove(next.ok_or(PlanetError::Lacks("regions"))?));
     }
     let rtts: Option<_> =
         chosen.iter().map(|(from, _)| chosen.iter().map(|(to, _)| rtt(from, to)).collect()).collect();
-    Ok((chosen.iter().map(|(_, east)| *east).collect(), rtts.ok_or(Error::Lacks("round trips"))?))
+    Ok((chosen.iter().map(|(_, east)| *east).collect(), rtts.ok_or(PlanetError::Lacks("round trips"))?))
 }
 
-fn azure([time, input, output]: [&str; 3]) -> Option<Traced> {
+fn azure([time, input, output]: [&str; 3]) -> Option<TraceEntry> {
     let seconds =
         time.split_once(' ')?.1.split(':').try_fold(0.0, |sum, part| Some(sum * 60.0 + number(part)?))?;
     let (input_length, output_length) = (input.parse().ok()?, output.parse().ok()?);
-    Some(Traced { timestamp: (seconds * 1e3) as u32, input_length, output_length, hash_ids: Vec::new() })
+    Some(TraceEntry { timestamp: (seconds * 1e3) as u32, input_length, output_length, hash_ids: Vec::new() })
 }
 
 fn number(text: &str) -> Option<f64> {
@@ -117,14 +117,18 @@ fn number(text: &str) -> Option<f64> {
 fn csv<const N: usize, T>(
     path: &Path,
     mut read: impl FnMut([&str; N]) -> Option<T>,
-) -> Result<Vec<T>, Error> {
+) -> Result<Vec<T>, PlanetError> {
     lines(path, 1, |line| read(*line.split(',').collect::<Vec<_>>().first_chunk()?))
 }
 
 /// At least one.
-fn lines<T>(path: &Path, skip: usize, mut read: impl FnMut(&str) -> Option<T>) -> Result<Vec<T>, Error> {
-    let text = outside::read(path)?;
-    let malformed = |index: usize| Error::Malformed(path.into(), index + 1);
+fn lines<T>(
+    path: &Path,
+    skip: usize,
+    mut read: impl FnMut(&str) -> Option<T>,
+) -> Result<Vec<T>, PlanetError> {
+    let text = system::read(path)?;
+    let malformed = |index: usize| PlanetError::Malformed(path.into(), index + 1);
     text.lines().nth(skip).ok_or_else(|| malformed(skip))?;
     text.lines()
         .enumerate()

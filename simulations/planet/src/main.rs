@@ -12,7 +12,6 @@ mod fault;
 mod figures;
 mod forecast;
 mod inputs;
-mod outside;
 mod placement;
 mod plot;
 mod policy;
@@ -20,6 +19,7 @@ mod preloading;
 mod server;
 mod setup;
 mod studies;
+mod system;
 mod table;
 mod workload;
 mod world;
@@ -30,15 +30,15 @@ use std::process::ExitCode;
 
 use clap::{Parser, Subcommand};
 
-use crate::inputs::Inputs;
-use crate::outside::Error;
+use crate::inputs::DataSets;
 use crate::policy::Policy;
-use crate::setup::Setup;
-use crate::studies::{Lab, Study};
+use crate::setup::RunSetup;
+use crate::studies::{Study, StudyRunner};
+use crate::system::PlanetError;
 
 /// Compares ways to schedule calls across regions. Prints tables of means and their 95 % confidence intervals.
 #[derive(Debug, Parser)]
-struct Arguments {
+struct PlanetCli {
     /// The folder of traces and round trips.
     #[arg(long, global = true, default_value = "../shared/data")]
     data: PathBuf,
@@ -55,13 +55,13 @@ struct Arguments {
     #[arg(long, global = true)]
     plots: Option<PathBuf>,
     #[command(subcommand)]
-    command: Command,
+    command: PlanetCommand,
 }
 
 #[derive(Debug, Subcommand)]
-enum Command {
+enum PlanetCommand {
     /// Plays one set-up.
-    Run(Setup),
+    Run(RunSetup),
     /// Makes parts of the report.
     Study {
         /// Which.
@@ -76,7 +76,7 @@ enum Command {
 }
 
 fn main() -> ExitCode {
-    match run(Arguments::parse()) {
+    match run(PlanetCli::parse()) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
             writeln!(io::stderr(), "{error}").ok();
@@ -85,16 +85,18 @@ fn main() -> ExitCode {
     }
 }
 
-fn run(Arguments { data, seeds, first_seed, policies, plots, command }: Arguments) -> Result<(), Error> {
+fn run(
+    PlanetCli { data, seeds, first_seed, policies, plots, command }: PlanetCli,
+) -> Result<(), PlanetError> {
     let seeds = u64::from(first_seed)..u64::from(first_seed) + u64::from(seeds);
-    let lab = Lab { inputs: Inputs::load(&data)?, seeds, policies, plots };
-    let print = |table| writeln!(io::stdout(), "{table}").map_err(Error::Print);
+    let lab = StudyRunner { inputs: DataSets::load(&data)?, seeds, policies, plots };
+    let print = |table| writeln!(io::stdout(), "{table}").map_err(PlanetError::Print);
     match command {
-        Command::Run(setup) => print(lab.compare(&setup)),
-        Command::Study { studies } => {
+        PlanetCommand::Run(setup) => print(lab.compare(&setup)),
+        PlanetCommand::Study { studies } => {
             studies.into_iter().try_for_each(|study| lab.study(study)?.into_iter().try_for_each(print))
         }
-        Command::Export { folder } => placement::export(&lab, &folder),
+        PlanetCommand::Export { folder } => placement::export(&lab, &folder),
     }
 }
 

@@ -4,14 +4,16 @@ use std::path::Path;
 use std::time::Duration;
 
 use fastrand::Rng;
-use scheduler::Demand;
-use scheduler::placement::{CONGESTION, Model, Problem, Region, Search, UNSERVED};
-use wire::regions::{ClassId, PoolId, Sites};
+use scheduler::ClassDemand;
+use scheduler::placement::{
+    CONGESTION, ModelProfile, PlacementProblem, PlacementSearch, RegionResources, UNSERVED_COST,
+};
+use wire::regions::{ClassId, PoolId, SiteSet};
 
-use crate::inputs::Inputs;
-use crate::outside::{self, Error};
+use crate::inputs::DataSets;
 use crate::setup::{GROUP, round_trips, site};
-use crate::studies::Lab;
+use crate::studies::StudyRunner;
+use crate::system::{self, PlanetError};
 use crate::table::{Estimate, Table};
 use crate::workload::mix;
 
@@ -29,7 +31,7 @@ const PEAK: u32 = 10_000;
 /// Programs count work in replicas and time in milliseconds, which keeps their numbers near 1.
 const SCALE: f64 = PEAK as f64 * 1e3;
 
-pub(crate) fn study(lab: &Lab) -> Table {
+pub(crate) fn study(lab: &StudyRunner) -> Table {
     let mut table = Table::new(
         "% above the proven bound",
         ["greedy", "search, 2 s", "its worst seed", "exact solver's best"],
@@ -40,10 +42,10 @@ pub(crate) fn study(lab: &Lab) -> Table {
             .clone()
             .map(|seed| {
                 let (problem, mut rng) = (problem(&lab.inputs, size, seed), Rng::with_seed(seed));
-                let mut search = Search::new(&problem);
-                outside::progress(BUDGET).for_each(|progress| search.step(progress, &mut || rng.u64(..)));
+                let mut search = PlacementSearch::new(&problem);
+                system::progress(BUDGET).for_each(|progress| search.step(progress, &mut || rng.u64(..)));
                 let [greedy, searched] =
-                    [Search::new(&problem), search].map(|search| search.finish().after.cost / SCALE);
+                    [PlacementSearch::new(&problem), search].map(|search| search.finish().after.cost / SCALE);
                 let (bound, best) = known(&name(size, seed)).unwrap_or((f64::NAN, f64::NAN));
                 [greedy, searched, best].map(|cost| 100.0 * (cost / bound - 1.0))
             })
@@ -60,10 +62,10 @@ pub(crate) fn study(lab: &Lab) -> Table {
     table
 }
 
-pub(crate) fn export(lab: &Lab, folder: &Path) -> Result<(), Error> {
+pub(crate) fn export(lab: &StudyRunner, folder: &Path) -> Result<(), PlanetError> {
     let mut all = SIZES.into_iter().flat_map(|size| lab.seeds.clone().map(move |seed| (size, seed)));
     all.try_for_each(|(size, seed)| {
-        outside::write(folder, &(name(size, seed) + ".lp"), &program(&problem(&lab.inputs, size, seed)))
+        system::write(folder, &(name(size, seed) + ".lp"), &program(&problem(&lab.inputs, size, seed)))
     })
 }
 
@@ -78,9 +80,13 @@ fn known(name: &str) -> Option<(f64, f64)> {
 }
 
 /// Popularity by Zipf's law (0.9), 1 to 8 GPUs a replica, 16 to 48 a region, and 40 % of the residency group's demands bound.
-pub(crate) fn problem(inputs: &Inputs, (regions, models, load): (usize, u16, u8), seed: u64) -> Problem {
+pub(crate) fn problem(
+    inputs: &DataSets,
+    (regions, models, load): (usize, u16, u8),
+    seed: u64,
+) -> PlacementProblem {
     let mut rng = Rng::with_seed(mix(seed));
-    let region = |index| Region {
+    let region = |index| RegionResources {
         site: site(index),
         nodes: vec![8; rng.usize(2..=6)],
         gpu_gb: 80,
@@ -99,34 +105,34 @@ pub(crate) fn problem(inputs: &Inputs, (regions, models, load): (usize, u16, u8)
     let gpus: usize = regions.iter().map(|region| 8 * region.nodes.len()).sum();
     let scale = f64::from(load) / 100.0 * gpus as f64 / asked * f64::from(PEAK);
     let models = (0..).zip(drawn).map(|(pool, (gpus, shares))| {
-        let demands = regions.iter().zip(shares).map(|(region, share)| Demand {
+        let demands = regions.iter().zip(shares).map(|(region, share)| ClassDemand {
             origin: region.site,
             class: ClassId(pool),
-            allowed: if GROUP.contains(region.site) && rng.f64() < 0.4 { GROUP } else { Sites::ALL },
+            allowed: if GROUP.contains(region.site) && rng.f64() < 0.4 { GROUP } else { SiteSet::ALL },
             rate: (share * scale) as u32,
         });
-        Model {
+        ModelProfile {
             pool: PoolId(pool),
             weights_gb: 50 * gpus,
             cache_gb: 20 * gpus,
             peak: PEAK,
             demands: demands.collect(),
-            ..Model::default()
+            ..ModelProfile::default()
         }
     });
-    Problem { models: models.collect(), rtts: round_trips(inputs, regions.len()), regions }
+    PlacementProblem { models: models.collect(), rtts: round_trips(inputs, regions.len()), regions }
 }
 
 /// `y` are replicas and `n` their sum, `x` flows, `u` what is unserved, `z` load by segment. With nodes of eight GPUs,
 /// replicas fit whenever their sum does.
-fn program(problem: &Problem) -> String {
+fn program(problem: &PlacementProblem) -> String {
     let (mut costs, mut rows, mut integers) = (Vec::new(), Vec::new(), Vec::new());
     let mut used = vec![String::new(); problem.regions.len()];
     for (m, model) in problem.models.iter().enumerate() {
         let mut loads = vec![String::new(); problem.regions.len()];
         for (d, demand) in model.demands.iter().enumerate() {
             let (rate, mut row) = (f64::from(demand.rate) / f64::from(PEAK), format!("u{m}_{d}"));
-            costs.push(format!("{} {row}", UNSERVED / 1_000));
+            costs.push(format!("{} {row}", UNSERVED_COST / 1_000));
             for (r, region) in
                 problem.regions.iter().enumerate().filter(|(_, region)| demand.allowed.contains(region.site))
             {

@@ -5,11 +5,13 @@ use std::f64::consts::TAU;
 
 use base::WallMs;
 use fastrand::Rng;
-use scheduler::Forecast;
-use scheduler::placement::{Change, HORIZON, Problem, Proposal, Search, UNSERVED, pack};
+use scheduler::DemandForecast;
+use scheduler::placement::{
+    HORIZON, PlacementProblem, PlacementProposal, PlacementSearch, ReplicaAction, UNSERVED_COST, pack,
+};
 
 use crate::placement;
-use crate::studies::Lab;
+use crate::studies::StudyRunner;
 use crate::table::Table;
 use crate::workload::SWING;
 
@@ -20,7 +22,7 @@ const DAY: u32 = 24 * HOUR;
 /// Of each search; counted, so that a seed decides the run.
 const SEARCH_STEPS: u32 = 300;
 
-pub(crate) fn study(lab: &Lab) -> Table {
+pub(crate) fn study(lab: &StudyRunner) -> Table {
     let mut table = Table::new(
         "placed every hour",
         ["way and congestion, ms", "% unserved", "GPUs in use", "moves a day", "waves that did not fit"],
@@ -32,28 +34,30 @@ pub(crate) fn study(lab: &Lab) -> Table {
     table
 }
 
-fn play(lab: &Lab, looks_ahead: bool, seed: u64) -> [f64; 5] {
+fn play(lab: &StudyRunner, looks_ahead: bool, seed: u64) -> [f64; 5] {
     let mut problem = placement::problem(&lab.inputs, (6, 6, 50), seed);
     problem.models[5].critical = true;
     let means: Vec<_> = rates(&mut problem).map(|rate| f64::from(*rate)).collect();
-    let mut forecasts = vec![Forecast::default(); means.len()];
+    let mut forecasts = vec![DemandForecast::default(); means.len()];
     let (mut noise, mut rng) = (Rng::with_seed(seed), Rng::with_seed(!seed));
     let [mut asked, mut delay, mut unserved, mut gpus, mut moves, mut misfits] = [0.0; 6];
     for step in 0..=3 * DAY {
-        let (at, sun) =
-            (WallMs::default().plus(Forecast::STEP * step), (TAU * f64::from(step) / f64::from(DAY)).sin());
+        let (at, sun) = (
+            WallMs::default().plus(DemandForecast::STEP * step),
+            (TAU * f64::from(step) / f64::from(DAY)).sin(),
+        );
         for ((rate, mean), forecast) in rates(&mut problem).zip(&means).zip(&mut forecasts) {
             *rate = (mean * (1.0 + SWING * sun) * (0.9 + 0.2 * noise.f64())) as u32;
             forecast.observe(*rate, at);
         }
         if step > 2 * DAY {
-            let effect = Search::new(&problem).finish().before;
+            let effect = PlacementSearch::new(&problem).finish().before;
             asked += rates(&mut problem).map(|rate| f64::from(*rate)).sum::<f64>();
             unserved += effect.unserved as f64;
             gpus += effect.gpus as f64;
             delay += effect.cost
                 - (effect.gpus * problem.regions[0].gpu_cost) as f64
-                - (effect.at_risk * UNSERVED) as f64;
+                - (effect.at_risk * UNSERVED_COST) as f64;
         }
         if step < 2 * DAY || step % HOUR != 0 {
             continue;
@@ -63,7 +67,7 @@ fn play(lab: &Lab, looks_ahead: bool, seed: u64) -> [f64; 5] {
                 .zip(&forecasts)
                 .for_each(|(rate, forecast)| *rate = forecast.peak(at, HORIZON));
         }
-        let mut search = Search::new(&problem);
+        let mut search = PlacementSearch::new(&problem);
         (0..SEARCH_STEPS)
             .for_each(|done| search.step(f64::from(done) / f64::from(SEARCH_STEPS), &mut || rng.u64(..)));
         let proposal = search.finish();
@@ -75,17 +79,20 @@ fn play(lab: &Lab, looks_ahead: bool, seed: u64) -> [f64; 5] {
     [delay / asked / 1e3, 100.0 * unserved / asked, gpus / f64::from(DAY), moves, misfits]
 }
 
-fn rates(problem: &mut Problem) -> impl Iterator<Item = &mut u32> {
+fn rates(problem: &mut PlacementProblem) -> impl Iterator<Item = &mut u32> {
     problem.models.iter_mut().flat_map(|model| &mut model.demands).map(|demand| &mut demand.rate)
 }
 
 /// Counts the waves after which some region's replicas do not fit its nodes.
-fn carry_out(proposal: &Proposal, problem: &mut Problem) -> u32 {
+fn carry_out(proposal: &PlacementProposal, problem: &mut PlacementProblem) -> u32 {
     let mut misfits = 0;
     for wave in &proposal.waves {
         for step in wave {
             let ages = problem.models[usize::from(step.pool.0)].running.entry(step.site).or_default();
-            ages.resize(if step.change == Change::Start { ages.len() + 1 } else { ages.len() - 1 }, HORIZON);
+            ages.resize(
+                if step.change == ReplicaAction::Start { ages.len() + 1 } else { ages.len() - 1 },
+                HORIZON,
+            );
         }
         misfits += u32::from(problem.regions.iter().any(|region| {
             let sizes = problem.models.iter().flat_map(|model| {

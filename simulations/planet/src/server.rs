@@ -5,13 +5,13 @@ use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 use base::{Mono, Tokens};
-use upstream::{Seat, Speed};
+use upstream::{ModelSpeed, ReplicaTicket};
 
-use crate::inputs::Traced;
+use crate::inputs::TraceEntry;
 
 pub(crate) const SLOTS: usize = 64;
 
-pub(crate) const SPEED: Speed = Speed {
+pub(crate) const SPEED: ModelSpeed = ModelSpeed {
     prefill_us: 35_000,
     token_ns: 55_000,
     square_ps: 5_500,
@@ -27,29 +27,29 @@ const CROWDING_US: u64 = 330;
 const BLOCK: u32 = 512;
 const BLOCKS: usize = 2_000;
 
-pub(crate) fn decode(call: &Traced, batch: usize) -> Duration {
+pub(crate) fn decode(call: &TraceEntry, batch: usize) -> Duration {
     Duration::from_micros(u64::from(SPEED.decode_us) + CROWDING_US * batch as u64) * call.output_length
 }
 
 #[derive(Debug)]
-pub(crate) struct Job<'a> {
+pub(crate) struct InferenceJob<'a> {
     /// `None`: the region's own probe.
     pub(crate) flight: Option<u64>,
-    pub(crate) call: &'a Traced,
-    pub(crate) seat: Seat,
+    pub(crate) call: &'a TraceEntry,
+    pub(crate) seat: ReplicaTicket,
     pub(crate) arrived: Mono,
 }
 
 #[derive(Debug, Default)]
-pub(crate) struct Server<'a> {
-    pub(crate) queue: VecDeque<Job<'a>>,
+pub(crate) struct InferenceServer<'a> {
+    pub(crate) queue: VecDeque<InferenceJob<'a>>,
     /// With the instants at which they are done, the earliest first.
-    pub(crate) prefilling: Option<(Mono, Job<'a>)>,
-    pub(crate) decoding: VecDeque<(Mono, Job<'a>)>,
-    pub(crate) cache: Cache,
+    pub(crate) prefilling: Option<(Mono, InferenceJob<'a>)>,
+    pub(crate) decoding: VecDeque<(Mono, InferenceJob<'a>)>,
+    pub(crate) cache: PrefixCache,
 }
 
-impl<'a> Server<'a> {
+impl<'a> InferenceServer<'a> {
     /// Begins the next prefill if it can: when that ends, its input, and how much of it was cached.
     pub(crate) fn begin(&mut self, slowdown: u32, now: Mono) -> Option<(Mono, u32, u32)> {
         if self.prefilling.is_some() || self.decoding.len() >= SLOTS {
@@ -64,14 +64,14 @@ impl<'a> Server<'a> {
     }
 
     /// Decodes at the pace of the batch that it joins; says until when.
-    pub(crate) fn decode(&mut self, job: Job<'a>, slowdown: u32, now: Mono) -> Mono {
+    pub(crate) fn decode(&mut self, job: InferenceJob<'a>, slowdown: u32, now: Mono) -> Mono {
         let until = now + decode(job.call, self.decoding.len() + 1) * slowdown;
         self.decoding.insert(self.decoding.partition_point(|(other, _)| *other <= until), (until, job));
         until
     }
 
     /// Takes a call out, unless its prefill runs: that work is spent.
-    pub(crate) fn cancel(&mut self, flight: u64) -> Option<Job<'a>> {
+    pub(crate) fn cancel(&mut self, flight: u64) -> Option<InferenceJob<'a>> {
         if let Some(index) = self.queue.iter().position(|job| job.flight == Some(flight)) {
             return self.queue.remove(index);
         }
@@ -79,14 +79,14 @@ impl<'a> Server<'a> {
         self.decoding.remove(index).map(|(_, job)| job)
     }
 
-    pub(crate) fn into_jobs(self) -> impl Iterator<Item = Job<'a>> {
+    pub(crate) fn into_jobs(self) -> impl Iterator<Item = InferenceJob<'a>> {
         self.prefilling.into_iter().chain(self.decoding).map(|(_, job)| job).chain(self.queue)
     }
 
     /// When the last of the calls that are `coming` would have its first byte: what only the oracle knows.
     pub(crate) fn foresee(
         &self,
-        coming: impl Iterator<Item = (Mono, &'a Traced)>,
+        coming: impl Iterator<Item = (Mono, &'a TraceEntry)>,
         slowdown: u32,
         now: Mono,
     ) -> Mono {
@@ -101,26 +101,26 @@ impl<'a> Server<'a> {
         )
     }
 
-    fn prefill(&self, call: &Traced) -> Duration {
+    fn prefill(&self, call: &TraceEntry) -> Duration {
         SPEED.prefill(Tokens(call.input_length.into()), Tokens(self.cache.tokens(call).into()))
     }
 }
 
 /// Blocks; the least recently used goes first.
 #[derive(Debug, Default)]
-pub(crate) struct Cache {
+pub(crate) struct PrefixCache {
     used: BTreeMap<u32, u64>,
     by_use: BTreeMap<u64, u32>,
     uses: u64,
 }
 
-impl Cache {
-    fn tokens(&self, call: &Traced) -> u32 {
+impl PrefixCache {
+    fn tokens(&self, call: &TraceEntry) -> u32 {
         let blocks = call.hash_ids.iter().take_while(|block| self.used.contains_key(block)).count();
         (blocks as u32).saturating_mul(BLOCK).min(call.input_length)
     }
 
-    fn insert(&mut self, call: &Traced) {
+    fn insert(&mut self, call: &TraceEntry) {
         for block in call.hash_ids.iter().rev() {
             self.uses += 1;
             self.by_use.insert(self.uses, *block);

@@ -5,11 +5,11 @@ use std::time::Duration;
 
 use base::{Mono, Tokens};
 use clap::{Parser, value_parser};
-use upstream::Speed;
-use wire::regions::{Site, Sites};
+use upstream::ModelSpeed;
+use wire::regions::{Site, SiteSet};
 
-use crate::fault::Fault;
-use crate::inputs::{Inputs, MOST_REGIONS, Traced};
+use crate::fault::PlanetFault;
+use crate::inputs::{DataSets, MOST_REGIONS, TraceEntry};
 use crate::server;
 use crate::workload::Workload;
 
@@ -23,10 +23,10 @@ const REPLICAS: [usize; 6] = [4, 2, 4, 2, 2, 1];
 const EFFICIENCY: f64 = 0.945;
 
 /// The residency group: the two regions in the United States.
-pub(crate) const GROUP: Sites = Sites(0b11);
+pub(crate) const GROUP: SiteSet = SiteSet(0b11);
 
 #[derive(Clone, Debug, Parser)]
-pub(crate) struct Setup {
+pub(crate) struct RunSetup {
     /// How many regions.
     #[arg(long, default_value_t = 6, value_parser = value_parser!(u8).range(6..=i64::from(MOST_REGIONS)))]
     pub(crate) regions: u8,
@@ -56,7 +56,7 @@ pub(crate) struct Setup {
     pub(crate) greedy: bool,
     /// What goes wrong.
     #[arg(long, default_value = "none")]
-    pub(crate) fault: Fault,
+    pub(crate) fault: PlanetFault,
     /// The second of the day at which it does.
     #[arg(long, default_value_t = 1_200)]
     pub(crate) fault_at: u32,
@@ -71,13 +71,13 @@ pub(crate) struct Setup {
     pub(crate) seconds: u32,
 }
 
-impl Default for Setup {
+impl Default for RunSetup {
     fn default() -> Self {
         Self::parse_from([""])
     }
 }
 
-impl Setup {
+impl RunSetup {
     pub(crate) fn span(&self) -> Range<Mono> {
         instant(self.from.into())..instant((self.from + self.seconds).into())
     }
@@ -87,21 +87,21 @@ impl Setup {
     }
 
     /// What is wrong just now.
-    pub(crate) fn fault(&self, now: Mono) -> Fault {
+    pub(crate) fn fault(&self, now: Mono) -> PlanetFault {
         let second = (now.as_nanos() / 1_000_000_000).checked_sub(self.fault_at.into());
         second
             .filter(|second| *second < self.fault_for.into())
-            .map_or(Fault::None, |second| self.fault.after(second))
+            .map_or(PlanetFault::None, |second| self.fault.after(second))
     }
 }
 
 /// Regions, each with one edge and some replicas of one model.
 #[derive(Debug)]
 pub(crate) struct Planet<'a> {
-    pub(crate) inputs: &'a Inputs,
-    pub(crate) setup: &'a Setup,
+    pub(crate) inputs: &'a DataSets,
+    pub(crate) setup: &'a RunSetup,
     pub(crate) replicas: Vec<usize>,
-    pub(crate) speed: Speed,
+    pub(crate) speed: ModelSpeed,
     /// Calls a second of one replica.
     pub(crate) capacity: f64,
     /// Means of the trace. No policy but the oracle knows a call's own output beforehand.
@@ -110,9 +110,9 @@ pub(crate) struct Planet<'a> {
 }
 
 impl<'a> Planet<'a> {
-    pub(crate) fn new(inputs: &'a Inputs, setup: &'a Setup) -> Self {
+    pub(crate) fn new(inputs: &'a DataSets, setup: &'a RunSetup) -> Self {
         let trace = setup.workload.trace(inputs);
-        let mean = |of: fn(&Traced) -> f64| trace.iter().map(of).sum::<f64>() / trace.len() as f64;
+        let mean = |of: fn(&TraceEntry) -> f64| trace.iter().map(of).sum::<f64>() / trace.len() as f64;
         let prefill =
             mean(|call| server::SPEED.prefill(Tokens(call.input_length.into()), Tokens(0)).as_secs_f64());
         let decode = mean(|call| server::decode(call, server::SLOTS).as_secs_f64());
@@ -120,7 +120,7 @@ impl<'a> Planet<'a> {
             inputs,
             setup,
             replicas: REPLICAS.into_iter().cycle().take(setup.regions.into()).collect(),
-            speed: Speed { call_ms: (decode * 1e3) as u32, ..server::SPEED },
+            speed: ModelSpeed { call_ms: (decode * 1e3) as u32, ..server::SPEED },
             capacity: EFFICIENCY / prefill.max(decode / server::SLOTS as f64),
             input: Tokens(mean(|call| call.input_length.into()) as u64),
             output: Tokens(mean(|call| call.output_length.into()) as u64),
@@ -140,7 +140,7 @@ impl<'a> Planet<'a> {
     }
 }
 
-pub(crate) fn round_trips(inputs: &Inputs, regions: usize) -> scheduler::RoundTrips {
+pub(crate) fn round_trips(inputs: &DataSets, regions: usize) -> scheduler::RoundTrips {
     (0..regions)
         .flat_map(|from| (0..regions).map(move |to| ((site(from), site(to)), inputs.rtts[from][to])))
         .collect()

@@ -6,18 +6,18 @@ use std::path::PathBuf;
 
 use base::Tokens;
 use clap::ValueEnum;
-use scheduler::{Demand, Pool, Supply};
-use wire::regions::{ClassId, Sites};
+use scheduler::{ClassDemand, PoolConditions, SiteSupply};
+use wire::regions::{ClassId, SiteSet};
 
-use crate::fault::{Fault, STRUCK};
-use crate::figures::Figures;
-use crate::inputs::Inputs;
-use crate::outside::{self, Error};
+use crate::fault::{PlanetFault, STRUCK};
+use crate::figures::PlanetMetrics;
+use crate::inputs::DataSets;
 use crate::policy::Policy::{
     self, ArgMin, Hash, Nearest, Oracle, PeakEwma, PlainWaterfall, Portolan, Priority, Unhedged, Waterfall,
 };
 use crate::policy::name;
-use crate::setup::{Planet, Setup, round_trips, site};
+use crate::setup::{Planet, RunSetup, round_trips, site};
+use crate::system::{self, PlanetError};
 use crate::table::{Estimate, Table};
 use crate::workload::{Workload, requests};
 use crate::{forecast, placement, plot, preloading, world};
@@ -29,13 +29,13 @@ const RIVALS: [Policy; 4] = [PeakEwma, Waterfall, ArgMin, Portolan];
 const MILLISECONDS: [f64; 5] = [400.0, 800.0, 1_600.0, 3_200.0, 6_400.0];
 const PERCENT: [f64; 5] = [0.01, 0.1, 1.0, 10.0, 100.0];
 
-type Column = (&'static str, fn(&Figures) -> f64);
+type Column = (&'static str, fn(&PlanetMetrics) -> f64);
 
 const P99: Column = ("p99", |run| run.percentile(99.0));
 const FAILED: Column = ("failed calls", |run| run.failed().into());
 
 const LATENCY: [Column; 9] = [
-    ("mean", Figures::mean),
+    ("mean", PlanetMetrics::mean),
     ("p50", |run| run.percentile(50.0)),
     ("p95", |run| run.percentile(95.0)),
     P99,
@@ -91,21 +91,25 @@ pub(crate) enum Study {
 }
 
 #[derive(Debug)]
-pub(crate) struct Lab {
-    pub(crate) inputs: Inputs,
+pub(crate) struct StudyRunner {
+    pub(crate) inputs: DataSets,
     pub(crate) seeds: Range<u64>,
     /// In place of each study's own, if any.
     pub(crate) policies: Vec<Policy>,
     pub(crate) plots: Option<PathBuf>,
 }
 
-impl Lab {
-    pub(crate) fn study(&self, study: Study) -> Result<Vec<Table>, Error> {
+impl StudyRunner {
+    pub(crate) fn study(&self, study: Study) -> Result<Vec<Table>, PlanetError> {
         Ok(match study {
-            Study::Latency => [65, 80].map(|load| self.compare(&Setup { load, ..Setup::default() })).into(),
+            Study::Latency => {
+                [65, 80].map(|load| self.compare(&RunSetup { load, ..RunSetup::default() })).into()
+            }
             Study::Capacity => self.capacity()?,
             Study::Staleness => vec![self.staleness()?],
-            Study::Failover => vec![self.failover(Fault::BlackHole)?, self.failover(Fault::Slow)?],
+            Study::Failover => {
+                vec![self.failover(PlanetFault::BlackHole)?, self.failover(PlanetFault::Slow)?]
+            }
             Study::Faults => self.faults(),
             Study::Workloads => vec![self.workloads()],
             Study::Affinity => vec![self.affinity()],
@@ -115,7 +119,7 @@ impl Lab {
         })
     }
 
-    pub(crate) fn compare(&self, setup: &Setup) -> Table {
+    pub(crate) fn compare(&self, setup: &RunSetup) -> Table {
         let mut table = self.table(
             &format!("first byte at {} % load, ms", setup.load),
             setup,
@@ -132,16 +136,16 @@ impl Lab {
     }
 
     /// Bisects each seed's load to one percent.
-    fn capacity(&self) -> Result<Vec<Table>, Error> {
+    fn capacity(&self) -> Result<Vec<Table>, PlanetError> {
         let loads = [48, 64, 80, 88];
         let mut curves = Table::new("p99 of first bytes by load, ms", loads.map(|load| format!("{load} %")));
         let mut usable = Table::new("99 % within 0.8 s", ["highest load, %"]);
         for policy in self.or(&[PeakEwma, Waterfall, PlainWaterfall, ArgMin, Unhedged, Portolan, Oracle]) {
             let mut known = BTreeMap::new();
             let mut tail = |load, seed| {
-                *known
-                    .entry((load, seed))
-                    .or_insert_with(|| P99.1(&self.play(&Setup { load, ..Setup::default() }, *policy, seed)))
+                *known.entry((load, seed)).or_insert_with(|| {
+                    P99.1(&self.play(&RunSetup { load, ..RunSetup::default() }, *policy, seed))
+                })
             };
             let highest = |seed| {
                 [32, 16, 8, 4, 2, 1]
@@ -165,7 +169,7 @@ impl Lab {
         Ok(vec![usable, self.plot("load", curves, MILLISECONDS)?])
     }
 
-    fn staleness(&self) -> Result<Table, Error> {
+    fn staleness(&self) -> Result<Table, PlanetError> {
         let periods = [250, 1_000, 5_000, 15_000];
         let mut table = Table::new(
             "p99 of first bytes by time between reports, ms",
@@ -175,14 +179,14 @@ impl Lab {
             table.push(
                 name(policy),
                 periods.map(|report_ms| {
-                    self.measure(&Setup { report_ms, ..Setup::default() }, *policy, &[P99])[0]
+                    self.measure(&RunSetup { report_ms, ..RunSetup::default() }, *policy, &[P99])[0]
                 }),
             );
         }
         self.plot("staleness", table, MILLISECONDS)
     }
 
-    fn failover(&self, fault: Fault) -> Result<Table, Error> {
+    fn failover(&self, fault: PlanetFault) -> Result<Table, PlanetError> {
         let policies = [Priority, PeakEwma, Waterfall, ArgMin, Unhedged, Portolan, Oracle];
         let table = self.table(
             &format!("{}: % over the objective", name(&fault)),
@@ -198,10 +202,11 @@ impl Lab {
             Table::new("% over the objective, fault and return", self.or(&RIVALS).iter().map(name));
         let mut control = Table::new("Portolan", CONTROL.map(|(name, _)| name));
         let over: Column = ("", |run| run.over(0.0..720.0));
-        for fault in Fault::value_variants() {
-            let setup = Setup { bound: if *fault == Fault::GroupLost { 40 } else { 0 }, ..drill(*fault) };
+        for fault in PlanetFault::value_variants() {
+            let setup =
+                RunSetup { bound: if *fault == PlanetFault::GroupLost { 40 } else { 0 }, ..drill(*fault) };
             let cells = self.or(&RIVALS).iter().map(|policy| {
-                if !policy.is_ours() && matches!(fault, Fault::Drain | Fault::Latch) {
+                if !policy.is_ours() && matches!(fault, PlanetFault::Drain | PlanetFault::Latch) {
                     return Estimate::from_iter([]);
                 }
                 let mut cells = self.measure(&setup, *policy, &[&[over], &CONTROL[..]].concat());
@@ -216,24 +221,24 @@ impl Lab {
     }
 
     fn workloads(&self) -> Table {
-        let usual = Setup::default;
+        let usual = RunSetup::default;
         let setups = [
-            ("Poisson arrivals", Setup { burstiness: 1, ..usual() }),
-            ("burstiness 9", Setup { burstiness: 9, ..usual() }),
-            ("conversations replayed", Setup { workload: Workload::Replay, ..usual() }),
-            ("code", Setup { workload: Workload::Code, ..usual() }),
-            ("Alibaba's clients", Setup { workload: Workload::Clients, ..usual() }),
-            ("40 % bound, a provider", Setup { bound: 40, regions: 7, provider: true, ..usual() }),
+            ("Poisson arrivals", RunSetup { burstiness: 1, ..usual() }),
+            ("burstiness 9", RunSetup { burstiness: 9, ..usual() }),
+            ("conversations replayed", RunSetup { workload: Workload::Replay, ..usual() }),
+            ("code", RunSetup { workload: Workload::Code, ..usual() }),
+            ("Alibaba's clients", RunSetup { workload: Workload::Clients, ..usual() }),
+            ("40 % bound, a provider", RunSetup { bound: 40, regions: 7, provider: true, ..usual() }),
             (
                 "central lost for 50 minutes",
-                Setup { fault: Fault::CentralLost, fault_at: 600, fault_for: 3_000, ..usual() },
+                RunSetup { fault: PlanetFault::CentralLost, fault_at: 600, fault_for: 3_000, ..usual() },
             ),
-            ("greedy plans only", Setup { greedy: true, ..usual() }),
-            ("80 % load, reports every 15 s", Setup { load: 80, report_ms: 15_000, ..usual() }),
-            ("80 % load, no reports for 10 minutes", Setup { load: 80, ..drill(Fault::NoReports) }),
-            ("12 regions, 10 minutes", Setup { regions: 12, seconds: 600, ..usual() }),
-            ("30 regions, 5 minutes", Setup { regions: 30, seconds: 300, ..usual() }),
-            ("60 regions, 2 minutes", Setup { regions: 60, seconds: 120, ..usual() }),
+            ("greedy plans only", RunSetup { greedy: true, ..usual() }),
+            ("80 % load, reports every 15 s", RunSetup { load: 80, report_ms: 15_000, ..usual() }),
+            ("80 % load, no reports for 10 minutes", RunSetup { load: 80, ..drill(PlanetFault::NoReports) }),
+            ("12 regions, 10 minutes", RunSetup { regions: 12, seconds: 600, ..usual() }),
+            ("30 regions, 5 minutes", RunSetup { regions: 30, seconds: 300, ..usual() }),
+            ("60 regions, 2 minutes", RunSetup { regions: 60, seconds: 120, ..usual() }),
         ];
         let mut table = Table::new("p99 of first bytes, ms", self.or(&RIVALS).iter().map(name));
         for (name, setup) in setups {
@@ -244,7 +249,7 @@ impl Lab {
 
     fn affinity(&self) -> Table {
         let hits: Column = ("% of input cached", |run| 100.0 * run.cached as f64 / run.input as f64);
-        let setup = Setup { workload: Workload::Sessions, ..Setup::default() };
+        let setup = RunSetup { workload: Workload::Sessions, ..RunSetup::default() };
         let policies = [Nearest, Hash, PeakEwma, ArgMin, Portolan, Oracle];
         self.table(
             "Mooncake's conversations, ms",
@@ -254,7 +259,7 @@ impl Lab {
         )
     }
 
-    fn table(&self, title: &str, setup: &Setup, policies: &[Policy], columns: &[Column]) -> Table {
+    fn table(&self, title: &str, setup: &RunSetup, policies: &[Policy], columns: &[Column]) -> Table {
         let mut table = Table::new(title, columns.iter().map(|(name, _)| name));
         for policy in self.or(policies) {
             table.push(name(policy), self.measure(setup, *policy, columns));
@@ -262,13 +267,13 @@ impl Lab {
         table
     }
 
-    fn measure(&self, setup: &Setup, policy: Policy, columns: &[Column]) -> Vec<Estimate> {
+    fn measure(&self, setup: &RunSetup, policy: Policy, columns: &[Column]) -> Vec<Estimate> {
         let runs = self.seeds.clone().map(|seed| self.play(setup, policy, seed));
         let samples: Vec<Vec<_>> = runs.map(|run| columns.iter().map(|(_, of)| of(&run)).collect()).collect();
         (0..columns.len()).map(|column| samples.iter().map(|sample| sample[column]).collect()).collect()
     }
 
-    pub(crate) fn play(&self, setup: &Setup, policy: Policy, seed: u64) -> Figures {
+    pub(crate) fn play(&self, setup: &RunSetup, policy: Policy, seed: u64) -> PlanetMetrics {
         let planet = Planet::new(&self.inputs, setup);
         world::play(&planet, &requests(&planet, seed), policy, seed)
     }
@@ -277,39 +282,41 @@ impl Lab {
         if self.policies.is_empty() { usual } else { &self.policies }
     }
 
-    fn plot(&self, name: &str, table: Table, marks: [f64; 5]) -> Result<Table, Error> {
+    fn plot(&self, name: &str, table: Table, marks: [f64; 5]) -> Result<Table, PlanetError> {
         if let Some(folder) = &self.plots {
-            outside::write(folder, &format!("planet-{name}.svg"), &plot::lines(&table, marks))?;
+            system::write(folder, &format!("planet-{name}.svg"), &plot::lines(&table, marks))?;
         }
         Ok(table)
     }
 }
 
 /// Ten minutes of a fault at 60 % load, with two minutes before and after.
-fn drill(fault: Fault) -> Setup {
-    Setup { fault, load: 60, from: 1_080, seconds: 840, ..Setup::default() }
+fn drill(fault: PlanetFault) -> RunSetup {
+    RunSetup { fault, load: 60, from: 1_080, seconds: 840, ..RunSetup::default() }
 }
 
 /// Mean milliseconds to the first byte if calls were a fluid: known for each minute, never queued, sent as near as fits.
 fn fluid_bound(planet: &Planet<'_>, seed: u64) -> f64 {
     let (requests, rtts) = (requests(planet, seed), round_trips(planet.inputs, planet.replicas.len()));
-    let supply = |region: usize| Supply {
+    let supply = |region: usize| SiteSupply {
         capacity: (60.0 * planet.capacity * planet.replicas[region] as f64) as u32,
-        ..Supply::default()
+        ..SiteSupply::default()
     };
     let minutes =
         requests.chunk_by(|a, b| a.at.as_nanos() / 60_000_000_000 == b.at.as_nanos() / 60_000_000_000);
     let ways = minutes.map(|calls| {
         let rate = |origin| calls.iter().filter(|call| call.origin == origin).count() as u32;
-        let demand = |origin| Demand {
+        let demand = |origin| ClassDemand {
             origin: site(origin),
             class: ClassId(0),
-            allowed: Sites::ALL,
+            allowed: SiteSet::ALL,
             rate: rate(origin),
         };
         let supplies = planet.regions().map(|region| (site(region), supply(region))).collect();
-        scheduler::least_mean_rtt(&Pool { demands: planet.regions().map(demand).collect(), supplies }, &rtts)
-            * calls.len() as u32
+        scheduler::least_mean_rtt(
+            &PoolConditions { demands: planet.regions().map(demand).collect(), supplies },
+            &rtts,
+        ) * calls.len() as u32
     });
     let prefills =
         requests.iter().map(|call| planet.speed.prefill(Tokens(call.traced.input_length.into()), Tokens(0)));

@@ -6,10 +6,10 @@ use std::time::Duration;
 use base::{Mono, Priority};
 use clap::ValueEnum;
 use fastrand::Rng;
-use wire::regions::Sites;
+use wire::regions::SiteSet;
 
-use crate::fault::{Fault, STRUCK};
-use crate::inputs::{Inputs, Traced};
+use crate::fault::{PlanetFault, STRUCK};
+use crate::inputs::{DataSets, TraceEntry};
 use crate::setup::{DAY, GROUP, Planet, instant, site};
 
 /// How far demand swings around its mean in a day.
@@ -30,7 +30,7 @@ pub(crate) enum Workload {
 }
 
 impl Workload {
-    pub(crate) fn trace(self, inputs: &Inputs) -> &[Traced] {
+    pub(crate) fn trace(self, inputs: &DataSets) -> &[TraceEntry] {
         match self {
             Self::Conversation | Self::Replay | Self::Clients => &inputs.conversation,
             Self::Code => &inputs.code,
@@ -50,18 +50,18 @@ impl Workload {
 }
 
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Request<'a> {
+pub(crate) struct WorkloadRequest<'a> {
     pub(crate) at: Mono,
     pub(crate) origin: usize,
-    pub(crate) traced: &'a Traced,
-    pub(crate) allowed: Sites,
+    pub(crate) traced: &'a TraceEntry,
+    pub(crate) allowed: SiteSet,
     pub(crate) priority: Priority,
     /// Below 100: it fails at a region that fails a higher percentage.
     pub(crate) luck: u8,
 }
 
 /// A conversation is known by its second block, since the first is a system prompt that all share.
-pub(crate) fn session(traced: &Traced) -> Option<u64> {
+pub(crate) fn session(traced: &TraceEntry) -> Option<u64> {
     traced.hash_ids.get(1).map(|block| mix((*block).into()))
 }
 
@@ -70,7 +70,7 @@ pub(crate) fn mix(number: u64) -> u64 {
 }
 
 /// By rising time.
-pub(crate) fn requests<'a>(planet: &Planet<'a>, seed: u64) -> Vec<Request<'a>> {
+pub(crate) fn requests<'a>(planet: &Planet<'a>, seed: u64) -> Vec<WorkloadRequest<'a>> {
     let (setup, mut rng) = (planet.setup, Rng::with_seed(mix(seed)));
     let origins = || planet.regions().filter(|region| !planet.is_provider(*region));
     let mut calls: Vec<_> = if setup.workload == Workload::Sessions {
@@ -87,18 +87,22 @@ pub(crate) fn requests<'a>(planet: &Planet<'a>, seed: u64) -> Vec<Request<'a>> {
     };
     calls.retain(|(at, ..)| setup.span().contains(at));
     calls.sort_by_key(|(at, ..)| *at);
-    let request = |(at, origin, traced)| Request {
+    let request = |(at, origin, traced)| WorkloadRequest {
         at,
         origin,
         traced,
-        allowed: if rng.u8(..100) < setup.bound && GROUP.contains(site(origin)) { GROUP } else { Sites::ALL },
+        allowed: if rng.u8(..100) < setup.bound && GROUP.contains(site(origin)) {
+            GROUP
+        } else {
+            SiteSet::ALL
+        },
         priority: if rng.u8(..100) < setup.batch { Priority::Batch } else { Priority::Interactive },
         luck: rng.u8(..100),
     };
     calls.into_iter().map(request).collect()
 }
 
-fn arrivals<'a>(planet: &Planet<'a>, origin: usize, mut rng: Rng) -> Vec<(Mono, usize, &'a Traced)> {
+fn arrivals<'a>(planet: &Planet<'a>, origin: usize, mut rng: Rng) -> Vec<(Mono, usize, &'a TraceEntry)> {
     let (setup, hours) = (planet.setup, hours(planet, origin));
     let trace = setup.workload.trace(planet.inputs);
     let gap = |index: usize| {
@@ -115,7 +119,7 @@ fn arrivals<'a>(planet: &Planet<'a>, origin: usize, mut rng: Rng) -> Vec<(Mono, 
             1.0 + SWING * (TAU * day).sin()
         };
         let crowd =
-            if (setup.fault(instant(now)), origin) == (Fault::FlashCrowd, STRUCK) { 3.0 } else { 1.0 };
+            if (setup.fault(instant(now)), origin) == (PlanetFault::FlashCrowd, STRUCK) { 3.0 } else { 1.0 };
         let is_replay = setup.workload == Workload::Replay;
         index = if is_replay { (index + 1) % trace.len() } else { rng.usize(..trace.len()) };
         let gap = if is_replay {

@@ -13,40 +13,41 @@ use std::time::Duration;
 
 use base::{Mono, Stamp};
 use fastrand::Rng;
-use wire::regions::{EdgeReport, Load};
+use wire::regions::{EdgeReport, PoolLoadReport};
 
-use crate::baselines::Report;
-use crate::fault::Fault;
-use crate::figures::Figures;
-use crate::inputs::Traced;
+use crate::baselines::RegionReport;
+use crate::fault::PlanetFault;
+use crate::figures::PlanetMetrics;
+use crate::inputs::TraceEntry;
 use crate::policy::Policy;
 use crate::setup::Planet;
-use crate::workload::{Request, mix};
-use central::{Central, Push};
-use edge::{Edge, Flight, Progress};
-use region::Region;
+use crate::workload::{WorkloadRequest, mix};
+use central::{PlanPush, PlanetCentral};
+use edge::{CallProgress, InFlightAttempt, PlanetEdge};
+use region::PlanetRegion;
 
 const TICK: Duration = Duration::from_millis(100);
 
 /// How long a run goes on after its last call. One that has no first byte by then counts as failed.
 const GRACE: Duration = Duration::from_secs(600);
 
-static PROBE: Traced = Traced { timestamp: 0, input_length: 1, output_length: 1, hash_ids: Vec::new() };
+static PROBE: TraceEntry =
+    TraceEntry { timestamp: 0, input_length: 1, output_length: 1, hash_ids: Vec::new() };
 
 #[derive(Debug)]
-enum Event {
+enum PlanetEvent {
     Tick(u64),
     /// At an edge.
     Call(usize),
-    Reply(u64, Reply),
+    AttemptReply(u64, AttemptReply),
     Hedge(u64),
     Impatience(u64),
     Heard {
         edge: usize,
         region: usize,
-        report: Rc<Report>,
+        report: Rc<RegionReport>,
     },
-    Pushed(usize, Box<Push>),
+    Pushed(usize, Box<PlanPush>),
     /// At a region.
     Arrival(u64),
     Cancel {
@@ -62,13 +63,13 @@ enum Event {
         sequence: u64,
     },
     /// At central.
-    Load(usize, Load),
+    Load(usize, PoolLoadReport),
     Demand(usize, Stamp, Box<EdgeReport>),
 }
 
 /// What an edge learns of a flight.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Reply {
+enum AttemptReply {
     FirstByte,
     Done,
     Error,
@@ -76,52 +77,52 @@ enum Reply {
     Unreachable,
 }
 
-struct World<'a> {
+struct PlanetWorld<'a> {
     planet: &'a Planet<'a>,
-    requests: &'a [Request<'a>],
+    requests: &'a [WorkloadRequest<'a>],
     policy: Policy,
     now: Mono,
-    fault: Fault,
-    agenda: Agenda,
+    fault: PlanetFault,
+    agenda: EventQueue,
     rng: Rng,
-    edges: Vec<Edge<'a>>,
-    regions: Vec<Region<'a>>,
-    central: Central,
+    edges: Vec<PlanetEdge<'a>>,
+    regions: Vec<PlanetRegion<'a>>,
+    central: PlanetCentral,
     /// Calls without a first byte, by request.
-    waiting: BTreeMap<usize, Progress>,
-    flights: BTreeMap<u64, Box<Flight>>,
+    waiting: BTreeMap<usize, CallProgress>,
+    flights: BTreeMap<u64, Box<InFlightAttempt>>,
     next_flight: u64,
-    figures: Figures,
+    figures: PlanetMetrics,
 }
 
 pub(crate) fn play<'a>(
     planet: &'a Planet<'a>,
-    requests: &'a [Request<'a>],
+    requests: &'a [WorkloadRequest<'a>],
     policy: Policy,
     seed: u64,
-) -> Figures {
+) -> PlanetMetrics {
     let span = planet.setup.span();
-    let mut world = World {
+    let mut world = PlanetWorld {
         planet,
         requests,
         policy,
         now: span.start,
-        fault: Fault::None,
-        agenda: Agenda::default(),
+        fault: PlanetFault::None,
+        agenda: EventQueue::default(),
         rng: Rng::with_seed(mix(!seed)),
-        edges: planet.regions().map(|edge| Edge::new(planet, edge)).collect(),
-        regions: planet.regions().map(|region| Region::new(planet, region)).collect(),
-        central: Central::new(planet),
+        edges: planet.regions().map(|edge| PlanetEdge::new(planet, edge)).collect(),
+        regions: planet.regions().map(|region| PlanetRegion::new(planet, region)).collect(),
+        central: PlanetCentral::new(planet),
         waiting: BTreeMap::new(),
         flights: BTreeMap::new(),
         next_flight: 0,
-        figures: Figures::new(planet.setup, requests),
+        figures: PlanetMetrics::new(planet.setup, requests),
     };
-    world.after(Duration::ZERO, Event::Tick(0));
+    world.after(Duration::ZERO, PlanetEvent::Tick(0));
     world.expect(0);
     for region in planet.regions().filter(|_| policy.reads_reports()) {
         let phase = planet.setup.report_period().mul_f64(world.rng.f64());
-        world.after(phase, Event::Report { region, sequence: 0 });
+        world.after(phase, PlanetEvent::Report { region, sequence: 0 });
     }
     while let Some((now, event)) = world.agenda.pop()
         && (now < span.end || (now < span.end + GRACE && !world.waiting.is_empty()))
@@ -132,30 +133,30 @@ pub(crate) fn play<'a>(
     world.figures
 }
 
-impl World<'_> {
-    fn handle(&mut self, event: Event) {
+impl PlanetWorld<'_> {
+    fn handle(&mut self, event: PlanetEvent) {
         match event {
-            Event::Tick(count) => self.tick(count),
-            Event::Call(request) => {
+            PlanetEvent::Tick(count) => self.tick(count),
+            PlanetEvent::Call(request) => {
                 self.expect(request + 1);
                 self.call(request);
             }
-            Event::Reply(flight, reply) => self.reply(flight, reply),
-            Event::Hedge(flight) => self.hedge(flight),
-            Event::Impatience(flight) => self.lose_patience(flight),
-            Event::Heard { edge, region, report } => self.hear(edge, region, &report),
-            Event::Pushed(edge, push) => push.apply(&mut self.edges[edge].schedule, self.now),
-            Event::Arrival(flight) => self.admit(flight),
-            Event::Cancel { region, flight } => self.cancel(region, flight),
-            Event::Wake { region, replica } => self.wake(region, replica),
-            Event::Report { region, sequence } => self.report(region, sequence),
-            Event::Load(region, load) => self.central.hear_load(region, load, self.now),
-            Event::Demand(edge, has, report) => self.central.hear_edge(edge, has, *report, self.now),
+            PlanetEvent::AttemptReply(flight, reply) => self.reply(flight, reply),
+            PlanetEvent::Hedge(flight) => self.hedge(flight),
+            PlanetEvent::Impatience(flight) => self.lose_patience(flight),
+            PlanetEvent::Heard { edge, region, report } => self.hear(edge, region, &report),
+            PlanetEvent::Pushed(edge, push) => push.apply(&mut self.edges[edge].schedule, self.now),
+            PlanetEvent::Arrival(flight) => self.admit(flight),
+            PlanetEvent::Cancel { region, flight } => self.cancel(region, flight),
+            PlanetEvent::Wake { region, replica } => self.wake(region, replica),
+            PlanetEvent::Report { region, sequence } => self.report(region, sequence),
+            PlanetEvent::Load(region, load) => self.central.hear_load(region, load, self.now),
+            PlanetEvent::Demand(edge, has, report) => self.central.hear_edge(edge, has, *report, self.now),
         }
     }
 
     fn tick(&mut self, count: u64) {
-        self.after(TICK, Event::Tick(count + 1));
+        self.after(TICK, PlanetEvent::Tick(count + 1));
         let before = std::mem::replace(&mut self.fault, self.planet.setup.fault(self.now));
         if before != self.fault {
             self.kill();
@@ -176,30 +177,30 @@ impl World<'_> {
 
     fn expect(&mut self, request: usize) {
         if let Some(next) = self.requests.get(request) {
-            self.agenda.push(next.at, Event::Call(request));
+            self.agenda.push(next.at, PlanetEvent::Call(request));
         }
     }
 
-    fn after(&mut self, delay: Duration, event: Event) {
+    fn after(&mut self, delay: Duration, event: PlanetEvent) {
         self.agenda.push(self.now + delay, event);
     }
 
-    fn send(&mut self, one: usize, other: usize, event: Event) {
+    fn send(&mut self, one: usize, other: usize, event: PlanetEvent) {
         self.after(self.planet.rtt(one, other) / 2, event);
     }
 }
 
 /// Events lie in slots, so that the heap moves only their keys.
 #[derive(Default)]
-struct Agenda {
+struct EventQueue {
     heap: BinaryHeap<Reverse<(Mono, u64, usize)>>,
-    slots: Vec<Option<Event>>,
+    slots: Vec<Option<PlanetEvent>>,
     free: Vec<usize>,
     sequence: u64,
 }
 
-impl Agenda {
-    fn push(&mut self, at: Mono, event: Event) {
+impl EventQueue {
+    fn push(&mut self, at: Mono, event: PlanetEvent) {
         let slot = self.free.pop().unwrap_or_else(|| {
             self.slots.push(None);
             self.slots.len() - 1
@@ -209,7 +210,7 @@ impl Agenda {
         self.heap.push(Reverse((at, self.sequence, slot)));
     }
 
-    fn pop(&mut self) -> Option<(Mono, Event)> {
+    fn pop(&mut self) -> Option<(Mono, PlanetEvent)> {
         let Reverse((at, _, slot)) = self.heap.pop()?;
         self.free.push(slot);
         Some((at, self.slots[slot].take()?))

@@ -7,15 +7,15 @@ mod repeats;
 use std::sync::Arc;
 use std::time::Duration;
 
-use runtime::{Host, Stop};
+use runtime::{Host, StopToken};
 use simulation_hooks::Random;
 
-use super::Dns;
-use crate::history::{Call, CallOutcome, Recorder};
-use crate::scenario::{Crowd, Load, Tenant, Times};
+use super::EdgeResolver;
+use crate::history::{CallOutcome, HistoryRecorder, ObservedCall};
+use crate::scenario::{Crowd, DurationRange, LoadSpec, PopulationTenant};
 use crate::schedule::CallerPlan;
-use exchange::Request;
-use repeats::Repeated;
+use exchange::CallerRequest;
+use repeats::IdempotentRequest;
 
 /// Before a call is asked again.
 const BEFORE_RETRY: Duration = Duration::from_millis(250);
@@ -24,13 +24,13 @@ const BEFORE_RETRY: Duration = Duration::from_millis(250);
 #[derive(Clone, Debug)]
 pub struct CallerSetup {
     /// What they do.
-    pub load: Load,
+    pub load: LoadSpec,
     /// Models they ask for.
     pub models: Vec<String>,
     /// Where they find edges.
-    pub dns: Dns,
+    pub dns: EdgeResolver,
     /// Where what they saw goes.
-    pub recorder: Recorder,
+    pub recorder: HistoryRecorder,
     /// Keys of the strict tenant and of the free one.
     pub keys: [&'static str; 2],
     /// Whether they are revoked.
@@ -40,23 +40,23 @@ pub struct CallerSetup {
     /// The crowd that they are of.
     pub crowd: Option<Arc<Crowd>>,
     /// The tenant of a population whose key they use; such callers send no `max_tokens`.
-    pub tenant: Option<Arc<Tenant>>,
+    pub tenant: Option<Arc<PopulationTenant>>,
 }
 
 /// A caller on a host that it may share with others.
 #[derive(Clone, Debug)]
-pub struct Caller {
+pub struct CallerActor {
     host: Host,
     plan: CallerPlan,
     setup: CallerSetup,
     random: Random,
     /// What it asks every time, when it repeats one request.
-    repeated: Option<Repeated>,
+    repeated: Option<IdempotentRequest>,
 }
 
 /// When a caller hangs up.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum HangUp {
+enum DisconnectPoint {
     Never,
     /// So long after asking, unless the head is there.
     BeforeHead(Duration),
@@ -76,7 +76,7 @@ impl CallerSetup {
     }
 }
 
-impl Caller {
+impl CallerActor {
     /// A caller on `host` who draws from `random`.
     #[must_use]
     pub const fn new(host: Host, plan: CallerPlan, setup: CallerSetup, random: Random) -> Self {
@@ -84,7 +84,7 @@ impl Caller {
     }
 
     /// Calls until `stop`; the last call is let end.
-    pub fn start(mut self, stop: Stop) -> runtime::Task<()> {
+    pub fn start(mut self, stop: StopToken) -> runtime::Task<()> {
         let host = self.host.clone();
         if self.plan.at_once > 0 {
             return host.spawn("burst", self.bursts(stop));
@@ -92,7 +92,7 @@ impl Caller {
         host.spawn("caller", async move {
             let first = self.setup.load.pause.draw(&mut self.random);
             self.host.sleep(first).await;
-            while !stop.is_wanted() {
+            while !stop.is_requested() {
                 self.call_until_answered().await;
                 let pause = self.setup.load.pause.draw(&mut self.random);
                 self.host.sleep(pause).await;
@@ -101,10 +101,10 @@ impl Caller {
     }
 
     /// Makes its first calls after `first` and more after each pause, until `stop`; the last calls are let end.
-    pub fn start_after(mut self, first: Times, stop: Stop) -> runtime::Task<()> {
+    pub fn start_after(mut self, first: DurationRange, stop: StopToken) -> runtime::Task<()> {
         self.host.clone().spawn("caller", async move {
             let mut pause = first.draw(&mut self.random);
-            while self.host.timeout(pause, stop.wanted()).await.is_err() {
+            while self.host.timeout(pause, stop.requested()).await.is_err() {
                 self.burst().await;
                 pause = self.setup.load.pause.draw(&mut self.random);
             }
@@ -112,7 +112,7 @@ impl Caller {
     }
 
     /// Asks once at the edge called `edge`, or at the nearest that answers, and gives the call as it ended.
-    pub async fn call(&mut self, edge: Option<&str>, retry_of: Option<u64>) -> Call {
+    pub async fn call(&mut self, edge: Option<&str>, retry_of: Option<u64>) -> ObservedCall {
         let call = self.begin(retry_of);
         let edges = match edge {
             Some(edge) => vec![edge.to_owned()],
@@ -130,7 +130,7 @@ impl Caller {
         let key = tenant.map_or(key, |tenant| tenant.secret());
         let recorder = self.setup.recorder.clone();
         let tools = self.setup.load.tools && idempotency_key.unwrap_or(call.id).is_multiple_of(2);
-        let request = Request {
+        let request = CallerRequest {
             host: self.host.clone(),
             recorder,
             id: call.id,
@@ -145,10 +145,10 @@ impl Caller {
     }
 
     /// Makes many calls at the same instant, every so often; they are let end.
-    async fn bursts(mut self, stop: Stop) {
+    async fn bursts(mut self, stop: StopToken) {
         let every = self.setup.load.burst_every;
         self.host.sleep(every.draw(&mut self.random)).await;
-        while !stop.is_wanted() {
+        while !stop.is_requested() {
             self.burst().await;
             self.host.sleep(every.draw(&mut self.random)).await;
         }
@@ -207,13 +207,13 @@ impl Caller {
         (model, self.setup.load.streamed.draw(&mut self.random))
     }
 
-    fn begin(&mut self, retry_of: Option<u64>) -> Call {
+    fn begin(&mut self, retry_of: Option<u64>) -> ObservedCall {
         let (model, stream) = self.wish();
         let crowd = self.setup.crowd.clone();
         let batch = crowd.as_ref().is_some_and(|crowd| crowd.batch.draw(&mut self.random));
         let started = self.setup.recorder.now();
         self.setup.recorder.write(|history| {
-            let call = Call {
+            let call = ObservedCall {
                 id: history.calls.len() as u64,
                 retry_of,
                 caller: self.plan.name.clone(),
@@ -242,21 +242,22 @@ impl Caller {
         })
     }
 
-    fn hang_up(&mut self, stream: bool) -> HangUp {
+    fn hang_up(&mut self, stream: bool) -> DisconnectPoint {
         let hang_up = self.setup.load.hang_up;
         if hang_up.before_head.draw(&mut self.random) {
             let after = hang_up.after.map(|after| after.draw(&mut self.random));
-            return HangUp::BeforeHead(
+            return DisconnectPoint::BeforeHead(
                 after.unwrap_or_else(|| Duration::from_millis(self.random.below(200))),
             );
         }
         if stream && hang_up.midway.draw(&mut self.random) {
-            return HangUp::Midway(1 + self.random.below(6));
+            return DisconnectPoint::Midway(1 + self.random.below(6));
         }
-        let late = [(hang_up.at_finish, HangUp::AtFinish), (hang_up.at_done, HangUp::AtDone)];
+        let late =
+            [(hang_up.at_finish, DisconnectPoint::AtFinish), (hang_up.at_done, DisconnectPoint::AtDone)];
         // A chance of 0 draws nothing, so that it does not change the seeds of scenarios without it.
         let mut late = late.into_iter().filter(|(chance, _when)| stream && chance.0 > 0);
         late.find(|(chance, _when)| chance.draw(&mut self.random))
-            .map_or(HangUp::Never, |(_chance, when)| when)
+            .map_or(DisconnectPoint::Never, |(_chance, when)| when)
     }
 }

@@ -5,9 +5,9 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use runtime::{Host, Lock, Stop};
+use runtime::{Host, Lock, StopToken};
 
-use crate::deployment::{CALLS, Spot};
+use crate::deployment::{CALLS, NodeLocation};
 
 /// Between two probes of an edge.
 const EVERY: Duration = Duration::from_secs(1);
@@ -16,28 +16,28 @@ const PATIENCE: Duration = Duration::from_secs(1);
 
 /// What callers ask for an edge. Cheap to clone; all clones are the same.
 #[derive(Clone, Debug)]
-pub struct Dns {
-    edges: Arc<Vec<Spot>>,
+pub struct EdgeResolver {
+    edges: Arc<Vec<NodeLocation>>,
     /// One way in microseconds, between two regions.
     distances: Arc<Vec<(String, String, u64)>>,
     away: Arc<Lock<BTreeSet<String>>>,
 }
 
-impl Dns {
+impl EdgeResolver {
     /// Names all of `edges`.
     #[must_use]
-    pub fn new(edges: Vec<Spot>, distances: Vec<(String, String, u64)>) -> Self {
+    pub fn new(edges: Vec<NodeLocation>, distances: Vec<(String, String, u64)>) -> Self {
         Self { edges: Arc::new(edges), distances: Arc::new(distances), away: Arc::default() }
     }
 
     /// Probes all edges from `host` until `stop`.
-    pub fn start(&self, host: &Host, stop: &Stop) {
+    pub fn start(&self, host: &Host, stop: &StopToken) {
         for edge in self.edges.iter() {
             let (dns, host, name, stop) = (self.clone(), host.clone(), edge.name.clone(), stop.clone());
             let probing = {
                 let host = host.clone();
                 async move {
-                    while !stop.is_wanted() {
+                    while !stop.is_requested() {
                         let answered = host.timeout(PATIENCE, host.connect(&name, CALLS)).await;
                         if matches!(answered, Ok(Ok(_stream))) {
                             dns.away.lock().remove(&name);
@@ -87,10 +87,11 @@ mod tests {
 
     #[test]
     fn the_nearest_edge_that_answers_comes_first() {
-        let spot = |name: &str, region: &str| Spot { name: name.to_owned(), region: region.to_owned() };
+        let spot =
+            |name: &str, region: &str| NodeLocation { name: name.to_owned(), region: region.to_owned() };
         let edges = vec![spot("a", "eu"), spot("b", "us"), spot("c", "ap")];
         let distance = |one: &str, other: &str, us| (one.to_owned(), other.to_owned(), us);
-        let dns = Dns::new(
+        let dns = EdgeResolver::new(
             edges,
             vec![distance("eu", "us", 40), distance("ap", "eu", 90), distance("us", "ap", 80)],
         );

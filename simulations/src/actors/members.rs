@@ -5,14 +5,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use base::NodeId;
-use central::api::AddMember;
-use runtime::{Lock, Stop};
+use central::api::AddMemberRequest;
+use runtime::{Lock, StopToken};
 use simulation_hooks::Random;
 
-use super::Operations;
-use crate::deployment::{MESH, Spot};
-use crate::faults::Field;
-use crate::history::Operated;
+use super::ConfigOperator;
+use crate::deployment::{MESH, NodeLocation};
+use crate::faults::FaultInjector;
+use crate::history::NodeOperation;
 use crate::http::ExchangeError;
 use crate::schedule::successor;
 
@@ -21,15 +21,15 @@ const AGAIN: Duration = Duration::from_millis(500);
 
 /// Central nodes whom operators ask. Cheap to clone; all clones are the same.
 #[derive(Clone, Debug)]
-pub struct Centrals {
-    first: Arc<Vec<Spot>>,
+pub struct CentralMembers {
+    first: Arc<Vec<NodeLocation>>,
     names: Arc<Lock<Vec<String>>>,
 }
 
-impl Centrals {
+impl CentralMembers {
     /// Those that the mesh began with, numbered from 1; their successors are numbered on.
     #[must_use]
-    pub fn new(first: Vec<Spot>) -> Self {
+    pub fn new(first: Vec<NodeLocation>) -> Self {
         let names = first.iter().map(|spot| spot.name.clone()).collect();
         Self { first: Arc::new(first), names: Arc::new(Lock::new(names)) }
     }
@@ -62,7 +62,7 @@ impl Centrals {
     }
 
     /// The number of the node called `name`, and its region.
-    fn number(&self, name: &str) -> Option<(NodeId, &Spot)> {
+    fn number(&self, name: &str) -> Option<(NodeId, &NodeLocation)> {
         let count = self.first.len();
         let named = self.first.iter().enumerate().find_map(|(at, spot)| {
             let later = if spot.name == name { 0 } else { count };
@@ -79,7 +79,7 @@ impl Centrals {
     }
 }
 
-impl Operations {
+impl ConfigOperator {
     /// Lets the node called `name` lead: asks each central node until one says that it does.
     pub fn start_transfer(&self, name: String) {
         let this = self.clone();
@@ -97,7 +97,7 @@ impl Operations {
     }
 
     /// Lets the mesh use the newest format level: retries until every node supports it.
-    pub fn start_raising(&self, name: String, stop: Stop) {
+    pub fn start_raising(&self, name: String, stop: StopToken) {
         let this = self.clone();
         self.spawn("operator raises the level", async move {
             let mut last = None;
@@ -106,7 +106,7 @@ impl Operations {
                     Ok(_changed) => return this.operated("raise_level", &name, None),
                     Err(error) => last = Some(error),
                 }
-                if stop.is_wanted() {
+                if stop.is_requested() {
                     break;
                 }
                 this.operator.host().sleep(AGAIN).await;
@@ -116,7 +116,7 @@ impl Operations {
     }
 
     /// Puts the machine that stands ready in the place of the node called `old`: asks until it has its vote.
-    pub fn start_replacing(&self, field: &Field, old: String, stop: Stop) {
+    pub fn start_replacing(&self, field: &FaultInjector, old: String, stop: StopToken) {
         let (this, field) = (self.clone(), field.clone());
         self.spawn("operator replaces", async move {
             let new = successor(&old);
@@ -130,7 +130,7 @@ impl Operations {
                     }
                     Err(error) => last = Some(error),
                 }
-                if stop.is_wanted() {
+                if stop.is_requested() {
                     break;
                 }
                 this.operator.host().sleep(AGAIN).await;
@@ -147,14 +147,14 @@ impl Operations {
         let mesh = found.first().copied().ok_or(ExchangeError::Gone)?;
         let name = new.parse().map_err(ExchangeError::broken("naming the node"))?;
         let region = spot.region.parse().map_err(ExchangeError::broken("naming the region"))?;
-        let new = AddMember { id, name, region, mesh, replaces: Some(replaces) };
+        let new = AddMemberRequest { id, name, region, mesh, replaces: Some(replaces) };
         self.operator.replace(&self.centrals.others(old, turn), &new).await.map(drop)
     }
 
     fn operated(&self, what: &'static str, machine: &str, error: Option<&ExchangeError>) {
         let (at, machine) = (self.recorder.now(), machine.to_owned());
         let failed = error.map(super::operator::told);
-        self.recorder.write(|history| history.operated.push(Operated { at, what, machine, failed }));
+        self.recorder.write(|history| history.operated.push(NodeOperation { at, what, machine, failed }));
     }
 }
 
@@ -164,8 +164,8 @@ mod tests {
 
     #[test]
     fn successors_are_numbered_on_and_asked_in_place_of_those_they_follow() {
-        let spot = |name: &str| Spot { name: name.to_owned(), region: "eu".to_owned() };
-        let centrals = Centrals::new(vec![spot("a"), spot("b"), spot("c")]);
+        let spot = |name: &str| NodeLocation { name: name.to_owned(), region: "eu".to_owned() };
+        let centrals = CentralMembers::new(vec![spot("a"), spot("b"), spot("c")]);
         let number = |name: &str| centrals.number(name).map(|(id, _)| id.0);
         assert_eq!(["b", "b-2", "c-2", "d"].map(number), [Some(2), Some(5), Some(6), None]);
         assert_eq!([0, 1, 2].map(|turn| centrals.others("b", turn)), ["a", "c", "a"]);

@@ -24,13 +24,13 @@ use serde_json::{Value, json};
 use simulation_hooks::Random;
 use thiserror::Error;
 
+use crate::backend::Backend;
 use crate::deployment::{MODELS, NEXT_PROVIDER_KEY, PROVIDER_KEY};
-use crate::ground::Ground;
-use crate::history::{Keyed, Pass, Recorder, ServedEnd};
-use crate::scenario::{Behaviour, ServerSpec};
-use account::Account;
-use entry::Entry;
-use reply::{Ask, Reply};
+use crate::history::{HistoryRecorder, KeyDecision, KeyedRequest, ServedEnd};
+use crate::scenario::{ServerBehaviour, ServerSpec};
+use account::ProviderAccount;
+use entry::RequestLogEntry;
+use reply::{ChatReply, ParsedChatRequest};
 
 /// Requests that warm a cache.
 const COLD: u64 = 20;
@@ -39,17 +39,17 @@ const FOR_EVER: Duration = Duration::from_secs(3_600);
 
 /// A model server. Cheap to clone; all clones are the same.
 #[derive(Clone, Debug)]
-pub struct ModelServer(Arc<Inner>);
+pub struct ModelServer(Arc<ModelServerInner>);
 
 #[derive(Debug)]
-struct Inner {
+struct ModelServerInner {
     spec: ServerSpec,
-    ground: Arc<dyn Ground>,
-    recorder: Recorder,
+    ground: Arc<dyn Backend>,
+    recorder: HistoryRecorder,
     /// How often each call was asked here, so that asking again draws anew.
     asked: Lock<BTreeMap<Option<u64>, u64>>,
     /// What it knows of its keys, where there are several.
-    account: Lock<Account>,
+    account: Lock<ProviderAccount>,
     /// Requests until its cache is warm.
     cold: Lock<u64>,
 }
@@ -57,25 +57,25 @@ struct Inner {
 /// The server breaks a connection off.
 #[derive(Clone, Copy, Debug, Error)]
 #[error("the model server broke off")]
-struct BrokeOff;
+struct ConnectionResetError;
 
-type Body = UnsyncBoxBody<Bytes, BrokeOff>;
+type Body = UnsyncBoxBody<Bytes, ConnectionResetError>;
 
 /// What one request will get.
 #[derive(Clone, Copy, Debug)]
-struct Mood {
+struct ResponsePlan {
     first_token: Duration,
     between: Duration,
-    refusal: Option<Refusal>,
+    refusal: Option<InjectedRefusal>,
     /// Stops after so many tokens.
-    stops: Option<(u64, Stop)>,
-    usage: Usage,
+    stops: Option<(u64, InjectedStop)>,
+    usage: UsageReporting,
     /// Before a stream's usage, and again before the end of its body.
     ends_after: Option<Duration>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Refusal {
+enum InjectedRefusal {
     TooMany { retry_after: bool },
     Error(StatusCode),
     OutOfMemory,
@@ -83,13 +83,13 @@ enum Refusal {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Stop {
+enum InjectedStop {
     Hang,
     Reset,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Usage {
+enum UsageReporting {
     True,
     None,
     Lie(u64),
@@ -98,9 +98,9 @@ enum Usage {
 impl ModelServer {
     /// A server on the machine of `ground` that has its name, without a process.
     #[must_use]
-    pub fn new(ground: &Arc<dyn Ground>, spec: ServerSpec, recorder: Recorder) -> Self {
+    pub fn new(ground: &Arc<dyn Backend>, spec: ServerSpec, recorder: HistoryRecorder) -> Self {
         let ground = Arc::clone(ground);
-        Self(Arc::new(Inner {
+        Self(Arc::new(ModelServerInner {
             spec,
             ground,
             recorder,
@@ -143,13 +143,13 @@ impl ModelServer {
         host: &Host,
         request: Request<Incoming>,
         by: Option<String>,
-    ) -> Result<Response<Body>, BrokeOff> {
+    ) -> Result<Response<Body>, ConnectionResetError> {
         let path = request.uri().path().to_owned();
         let key =
             request.headers().get(AUTHORIZATION).and_then(|value| value.to_str().ok()).map(str::to_owned);
         // Repeats of one request have one prompt, and name themselves in a header.
         let named = request.headers().get("baggage").and_then(|value| reply::call_in(value.to_str().ok()?));
-        let body = request.into_body().collect().await.map_err(|_gone| BrokeOff)?.to_bytes();
+        let body = request.into_body().collect().await.map_err(|_gone| ConnectionResetError)?.to_bytes();
         if path != "/v1/chat/completions" {
             return Ok(plain(StatusCode::OK, &json!({"status": "ok", "object": "list", "data": []})));
         }
@@ -165,20 +165,20 @@ impl ModelServer {
         if self.0.spec.provider && !is_known {
             return Ok(plain(StatusCode::UNAUTHORIZED, &error("invalid_api_key")));
         }
-        let Some(mut ask) = Ask::read(&body) else {
+        let Some(mut ask) = ParsedChatRequest::read(&body) else {
             return Ok(plain(StatusCode::BAD_REQUEST, &error("invalid_request")));
         };
         ask.call = ask.call.or(named);
         let mut random = self.random(ask.call);
         let does = self.0.spec.does;
-        let mood = Mood::draw(&does, &mut random);
+        let mood = ResponsePlan::draw(&does, &mut random);
         let tokens = does.tokens.draw(&mut random).min(ask.most).max(1);
-        let entry = Entry::new(&self.0.recorder, &self.0.spec.name, (by, key), &ask);
+        let entry = RequestLogEntry::new(&self.0.recorder, &self.0.spec.name, (by, key), &ask);
         host.sleep(mood.first_token + self.warm()).await;
         if let Some(refusal) = mood.refusal {
             return Ok(refusal.response(&entry));
         }
-        let reply = Reply::new(&self.0.spec.name, ask, tokens, mood.usage);
+        let reply = ChatReply::new(&self.0.spec.name, ask, tokens, mood.usage);
         let mut response = if reply.is_stream() {
             streamed(host.clone(), reply, mood, entry)
         } else {
@@ -197,7 +197,7 @@ impl ModelServer {
     /// Whether one of several keys may make a call: what the answer tells of its limits, or the refusal. `None`: there are
     /// not several.
     fn admit(&self, key: Option<&str>, by: &Option<String>) -> Option<Result<HeaderMap, Response<Body>>> {
-        let Inner { spec, recorder, account, .. } = &*self.0;
+        let ModelServerInner { spec, recorder, account, .. } = &*self.0;
         if spec.keys.is_empty() {
             return None;
         }
@@ -208,12 +208,12 @@ impl ModelServer {
         };
         let asked = recorder.now();
         let (pass, told) = account.lock().admit(known, &credential, asked);
-        let keyed = Keyed { server: spec.name.clone(), by: by.clone(), credential, asked, pass };
+        let keyed = KeyedRequest { server: spec.name.clone(), by: by.clone(), credential, asked, pass };
         recorder.write(|history| history.keyed.push(keyed));
         Some(match pass {
-            Pass::Served => Ok(told),
-            Pass::Revoked => Err(refusal()),
-            Pass::Wait(seconds) => {
+            KeyDecision::Served => Ok(told),
+            KeyDecision::Revoked => Err(refusal()),
+            KeyDecision::Wait(seconds) => {
                 let mut response = plain(StatusCode::TOO_MANY_REQUESTS, &error("rate_limit_exceeded"));
                 response.headers_mut().insert(RETRY_AFTER, HeaderValue::from(seconds));
                 Err(response)
@@ -239,45 +239,49 @@ impl ModelServer {
     }
 }
 
-impl Mood {
-    fn draw(does: &Behaviour, random: &mut Random) -> Self {
+impl ResponsePlan {
+    fn draw(does: &ServerBehaviour, random: &mut Random) -> Self {
         let first_token = does.first_token.draw(random);
         let per_s = if does.drip.draw(random) { 1 } else { does.tokens_per_s.draw(random).max(1) };
         let between = Duration::from_secs(1) / u32::try_from(per_s).unwrap_or(u32::MAX);
         let refusal = if does.too_many.draw(random) {
-            Some(Refusal::TooMany { retry_after: random.below(2) == 0 })
+            Some(InjectedRefusal::TooMany { retry_after: random.below(2) == 0 })
         } else if does.error.draw(random) {
             let statuses = [StatusCode::INTERNAL_SERVER_ERROR, StatusCode::SERVICE_UNAVAILABLE];
-            usize::try_from(random.below(2)).ok().and_then(|at| statuses.get(at)).copied().map(Refusal::Error)
+            usize::try_from(random.below(2))
+                .ok()
+                .and_then(|at| statuses.get(at))
+                .copied()
+                .map(InjectedRefusal::Error)
         } else if does.out_of_memory.draw(random) {
-            Some(Refusal::OutOfMemory)
+            Some(InjectedRefusal::OutOfMemory)
         } else if does.empty.draw(random) {
-            Some(Refusal::Empty)
+            Some(InjectedRefusal::Empty)
         } else {
             None
         };
         let after = random.below(does.tokens.most.saturating_add(1));
         let stops = if does.hang.draw(random) {
-            Some((after, Stop::Hang))
+            Some((after, InjectedStop::Hang))
         } else if does.reset.draw(random) {
-            Some((after, Stop::Reset))
+            Some((after, InjectedStop::Reset))
         } else {
             None
         };
         let usage = if does.no_usage.draw(random) {
-            Usage::None
+            UsageReporting::None
         } else if does.lying_usage.draw(random) {
-            Usage::Lie(random.draw())
+            UsageReporting::Lie(random.draw())
         } else {
-            Usage::True
+            UsageReporting::True
         };
         let ends_after = does.ends_after.map(|after| after.draw(random));
         Self { first_token, between, refusal, stops, usage, ends_after }
     }
 }
 
-impl Refusal {
-    fn response(self, entry: &Entry) -> Response<Body> {
+impl InjectedRefusal {
+    fn response(self, entry: &RequestLogEntry) -> Response<Body> {
         let (status, body) = match self {
             Self::TooMany { .. } => (StatusCode::TOO_MANY_REQUESTS, error("rate_limit_exceeded")),
             Self::Error(status) => (status, error("server_error")),
@@ -301,13 +305,18 @@ impl Refusal {
     }
 }
 
-async fn whole(host: &Host, reply: &Reply, mood: Mood, entry: Entry) -> Result<Response<Body>, BrokeOff> {
+async fn whole(
+    host: &Host,
+    reply: &ChatReply,
+    mood: ResponsePlan,
+    entry: RequestLogEntry,
+) -> Result<Response<Body>, ConnectionResetError> {
     for token in 0..reply.len() {
         match mood.stops {
-            Some((after, Stop::Hang)) if after == token => host.sleep(FOR_EVER).await,
-            Some((after, Stop::Reset)) if after == token => {
+            Some((after, InjectedStop::Hang)) if after == token => host.sleep(FOR_EVER).await,
+            Some((after, InjectedStop::Reset)) if after == token => {
                 entry.end(ServedEnd::Reset);
-                return Err(BrokeOff);
+                return Err(ConnectionResetError);
             }
             _ if token > 0 => host.sleep(mood.between).await,
             _ => {}
@@ -320,15 +329,15 @@ async fn whole(host: &Host, reply: &Reply, mood: Mood, entry: Entry) -> Result<R
     Ok(plain(StatusCode::OK, &reply.whole()))
 }
 
-fn streamed(host: Host, reply: Reply, mood: Mood, entry: Entry) -> Response<Body> {
+fn streamed(host: Host, reply: ChatReply, mood: ResponsePlan, entry: RequestLogEntry) -> Response<Body> {
     let late = mood.ends_after.map(|after| late_end(host.clone(), reply.after_finish(), after));
     let events = stream::unfold(Some((host, reply, entry, 0u64)), move |state| async move {
         let (host, reply, entry, token) = state?;
         match mood.stops {
-            Some((after, Stop::Hang)) if after == token => host.sleep(FOR_EVER).await,
-            Some((after, Stop::Reset)) if after == token => {
+            Some((after, InjectedStop::Hang)) if after == token => host.sleep(FOR_EVER).await,
+            Some((after, InjectedStop::Reset)) if after == token => {
                 entry.end(ServedEnd::Reset);
-                return Some((Err(BrokeOff), None));
+                return Some((Err(ConnectionResetError), None));
             }
             _ if token > 0 && token < reply.len() => host.sleep(mood.between).await,
             _ => {}
@@ -350,7 +359,11 @@ fn streamed(host: Host, reply: Reply, mood: Mood, entry: Entry) -> Response<Body
 }
 
 /// Sends `text` after a delay, and ends the body after the same delay again.
-fn late_end(host: Host, text: String, after: Duration) -> impl Stream<Item = Result<Frame<Bytes>, BrokeOff>> {
+fn late_end(
+    host: Host,
+    text: String,
+    after: Duration,
+) -> impl Stream<Item = Result<Frame<Bytes>, ConnectionResetError>> {
     stream::unfold((host, Some(text)), move |(host, text)| async move {
         host.sleep(after).await;
         Some((Ok(Frame::data(Bytes::from(text?))), (host, None)))

@@ -3,37 +3,37 @@
 
 use std::time::Duration;
 
-use central::api::Status;
-use runtime::Stop;
+use central::api::StatusResponse;
+use runtime::StopToken;
 
-use crate::faults::{Field, Kind};
-use crate::history::{Observation, Recorder};
-use crate::operator::Operator;
+use crate::faults::{FaultInjector, MachineKind};
+use crate::history::{HistoryRecorder, StatusObservation};
+use crate::operator::SimOperator;
 
 /// A node that takes longer says nothing this time.
 const PATIENCE: Duration = Duration::from_secs(2);
 
 /// Looks at the mesh.
 #[derive(Clone, Debug)]
-pub struct Observer {
+pub struct MeshObserver {
     /// Whose eyes.
-    pub operator: Operator,
+    pub operator: SimOperator,
     /// What is looked at; it is told who leads.
-    pub field: Field,
+    pub field: FaultInjector,
     /// Where what was seen goes.
-    pub recorder: Recorder,
+    pub recorder: HistoryRecorder,
 }
 
-impl Observer {
+impl MeshObserver {
     /// Looks `every` so often until `stop`.
-    pub fn start(self, every: Duration, stop: Stop) {
+    pub fn start(self, every: Duration, stop: StopToken) {
         let host = self.operator.host().clone();
         let looking = {
             let host = host.clone();
             async move {
                 let mut turn = 0;
-                while !stop.is_wanted() {
-                    let nodes = self.field.names(Kind::Central);
+                while !stop.is_requested() {
+                    let nodes = self.field.names(MachineKind::Central);
                     let node = nodes.get(turn % nodes.len().max(1)).cloned().unwrap_or_default();
                     let began = host.now();
                     if turn % 2 == 0 {
@@ -72,12 +72,12 @@ impl Observer {
 
 /// A status as the history keeps it, asked and answered at these times.
 #[must_use]
-pub fn observation((at, answered): (base::Mono, base::Mono), status: &Status) -> Observation {
+pub fn observation((at, answered): (base::Mono, base::Mono), status: &StatusResponse) -> StatusObservation {
     let edges = status.edges.iter().map(|edge| {
         let attached = edge.attached_to.as_ref().map(ToString::to_string);
         (edge.name.to_string(), (attached, edge.epoch.map(|epoch| epoch.0)))
     });
-    Observation {
+    StatusObservation {
         at,
         answered,
         node: status.node.to_string(),

@@ -4,34 +4,34 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use central::api::Changed;
-use runtime::Stop;
+use central::api::ChangeResponse;
+use runtime::StopToken;
 use simulation_hooks::Random;
 
-use super::Centrals;
-use crate::ground::Ground;
-use crate::history::{Read, Recorder, Write, WriteOutcome};
+use super::CentralMembers;
+use crate::backend::Backend;
+use crate::history::{ConfigRead, ConfigWrite, HistoryRecorder, WriteOutcome};
 use crate::http::ExchangeError;
-use crate::operator::Operator;
-use crate::scenario::Times;
+use crate::operator::SimOperator;
+use crate::scenario::DurationRange;
 
 /// Before a revocation is tried again.
 const REVOKED_AGAIN: Duration = Duration::from_millis(500);
 
 /// Changes and reads the configuration.
 #[derive(Clone, Debug)]
-pub struct Operations {
+pub struct ConfigOperator {
     /// Whose hands.
-    pub operator: Operator,
+    pub operator: SimOperator,
     /// Whom they ask.
-    pub centrals: Centrals,
+    pub centrals: CentralMembers,
     /// Where what came of it goes.
-    pub recorder: Recorder,
+    pub recorder: HistoryRecorder,
 }
 
-impl Operations {
+impl ConfigOperator {
     /// Adds a tenant every so often until `stop`: one operator through any node, several each through one of their own.
-    pub fn start_writing(&self, every: Times, ground: &dyn Ground, writers: u64, stop: &Stop) {
+    pub fn start_writing(&self, every: DurationRange, ground: &dyn Backend, writers: u64, stop: &StopToken) {
         for writer in 0..writers {
             let (this, host, stop) = (self.clone(), self.operator.host().clone(), stop.clone());
             let mut random = ground.random(&format!("operator writes {writer}"));
@@ -39,7 +39,7 @@ impl Operations {
             let at = usize::try_from(writer).unwrap_or(0) % names.len().max(1);
             let own = names.get(at).filter(|_| writers > 1).cloned();
             self.spawn("operator writes", async move {
-                while !stop.is_wanted() {
+                while !stop.is_requested() {
                     let node = own.clone().unwrap_or_else(|| this.centrals.any(&mut random));
                     this.write(&node).await;
                     host.sleep(every.draw(&mut random)).await;
@@ -49,10 +49,10 @@ impl Operations {
     }
 
     /// Reads the configuration every so often until `stop`.
-    pub fn start_reading(&self, every: Times, mut random: Random, stop: Stop) {
+    pub fn start_reading(&self, every: DurationRange, mut random: Random, stop: StopToken) {
         let (this, host) = (self.clone(), self.operator.host().clone());
         self.spawn("operator reads", async move {
-            while !stop.is_wanted() {
+            while !stop.is_requested() {
                 this.read(&this.centrals.any(&mut random)).await;
                 host.sleep(every.draw(&mut random)).await;
             }
@@ -60,7 +60,7 @@ impl Operations {
     }
 
     /// Revokes a key, as `text` says, after `wait`: asks again until that is acknowledged.
-    pub fn start_revoking(&self, wait: Duration, text: String, stop: Stop) {
+    pub fn start_revoking(&self, wait: Duration, text: String, stop: StopToken) {
         let (this, host) = (self.clone(), self.operator.host().clone());
         self.spawn("operator revokes", async move {
             host.sleep(wait).await;
@@ -70,7 +70,7 @@ impl Operations {
                     let now = this.recorder.now();
                     return this.recorder.write(|history| history.revoked = Some(now));
                 }
-                if stop.is_wanted() {
+                if stop.is_requested() {
                     return;
                 }
                 host.sleep(REVOKED_AGAIN).await;
@@ -85,10 +85,10 @@ impl Operations {
             let serial = history.writes.len() as u64;
             let outcome = WriteOutcome::Unknown("under way".to_owned());
             let node = node.to_owned();
-            history.writes.push(Write { serial, node, started, ended: None, outcome });
+            history.writes.push(ConfigWrite { serial, node, started, ended: None, outcome });
             serial
         });
-        let text = format!("tenants: [{{name: {}}}]\n", Write::tenant(serial));
+        let text = format!("tenants: [{{name: {}}}]\n", ConfigWrite::tenant(serial));
         let outcome = outcome(self.operator.apply(node, &text).await);
         let acked = matches!(outcome, WriteOutcome::Acked(_));
         let ended = self.recorder.now();
@@ -103,7 +103,7 @@ impl Operations {
     }
 
     /// Reads the configuration through the node called `node`, once.
-    pub async fn read(&self, node: &str) -> Option<Read> {
+    pub async fn read(&self, node: &str) -> Option<ConfigRead> {
         let started = self.recorder.now();
         let catalog = self.operator.catalog(node).await.ok()?;
         let tenants = catalog.catalog.get("tenants").and_then(serde_json::Value::as_array);
@@ -111,7 +111,7 @@ impl Operations {
             tenant.get("name")?.as_str()?.strip_prefix("serial-")?.parse::<u64>().ok()
         };
         let serials: BTreeSet<u64> = tenants.into_iter().flatten().filter_map(serial).collect();
-        let read = Read {
+        let read = ConfigRead {
             node: node.to_owned(),
             started,
             ended: self.recorder.now(),
@@ -129,7 +129,7 @@ impl Operations {
 
 /// What came of a change. Whatever is refused changed nothing (docs/admin-api.md), but for `unknown` (504) and our own
 /// faults.
-pub(super) fn outcome(asked: Result<Changed, ExchangeError>) -> WriteOutcome {
+pub(super) fn outcome(asked: Result<ChangeResponse, ExchangeError>) -> WriteOutcome {
     match asked {
         Ok(changed) => WriteOutcome::Acked(changed.epoch.0),
         Err(error) => {

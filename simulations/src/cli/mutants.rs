@@ -9,9 +9,9 @@ use clap::Args;
 use runtime::Lock;
 
 use super::CliError;
+use super::output::say;
 use super::sweep::{scenario_files, warm_up};
-use super::words::say;
-use crate::mutants::{Hunted, Hunter};
+use crate::mutants::{MutantResult, MutantSearch};
 use crate::scenario::Scenario;
 use crate::threads::at_once;
 
@@ -20,7 +20,7 @@ const SHOWN: usize = 110;
 
 /// Plants each mutant and demands that a seed finds it.
 #[derive(Debug, Args)]
-pub(super) struct Mutants {
+pub(super) struct MutantsArgs {
     /// Only these, by name.
     #[arg(long)]
     only: Vec<String>,
@@ -35,7 +35,7 @@ pub(super) struct Mutants {
     threads: usize,
 }
 
-impl Mutants {
+impl MutantsArgs {
     pub(super) fn run(self) -> Result<bool, CliError> {
         if !cfg!(feature = "mutants") {
             let mend = "this build has no mutants; say: cargo run --profile sim -p simulations --features mutants -- mutants";
@@ -47,7 +47,7 @@ impl Mutants {
             let scenario = Scenario::load(&file)?;
             scenarios.insert(scenario.name.clone(), Arc::new(scenario));
         }
-        let hunter = Hunter::new(scenarios);
+        let hunter = MutantSearch::new(scenarios);
         warm_up();
         let hunted = self.hunt_all(&hunter, &wanted)?;
         self.play_clean(&hunter, &hunted);
@@ -65,7 +65,7 @@ impl Mutants {
         Ok(wanted)
     }
 
-    fn hunt_all(&self, hunter: &Hunter, wanted: &[Mutant]) -> Result<Vec<Hunted>, CliError> {
+    fn hunt_all(&self, hunter: &MutantSearch, wanted: &[Mutant]) -> Result<Vec<MutantResult>, CliError> {
         let (next, done) = (Lock::new(wanted.iter()), Lock::new(Vec::new()));
         let failed = Lock::new(None);
         at_once(self.threads, || {
@@ -86,7 +86,7 @@ impl Mutants {
     }
 
     /// The product as it ships plays every seed that a mutant was caught with or escaped before.
-    fn play_clean(&self, hunter: &Hunter, hunted: &[Hunted]) {
+    fn play_clean(&self, hunter: &MutantSearch, hunted: &[MutantResult]) {
         let caught = hunted.iter().filter_map(|hunted| hunted.caught.as_ref());
         let mut last: BTreeMap<&str, u64> = BTreeMap::new();
         for caught in caught {
@@ -105,7 +105,7 @@ impl Mutants {
     }
 }
 
-fn line(hunted: &Hunted) -> String {
+fn line(hunted: &MutantResult) -> String {
     let name = hunted.mutant.name();
     match &hunted.caught {
         None => format!("{name:<20} SURVIVED {} runs", hunted.runs),
@@ -117,7 +117,7 @@ fn line(hunted: &Hunted) -> String {
     }
 }
 
-fn table(hunter: &Hunter, hunted: &[Hunted]) -> Result<bool, CliError> {
+fn table(hunter: &MutantSearch, hunted: &[MutantResult]) -> Result<bool, CliError> {
     say("\nmutant               scenario                   first     invariant     what it saw")?;
     for hunted in hunted {
         say(&line(hunted))?;

@@ -7,10 +7,10 @@ use std::process::ExitCode;
 use central::api::LedgerRow;
 use clap::Args;
 
-use super::{CliError, Out, words};
+use super::{CliError, ReportArgs, output};
 use crate::files;
-use crate::real::{self, Ground, How, Outcome};
-use crate::report::{self, Report, Run};
+use crate::real::{self, NetworkMode, RealOptions, RealOutcome};
+use crate::report::{self, ReportedRun, SweepReport};
 use crate::scenario::Scenario;
 use crate::schedule::Schedule;
 
@@ -19,7 +19,7 @@ const VOID: u8 = 3;
 
 /// Plays one scenario with real processes, in network namespaces when it is root.
 #[derive(Debug, Args)]
-pub(super) struct Real {
+pub(super) struct RealArgs {
     /// The scenario's file.
     file: PathBuf,
     /// The seed, the first of several.
@@ -41,25 +41,25 @@ pub(super) struct Real {
     #[arg(long)]
     calls: bool,
     #[command(flatten)]
-    out: Out,
+    out: ReportArgs,
 }
 
-impl Real {
+impl RealArgs {
     pub(super) fn run(self) -> Result<ExitCode, CliError> {
         let scenario = Scenario::load(&self.file)?;
-        let ground = if self.loopback { Ground::Loopback } else { real::prepare() };
-        let how = How {
+        let ground = if self.loopback { NetworkMode::Loopback } else { real::prepare() };
+        let how = RealOptions {
             portolan: self.portolan.clone(),
             next: self.next.clone(),
             out: self.out.out.clone(),
             ground,
         };
-        let old = self.out.compare.as_deref().map(words::report).transpose()?;
-        let (mut sum, mut voids, mut failed) = (Report::default(), 0u64, 0u64);
+        let old = self.out.compare.as_deref().map(output::report).transpose()?;
+        let (mut sum, mut voids, mut failed) = (SweepReport::default(), 0u64, 0u64);
         for seed in self.seed..self.seed.saturating_add(self.seeds) {
             let schedule = Schedule::draw(&scenario, seed);
             let outcome = real::play(&scenario, &schedule, &how)?;
-            let (run, mut report) = (Run::from(&outcome), Report::default());
+            let (run, mut report) = (ReportedRun::from(&outcome), SweepReport::default());
             report.count(&scenario, &run, None);
             self.tell(&schedule, &outcome)?;
             figures(&report)?;
@@ -75,11 +75,11 @@ impl Real {
         }
         if self.seeds > 1 {
             let (name, runs) = (&scenario.name, self.seeds);
-            words::say(&format!("\n{name}: {runs} runs, {failed} failed, {voids} void and left out"))?;
+            output::say(&format!("\n{name}: {runs} runs, {failed} failed, {voids} void and left out"))?;
             figures(&sum)?;
-            for short in sum.scenarios.values().flat_map(report::Scenario::short_of) {
+            for short in sum.scenarios.values().flat_map(report::ScenarioReport::short_of) {
                 failed += 1;
-                words::say(&format!("  FAILED {short}"))?;
+                output::say(&format!("  FAILED {short}"))?;
             }
             keep(&mut sum, &self.out.out.join("real").join(name), old.as_ref())?;
         }
@@ -90,7 +90,7 @@ impl Real {
         })
     }
 
-    fn tell(&self, schedule: &Schedule, outcome: &Outcome) -> Result<(), CliError> {
+    fn tell(&self, schedule: &Schedule, outcome: &RealOutcome) -> Result<(), CliError> {
         let mut out = io::stdout().lock();
         let ms = |at: base::Mono| at.as_nanos() / 1_000_000;
         writeln!(
@@ -118,16 +118,16 @@ impl Real {
 }
 
 /// Says what a report's runs measured.
-fn figures(report: &Report) -> Result<(), CliError> {
+fn figures(report: &SweepReport) -> Result<(), CliError> {
     for sum in report.scenarios.values() {
-        words::say(&format!("calls: {}", words::calls(sum)))?;
-        words::figures(sum)?;
+        output::say(&format!("calls: {}", output::calls(sum)))?;
+        output::figures(sum)?;
     }
     Ok(())
 }
 
 /// Says how a run ended.
-fn conclude(outcome: &Outcome) -> Result<(), CliError> {
+fn conclude(outcome: &RealOutcome) -> Result<(), CliError> {
     let mut out = io::stdout().lock();
     for row in outcome.evidence.ledger.iter().flat_map(|ledger| &ledger.rows) {
         writeln!(out, "{}", books(row))?;
@@ -156,12 +156,12 @@ fn conclude(outcome: &Outcome) -> Result<(), CliError> {
 }
 
 /// Writes a report to `directory`, and says where the page is.
-fn keep(report: &mut Report, directory: &Path, old: Option<&Report>) -> Result<(), CliError> {
+fn keep(report: &mut SweepReport, directory: &Path, old: Option<&SweepReport>) -> Result<(), CliError> {
     report.sign();
     let page = directory.join("report.html").display().to_string();
     let written = report.write(directory, old);
     written.map_err(|source| CliError::File { path: page.clone(), source })?;
-    words::say(&format!("report {page}"))
+    output::say(&format!("report {page}"))
 }
 
 /// The books of one budget, in nano-dollars.

@@ -6,18 +6,18 @@ use std::sync::Arc;
 
 use clap::Args;
 
-use super::sweep::{Job, Workers};
-use super::words::Words;
-use super::{CliError, Out};
+use super::output::ResultPrinter;
+use super::sweep::{SweepJob, WorkerArgs};
+use super::{CliError, ReportArgs};
 use crate::files;
-use crate::play::{How, Outcome, play};
+use crate::play::{PlayOptions, RunOutcome, play};
 use crate::scenario::Scenario;
 use crate::schedule::Schedule;
 use crate::shrink::CAPTURED;
 
 /// Plays one scenario with many seeds.
 #[derive(Debug, Args)]
-pub(super) struct Run {
+pub(super) struct RunArgs {
     /// The scenario's file.
     file: PathBuf,
     /// How many seeds.
@@ -27,19 +27,19 @@ pub(super) struct Run {
     #[arg(long, default_value_t = 0)]
     from: u64,
     #[command(flatten)]
-    workers: Workers,
+    workers: WorkerArgs,
     /// A table of measured round trips between cloud regions.
     #[arg(long)]
     rtt: Option<PathBuf>,
     #[command(flatten)]
-    out: Out,
+    out: ReportArgs,
 }
 
 /// Plays one seed twice.
 #[derive(Debug, Args)]
-pub(super) struct Replay {
+pub(super) struct ReplayArgs {
     #[command(flatten)]
-    which: Which,
+    which: RunSelector,
     /// Log lines to print, as `RUST_LOG` has it.
     #[arg(long)]
     log: Option<String>,
@@ -53,7 +53,7 @@ pub(super) struct Replay {
 
 /// One run.
 #[derive(Debug, Args)]
-pub(super) struct Which {
+pub(super) struct RunSelector {
     /// The scenario's file.
     pub(super) file: PathBuf,
     /// The seed.
@@ -67,7 +67,7 @@ pub(super) struct Which {
     rtt: Option<PathBuf>,
 }
 
-impl Which {
+impl RunSelector {
     /// The scenario and the schedule.
     pub(super) fn read(&self) -> Result<(Arc<Scenario>, Schedule), CliError> {
         let scenario = Arc::new(super::scenario(&self.file, self.rtt.as_deref())?);
@@ -89,27 +89,27 @@ impl Which {
     }
 }
 
-impl Run {
+impl RunArgs {
     pub(super) fn run(self) -> Result<bool, CliError> {
         let scenario = Arc::new(super::scenario(&self.file, self.rtt.as_deref())?);
-        let words = Words::new(&self.out)?;
+        let words = ResultPrinter::new(&self.out)?;
         let mut seeds = self.from..self.from.saturating_add(self.seeds);
         let file = self.file;
         self.workers.work(&words, move || {
             let seed = seeds.next()?;
-            Some(Job { file: file.clone(), scenario: Arc::clone(&scenario), seed })
+            Some(SweepJob { file: file.clone(), scenario: Arc::clone(&scenario), seed })
         })?;
         words.sum(None)
     }
 }
 
-impl Replay {
+impl ReplayArgs {
     pub(super) fn run(self) -> Result<bool, CliError> {
         let (scenario, schedule) = self.which.read()?;
         let schedule = Arc::new(schedule);
         super::sweep::warm_up();
         let capture = self.capture.as_ref().map(|_file| CAPTURED);
-        let how = How { log: self.log, twice: true, capture, ..How::default() };
+        let how = PlayOptions { log: self.log, twice: true, capture, ..PlayOptions::default() };
         let outcome = play(&scenario, &schedule, &how);
         let captured = self.capture.map(|file| write_packets(&file, &outcome)).transpose()?;
         let mut out = io::stdout().lock();
@@ -160,7 +160,7 @@ impl Replay {
 }
 
 /// Writes a run's packets to `path`, and says in words what is there.
-pub(super) fn write_packets(path: &Path, outcome: &Outcome) -> Result<String, CliError> {
+pub(super) fn write_packets(path: &Path, outcome: &RunOutcome) -> Result<String, CliError> {
     let Some(captured) = &outcome.captured else {
         return Ok("none: the run did not end".to_owned());
     };

@@ -7,16 +7,16 @@ use std::path::PathBuf;
 use clap::Args;
 
 use super::CliError;
-use super::run::Which;
+use super::run::RunSelector;
 use crate::files;
-use crate::play::{How, Outcome, play};
+use crate::play::{PlayOptions, RunOutcome, play};
 use crate::shrink::shrink_by_playing;
 
 /// Makes a schedule that violates something small.
 #[derive(Debug, Args)]
-pub(super) struct Shrink {
+pub(super) struct ShrinkArgs {
     #[command(flatten)]
-    which: Which,
+    which: RunSelector,
     /// The invariant that must stay violated; the first that is, when absent.
     #[arg(long)]
     invariant: Option<String>,
@@ -28,11 +28,11 @@ pub(super) struct Shrink {
     out: PathBuf,
 }
 
-impl Shrink {
+impl ShrinkArgs {
     pub(super) fn run(self) -> Result<bool, CliError> {
         let (scenario, schedule) = self.which.read()?;
         super::sweep::warm_up();
-        let first = play(&scenario, &std::sync::Arc::new(schedule.clone()), &How::default());
+        let first = play(&scenario, &std::sync::Arc::new(schedule.clone()), &PlayOptions::default());
         let named = self.invariant.clone();
         let Some(invariant) = named.or_else(|| Some(first.violations.first()?.invariant.to_owned())) else {
             return Err(CliError::Asked("this run violates nothing; nothing is to be made small".to_owned()));
@@ -76,7 +76,7 @@ impl Shrink {
 }
 
 /// What struck, and what machines logged, by time.
-fn log(outcome: &Outcome) -> String {
+fn log(outcome: &RunOutcome) -> String {
     let ms = |at: base::Mono| at.as_nanos() / 1_000_000;
     let evidence = &outcome.evidence;
     let struck = evidence

@@ -8,10 +8,10 @@ use base::Mono;
 use clap::Args;
 use runtime::{Host, Lock};
 
-use super::words::Words;
-use super::{CliError, Out};
+use super::output::ResultPrinter;
+use super::{CliError, ReportArgs};
 use crate::files;
-use crate::play::{How, play};
+use crate::play::{PlayOptions, play};
 use crate::scenario::Scenario;
 use crate::schedule::Schedule;
 use crate::threads::at_once;
@@ -21,7 +21,7 @@ const ENOUGH: u64 = 10;
 
 /// Plays all scenarios with fresh seeds for a time.
 #[derive(Debug, Args)]
-pub(super) struct Sweep {
+pub(super) struct SweepArgs {
     /// How long.
     #[arg(long, default_value_t = 5)]
     minutes: u64,
@@ -50,14 +50,14 @@ pub(super) struct Sweep {
     #[arg(long, conflicts_with = "from")]
     resume: bool,
     #[command(flatten)]
-    workers: Workers,
+    workers: WorkerArgs,
     #[command(flatten)]
-    out: Out,
+    out: ReportArgs,
 }
 
 /// One run to play.
 #[derive(Debug)]
-pub(super) struct Job {
+pub(super) struct SweepJob {
     pub(super) file: PathBuf,
     pub(super) scenario: Arc<Scenario>,
     pub(super) seed: u64,
@@ -65,7 +65,7 @@ pub(super) struct Job {
 
 /// Threads that play runs.
 #[derive(Clone, Copy, Debug, Args)]
-pub(super) struct Workers {
+pub(super) struct WorkerArgs {
     /// How many runs at once.
     #[arg(long, default_value_t = 2)]
     threads: usize,
@@ -74,7 +74,7 @@ pub(super) struct Workers {
     again_every: u64,
 }
 
-impl Sweep {
+impl SweepArgs {
     pub(super) fn run(self) -> Result<bool, CliError> {
         let (mut scenarios, prefix) = (Vec::new(), self.only.as_deref().unwrap_or_default());
         for file in scenario_files(&self.scenarios)? {
@@ -91,7 +91,8 @@ impl Sweep {
         let host = Host::real();
         let began: Mono = host.now();
         let most = Duration::from_secs(self.minutes.saturating_mul(60));
-        let words = if self.resume { Words::resumed(&self.out)? } else { Words::new(&self.out)? };
+        let words =
+            if self.resume { ResultPrinter::resumed(&self.out)? } else { ResultPrinter::new(&self.out)? };
         let resumed = words.next_seed();
         let fixed = if resumed.is_some() { 0 } else { self.fixed };
         let from = resumed.or(self.from).unwrap_or_else(|| host.random_u64() >> 24);
@@ -105,7 +106,7 @@ impl Sweep {
             let round = (next / scenarios.len().max(1)) as u64;
             let seed = round.checked_sub(fixed).map_or(round, |fresh| from.wrapping_add(fresh));
             next += 1;
-            Some(Job { file: file.clone(), scenario: Arc::clone(scenario), seed })
+            Some(SweepJob { file: file.clone(), scenario: Arc::clone(scenario), seed })
         })?;
         words.sum((prefix.is_empty() && !self.light).then_some(ENOUGH))
     }
@@ -115,12 +116,12 @@ fn fixed_words(fixed: u64) -> String {
     fixed.checked_sub(1).map_or_else(String::new, |last| format!("0 to {last}, then "))
 }
 
-impl Workers {
+impl WorkerArgs {
     /// Plays what `next` gives until it gives nothing.
     pub(super) fn work(
         self,
-        words: &Words,
-        next: impl FnMut() -> Option<Job> + Send,
+        words: &ResultPrinter,
+        next: impl FnMut() -> Option<SweepJob> + Send,
     ) -> Result<(), CliError> {
         warm_up();
         let next = Lock::new(next);
@@ -130,7 +131,7 @@ impl Workers {
                 let job = (next.lock())();
                 let Some(job) = job else { break };
                 let schedule = Arc::new(Schedule::draw(&job.scenario, job.seed));
-                let how = How { twice: self.is_twice(job.seed), ..How::default() };
+                let how = PlayOptions { twice: self.is_twice(job.seed), ..PlayOptions::default() };
                 let outcome = play(&job.scenario, &schedule, &how);
                 if let Err(error) = words.told(&job, &outcome) {
                     *failed.lock() = Some(error);
@@ -155,7 +156,7 @@ pub(super) fn warm_up() {
         [phases]\nsettle = \"1s\"\nchaos = \"1s\"\nserve = \"1s\"\n";
     if let Ok(scenario) = Scenario::parse("warm-up", TINY) {
         let schedule = Arc::new(Schedule::draw(&scenario, 0));
-        drop(play(&Arc::new(scenario), &schedule, &How::default()));
+        drop(play(&Arc::new(scenario), &schedule, &PlayOptions::default()));
     }
 }
 

@@ -16,7 +16,7 @@ pub(crate) const SEAL_KEYS: &str = "/data/seal.keys";
 
 /// A central node as all of them list it.
 #[derive(Clone, Debug)]
-pub(crate) struct Member {
+pub(crate) struct MemberConfig {
     pub(crate) id: u64,
     pub(crate) name: String,
     pub(crate) region: String,
@@ -29,7 +29,7 @@ pub(crate) fn central(
     seat: Ipv4Addr,
     id: u64,
     round_trip: Duration,
-    members: &[Member],
+    members: &[MemberConfig],
 ) -> String {
     let mut text = format!(
         "data = \"{root}{DATA}\"\nid = {id}\nseal_keys = \"{root}{SEAL_KEYS}\"\nround_trip_ms = {}\n\
@@ -37,7 +37,7 @@ pub(crate) fn central(
          [admin]\nlisten = \"{seat}:{ADMIN}\"\n",
         round_trip.as_millis(),
     );
-    for Member { id, name, region, mesh } in members {
+    for MemberConfig { id, name, region, mesh } in members {
         // Writing to a string cannot fail.
         let _infallible = write!(
             text,

@@ -36,7 +36,7 @@ pub(super) const ACK: u8 = 16;
 
 /// Packets as they were sent, up to a bound; later ones are counted and left out.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Capture {
+pub struct PacketCapture {
     /// Bytes that fit.
     most: usize,
     blocks: Vec<u8>,
@@ -45,7 +45,7 @@ pub struct Capture {
     sent: BTreeMap<(SocketAddr, SocketAddr), u32>,
 }
 
-impl Capture {
+impl PacketCapture {
     /// An empty one of at most `most` bytes.
     #[must_use]
     pub fn new(most: usize) -> Self {
@@ -196,7 +196,7 @@ mod tests {
 
     #[test]
     fn packets_read_back_with_headers_names_and_times() {
-        let mut capture = Capture::new(10_000);
+        let mut capture = PacketCapture::new(10_000);
         capture.datagram(Mono::from_nanos(5_000_000), ends(), b"quic!");
         let file = capture.file(&[("edge-eu".to_owned(), ends().0.ip())]);
         let blocks = blocks(&file);
@@ -216,7 +216,7 @@ mod tests {
 
     #[test]
     fn segments_are_numbered_by_what_was_sent_before_them() {
-        let (mut capture, (one, other)) = (Capture::new(10_000), ends());
+        let (mut capture, (one, other)) = (PacketCapture::new(10_000), ends());
         let sent: [(_, u8, &[u8], bool); 5] = [
             ((one, other), SYN, b"", true),
             ((other, one), SYN | ACK, b"", true),
@@ -240,7 +240,7 @@ mod tests {
 
     #[test]
     fn what_does_not_fit_is_left_out_and_counted() {
-        let mut capture = Capture::new(200);
+        let mut capture = PacketCapture::new(200);
         for _ in 0..5 {
             capture.datagram(Mono::ZERO, ends(), &[7; 50]);
         }

@@ -4,7 +4,7 @@ use std::cell::Cell;
 use std::time::Duration;
 
 use base::{Mono, WallMs};
-use runtime::{Clock, Lock};
+use runtime::{HostClock, Lock};
 use tokio::time::Instant;
 
 /// What wall clocks show when a run starts: 2027-01-15 08:00:00 UTC, in milliseconds.
@@ -16,15 +16,15 @@ thread_local! {
 }
 
 /// While it lives the world's clock is not read anew.
-pub(super) struct Turn(Option<Mono>);
+pub(super) struct FrozenClockGuard(Option<Mono>);
 
-impl Turn {
+impl FrozenClockGuard {
     pub(super) fn begin(clock: &MachineClock) -> Self {
         Self(TURN.replace(Some(clock.world())))
     }
 }
 
-impl Drop for Turn {
+impl Drop for FrozenClockGuard {
     fn drop(&mut self) {
         TURN.set(self.0);
     }
@@ -55,7 +55,7 @@ impl WorldClock {
     }
 }
 
-impl Clock for WorldClock {
+impl HostClock for WorldClock {
     fn mono(&self) -> Mono {
         self.now()
     }
@@ -69,12 +69,12 @@ impl Clock for WorldClock {
 #[derive(Debug)]
 pub(super) struct MachineClock {
     world: WorldClock,
-    skew: Lock<Skew>,
+    skew: Lock<ClockDeviation>,
 }
 
 /// How a machine's clocks differ from the world's.
 #[derive(Clone, Copy, Debug, Default)]
-struct Skew {
+struct ClockDeviation {
     /// Milliseconds by which the wall clock was set ahead.
     ahead_ms: i64,
     /// Millionths by which both clocks are fast.
@@ -84,7 +84,7 @@ struct Skew {
     gained_ns: i64,
 }
 
-impl Skew {
+impl ClockDeviation {
     fn gained_ns(&self, now: Mono) -> i64 {
         if self.drift_ppm == 0 {
             return self.gained_ns;
@@ -152,7 +152,7 @@ impl ProcessClock {
     }
 }
 
-impl Clock for ProcessClock {
+impl HostClock for ProcessClock {
     fn mono(&self) -> Mono {
         Mono::ZERO + self.machine.elapsed().since(self.boot)
     }

@@ -16,8 +16,8 @@ use std::time::Duration;
 use runtime::Lock;
 use simulation_hooks::Random;
 
-use contents::Contents;
-use names::Names;
+use contents::FileContents;
+use names::DirectoryTree;
 pub(super) use process::ProcessDisk;
 
 /// `EIO`, what a device that fails gives.
@@ -54,11 +54,11 @@ pub enum PowerLoss {
 
 /// One machine's disk.
 #[derive(Debug)]
-pub(super) struct Disk(Lock<State>);
+pub(super) struct SimDisk(Lock<DiskState>);
 
-struct State {
-    names: Names,
-    files: BTreeMap<u64, Contents>,
+struct DiskState {
+    names: DirectoryTree,
+    files: BTreeMap<u64, FileContents>,
     next_file: u64,
     /// How often each file is open.
     open: BTreeMap<u64, u64>,
@@ -71,10 +71,10 @@ struct State {
     random: Random,
 }
 
-impl Disk {
+impl SimDisk {
     pub(super) fn new(random: Random) -> Self {
-        Self(Lock::new(State {
-            names: Names::default(),
+        Self(Lock::new(DiskState {
+            names: DirectoryTree::default(),
             files: BTreeMap::new(),
             next_file: 0,
             open: BTreeMap::new(),
@@ -118,7 +118,7 @@ impl Disk {
     }
 }
 
-impl State {
+impl DiskState {
     /// Bytes of the files that a live name leads to or that are open.
     fn used(&self) -> u64 {
         let live = self.names.live_files();
@@ -126,7 +126,7 @@ impl State {
         taking.map(|(_, file)| file.allocated()).sum()
     }
 
-    fn file(&mut self, id: u64) -> io::Result<&mut Contents> {
+    fn file(&mut self, id: u64) -> io::Result<&mut FileContents> {
         self.files.get_mut(&id).ok_or_else(|| io::ErrorKind::NotFound.into())
     }
 
@@ -135,7 +135,7 @@ impl State {
         let id = self.next_file;
         self.next_file += 1;
         self.names.create(path, id)?;
-        self.files.insert(id, Contents::default());
+        self.files.insert(id, FileContents::default());
         Ok(id)
     }
 
@@ -167,7 +167,7 @@ impl State {
     }
 
     /// Ends a sync that began when `pages` were dirty.
-    fn end_sync(&mut self, id: u64, began: contents::Dirty) -> io::Result<()> {
+    fn end_sync(&mut self, id: u64, began: contents::DirtyPages) -> io::Result<()> {
         let (lies, fails) = (self.faults.lies, self.faults.fails_syncs);
         let file = self.file(id)?;
         if fails || lies {
@@ -209,7 +209,7 @@ impl State {
     }
 }
 
-impl fmt::Debug for State {
+impl fmt::Debug for DiskState {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Disk")
             .field("used", &self.used())

@@ -38,9 +38,9 @@ impl fmt::Display for Leaks {
 
 /// Collects leaks while a run goes on.
 #[derive(Debug, Default)]
-pub(super) struct Collector(Lock<Leaks>);
+pub(super) struct LeakCollector(Lock<Leaks>);
 
-impl Collector {
+impl LeakCollector {
     pub(super) fn task(&self, spawned_at: String) {
         self.0.lock().tasks.push(spawned_at);
     }

@@ -12,18 +12,18 @@ use tracing_subscriber::fmt::time::FormatTime;
 use tracing_subscriber::layer::{Context, SubscriberExt as _};
 use tracing_subscriber::{EnvFilter, Layer};
 
-use super::gate::{self, MONO_START_NS};
+use super::process_task::{self, MONO_START_NS};
 
 /// Lines kept of one run; later ones are dropped.
 const MOST: usize = 100_000;
 
 thread_local! {
-    static LINES: RefCell<Vec<Line>> = const { RefCell::new(Vec::new()) };
+    static LINES: RefCell<Vec<LogLine>> = const { RefCell::new(Vec::new()) };
 }
 
 /// A line that a machine's process logged, at `info` or above; the Raft library's own are left out.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Line {
+pub struct LogLine {
     /// Since the run started.
     pub at: Mono,
     /// Which machine; empty for the scenario itself.
@@ -44,27 +44,28 @@ pub(super) fn kept<T>(filter: Option<&str>, work: impl FnOnce() -> T) -> T {
             .with_writer(std::io::stderr)
             .with_filter(EnvFilter::new(filter))
     });
-    let subscriber = tracing_subscriber::registry().with(Keep.with_filter(LevelFilter::INFO)).with(printed);
+    let subscriber =
+        tracing_subscriber::registry().with(CaptureLayer.with_filter(LevelFilter::INFO)).with(printed);
     tracing::subscriber::with_default(subscriber, work)
 }
 
 /// All lines kept so far.
-pub(super) fn lines() -> Vec<Line> {
+pub(super) fn lines() -> Vec<LogLine> {
     LINES.with_borrow(Clone::clone)
 }
 
-struct Keep;
+struct CaptureLayer;
 
-impl<S: Subscriber> Layer<S> for Keep {
+impl<S: Subscriber> Layer<S> for CaptureLayer {
     fn on_event(&self, event: &Event<'_>, _context: Context<'_, S>) {
         if event.metadata().target().starts_with("openraft") {
             return;
         }
-        let mut text = Text::default();
+        let mut text = LogTextVisitor::default();
         event.record(&mut text);
-        let line = Line {
+        let line = LogLine {
             at: Mono::from_nanos(since_start_ns()),
-            machine: gate::machine_name(),
+            machine: process_task::machine_name(),
             level: *event.metadata().level(),
             text: text.message + &text.fields,
         };
@@ -77,12 +78,12 @@ impl<S: Subscriber> Layer<S> for Keep {
 }
 
 #[derive(Default)]
-struct Text {
+struct LogTextVisitor {
     message: String,
     fields: String,
 }
 
-impl Visit for Text {
+impl Visit for LogTextVisitor {
     fn record_debug(&mut self, field: &Field, value: &dyn fmt::Debug) {
         // Writing to a string cannot fail.
         let _infallible = match field.name() {

@@ -11,47 +11,49 @@ use std::task::Waker;
 use std::time::Duration;
 
 use base::{Mono, WallMs};
-use runtime::{Boxed, ByteStream, Gone, Host, Listener, Lock, Net, Parts, Tasks};
+use runtime::{
+    BoxFuture, ByteStream, Host, HostNetwork, HostParts, JoinError, Lock, StreamListener, TaskSpawner,
+};
 use simulation_hooks::Random;
 use tokio::task::AbortHandle;
 
 use super::clock::{MachineClock, ProcessClock};
-use super::disk::{Disk, DiskFaults, PowerLoss, ProcessDisk};
+use super::disk::{DiskFaults, PowerLoss, ProcessDisk, SimDisk};
 use super::entropy::ProcessEntropy;
-use super::gate::{self, Gated};
-use super::leaks::Collector;
-use super::network::{Network, Presence};
+use super::leaks::LeakCollector;
+use super::network::{HostStatus, SimNetwork};
+use super::process_task::{self, ProcessTask};
 
 /// What all machines of a world share.
 #[derive(Debug)]
-pub(super) struct Shared {
+pub(super) struct WorldShared {
     pub(super) seed: u64,
     pub(super) runtime: tokio::runtime::Handle,
-    pub(super) network: Arc<Network>,
-    pub(super) leaks: Arc<Collector>,
+    pub(super) network: Arc<SimNetwork>,
+    pub(super) leaks: Arc<LeakCollector>,
 }
 
 /// A machine of the world: an address, a disk, clocks, and at most one process. Cheap to clone.
 #[derive(Clone, Debug)]
-pub struct Machine(Arc<Core>);
+pub struct Machine(Arc<MachineInner>);
 
 /// What a machine is made of.
-pub(super) struct Core {
+pub(super) struct MachineInner {
     pub(super) name: String,
     pub(super) clock: Arc<MachineClock>,
-    pub(super) shared: Arc<Shared>,
+    pub(super) shared: Arc<WorldShared>,
     address: IpAddr,
-    disk: Arc<Disk>,
-    state: Lock<State>,
+    disk: Arc<SimDisk>,
+    state: Lock<MachineState>,
 }
 
-struct State {
+struct MachineState {
     /// Of the process that runs, or of the last one.
     generation: u64,
     host: Option<Host>,
     /// Tasks that wait for the process to run on, when it is paused.
     paused: Option<Vec<Waker>>,
-    slow: Option<Slow>,
+    slow: Option<SlowCpu>,
     /// Levels of messages that the next process knows more than this release.
     supported_level: u16,
     /// Tasks that wait until the processor of a slow machine is free.
@@ -63,7 +65,7 @@ struct State {
 
 /// A processor that takes longer for everything.
 #[derive(Clone, Copy, Debug)]
-struct Slow {
+struct SlowCpu {
     /// What one turn of a task takes.
     turn: Duration,
     /// When it is done with the turns so far.
@@ -77,7 +79,7 @@ const TURN: Duration = Duration::from_micros(10);
 const GRAIN: Duration = Duration::from_millis(1);
 
 /// Whether a task may run.
-pub(super) enum Admission {
+pub(super) enum TaskAdmission {
     Run,
     Wait,
     /// The same; its machine is to wake it then.
@@ -86,9 +88,9 @@ pub(super) enum Admission {
 }
 
 impl Machine {
-    pub(super) fn new(name: &str, address: IpAddr, clock: MachineClock, shared: Arc<Shared>) -> Self {
+    pub(super) fn new(name: &str, address: IpAddr, clock: MachineClock, shared: Arc<WorldShared>) -> Self {
         let seed = shared.seed;
-        let state = State {
+        let state = MachineState {
             generation: 0,
             host: None,
             paused: None,
@@ -99,12 +101,12 @@ impl Machine {
             next_task: 0,
             stream: Random::for_purpose(seed, &format!("entropy of {name}")),
         };
-        Self(Arc::new(Core {
+        Self(Arc::new(MachineInner {
             name: name.to_owned(),
             clock: Arc::new(clock),
             shared,
             address,
-            disk: Arc::new(Disk::new(Random::for_purpose(seed, &format!("disk of {name}")))),
+            disk: Arc::new(SimDisk::new(Random::for_purpose(seed, &format!("disk of {name}")))),
             state: Lock::new(state),
         }))
     }
@@ -136,7 +138,7 @@ impl Machine {
             state.generation += 1;
             state.generation
         };
-        self.0.shared.network.set_presence(self.0.address, Presence::Up(generation));
+        self.0.shared.network.set_presence(self.0.address, HostStatus::Up(generation));
         let host = Host::from_parts(self.parts(generation));
         let host = host.supporting(self.0.state.lock().supported_level);
         self.0.state.lock().host = Some(host.clone());
@@ -158,26 +160,26 @@ impl Machine {
     ///
     /// # Errors
     /// [`Gone`] when no process runs or it ends before the work does.
-    pub async fn run<F>(&self, name: &'static str, work: F) -> Result<F::Output, Gone>
+    pub async fn run<F>(&self, name: &'static str, work: F) -> Result<F::Output, JoinError>
     where
         F: Future + Send + 'static,
         F::Output: Send + 'static,
     {
         match self.host() {
             Some(host) => host.spawn(name, work).await,
-            None => Err(Gone),
+            None => Err(JoinError),
         }
     }
 
     /// Kills the process as `kill -9` does: its tasks end where they stand, its peers' connections are reset, and
     /// what it wrote stays, synced or not.
     pub fn crash(&self) {
-        self.stop(Presence::Killed);
+        self.stop(HostStatus::Killed);
     }
 
     /// Cuts the power: peers hear nothing, and of what was not synced the disk loses what `loss` says.
     pub fn power_off(&self, loss: PowerLoss) {
-        self.stop(Presence::Off);
+        self.stop(HostStatus::Off);
         self.0.disk.power_off(loss);
     }
 
@@ -208,7 +210,7 @@ impl Machine {
     pub fn slow(&self, times: u64) {
         let waiting = {
             let mut state = self.0.state.lock();
-            state.slow = (times > 0).then(|| Slow {
+            state.slow = (times > 0).then(|| SlowCpu {
                 turn: TURN.saturating_mul(u32::try_from(times).unwrap_or(u32::MAX)),
                 busy_until: Mono::ZERO,
             });
@@ -249,7 +251,7 @@ impl Machine {
         self.0.state.lock().tasks.len()
     }
 
-    fn stop(&self, presence: Presence) {
+    fn stop(&self, presence: HostStatus) {
         let (host, paused, tasks) = {
             let mut state = self.0.state.lock();
             state.generation += 1;
@@ -262,10 +264,10 @@ impl Machine {
         drop((host, paused));
     }
 
-    fn parts(&self, generation: u64) -> Parts {
+    fn parts(&self, generation: u64) -> HostParts {
         let core = &self.0;
         let purpose = format!("entropy of {}, process {generation}", core.name);
-        Parts {
+        HostParts {
             clock: Arc::new(ProcessClock::start(&core.clock)),
             tasks: Arc::new(ProcessTasks { machine: Arc::clone(core), generation }),
             net: Arc::new(ProcessNet {
@@ -283,26 +285,26 @@ impl Machine {
     }
 }
 
-impl Core {
-    pub(super) fn admit(&self, generation: u64, waker: &Waker) -> Admission {
+impl MachineInner {
+    pub(super) fn admit(&self, generation: u64, waker: &Waker) -> TaskAdmission {
         let mut state = self.state.lock();
         if state.generation != generation {
-            return Admission::Gone;
+            return TaskAdmission::Gone;
         }
         if let Some(parked) = &mut state.paused {
             parked.push(waker.clone());
-            return Admission::Wait;
+            return TaskAdmission::Wait;
         }
         let now = self.clock.world();
-        let Some(slow) = &mut state.slow else { return Admission::Run };
+        let Some(slow) = &mut state.slow else { return TaskAdmission::Run };
         if slow.busy_until < now + GRAIN {
             slow.busy_until = slow.busy_until.max(now) + slow.turn;
-            return Admission::Run;
+            return TaskAdmission::Run;
         }
         let free = slow.busy_until;
         state.waiting.push(waker.clone());
         // The first to wait sees to it that all are woken.
-        if state.waiting.len() == 1 { Admission::WaitUntil(free) } else { Admission::Wait }
+        if state.waiting.len() == 1 { TaskAdmission::WaitUntil(free) } else { TaskAdmission::Wait }
     }
 
     /// Wakes the tasks that wait for the processor, at `free`.
@@ -319,7 +321,7 @@ impl Core {
                 task.wake();
             }
         };
-        drop(gate::spawning(|| self.shared.runtime.spawn(waking)));
+        drop(process_task::spawning(|| self.shared.runtime.spawn(waking)));
     }
 
     /// Whether the process of `generation` still runs (or, stopped, nothing was started since).
@@ -341,7 +343,7 @@ impl Core {
     }
 }
 
-impl fmt::Debug for Core {
+impl fmt::Debug for MachineInner {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{} at {}", self.name, self.address)
     }
@@ -349,13 +351,13 @@ impl fmt::Debug for Core {
 
 #[derive(Debug)]
 struct ProcessTasks {
-    machine: Arc<Core>,
+    machine: Arc<MachineInner>,
     generation: u64,
 }
 
-impl Tasks for ProcessTasks {
+impl TaskSpawner for ProcessTasks {
     #[expect(clippy::disallowed_methods, reason = "the door to tasks, in the simulated world")]
-    fn spawn(&self, name: &'static str, work: Boxed<'static, ()>) -> AbortHandle {
+    fn spawn(&self, name: &'static str, work: BoxFuture<'static, ()>) -> AbortHandle {
         let core = &self.machine;
         let id = {
             let mut state = core.state.lock();
@@ -363,8 +365,8 @@ impl Tasks for ProcessTasks {
             state.next_task
         };
         let machine = Arc::clone(core);
-        let gated = Gated { machine, generation: self.generation, id, name, work: Some(work) };
-        let task = gate::spawning(|| core.shared.runtime.spawn(gated)).abort_handle();
+        let gated = ProcessTask { machine, generation: self.generation, id, name, work: Some(work) };
+        let task = process_task::spawning(|| core.shared.runtime.spawn(gated)).abort_handle();
         let mut state = core.state.lock();
         if state.generation == self.generation && !task.is_finished() {
             state.tasks.insert(id, task.clone());
@@ -381,26 +383,26 @@ impl Tasks for ProcessTasks {
 
 #[derive(Debug)]
 struct ProcessNet {
-    network: Arc<Network>,
+    network: Arc<SimNetwork>,
     address: IpAddr,
     generation: u64,
 }
 
-impl Net for ProcessNet {
+impl HostNetwork for ProcessNet {
     fn datagram(&self, at: SocketAddr) -> io::Result<Arc<dyn quinn::AsyncUdpSocket>> {
         Ok(self.network.datagram(self.address, self.generation, at)?)
     }
 
-    fn listen(&self, at: SocketAddr) -> Boxed<'_, io::Result<Box<dyn Listener>>> {
+    fn listen(&self, at: SocketAddr) -> BoxFuture<'_, io::Result<Box<dyn StreamListener>>> {
         let listener = self.network.listen(self.address, self.generation, at);
-        Box::pin(async move { Ok(Box::new(listener?) as Box<dyn Listener>) })
+        Box::pin(async move { Ok(Box::new(listener?) as Box<dyn StreamListener>) })
     }
 
-    fn lookup<'a>(&'a self, host: &'a str, port: u16) -> Boxed<'a, io::Result<Vec<SocketAddr>>> {
+    fn lookup<'a>(&'a self, host: &'a str, port: u16) -> BoxFuture<'a, io::Result<Vec<SocketAddr>>> {
         Box::pin(async move { Ok(vec![SocketAddr::new(self.network.resolve(host)?, port)]) })
     }
 
-    fn connect<'a>(&'a self, host: &'a str, port: u16) -> Boxed<'a, io::Result<ByteStream>> {
+    fn connect<'a>(&'a self, host: &'a str, port: u16) -> BoxFuture<'a, io::Result<ByteStream>> {
         Box::pin(async move {
             let to = SocketAddr::new(self.network.resolve(host)?, port);
             let stream = self.network.connect(self.address, self.generation, to).await?;

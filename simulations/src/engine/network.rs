@@ -21,21 +21,21 @@ use runtime::Lock;
 use simulation_hooks::Random;
 use tokio::sync::Notify;
 
-use super::capture::Capture;
+use super::capture::PacketCapture;
 use super::clock::WorldClock;
-use super::trace::Trace;
+use super::trace::PacketTrace;
 
-use datagram::Inbox;
-pub use link::{Cut, Link, Reorder};
-pub(crate) use link::{Fate, Path};
-use tcp::{Conn, Frame, ListenQueue, Side};
+use datagram::SocketInbox;
+pub use link::{CutMode, Link, Reorder};
+pub(crate) use link::{LinkDecision, LinkState};
+use tcp::{ListenQueue, StreamSide, TcpConnection, TcpFrame};
 
 /// The first port that port 0 takes, as most systems have it.
 const FIRST_FREE_PORT: u16 = 32_768;
 
 /// What runs at an address.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Presence {
+pub(super) enum HostStatus {
     /// The process of this generation.
     Up(u64),
     /// No process, but a kernel that refuses what arrives.
@@ -46,50 +46,50 @@ pub(super) enum Presence {
 
 /// The network of one world.
 #[derive(Debug)]
-pub(super) struct Network {
+pub(super) struct SimNetwork {
     clock: WorldClock,
-    state: Lock<State>,
+    state: Lock<NetworkState>,
     /// Something earlier than the pump waits for may be under way.
     changed: Notify,
 }
 
-struct State {
+struct NetworkState {
     now: Mono,
     random: Random,
     names: BTreeMap<String, IpAddr>,
-    presence: BTreeMap<IpAddr, Presence>,
+    presence: BTreeMap<IpAddr, HostStatus>,
     next_port: BTreeMap<IpAddr, u16>,
-    paths: BTreeMap<(IpAddr, IpAddr), Path<Event>>,
+    paths: BTreeMap<(IpAddr, IpAddr), LinkState<NetworkEvent>>,
     default_link: Link,
-    inboxes: BTreeMap<SocketAddr, Arc<Inbox>>,
+    inboxes: BTreeMap<SocketAddr, Arc<SocketInbox>>,
     listeners: BTreeMap<SocketAddr, ListenQueue>,
-    conns: BTreeMap<u64, Conn>,
+    conns: BTreeMap<u64, TcpConnection>,
     next_conn: u64,
-    events: BinaryHeap<Reverse<Timed>>,
+    events: BinaryHeap<Reverse<TimedEvent>>,
     next_event: u64,
     woken: Vec<Waker>,
-    trace: Trace,
-    capture: Option<Capture>,
+    trace: PacketTrace,
+    capture: Option<PacketCapture>,
 }
 
 /// Something under way.
 #[derive(Debug)]
-enum Event {
+enum NetworkEvent {
     Datagram { from: SocketAddr, to: SocketAddr, bytes: Bytes },
-    Frame { conn: u64, to: Side, frame: Frame },
-    Retry { conn: u64, from: Side },
+    Frame { conn: u64, to: StreamSide, frame: TcpFrame },
+    Retry { conn: u64, from: StreamSide },
 }
 
 #[derive(Debug)]
-struct Timed {
+struct TimedEvent {
     due: Mono,
     sequence: u64,
-    event: Event,
+    event: NetworkEvent,
 }
 
-impl Network {
+impl SimNetwork {
     pub(super) fn new(clock: WorldClock, random: Random) -> Self {
-        let state = State {
+        let state = NetworkState {
             now: Mono::ZERO,
             random,
             names: BTreeMap::new(),
@@ -104,7 +104,7 @@ impl Network {
             events: BinaryHeap::new(),
             next_event: 0,
             woken: Vec::new(),
-            trace: Trace::default(),
+            trace: PacketTrace::default(),
             capture: None,
         };
         Self { clock, state: Lock::new(state), changed: Notify::new() }
@@ -113,7 +113,7 @@ impl Network {
     /// Delivers what is due, for ever.
     pub(super) async fn pump(&self) {
         loop {
-            let next = self.with(State::deliver_due);
+            let next = self.with(NetworkState::deliver_due);
             match next {
                 None => self.changed.notified().await,
                 Some(due) => {
@@ -144,12 +144,12 @@ impl Network {
     }
 
     /// Says what runs at `address` from now on. What the process before it had open ends as that kind of end has it.
-    pub(super) fn set_presence(&self, address: IpAddr, presence: Presence) {
+    pub(super) fn set_presence(&self, address: IpAddr, presence: HostStatus) {
         self.with(|state| {
             state.presence.insert(address, presence);
             state.inboxes.retain(|at, _| at.ip() != address);
             state.listeners.retain(|at, _| at.ip() != address);
-            state.end_streams_of(address, presence != Presence::Off);
+            state.end_streams_of(address, presence != HostStatus::Off);
         });
     }
 
@@ -172,17 +172,17 @@ impl Network {
         self.with(|state| state.default_link = link);
     }
 
-    pub(super) fn take_trace(&self) -> Trace {
+    pub(super) fn take_trace(&self) -> PacketTrace {
         self.with(|state| std::mem::take(&mut state.trace))
     }
 
     /// Keeps packets from now on, `most` bytes of them.
     pub(super) fn capture(&self, most: usize) {
-        self.with(|state| state.capture = Some(Capture::new(most)));
+        self.with(|state| state.capture = Some(PacketCapture::new(most)));
     }
 
     /// What was kept, and the names of addresses.
-    pub(super) fn take_capture(&self) -> Option<(Capture, Vec<(String, IpAddr)>)> {
+    pub(super) fn take_capture(&self) -> Option<(PacketCapture, Vec<(String, IpAddr)>)> {
         self.with(|state| {
             let names = state.names.iter().map(|(name, address)| (name.clone(), *address)).collect();
             Some((state.capture.take()?, names))
@@ -195,7 +195,7 @@ impl Network {
     }
 
     /// Works on the state; tasks that became ready are woken after the lock is free.
-    fn with<T>(&self, work: impl FnOnce(&mut State) -> T) -> T {
+    fn with<T>(&self, work: impl FnOnce(&mut NetworkState) -> T) -> T {
         let (result, woken, changed) = {
             let mut state = self.state.lock();
             state.now = self.clock.now();
@@ -213,7 +213,7 @@ impl Network {
     }
 }
 
-impl State {
+impl NetworkState {
     /// Delivers all events that are due, and says when the next one is.
     fn deliver_due(&mut self) -> Option<Mono> {
         loop {
@@ -223,39 +223,39 @@ impl State {
             }
             if let Some(Reverse(timed)) = self.events.pop() {
                 match timed.event {
-                    Event::Datagram { from, to, bytes } => self.deliver_datagram(from, to, bytes),
-                    Event::Frame { conn, to, frame } => self.deliver_frame(conn, to, frame),
-                    Event::Retry { conn, from } => self.retry(conn, from),
+                    NetworkEvent::Datagram { from, to, bytes } => self.deliver_datagram(from, to, bytes),
+                    NetworkEvent::Frame { conn, to, frame } => self.deliver_frame(conn, to, frame),
+                    NetworkEvent::Retry { conn, from } => self.retry(conn, from),
                 }
             }
         }
     }
 
-    fn schedule(&mut self, due: Mono, event: Event) {
+    fn schedule(&mut self, due: Mono, event: NetworkEvent) {
         let sequence = self.next_event;
         self.next_event += 1;
-        self.events.push(Reverse(Timed { due, sequence, event }));
+        self.events.push(Reverse(TimedEvent { due, sequence, event }));
     }
 
     /// Sends an event over the link between two machines. Says whether it was not lost, as far as the sender's
     /// kernel can ever find out by the lack of an answer.
-    fn transmit(&mut self, from: IpAddr, to: IpAddr, len: usize, event: Event) -> bool {
+    fn transmit(&mut self, from: IpAddr, to: IpAddr, len: usize, event: NetworkEvent) -> bool {
         if from == to {
             self.schedule(self.now, event);
             return true;
         }
         let now = self.now;
         let mut random = self.random;
-        let is_datagram = matches!(event, Event::Datagram { .. });
+        let is_datagram = matches!(event, NetworkEvent::Datagram { .. });
         let fate = self.path(from, to).fate(now, len, is_datagram, &mut random);
         self.random = random;
         match fate {
-            Fate::Lost => return false,
-            Fate::Held => self.path(from, to).hold(event),
-            Fate::Arrives(due) => self.schedule(due, event),
-            Fate::ArrivesTwice(due, again) => {
-                if let Event::Datagram { from, to, bytes } = &event {
-                    let copy = Event::Datagram { from: *from, to: *to, bytes: bytes.clone() };
+            LinkDecision::Lost => return false,
+            LinkDecision::Held => self.path(from, to).hold(event),
+            LinkDecision::Arrives(due) => self.schedule(due, event),
+            LinkDecision::ArrivesTwice(due, again) => {
+                if let NetworkEvent::Datagram { from, to, bytes } = &event {
+                    let copy = NetworkEvent::Datagram { from: *from, to: *to, bytes: bytes.clone() };
                     self.schedule(again, copy);
                 }
                 self.schedule(due, event);
@@ -265,19 +265,19 @@ impl State {
     }
 
     /// Sends on what a link had held back. It cannot be lost any more.
-    fn send_freed(&mut self, from: IpAddr, to: IpAddr, event: Event) {
+    fn send_freed(&mut self, from: IpAddr, to: IpAddr, event: NetworkEvent) {
         let now = self.now;
         let due = self.path(from, to).arrival_of_freed(now);
         self.schedule(due, event);
     }
 
-    fn path(&mut self, from: IpAddr, to: IpAddr) -> &mut Path<Event> {
+    fn path(&mut self, from: IpAddr, to: IpAddr) -> &mut LinkState<NetworkEvent> {
         let link = &self.default_link;
-        self.paths.entry((from, to)).or_insert_with(|| Path::new(link.clone()))
+        self.paths.entry((from, to)).or_insert_with(|| LinkState::new(link.clone()))
     }
 
-    fn presence(&self, address: IpAddr) -> Presence {
-        self.presence.get(&address).copied().unwrap_or(Presence::Off)
+    fn presence(&self, address: IpAddr) -> HostStatus {
+        self.presence.get(&address).copied().unwrap_or(HostStatus::Off)
     }
 
     /// The address and port to bind for a machine that asked for `at`.
@@ -313,27 +313,27 @@ fn at_machine(machine: IpAddr, at: SocketAddr) -> SocketAddr {
     if at.ip().is_loopback() || at.ip().is_unspecified() { SocketAddr::new(machine, at.port()) } else { at }
 }
 
-impl std::fmt::Debug for State {
+impl std::fmt::Debug for NetworkState {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("State").field("now", &self.now).field("trace", &self.trace).finish_non_exhaustive()
     }
 }
 
-impl PartialEq for Timed {
+impl PartialEq for TimedEvent {
     fn eq(&self, other: &Self) -> bool {
         self.cmp(other) == Ordering::Equal
     }
 }
 
-impl Eq for Timed {}
+impl Eq for TimedEvent {}
 
-impl PartialOrd for Timed {
+impl PartialOrd for TimedEvent {
     fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
         Some(self.cmp(other))
     }
 }
 
-impl Ord for Timed {
+impl Ord for TimedEvent {
     fn cmp(&self, other: &Self) -> Ordering {
         (self.due, self.sequence).cmp(&(other.due, other.sequence))
     }

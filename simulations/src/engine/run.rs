@@ -14,12 +14,12 @@ use thiserror::Error;
 use tokio::runtime::{Builder, Handle, RngSeed, Runtime};
 
 use super::clock::WorldClock;
-use super::gate::{self, MONO_START_NS};
-use super::leaks::{Collector, Leaks};
+use super::leaks::{LeakCollector, Leaks};
 use super::log;
-use super::machine::Shared;
-use super::network::Network;
-use super::trace::Trace;
+use super::machine::WorldShared;
+use super::network::SimNetwork;
+use super::process_task::{self, MONO_START_NS};
+use super::trace::PacketTrace;
 use super::world::World;
 
 /// Stack of a scenario's thread: everything runs on it, unoptimized futures included.
@@ -27,7 +27,7 @@ const STACK: usize = 64 << 20;
 
 /// How to run a scenario.
 #[derive(Clone, Debug)]
-pub struct Options {
+pub struct EngineOptions {
     /// Decides everything that is drawn.
     pub seed: u64,
     /// The longest that the scenario may take, in simulated time.
@@ -38,7 +38,7 @@ pub struct Options {
     pub capture: Option<usize>,
 }
 
-impl Options {
+impl EngineOptions {
     /// The options of `seed`: ten simulated minutes at most, no log.
     #[must_use]
     pub const fn seed(seed: u64) -> Self {
@@ -48,22 +48,22 @@ impl Options {
 
 /// What a run gave.
 #[derive(Debug)]
-pub struct Report<T> {
+pub struct EngineReport<T> {
     /// What the scenario returned.
     pub value: T,
     /// Its history.
-    pub trace: Trace,
+    pub trace: PacketTrace,
     /// Simulated time it took.
     pub took: Duration,
     /// Entropy that hosts drew through the C library, in draws.
     pub draws: u64,
     /// The packets, where they were to be kept.
-    pub captured: Option<Captured>,
+    pub captured: Option<CaptureFile>,
 }
 
 /// Packets of a run.
 #[derive(Clone, Debug)]
-pub struct Captured {
+pub struct CaptureFile {
     /// As a pcapng file.
     pub file: Vec<u8>,
     /// How many found no room in it.
@@ -72,7 +72,7 @@ pub struct Captured {
 
 /// Why a run does not count.
 #[derive(Debug, Error)]
-pub enum Failure {
+pub enum EngineError {
     /// The scenario was not over in time.
     #[error("seed {seed}: not over after {} simulated seconds", .limit.as_secs())]
     Late {
@@ -112,9 +112,9 @@ pub enum Failure {
 /// Runs a scenario on a thread of its own. A panic of the scenario itself goes on in the caller.
 ///
 /// # Errors
-/// [`Failure`] when the scenario was too slow or something went past its hosts.
+/// [`EngineError`] when the scenario was too slow or something went past its hosts.
 #[expect(clippy::disallowed_methods, reason = "a scenario's thread is the world that its hosts live in")]
-pub fn run<S, F>(options: &Options, scenario: S) -> Result<Report<F::Output>, Failure>
+pub fn run<S, F>(options: &EngineOptions, scenario: S) -> Result<EngineReport<F::Output>, EngineError>
 where
     S: FnOnce(World) -> F + Send + 'static,
     F: Future,
@@ -123,15 +123,15 @@ where
     let options = options.clone();
     let work = move || log::kept(options.log.as_deref(), || on_this_thread(&options, scenario));
     let thread = thread::Builder::new().name("scenario".to_owned()).stack_size(STACK);
-    let joined = thread.spawn(work).map_err(Failure::Thread)?.join();
+    let joined = thread.spawn(work).map_err(EngineError::Thread)?.join();
     joined.unwrap_or_else(|panic: Box<dyn Any + Send>| std::panic::resume_unwind(panic))
 }
 
 /// Runs a scenario twice and demands the same history, byte for byte.
 ///
 /// # Errors
-/// [`Failure`] of either run, or where they differ.
-pub fn run_twice<S, F>(options: &Options, scenario: S) -> Result<Report<F::Output>, Failure>
+/// [`EngineError`] of either run, or where they differ.
+pub fn run_twice<S, F>(options: &EngineOptions, scenario: S) -> Result<EngineReport<F::Output>, EngineError>
 where
     S: Fn(World) -> F + Clone + Send + 'static,
     F: Future,
@@ -141,7 +141,7 @@ where
     let second = run(options, scenario)?;
     match first.trace.first_difference(&second.trace) {
         None => Ok(first),
-        Some((index, one, other)) => Err(Failure::Diverged {
+        Some((index, one, other)) => Err(EngineError::Diverged {
             seed: options.seed,
             index,
             first: format!("{one:?}"),
@@ -150,26 +150,26 @@ where
     }
 }
 
-fn on_this_thread<S, F>(options: &Options, scenario: S) -> Result<Report<F::Output>, Failure>
+fn on_this_thread<S, F>(options: &EngineOptions, scenario: S) -> Result<EngineReport<F::Output>, EngineError>
 where
     S: FnOnce(World) -> F,
     F: Future,
 {
     let seed = options.seed;
     enter_simulation(seed);
-    let leaks = Arc::new(Collector::default());
-    let runtime = paused_runtime(seed, Arc::clone(&leaks)).map_err(Failure::Runtime)?;
+    let leaks = Arc::new(LeakCollector::default());
+    let runtime = paused_runtime(seed, Arc::clone(&leaks)).map_err(EngineError::Runtime)?;
     let run = world_of(options, Arc::clone(&leaks), scenario);
     simulation_hooks::forget_draws();
     let (ended, trace, captured, took) = runtime.block_on(run);
     let draws = simulation_hooks::draws();
     drop(runtime);
     let leaks = leaks.with_draws(draws.stray);
-    let value = ended.ok_or(Failure::Late { seed, limit: options.limit })?;
+    let value = ended.ok_or(EngineError::Late { seed, limit: options.limit })?;
     if leaks.is_empty() {
-        Ok(Report { value, trace, took, draws: draws.hosted, captured })
+        Ok(EngineReport { value, trace, took, draws: draws.hosted, captured })
     } else {
-        Err(Failure::Leaked { seed, leaks })
+        Err(EngineError::Leaked { seed, leaks })
     }
 }
 
@@ -182,14 +182,14 @@ fn enter_simulation(seed: u64) {
     let _seeded = RandomState::new().hash_one(seed);
 }
 
-fn paused_runtime(seed: u64, leaks: Arc<Collector>) -> std::io::Result<Runtime> {
+fn paused_runtime(seed: u64, leaks: Arc<LeakCollector>) -> std::io::Result<Runtime> {
     let mut builder = Builder::new_current_thread();
     builder
         .enable_time()
         .start_paused(true)
         .rng_seed(RngSeed::from_bytes(&Random::for_purpose(seed, "scheduler").draw().to_le_bytes()))
         .on_task_spawn(move |task| {
-            if !gate::is_spawning() {
+            if !process_task::is_spawning() {
                 leaks.task(task.spawned_at().to_string());
             }
         });
@@ -198,10 +198,10 @@ fn paused_runtime(seed: u64, leaks: Arc<Collector>) -> std::io::Result<Runtime> 
 
 #[expect(clippy::disallowed_methods, reason = "the network's pump stands outside of every host")]
 async fn world_of<S, F>(
-    options: &Options,
-    leaks: Arc<Collector>,
+    options: &EngineOptions,
+    leaks: Arc<LeakCollector>,
     scenario: S,
-) -> (Option<F::Output>, Trace, Option<Captured>, Duration)
+) -> (Option<F::Output>, PacketTrace, Option<CaptureFile>, Duration)
 where
     S: FnOnce(World) -> F,
     F: Future,
@@ -209,13 +209,13 @@ where
     let (seed, limit) = (options.seed, options.limit);
     let clock = WorldClock::start();
     let runtime = Handle::current();
-    let network = Arc::new(Network::new(clock, Random::for_purpose(seed, "network")));
+    let network = Arc::new(SimNetwork::new(clock, Random::for_purpose(seed, "network")));
     if let Some(most) = options.capture {
         network.capture(most);
     }
     let pumped = Arc::clone(&network);
-    let pump = gate::spawning(|| runtime.spawn(async move { pumped.pump().await }));
-    let shared = Shared { seed, runtime, network: Arc::clone(&network), leaks };
+    let pump = process_task::spawning(|| runtime.spawn(async move { pumped.pump().await }));
+    let shared = WorldShared { seed, runtime, network: Arc::clone(&network), leaks };
     let world = World::new(clock, Arc::new(shared));
     let ended = tokio::select! {
         biased;
@@ -228,7 +228,7 @@ where
     pump.abort();
     let captured = network.take_capture().map(|(capture, names)| {
         let (file, left_out) = (capture.file(&names), capture.left_out());
-        Captured { file, left_out }
+        CaptureFile { file, left_out }
     });
     (ended, network.take_trace(), captured, clock.now().since(Mono::ZERO))
 }

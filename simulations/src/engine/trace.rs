@@ -10,7 +10,7 @@ const SPREAD: u64 = 0x5851_f42d_4c95_7f2d;
 
 /// One packet sent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Packet {
+pub struct TracedPacket {
     /// When it was sent.
     pub at: Mono,
     /// From where.
@@ -25,13 +25,13 @@ pub struct Packet {
 
 /// Every packet sent in a run, in order.
 #[derive(Clone, Default, PartialEq, Eq)]
-pub struct Trace {
-    packets: Vec<Packet>,
+pub struct PacketTrace {
+    packets: Vec<TracedPacket>,
     hash: u64,
     bytes: u64,
 }
 
-impl Trace {
+impl PacketTrace {
     /// The hash of the whole history.
     #[must_use]
     pub const fn hash(&self) -> u64 {
@@ -40,7 +40,7 @@ impl Trace {
 
     /// All packets, in the order they were sent.
     #[must_use]
-    pub fn packets(&self) -> &[Packet] {
+    pub fn packets(&self) -> &[TracedPacket] {
         &self.packets
     }
 
@@ -52,7 +52,10 @@ impl Trace {
 
     /// The first packet at which two histories differ, as each of them has it.
     #[must_use]
-    pub fn first_difference(&self, other: &Self) -> Option<(usize, Option<Packet>, Option<Packet>)> {
+    pub fn first_difference(
+        &self,
+        other: &Self,
+    ) -> Option<(usize, Option<TracedPacket>, Option<TracedPacket>)> {
         let same =
             self.packets.iter().zip(&other.packets).take_while(|(mine, theirs)| mine == theirs).count();
         match (self.packets.get(same).copied(), other.packets.get(same).copied()) {
@@ -80,7 +83,7 @@ impl Trace {
             self.mix(u64::from_le_bytes(word));
         }
         self.bytes = self.bytes.saturating_add(bytes.len() as u64);
-        self.packets.push(Packet { at, from, to, len: bytes.len(), hash: self.hash });
+        self.packets.push(TracedPacket { at, from, to, len: bytes.len(), hash: self.hash });
     }
 
     fn mix_end(&mut self, end: SocketAddr) {
@@ -99,7 +102,7 @@ impl Trace {
     }
 }
 
-impl fmt::Debug for Trace {
+impl fmt::Debug for PacketTrace {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{:016x} of {} packets, {} bytes", self.hash, self.packets.len(), self.bytes)
     }
@@ -113,7 +116,7 @@ mod tests {
     fn a_changed_byte_or_time_is_found_where_it_happened() {
         let ends = ("10.0.0.1:1".parse().unwrap(), "10.0.0.2:2".parse().unwrap());
         let of = |second: &[u8], at: u64| {
-            let mut trace = Trace::default();
+            let mut trace = PacketTrace::default();
             trace.record(Mono::ZERO, ends, 0, b"first");
             trace.record(Mono::from_nanos(at), ends, 0, second);
             trace

@@ -5,13 +5,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use base::Mono;
-use runtime::{Clock, Lock};
+use runtime::{HostClock, Lock};
 use simulation_hooks::Random;
 
 use super::clock::{MachineClock, WorldClock};
-use super::log::{self, Line};
-use super::machine::{Machine, Shared};
-use super::network::{Cut, Link};
+use super::log::{self, LogLine};
+use super::machine::{Machine, WorldShared};
+use super::network::{CutMode, Link};
 
 /// Where machines' addresses start; each machine takes the next one.
 const FIRST_ADDRESS: u32 = Ipv4Addr::new(10, 0, 0, 1).to_bits();
@@ -20,12 +20,12 @@ const FIRST_ADDRESS: u32 = Ipv4Addr::new(10, 0, 0, 1).to_bits();
 #[derive(Clone, Debug)]
 pub struct World {
     clock: WorldClock,
-    shared: Arc<Shared>,
+    shared: Arc<WorldShared>,
     machines: Arc<Lock<Vec<Machine>>>,
 }
 
 impl World {
-    pub(super) fn new(clock: WorldClock, shared: Arc<Shared>) -> Self {
+    pub(super) fn new(clock: WorldClock, shared: Arc<WorldShared>) -> Self {
         Self { clock, shared, machines: Arc::default() }
     }
 
@@ -60,7 +60,7 @@ impl World {
 
     /// The clock that shows it.
     #[must_use]
-    pub fn clock(&self) -> Arc<dyn Clock> {
+    pub fn clock(&self) -> Arc<dyn HostClock> {
         Arc::new(self.clock)
     }
 
@@ -86,12 +86,12 @@ impl World {
     }
 
     /// Cuts every link from `from` to `to`, one way.
-    pub fn cut(&self, from: &[Machine], to: &[Machine], cut: Cut) {
+    pub fn cut(&self, from: &[Machine], to: &[Machine], cut: CutMode) {
         self.between(from, to, |link| link.cut = Some(cut));
     }
 
     /// Cuts every link between two sets of machines, both ways.
-    pub fn partition(&self, one: &[Machine], other: &[Machine], cut: Cut) {
+    pub fn partition(&self, one: &[Machine], other: &[Machine], cut: CutMode) {
         self.cut(one, other, cut);
         self.cut(other, one, cut);
     }
@@ -110,7 +110,7 @@ impl World {
 
     /// What machines logged so far, at `info` or above.
     #[must_use]
-    pub fn log(&self) -> Vec<Line> {
+    pub fn log(&self) -> Vec<LogLine> {
         log::lines()
     }
 

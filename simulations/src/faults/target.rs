@@ -10,7 +10,7 @@ use crate::scenario::Scenario;
 /// Whom a fault strikes. Written as in the comments.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
-pub enum Target {
+pub enum FaultTarget {
     /// The machine of that name.
     Machine(String),
     /// `leader`: central's leader.
@@ -42,21 +42,21 @@ pub enum Target {
 }
 
 /// Words without a name in them.
-const WORDS: [(&str, Target); 11] = [
-    ("leader", Target::Leader),
-    ("follower", Target::Follower),
-    ("followers", Target::Followers),
-    ("any:central", Target::AnyCentral),
-    ("any:edge", Target::AnyEdge),
-    ("any:model", Target::AnyModel),
-    ("all:central", Target::AllCentrals),
-    ("all:edge", Target::AllEdges),
-    ("all:model", Target::AllModels),
-    ("leader-region", Target::LeaderRegion),
-    ("everybody", Target::Everybody),
+const WORDS: [(&str, FaultTarget); 11] = [
+    ("leader", FaultTarget::Leader),
+    ("follower", FaultTarget::Follower),
+    ("followers", FaultTarget::Followers),
+    ("any:central", FaultTarget::AnyCentral),
+    ("any:edge", FaultTarget::AnyEdge),
+    ("any:model", FaultTarget::AnyModel),
+    ("all:central", FaultTarget::AllCentrals),
+    ("all:edge", FaultTarget::AllEdges),
+    ("all:model", FaultTarget::AllModels),
+    ("leader-region", FaultTarget::LeaderRegion),
+    ("everybody", FaultTarget::Everybody),
 ];
 
-impl Target {
+impl FaultTarget {
     /// Whether the scenario has what it names.
     ///
     /// # Errors
@@ -87,7 +87,7 @@ impl Target {
     }
 }
 
-impl Target {
+impl FaultTarget {
     /// Whether it is one central node.
     pub(crate) fn is_central(&self, scenario: &Scenario) -> bool {
         match self {
@@ -98,7 +98,7 @@ impl Target {
     }
 }
 
-impl FromStr for Target {
+impl FromStr for FaultTarget {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
@@ -116,7 +116,7 @@ impl FromStr for Target {
     }
 }
 
-impl fmt::Display for Target {
+impl fmt::Display for FaultTarget {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Machine(name) => f.write_str(name),
@@ -130,7 +130,7 @@ impl fmt::Display for Target {
     }
 }
 
-impl TryFrom<String> for Target {
+impl TryFrom<String> for FaultTarget {
     type Error = String;
 
     fn try_from(text: String) -> Result<Self, String> {
@@ -138,8 +138,8 @@ impl TryFrom<String> for Target {
     }
 }
 
-impl From<Target> for String {
-    fn from(target: Target) -> Self {
+impl From<FaultTarget> for String {
+    fn from(target: FaultTarget) -> Self {
         target.to_string()
     }
 }
@@ -151,8 +151,8 @@ mod tests {
     #[test]
     fn every_word_reads_back_as_it_was_written() {
         for text in WORDS.iter().map(|(word, _)| *word).chain(["edge-eu-2", "region:us", "edges:us"]) {
-            assert_eq!(text.parse::<Target>().unwrap().to_string(), text);
+            assert_eq!(text.parse::<FaultTarget>().unwrap().to_string(), text);
         }
-        assert!("all:cats".parse::<Target>().is_err());
+        assert!("all:cats".parse::<FaultTarget>().is_err());
     }
 }

@@ -6,23 +6,23 @@ use std::time::Duration;
 
 use base::Mono;
 
-use super::{Figures, LOSSES, is_out_of_budget, is_served, lost_regions, millis};
+use super::{LOSSES, RunMetrics, is_out_of_budget, is_served, lost_regions, millis};
 use crate::evidence::Evidence;
-use crate::history::{Call, CallOutcome, Struck};
+use crate::history::{CallOutcome, InjectedFault, ObservedCall};
 
 /// A call that ends within this after the loss did not hang.
 const AT_ONCE: Duration = Duration::from_secs(1);
 
 /// Machines that were lost for a time.
 #[derive(Debug)]
-struct Loss<'a> {
-    struck: &'a Struck,
+struct Outage<'a> {
+    struck: &'a InjectedFault,
     until: Mono,
     /// Regions whose edges were all among them, and whose callers could go elsewhere.
     regions: BTreeSet<String>,
 }
 
-impl Figures {
+impl RunMetrics {
     /// Adds what `evidence` tells of callers.
     pub(super) fn count_callers(&mut self, evidence: &Evidence) {
         let end = evidence.history.phase("finish").unwrap_or(Mono::ZERO);
@@ -30,15 +30,15 @@ impl Figures {
         for struck in evidence.history.struck.iter().filter(|struck| LOSSES.contains(&struck.what)) {
             let lost = lost.iter().filter(|lost| lost.0.id == struck.id && struck.what != "cut_region");
             let regions = lost.map(|(_struck, region, _until)| region.clone()).collect();
-            let loss = Loss { struck, until: struck.healed.unwrap_or(end), regions };
+            let loss = Outage { struck, until: struck.healed.unwrap_or(end), regions };
             let models = loss.models_elsewhere(evidence);
             let calls = evidence.history.ordinary_calls().filter(|call| models.contains(&call.model));
             self.count_loss(&loss, &calls.collect::<Vec<_>>());
         }
     }
 
-    fn count_loss(&mut self, loss: &Loss<'_>, calls: &[&Call]) {
-        let counts = |call: &Call| call.outcome != CallOutcome::HungUp && !is_out_of_budget(call);
+    fn count_loss(&mut self, loss: &Outage<'_>, calls: &[&ObservedCall]) {
+        let counts = |call: &ObservedCall| call.outcome != CallOutcome::HungUp && !is_out_of_budget(call);
         let meanwhile = calls.iter().filter(|call| loss.stood(call.started) && counts(call));
         for call in meanwhile {
             let share =
@@ -61,7 +61,7 @@ impl Figures {
     }
 }
 
-impl Loss<'_> {
+impl Outage<'_> {
     fn stood(&self, at: Mono) -> bool {
         (self.struck.at..self.until).contains(&at)
     }
@@ -74,14 +74,14 @@ impl Loss<'_> {
     }
 
     /// How long a call that was open hung at a lost edge.
-    fn hung(&self, call: &Call) -> Option<Duration> {
+    fn hung(&self, call: &ObservedCall) -> Option<Duration> {
         let was_open = call.started < self.struck.at && self.struck.machines.contains(&call.edge);
         let after = call.ended?.since(self.struck.at);
         (was_open && after > AT_ONCE).then_some(after)
     }
 
     /// When another edge answered, after the loss.
-    fn answered_elsewhere(&self, call: &Call) -> Option<Duration> {
+    fn answered_elsewhere(&self, call: &ObservedCall) -> Option<Duration> {
         let at = call.first_byte.or(call.ended).filter(|at| self.stood(*at))?;
         let is_elsewhere = !self.struck.machines.contains(&call.edge);
         (is_served(call) && is_elsewhere).then(|| at.since(self.struck.at))
@@ -102,7 +102,7 @@ mod tests {
         evidence.history.phases.push((at(9_000), "finish"));
         evidence.history.calls.clear();
         evidence.history.struck.push(struck("lose_region", "edge-eu", 1_000));
-        let one = |region: &str, edge: &str, started, first: u64, outcome| Call {
+        let one = |region: &str, edge: &str, started, first: u64, outcome| ObservedCall {
             caller: format!("caller-{region}"),
             region: region.to_owned(),
             edge: edge.to_owned(),
@@ -114,18 +114,24 @@ mod tests {
         };
         evidence.history.calls.extend([
             one("eu", "edge-eu", 900, 1_100, CallOutcome::Complete),
-            Call {
+            ObservedCall {
                 caller: "hung".into(),
                 ended: Some(at(7_000)),
                 ..one("eu", "edge-eu", 900, 990, CallOutcome::Broken)
             },
-            Call { caller: "hung".into(), ..one("eu", "edge-us", 7_100, 7_200, CallOutcome::Complete) },
+            ObservedCall {
+                caller: "hung".into(),
+                ..one("eu", "edge-us", 7_100, 7_200, CallOutcome::Complete)
+            },
             one("eu", "edge-us", 1_200, 2_400, CallOutcome::Complete),
             one("eu", "edge-us", 2_500, 2_600, CallOutcome::HungUp),
             one("us", "edge-us", 1_300, 1_400, CallOutcome::Broken),
-            Call { model: "gone".to_owned(), ..one("us", "edge-us", 1_300, 1_400, CallOutcome::Refused) },
+            ObservedCall {
+                model: "gone".to_owned(),
+                ..one("us", "edge-us", 1_300, 1_400, CallOutcome::Refused)
+            },
         ]);
-        let figures = Figures::of(&evidence);
+        let figures = RunMetrics::of(&evidence);
         assert_eq!(figures.moved, [1_400]);
         assert_eq!(figures.hung, [6_000]);
         assert_eq!(figures.inside, (2, 0), "who hung up is left aside");

@@ -11,7 +11,7 @@ use base::Mono;
 use super::current::{WITHIN, is_well, most_centrals_are_well};
 use super::{Violation, violation};
 use crate::evidence::Evidence;
-use crate::history::{Adjustment, Call, CallOutcome, Served, Terms, WriteOutcome};
+use crate::history::{Adjustment, CallOutcome, ObjectSettings, ObservedCall, ServedRequest, WriteOutcome};
 
 /// Where nobody was struck, a change is pushed within a second (design.md §1), and the node that acts on it was decided
 /// on before the request is noted.
@@ -23,7 +23,7 @@ pub(super) fn judge(evidence: &Evidence) -> Vec<Violation> {
     if history.adjustments.is_empty() {
         return found;
     }
-    let mut slowed: BTreeMap<&str, Vec<&Call>> = BTreeMap::new();
+    let mut slowed: BTreeMap<&str, Vec<&ObservedCall>> = BTreeMap::new();
     for call in history.calls.iter().filter(|call| call.bound) {
         let (Some(sent), Some(head)) = (call.sent, call.head) else { continue };
         let terms: Vec<_> = possible(evidence, &call.edge, (sent, head), &KEY).collect();
@@ -52,12 +52,12 @@ pub(super) fn judge(evidence: &Evidence) -> Vec<Violation> {
     found
 }
 
-const KEY: Terms = Terms::Key { only: None, limited: false };
-const PROVIDER: Terms = Terms::Provider { server: String::new(), credential: "" };
+const KEY: ObjectSettings = ObjectSettings::Key { only: None, limited: false };
+const PROVIDER: ObjectSettings = ObjectSettings::Provider { server: String::new(), credential: "" };
 
 /// Whether a call may have ended so under these terms.
-fn agrees(terms: &Terms, call: &Call) -> bool {
-    let Terms::Key { only, limited } = terms else { return false };
+fn agrees(terms: &ObjectSettings, call: &ObservedCall) -> bool {
+    let ObjectSettings::Key { only, limited } = terms else { return false };
     let is_listed = only.as_ref().is_none_or(|only| *only == call.model);
     match (call.outcome, call.code.as_deref()) {
         (CallOutcome::Complete, _) => is_listed,
@@ -68,20 +68,20 @@ fn agrees(terms: &Terms, call: &Call) -> bool {
     }
 }
 
-const fn is_limited(terms: &Terms) -> bool {
-    matches!(terms, Terms::Key { limited: true, .. })
+const fn is_limited(terms: &ObjectSettings) -> bool {
+    matches!(terms, ObjectSettings::Key { limited: true, .. })
 }
 
 /// Whether so many calls were let in within a second. A limit lets the calls of a second in at once, so that two are
 /// right.
-fn is_crowd(calls: &[&Call]) -> bool {
+fn is_crowd(calls: &[&ObservedCall]) -> bool {
     let first = calls.iter().filter_map(|call| call.sent).min();
     let last = calls.iter().filter_map(|call| call.head).max();
     first.zip(last).is_some_and(|(first, last)| last.since(first) < Duration::from_secs(1))
 }
 
-fn is_at(terms: &Terms, served: &Served, key: &str) -> bool {
-    matches!(terms, Terms::Provider { server, credential } if *server == served.server && *credential == key)
+fn is_at(terms: &ObjectSettings, served: &ServedRequest, key: &str) -> bool {
+    matches!(terms, ObjectSettings::Provider { server, credential } if *server == served.server && *credential == key)
 }
 
 /// Terms of the object of `like` that may have been in force at `machine` at some time of `when`.
@@ -89,8 +89,8 @@ fn possible<'a>(
     evidence: &'a Evidence,
     machine: &str,
     (from, until): (Mono, Mono),
-    like: &Terms,
-) -> impl Iterator<Item = &'a Terms> + use<'a> {
+    like: &ObjectSettings,
+) -> impl Iterator<Item = &'a ObjectSettings> + use<'a> {
     let all = evidence.history.adjustments.iter();
     let all: Vec<&Adjustment> = all.filter(|one| one.terms.is_of_same(like)).collect();
     let holds = |one: &&Adjustment| {
@@ -123,18 +123,24 @@ mod tests {
     use super::*;
     use crate::invariants::samples::{at, call, evidence, served, struck};
 
-    fn adjustment(terms: Terms, ended: u64) -> Adjustment {
+    fn adjustment(terms: ObjectSettings, ended: u64) -> Adjustment {
         let outcome = WriteOutcome::Acked(1);
         Adjustment { terms, started: at(ended - 5), ended: Some(at(ended)), outcome }
     }
 
-    fn bound(ms: u64, model: &str) -> Call {
-        Call { bound: true, model: model.into(), sent: Some(at(ms)), head: Some(at(ms + 5)), ..call() }
+    fn bound(ms: u64, model: &str) -> ObservedCall {
+        ObservedCall {
+            bound: true,
+            model: model.into(),
+            sent: Some(at(ms)),
+            head: Some(at(ms + 5)),
+            ..call()
+        }
     }
 
     fn restricted_at_1000() -> Evidence {
         let mut evidence = evidence();
-        let only = Terms::Key { only: Some("chat".into()), limited: false };
+        let only = ObjectSettings::Key { only: Some("chat".into()), limited: false };
         evidence.history.adjustments = vec![adjustment(KEY, 10), adjustment(only, 1_000)];
         evidence
     }
@@ -156,7 +162,7 @@ mod tests {
     #[test]
     fn a_refusal_that_no_terms_ask_for_is_found() {
         let mut evidence = restricted_at_1000();
-        let refused = |code: &str, ms| Call {
+        let refused = |code: &str, ms| ObservedCall {
             outcome: CallOutcome::Refused,
             code: Some(code.into()),
             ..bound(ms, "far")
@@ -170,7 +176,7 @@ mod tests {
     #[test]
     fn three_answers_within_the_second_of_a_limit_of_one_are_found() {
         let mut evidence = evidence();
-        let limited = Terms::Key { only: None, limited: true };
+        let limited = ObjectSettings::Key { only: None, limited: true };
         evidence.history.adjustments = vec![adjustment(KEY, 10), adjustment(limited, 1_000)];
         evidence.history.calls = [3_500, 4_200, 4_490].map(|ms| bound(ms, "chat")).into();
         assert_eq!(judge(&evidence), [], "the first may have come before the limit");
@@ -181,9 +187,9 @@ mod tests {
     #[test]
     fn a_provider_that_is_asked_where_it_was_is_found() {
         let mut evidence = evidence();
-        let provider = |server: &str| Terms::Provider { server: server.into(), credential: "sk-1" };
+        let provider = |server: &str| ObjectSettings::Provider { server: server.into(), credential: "sk-1" };
         evidence.history.adjustments = vec![adjustment(provider("a"), 10), adjustment(provider("b"), 1_000)];
-        let asked = |ms, server: &str, key: &str| Served {
+        let asked = |ms, server: &str, key: &str| ServedRequest {
             server: server.into(),
             by: Some("central-eu".into()),
             credential: Some(key.into()),

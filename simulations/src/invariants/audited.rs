@@ -5,22 +5,22 @@
 use super::levels::rows;
 use super::{Violation, violation};
 use crate::evidence::Evidence;
-use crate::history::{Served, ServedEnd};
-use crate::scenario::{Level, Of, Unit};
+use crate::history::{ServedEnd, ServedRequest};
+use crate::scenario::{BudgetOwner, BudgetSpec, BudgetUnit};
 
 pub(super) fn judge(evidence: &Evidence) -> Vec<Violation> {
     let levels = evidence.facts.levels.iter().filter(|level| !level.soft && evidence.ledger.is_some());
     levels.filter_map(|level| audit(evidence, level)).collect()
 }
 
-fn audit(evidence: &Evidence, level: &Level) -> Option<Violation> {
-    let Of::Provider(provider) = &level.of else { return None };
-    let amount = |served: &Served| {
+fn audit(evidence: &Evidence, level: &BudgetSpec) -> Option<Violation> {
+    let BudgetOwner::Provider(provider) = &level.of else { return None };
+    let amount = |served: &ServedRequest| {
         let (input, output) = served.told.unwrap_or((served.input, served.output));
         match level.unit {
-            Unit::Requests => 1,
-            Unit::Tokens => input + output,
-            Unit::Usd => evidence.cost(&served.model, (input, output)),
+            BudgetUnit::Requests => 1,
+            BudgetUnit::Tokens => input + output,
+            BudgetUnit::Usd => evidence.cost(&served.model, (input, output)),
         }
     };
     let served = evidence.history.served.iter().filter(|served| served.server == *provider);
@@ -33,7 +33,7 @@ fn audit(evidence: &Evidence, level: &Level) -> Option<Violation> {
 }
 
 /// A provider bills neither what it refused or broke off itself, nor what it died over.
-fn is_billed(evidence: &Evidence, served: &Served) -> bool {
+fn is_billed(evidence: &Evidence, served: &ServedRequest) -> bool {
     let mut deaths = evidence.struck(&served.server, &["crash", "power_off", "lose_region"]);
     match served.end {
         ServedEnd::Complete | ServedEnd::Empty | ServedEnd::Open => true,
@@ -52,10 +52,10 @@ mod tests {
     #[test]
     fn an_attempt_that_was_given_up_and_charged_to_nobody_is_found() {
         let mut evidence = evidence();
-        evidence.facts.levels = vec![Level { of: Of::Provider(served().server), ..level() }];
+        evidence.facts.levels = vec![BudgetSpec { of: BudgetOwner::Provider(served().server), ..level() }];
         let row = &mut evidence.ledger.as_mut().unwrap().rows[0];
         (row.budget, row.receipts) = ("one".parse().unwrap(), Amount(1));
-        evidence.history.served.push(Served { end: ServedEnd::Status(429), ..served() });
+        evidence.history.served.push(ServedRequest { end: ServedEnd::Status(429), ..served() });
         assert_eq!(judge(&evidence), []);
         evidence.history.served[1].end = ServedEnd::Left;
         assert!(judge(&evidence)[0].what.ends_with("bills 2, and 1 was taken from one"));

@@ -2,11 +2,11 @@
 //! model servers told of answered calls (design.md §4 "billed exactly once"). The calls of a life of an edge that ended
 //! are covered by its crash charge.
 
-use central::api::{Ledger, LedgerRow};
+use central::api::{LedgerResponse, LedgerRow};
 
 use super::{Violation, violation};
-use crate::evidence::{Evidence, Record};
-use crate::history::{Call, CallOutcome, ServedEnd};
+use crate::evidence::{EdgeRecord, Evidence};
+use crate::history::{CallOutcome, ObservedCall, ServedEnd};
 
 pub(super) fn judge(evidence: &Evidence) -> Vec<Violation> {
     let Some(ledger) = &evidence.ledger else { return Vec::new() };
@@ -42,7 +42,7 @@ pub(super) fn is_exact(evidence: &Evidence) -> bool {
 }
 
 /// Receipts, crash charges and what is on its way, of the strict tenant's own budget.
-fn settled(evidence: &Evidence, ledger: &Ledger) -> (u128, u128, u128) {
+fn settled(evidence: &Evidence, ledger: &LedgerResponse) -> (u128, u128, u128) {
     let sum = |part: fn(&LedgerRow) -> u64| own(evidence, ledger).map(|row| u128::from(part(row))).sum();
     (sum(|row| row.receipts.0), sum(|row| row.crash.0), sum(|row| row.settling.0))
 }
@@ -54,19 +54,21 @@ fn recorded(evidence: &Evidence) -> u128 {
 
 fn an_edge_is_cut_off(evidence: &Evidence) -> bool {
     let broken = evidence.facts.broken.iter();
-    broken.filter_map(|name| evidence.facts.machines.get(name)).any(|kind| *kind == crate::faults::Kind::Edge)
+    broken
+        .filter_map(|name| evidence.facts.machines.get(name))
+        .any(|kind| *kind == crate::faults::MachineKind::Edge)
 }
 
-fn own<'a>(evidence: &'a Evidence, ledger: &'a Ledger) -> impl Iterator<Item = &'a LedgerRow> {
+fn own<'a>(evidence: &'a Evidence, ledger: &'a LedgerResponse) -> impl Iterator<Item = &'a LedgerRow> {
     ledger.rows.iter().filter(|row| evidence.is_own(row))
 }
 
-fn outstanding(evidence: &Evidence, ledger: &Ledger) -> u128 {
+fn outstanding(evidence: &Evidence, ledger: &LedgerResponse) -> u128 {
     own(evidence, ledger).map(|row| u128::from(row.outstanding.0) + u128::from(row.orphaned.0)).sum()
 }
 
 fn an_edge_died(evidence: &Evidence) -> bool {
-    let edges = evidence.facts.machines.iter().filter(|(_, kind)| **kind == crate::faults::Kind::Edge);
+    let edges = evidence.facts.machines.iter().filter(|(_, kind)| **kind == crate::faults::MachineKind::Edge);
     let mut died = edges.map(|(name, _)| {
         evidence.struck(name, &["crash", "power_off", "lose_region", "disk"]).next().is_some()
             || evidence.ended.iter().any(|ended| ended.starts_with(&format!("{name}:")))
@@ -77,11 +79,11 @@ fn an_edge_died(evidence: &Evidence) -> bool {
 /// What a call owes at least: what its edge recorded, or else what its last model server told if it was answered, or
 /// what that server had sent when the edge lost its power, which the crash charge covers. A killed process is charged an
 /// estimate, which may be lower.
-fn owed(evidence: &Evidence, call: &Call) -> u128 {
+fn owed(evidence: &Evidence, call: &ObservedCall) -> u128 {
     if !call.strict {
         return 0;
     }
-    let is_its = |record: &&Record| Some(&record.request) == call.request.as_ref();
+    let is_its = |record: &&EdgeRecord| Some(&record.request) == call.request.as_ref();
     if let Some(record) = evidence.records.iter().find(is_its) {
         return u128::from(record.cost);
     }

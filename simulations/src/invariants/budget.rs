@@ -76,8 +76,8 @@ mod tests {
     fn answers_worth_more_than_the_limit_are_found_although_the_books_look_well() {
         let mut evidence = evidence();
         for id in 1..11 {
-            evidence.history.calls.push(crate::history::Call { id, ..call() });
-            evidence.history.served.push(crate::history::Served { call: Some(id), ..served() });
+            evidence.history.calls.push(crate::history::ObservedCall { id, ..call() });
+            evidence.history.served.push(crate::history::ServedRequest { call: Some(id), ..served() });
         }
         assert!(judge(&evidence)[0].what.contains("worth 11000"), "{:?}", judge(&evidence));
     }

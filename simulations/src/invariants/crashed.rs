@@ -8,8 +8,8 @@ use central::api::LedgerRow;
 use super::metered::bound;
 use super::{Violation, summary};
 use crate::evidence::Evidence;
-use crate::faults::Kind;
-use crate::history::{Call, CallOutcome, Struck};
+use crate::faults::MachineKind;
+use crate::history::{CallOutcome, InjectedFault, ObservedCall};
 
 /// A call's receipt is written this long after its caller has the answer.
 const RECEIPT_WITHIN: Duration = Duration::from_millis(250);
@@ -17,8 +17,9 @@ const RECEIPT_WITHIN: Duration = Duration::from_millis(250);
 const SETTLED_WITHIN: Duration = Duration::from_secs(4);
 
 pub(super) fn judge(evidence: &Evidence) -> Vec<Violation> {
-    let at_edges = || evidence.history.struck.iter().filter(|struck| evidence.hits(struck, Kind::Edge));
-    let loses_writes = |struck: &Struck| ["power_off", "lose_region", "disk"].contains(&struck.what);
+    let at_edges =
+        || evidence.history.struck.iter().filter(|struck| evidence.hits(struck, MachineKind::Edge));
+    let loses_writes = |struck: &InjectedFault| ["power_off", "lose_region", "disk"].contains(&struck.what);
     if at_edges().any(loses_writes) {
         return Vec::new();
     }
@@ -37,7 +38,7 @@ pub(super) fn judge(evidence: &Evidence) -> Vec<Violation> {
     summary("crashed", wrong)
 }
 
-fn pays(evidence: &Evidence, row: &LedgerRow, call: &Call) -> bool {
+fn pays(evidence: &Evidence, row: &LedgerRow, call: &ObservedCall) -> bool {
     match evidence.history.tenant_budgets.get(row.budget.as_str()) {
         Some(tenant) => evidence.history.tenant(call) == Some(tenant),
         None => call.strict,
@@ -45,7 +46,7 @@ fn pays(evidence: &Evidence, row: &LedgerRow, call: &Call) -> bool {
 }
 
 /// The most that `kill` may charge for `call`; `None`: the call was not in flight at an edge that it struck.
-fn charge(evidence: &Evidence, call: &Call, kill: &Struck) -> Option<u64> {
+fn charge(evidence: &Evidence, call: &ObservedCall, kill: &InjectedFault) -> Option<u64> {
     let died = if kill.what == "crash" { kill.at } else { kill.healed? };
     let sent = call.sent.filter(|sent| *sent <= died && kill.machines.contains(&call.edge))?;
     let open_for = if call.outcome == CallOutcome::Complete { RECEIPT_WITHIN } else { SETTLED_WITHIN };

@@ -46,7 +46,7 @@ pub(super) fn judge(evidence: &Evidence) -> Vec<Violation> {
 /// those of all edges wait together, and of all tenants.
 fn open(
     evidence: &Evidence,
-    call: &crate::history::Call,
+    call: &crate::history::ObservedCall,
     (from, upto): (base::Mono, base::Mono),
 ) -> (usize, usize) {
     let together = !evidence.facts.rooms.is_empty();
@@ -56,7 +56,8 @@ fn open(
             && (together || other.edge == call.edge)
     });
     let open: Vec<_> = open.collect();
-    let alike = |other: &&&crate::history::Call| other.crowd == call.crowd && other.strict == call.strict;
+    let alike =
+        |other: &&&crate::history::ObservedCall| other.crowd == call.crowd && other.strict == call.strict;
     (open.iter().filter(alike).count(), open.len())
 }
 
@@ -68,18 +69,18 @@ fn mono_before(at: base::Mono, by: Duration) -> base::Mono {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::history::{Call, CallOutcome};
+    use crate::history::{CallOutcome, ObservedCall};
     use crate::invariants::samples::{at, call, crowded};
 
     #[test]
     fn a_refusal_that_is_late_or_where_there_is_room_is_found() {
         let mut evidence = crowded();
-        let gold = Call { crowd: Some("gold".into()), ..call() };
+        let gold = ObservedCall { crowd: Some("gold".into()), ..call() };
         for id in 1..=256 {
-            evidence.history.calls.push(Call { id, ended: Some(at(9_000)), ..gold.clone() });
+            evidence.history.calls.push(ObservedCall { id, ended: Some(at(9_000)), ..gold.clone() });
         }
         let code = Some("queue_full".to_owned());
-        let refused = Call { outcome: CallOutcome::Refused, code, head: Some(at(103)), ..gold };
+        let refused = ObservedCall { outcome: CallOutcome::Refused, code, head: Some(at(103)), ..gold };
         evidence.history.calls.push(refused);
         assert_eq!(judge(&evidence), []);
         evidence.history.calls.last_mut().unwrap().head = Some(at(700));

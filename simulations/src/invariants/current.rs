@@ -7,7 +7,7 @@ use base::Mono;
 
 use super::{Violation, violation};
 use crate::evidence::Evidence;
-use crate::faults::Kind;
+use crate::faults::MachineKind;
 use crate::history::WriteOutcome;
 
 /// A link's silence is noticed after at most 4 s (3 s, and a keep-alive), another node is found within 1 s (design.md §1),
@@ -23,7 +23,7 @@ pub(super) fn judge(evidence: &Evidence) -> Vec<Violation> {
         if due > end || !most_centrals_are_well(evidence, acked, due) {
             continue;
         }
-        for edge in evidence.whole(Kind::Edge).filter(|edge| is_well(evidence, edge, acked, due)) {
+        for edge in evidence.whole(MachineKind::Edge).filter(|edge| is_well(evidence, edge, acked, due)) {
             let mut at_edge = evidence.epochs.iter().filter(|in_force| in_force.edge == edge);
             if !at_edge.any(|in_force| in_force.epoch >= *epoch && in_force.at <= due) {
                 let what = format!("epoch {epoch}, acknowledged at {acked:?}, is not in force at {edge}");
@@ -36,7 +36,7 @@ pub(super) fn judge(evidence: &Evidence) -> Vec<Violation> {
 
 pub(super) fn most_centrals_are_well(evidence: &Evidence, from: Mono, to: Mono) -> bool {
     let centrals: Vec<_> =
-        evidence.facts.machines.iter().filter(|(_, kind)| **kind == Kind::Central).collect();
+        evidence.facts.machines.iter().filter(|(_, kind)| **kind == MachineKind::Central).collect();
     let well = centrals.iter().filter(|(name, _)| is_well(evidence, name, from, to)).count();
     well * 2 > centrals.len()
 }

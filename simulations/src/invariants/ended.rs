@@ -28,14 +28,14 @@ pub(super) fn judge(evidence: &Evidence) -> Vec<Violation> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::engine::Line;
+    use crate::engine::LogLine;
     use crate::invariants::samples::{at, evidence, struck};
 
     #[test]
     fn an_edge_that_drains_unasked_is_found() {
         let mut evidence = evidence();
         let (machine, text) = ("edge-eu".into(), "the edge drains: it takes nothing new".into());
-        evidence.log.push(Line { at: at(9), machine, level: tracing::Level::INFO, text });
+        evidence.log.push(LogLine { at: at(9), machine, level: tracing::Level::INFO, text });
         assert_eq!(judge(&evidence).len(), 1);
         evidence.history.struck.push(struck("drain", "edge-eu", 9));
         assert_eq!(judge(&evidence), []);

@@ -9,7 +9,7 @@ use base::Mono;
 
 use super::{Violation, violation};
 use crate::evidence::Evidence;
-use crate::history::Observation;
+use crate::history::StatusObservation;
 
 pub(super) fn judge(evidence: &Evidence) -> Vec<Violation> {
     let mut found = Vec::new();
@@ -22,14 +22,14 @@ pub(super) fn judge(evidence: &Evidence) -> Vec<Violation> {
         }
         *before = in_force.epoch.max(*before);
     }
-    let mut told: BTreeMap<&str, Vec<&Observation>> = BTreeMap::new();
+    let mut told: BTreeMap<&str, Vec<&StatusObservation>> = BTreeMap::new();
     for seen in &evidence.history.observations {
         let of_node = told.entry(&seen.node).or_default();
         // Two questions that were open at once may be answered in any order.
         let before = of_node.iter().filter(|before| before.answered <= seen.at && before.epoch > seen.epoch);
         let mut before = before.filter(|before| !died_between(evidence, &seen.node, before.at, seen.at));
         let before = before.next_back();
-        if let Some(Observation { epoch, .. }) = before {
+        if let Some(StatusObservation { epoch, .. }) = before {
             let what = format!("{} told epoch {epoch}, then {}", seen.node, seen.epoch);
             found.push(violation("epochs", Some(seen.at), what));
         }
@@ -47,19 +47,19 @@ fn died_between(evidence: &Evidence, node: &str, from: Mono, to: Mono) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::evidence::InForce;
+    use crate::evidence::AppliedConfig;
     use crate::invariants::samples::{at, evidence};
 
     #[test]
     fn an_edge_that_goes_back_is_found() {
         let mut evidence = evidence();
-        evidence.epochs.push(InForce { edge: "edge-eu".into(), at: at(9), epoch: 1 });
+        evidence.epochs.push(AppliedConfig { edge: "edge-eu".into(), at: at(9), epoch: 1 });
         assert!(judge(&evidence)[0].what.contains("from epoch 2 back to 1"));
     }
 
     #[test]
     fn a_central_node_that_goes_back_is_found_unless_both_were_asked_at_once() {
-        let told = |asked: u64, answered: u64, epoch| Observation {
+        let told = |asked: u64, answered: u64, epoch| StatusObservation {
             at: at(asked),
             answered: at(answered),
             node: "central-eu".to_owned(),
@@ -68,7 +68,7 @@ mod tests {
             epoch,
             edges: BTreeMap::new(),
         };
-        let judged = |observations: [Observation; 2]| {
+        let judged = |observations: [StatusObservation; 2]| {
             let mut evidence = evidence();
             evidence.history.observations = observations.into();
             judge(&evidence).len()

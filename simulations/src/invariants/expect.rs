@@ -34,9 +34,9 @@ mod tests {
     use std::time::Duration;
 
     use super::*;
-    use crate::history::{Call, CallOutcome};
+    use crate::history::{CallOutcome, ObservedCall};
     use crate::invariants::samples::{at, call, evidence, struck};
-    use crate::scenario::Times;
+    use crate::scenario::DurationRange;
 
     fn struck_at_100() -> Evidence {
         let mut evidence = evidence();
@@ -51,7 +51,7 @@ mod tests {
         let mut evidence = struck_at_100();
         evidence.facts.expect.sustained.push("eu".into());
         for id in 1..3 {
-            evidence.history.calls.push(Call { id, outcome: CallOutcome::Failed, ..call() });
+            evidence.history.calls.push(ObservedCall { id, outcome: CallOutcome::Failed, ..call() });
         }
         assert_eq!(judge(&evidence).len(), 1);
         evidence.history.calls[1].revoked = true;
@@ -61,8 +61,8 @@ mod tests {
     #[test]
     fn a_lost_region_that_is_served_too_late_is_found() {
         let mut evidence = struck_at_100();
-        evidence.facts.expect.recover_within = Some(Times::exactly(Duration::from_secs(3)));
-        let late = Call { id: 1, started: at(3_200), outcome: CallOutcome::Unreachable, ..call() };
+        evidence.facts.expect.recover_within = Some(DurationRange::exactly(Duration::from_secs(3)));
+        let late = ObservedCall { id: 1, started: at(3_200), outcome: CallOutcome::Unreachable, ..call() };
         evidence.history.calls.push(late);
         assert!(judge(&evidence)[0].what.contains("3100 ms"));
         evidence.history.struck[0].healed = Some(at(3_000));

@@ -3,15 +3,15 @@
 //! turned off reaches the model server.
 
 use super::{Violation, violation};
-use crate::evidence::{Evidence, Record};
-use crate::history::{Call, CallOutcome, Extra};
-use crate::scenario::Step;
+use crate::evidence::{EdgeRecord, Evidence};
+use crate::history::{CallDetails, CallOutcome, ObservedCall};
+use crate::scenario::ThresholdSpec;
 
 pub(super) fn judge(evidence: &Evidence) -> Vec<Violation> {
     let mut found = Vec::new();
     for call in evidence.history.calls.iter().filter(|call| call.outcome == CallOutcome::Complete) {
         let Some(extra) = evidence.history.extras.get(&call.id) else { continue };
-        let is_its = |record: &&Record| Some(&record.request) == call.request.as_ref();
+        let is_its = |record: &&EdgeRecord| Some(&record.request) == call.request.as_ref();
         let Some(record) = evidence.records.iter().find(is_its) else { continue };
         let is_off = record.paid.features_off.iter().any(|feature| feature == "tools");
         let wrong = passed(evidence, extra).into_iter().find_map(|step| breaks(evidence, call, step, is_off));
@@ -28,7 +28,7 @@ pub(super) fn judge(evidence: &Evidence) -> Vec<Violation> {
 }
 
 /// What is wrong with a call that had passed `step`.
-fn breaks(evidence: &Evidence, call: &Call, step: &Step, is_off: bool) -> Option<String> {
+fn breaks(evidence: &Evidence, call: &ObservedCall, step: &ThresholdSpec, is_off: bool) -> Option<String> {
     let offers = evidence.history.extras.get(&call.id).is_some_and(|extra| extra.tools);
     if offers && !is_off && step.features_off.iter().any(|feature| feature == "tools") {
         return Some("tools are not off".to_owned());
@@ -40,7 +40,7 @@ fn breaks(evidence: &Evidence, call: &Call, step: &Step, is_off: bool) -> Option
 }
 
 /// Thresholds that the answer says to be passed, by how much of its budgets is used.
-fn passed<'a>(evidence: &'a Evidence, extra: &Extra) -> Vec<&'a Step> {
+fn passed<'a>(evidence: &'a Evidence, extra: &CallDetails) -> Vec<&'a ThresholdSpec> {
     let mut passed = Vec::new();
     for told in &extra.told {
         let Some((name, used)) = used(told) else { continue };
@@ -66,20 +66,20 @@ mod tests {
     fn sample() -> Evidence {
         let mut evidence = evidence();
         let off = vec!["tools".to_owned()];
-        let step = Step {
+        let step = ThresholdSpec {
             at_per_mille: 600,
             does: "downgrade".into(),
             output_cap: Some(2),
             features_off: off,
             exempt: false,
         };
-        evidence.facts.levels = vec![crate::scenario::Level { threshold: vec![step], ..level() }];
+        evidence.facts.levels = vec![crate::scenario::BudgetSpec { threshold: vec![step], ..level() }];
         evidence.records[0].paid.features_off = vec!["tools".to_owned()];
         let told = vec!["one; used=0.600; did=downgrade; off=tools".to_owned()];
         evidence
             .history
             .extras
-            .insert(0, Extra { tools: true, told, reached: vec![false], ..Extra::default() });
+            .insert(0, CallDetails { tools: true, told, reached: vec![false], ..CallDetails::default() });
         evidence
     }
 

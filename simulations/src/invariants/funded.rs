@@ -10,9 +10,9 @@ use central::api::LedgerRow;
 
 use super::{Violation, summary};
 use crate::evidence::Evidence;
-use crate::faults::Kind;
-use crate::history::{Call, CallOutcome, Struck};
-use crate::scenario::Of;
+use crate::faults::MachineKind;
+use crate::history::{CallOutcome, InjectedFault, ObservedCall};
+use crate::scenario::BudgetOwner;
 
 /// A node has found its peers again this long after a fault healed.
 const RECOVERY: Duration = Duration::from_secs(8);
@@ -41,7 +41,7 @@ pub(super) fn judge(evidence: &Evidence) -> Vec<Violation> {
 }
 
 /// Faults that stood during the call, or healed shortly before it.
-pub(super) fn faults_around<'a>(evidence: &'a Evidence, call: &Call) -> Vec<&'a Struck> {
+pub(super) fn faults_around<'a>(evidence: &'a Evidence, call: &ObservedCall) -> Vec<&'a InjectedFault> {
     let struck = evidence.history.struck.iter().filter(|struck| !HARMLESS.contains(&struck.what));
     let begun = struck.filter(|struck| call.ended.is_none_or(|ended| struck.at <= ended));
     begun.filter(|struck| struck.healed.is_none_or(|healed| healed + RECOVERY > call.started)).collect()
@@ -56,23 +56,23 @@ pub(super) fn is_ample(evidence: &Evidence, row: &LedgerRow) -> bool {
 }
 
 /// Whether the call's edge was well, and at most a minority of one central node was stopped and none otherwise impaired.
-fn is_central_reachable(evidence: &Evidence, call: &Call, faults: &[&Struck]) -> bool {
-    let is_central = |name: &&String| evidence.facts.machines.get(*name) == Some(&Kind::Central);
+fn is_central_reachable(evidence: &Evidence, call: &ObservedCall, faults: &[&InjectedFault]) -> bool {
+    let is_central = |name: &&String| evidence.facts.machines.get(*name) == Some(&MachineKind::Central);
     let members = evidence.facts.machines.keys().filter(is_central).count();
     let stopped: BTreeSet<_> = faults.iter().flat_map(|struck| &struck.machines).filter(is_central).collect();
-    let hinders = |struck: &&Struck| {
+    let hinders = |struck: &&InjectedFault| {
         struck.machines.contains(&call.edge)
-            || (evidence.hits(struck, Kind::Central) && !STOPS.contains(&struck.what))
+            || (evidence.hits(struck, MachineKind::Central) && !STOPS.contains(&struck.what))
     };
     stopped.len() <= usize::from(members >= 3) && !faults.iter().any(hinders)
 }
 
-fn is_funded(evidence: &Evidence, payers: &[&LedgerRow], faults: &[&Struck]) -> bool {
-    let is_an_edge_away = faults.iter().any(|struck| evidence.hits(struck, Kind::Edge));
+fn is_funded(evidence: &Evidence, payers: &[&LedgerRow], faults: &[&InjectedFault]) -> bool {
+    let is_an_edge_away = faults.iter().any(|struck| evidence.hits(struck, MachineKind::Edge));
     let has_room = |row: &&LedgerRow| {
         // Thresholds refuse below the limit, and the row of end users' accounts shows none of them alone.
         let level = evidence.level(row.budget.as_str());
-        let is_plain = level.is_none_or(|level| level.threshold.is_empty() && level.of != Of::User);
+        let is_plain = level.is_none_or(|level| level.threshold.is_empty() && level.of != BudgetOwner::User);
         is_plain && if is_an_edge_away { is_ample(evidence, row) } else { spent(row) <= row.limit.0 / 2 }
     };
     !payers.is_empty() && payers.iter().all(has_room)
@@ -82,12 +82,12 @@ fn is_funded(evidence: &Evidence, payers: &[&LedgerRow], faults: &[&Struck]) -> 
 fn payers<'a>(
     evidence: &'a Evidence,
     tenant_rows: &BTreeMap<&str, Vec<&'a LedgerRow>>,
-    call: &Call,
+    call: &ObservedCall,
 ) -> Vec<&'a LedgerRow> {
     let own = evidence.history.tenant(call).and_then(|tenant| tenant_rows.get(tenant));
     let rows = evidence.ledger.iter().flat_map(|ledger| &ledger.rows);
     let shared = rows.filter(|row| match evidence.level(row.budget.as_str()) {
-        Some(level) => call.strict || matches!(level.of, Of::Provider(_) | Of::Overhead(_)),
+        Some(level) => call.strict || matches!(level.of, BudgetOwner::Provider(_) | BudgetOwner::Overhead(_)),
         None => call.strict && evidence.is_own(row),
     });
     shared.chain(own.into_iter().flatten().copied()).collect()
@@ -97,7 +97,7 @@ const fn spent(row: &LedgerRow) -> u64 {
     row.receipts.0 + row.crash.0 + row.settling.0 + row.written_off.0
 }
 
-fn was_asked(evidence: &Evidence, call: &Call) -> bool {
+fn was_asked(evidence: &Evidence, call: &ObservedCall) -> bool {
     evidence.history.extras.get(&call.id).is_some_and(|extra| !extra.reached.is_empty())
 }
 
@@ -110,7 +110,10 @@ mod tests {
 
     fn with_three_members() -> Evidence {
         let mut evidence = evidence();
-        evidence.facts.machines.extend(["central-us", "central-ap"].map(|name| (name.into(), Kind::Central)));
+        evidence
+            .facts
+            .machines
+            .extend(["central-us", "central-ap"].map(|name| (name.into(), MachineKind::Central)));
         evidence.history.calls[0] = refused(0, "budget_unavailable");
         evidence
     }

@@ -5,7 +5,7 @@ use central::api::LedgerRow;
 
 use super::{Violation, violation};
 use crate::evidence::Evidence;
-use crate::faults::Kind;
+use crate::faults::MachineKind;
 
 /// An edge keeps at most one part in so many of a budget as standing credit (docs/budgets.md).
 const STANDING_SHARE: u64 = 20;
@@ -14,7 +14,7 @@ pub(super) fn judge(evidence: &Evidence) -> Vec<Violation> {
     if !evidence.facts.broken.is_empty() {
         return Vec::new();
     }
-    let edges = evidence.whole(Kind::Edge).count();
+    let edges = evidence.whole(MachineKind::Edge).count();
     let idle = evidence.idle.iter().flat_map(|ledger| &ledger.rows).filter(|row| !is_standing(row, edges));
     let idle = idle.map(|row| format!("idle edges keep more than standing credit: {row:?}"));
     let left = evidence.ledger.iter().flat_map(|ledger| &ledger.rows).filter(|row| row.outstanding.0 > 0);

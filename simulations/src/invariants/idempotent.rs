@@ -7,8 +7,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::{Violation, violation};
-use crate::evidence::{Evidence, Record};
-use crate::history::{Call, CallOutcome};
+use crate::evidence::{EdgeRecord, Evidence};
+use crate::history::{CallOutcome, ObservedCall};
 
 pub(super) fn judge(evidence: &Evidence) -> Vec<Violation> {
     let calls = evidence.history.calls.iter();
@@ -18,7 +18,7 @@ pub(super) fn judge(evidence: &Evidence) -> Vec<Violation> {
 }
 
 fn charged_twice(evidence: &Evidence) -> impl Iterator<Item = String> {
-    let mut charged: BTreeMap<_, Vec<&Record>> = BTreeMap::new();
+    let mut charged: BTreeMap<_, Vec<&EdgeRecord>> = BTreeMap::new();
     for record in evidence.records.iter().filter(|record| record.cost > 0) {
         if let Some(key) = &record.paid.idempotency_key {
             charged.entry((&record.tenant, key)).or_default().push(record);
@@ -42,7 +42,7 @@ fn answered_twice(evidence: &Evidence) -> impl Iterator<Item = String> {
         .map(|(key, calls)| format!("callers with key {key} read answers to the calls {calls:?}"))
 }
 
-fn wrong(evidence: &Evidence, call: &Call) -> Option<&'static str> {
+fn wrong(evidence: &Evidence, call: &ObservedCall) -> Option<&'static str> {
     let code = call.code.as_deref().unwrap_or_default();
     if call.outcome != CallOutcome::Replayed && !code.starts_with("idempotency_") {
         return None;
@@ -66,7 +66,7 @@ fn edges_lived(evidence: &Evidence) -> bool {
     struck.next().is_none() && evidence.facts.broken.is_empty()
 }
 
-fn all_failed(evidence: &Evidence, call: &Call) -> bool {
+fn all_failed(evidence: &Evidence, call: &ObservedCall) -> bool {
     let own = evidence.records.iter().find(|record| Some(&record.request) == call.request.as_ref());
     own.is_some_and(|own| {
         let mut of_key =
@@ -78,7 +78,7 @@ fn all_failed(evidence: &Evidence, call: &Call) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::history::{Extra, Served};
+    use crate::history::{CallDetails, ServedRequest};
     use crate::invariants::samples::{call, evidence, served, struck};
 
     #[test]
@@ -88,7 +88,7 @@ mod tests {
             |run| run.records[1].cost = 1,
             |run| run.history.extras.get_mut(&1).unwrap().answer_of = Some(1),
             |run| run.history.extras.get_mut(&1).unwrap().idempotency_key = Some(8),
-            |run| run.history.served.push(Served { call: Some(1), ..served() }),
+            |run| run.history.served.push(ServedRequest { call: Some(1), ..served() }),
         ];
         for spoil in spoilers {
             let mut run = replayed();
@@ -112,16 +112,16 @@ mod tests {
 
     fn replayed() -> Evidence {
         let mut run = evidence();
-        run.history.calls.push(Call {
+        run.history.calls.push(ObservedCall {
             id: 1,
             outcome: CallOutcome::Replayed,
             request: Some("r1".into()),
             ..call()
         });
-        let extra = Extra { idempotency_key: Some(7), answer_of: Some(0), ..Extra::default() };
+        let extra = CallDetails { idempotency_key: Some(7), answer_of: Some(0), ..CallDetails::default() };
         run.history.extras = [(0, extra.clone()), (1, extra)].into();
         run.records[0].paid.idempotency_key = Some("07".into());
-        run.records.push(Record { request: "r1".into(), cost: 0, ..run.records[0].clone() });
+        run.records.push(EdgeRecord { request: "r1".into(), cost: 0, ..run.records[0].clone() });
         run
     }
 }

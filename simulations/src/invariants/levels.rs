@@ -12,9 +12,9 @@ use std::time::Duration;
 use base::Mono;
 
 use super::{Violation, billed, violation};
-use crate::evidence::{Evidence, Record};
-use crate::history::{Call, CallOutcome, Served, ServedEnd};
-use crate::scenario::{Level, Of, Unit};
+use crate::evidence::{EdgeRecord, Evidence};
+use crate::history::{CallOutcome, ObservedCall, ServedEnd, ServedRequest};
+use crate::scenario::{BudgetOwner, BudgetSpec, BudgetUnit};
 
 pub(super) fn judge(evidence: &Evidence) -> Vec<Violation> {
     let mut found = Vec::new();
@@ -30,7 +30,7 @@ pub(super) fn judge(evidence: &Evidence) -> Vec<Violation> {
 }
 
 /// The first span in which more was spent than the limit.
-fn exceeded(evidence: &Evidence, level: &Level, span: Duration) -> Option<Violation> {
+fn exceeded(evidence: &Evidence, level: &BudgetSpec, span: Duration) -> Option<Violation> {
     let span = span.saturating_sub(span / 100);
     let most = u128::from(level.limit) + rows(evidence, level, |row| row.overrun.0);
     for paid in answered(evidence, level).into_values() {
@@ -49,10 +49,10 @@ fn exceeded(evidence: &Evidence, level: &Level, span: Duration) -> Option<Violat
 }
 
 /// Begin, end and amount of calls that were answered and that a budget pays for, by account.
-fn answered(evidence: &Evidence, level: &Level) -> BTreeMap<String, Vec<(Mono, Mono, u64)>> {
+fn answered(evidence: &Evidence, level: &BudgetSpec) -> BTreeMap<String, Vec<(Mono, Mono, u64)>> {
     let mut answered: BTreeMap<String, Vec<_>> = BTreeMap::new();
     for call in evidence.history.calls.iter().filter(|call| call.outcome == CallOutcome::Complete) {
-        let account = if level.of == Of::User { call.caller.clone() } else { String::new() };
+        let account = if level.of == BudgetOwner::User { call.caller.clone() } else { String::new() };
         if let (Some(ended), Some(amount)) = (call.ended, amount(evidence, level, call)) {
             answered.entry(account).or_default().push((call.started, ended, amount));
         }
@@ -61,58 +61,68 @@ fn answered(evidence: &Evidence, level: &Level) -> BTreeMap<String, Vec<(Mono, M
 }
 
 /// What a call that was answered cost a budget at least; `None`: it may not pay for it.
-fn amount(evidence: &Evidence, level: &Level, call: &Call) -> Option<u64> {
+fn amount(evidence: &Evidence, level: &BudgetSpec, call: &ObservedCall) -> Option<u64> {
     let served = evidence.history.served.iter();
-    let whole: Vec<&Served> =
+    let whole: Vec<&ServedRequest> =
         served.filter(|served| served.call == Some(call.id) && served.end == ServedEnd::Complete).collect();
     let pays = match &level.of {
-        Of::Tenant | Of::App | Of::Key | Of::Scenario | Of::User => call.strict,
-        Of::Model(model) => {
+        BudgetOwner::Tenant
+        | BudgetOwner::App
+        | BudgetOwner::Key
+        | BudgetOwner::Scenario
+        | BudgetOwner::User => call.strict,
+        BudgetOwner::Model(model) => {
             call.strict && !whole.is_empty() && whole.iter().all(|served| served.model == *model)
         }
-        Of::Provider(name) => !whole.is_empty() && whole.iter().all(|served| served.server == *name),
-        Of::Overhead(_) => false,
+        BudgetOwner::Provider(name) => !whole.is_empty() && whole.iter().all(|served| served.server == *name),
+        BudgetOwner::Overhead(_) => false,
     };
     let told = whole.iter().filter_map(|served| Some((&served.model, served.told?)));
     let amount = match level.unit {
-        Unit::Requests => 1,
-        Unit::Tokens => told.map(|(_model, (input, output))| input + output).min().unwrap_or(0),
-        Unit::Usd => told.map(|(model, told)| evidence.cost(model, told)).min().unwrap_or(0),
+        BudgetUnit::Requests => 1,
+        BudgetUnit::Tokens => told.map(|(_model, (input, output))| input + output).min().unwrap_or(0),
+        BudgetUnit::Usd => told.map(|(model, told)| evidence.cost(model, told)).min().unwrap_or(0),
     };
     pays.then_some(amount)
 }
 
 /// What a budget settled differs from what the records of its calls say.
-fn differs(evidence: &Evidence, level: &Level) -> Option<Violation> {
+fn differs(evidence: &Evidence, level: &BudgetSpec) -> Option<Violation> {
     let settled = rows(evidence, level, |row| row.receipts.0) + rows(evidence, level, |row| row.settling.0);
-    let pays = |record: &&Record| match &level.of {
-        Of::Tenant | Of::App | Of::Key | Of::Scenario | Of::User => {
-            record.tenant.as_deref() == Some("strict")
-        }
-        Of::Model(model) => {
+    let pays = |record: &&EdgeRecord| match &level.of {
+        BudgetOwner::Tenant
+        | BudgetOwner::App
+        | BudgetOwner::Key
+        | BudgetOwner::Scenario
+        | BudgetOwner::User => record.tenant.as_deref() == Some("strict"),
+        BudgetOwner::Model(model) => {
             record.tenant.as_deref() == Some("strict") && record.paid.model.as_ref() == Some(model)
         }
-        Of::Provider(provider) => record.paid.provider.as_ref() == Some(provider),
-        Of::Overhead(_) => false,
+        BudgetOwner::Provider(provider) => record.paid.provider.as_ref() == Some(provider),
+        BudgetOwner::Overhead(_) => false,
     };
     let amount = |(tokens, cost): (u64, u64)| match level.unit {
-        Unit::Requests => u64::from(cost > 0),
-        Unit::Tokens => tokens,
-        Unit::Usd => cost,
+        BudgetUnit::Requests => u64::from(cost > 0),
+        BudgetUnit::Tokens => tokens,
+        BudgetUnit::Usd => cost,
     };
     let calls = evidence.records.iter().filter(pays).map(|record| (record.paid.tokens, record.cost));
     let overhead = evidence.records.iter().flat_map(|record| &record.paid.overhead);
     let overhead = overhead
-        .filter(|attempt| matches!(&level.of, Of::Provider(name) | Of::Overhead(name) if *name == attempt.provider))
+        .filter(|attempt| matches!(&level.of, BudgetOwner::Provider(name) | BudgetOwner::Overhead(name) if *name == attempt.provider))
         // A provider's budget counts the request of a remainder once, with the call.
-        .filter(|attempt| !(attempt.remainder && level.unit == Unit::Requests && matches!(level.of, Of::Provider(_))))
+        .filter(|attempt| !(attempt.remainder && level.unit == BudgetUnit::Requests && matches!(level.of, BudgetOwner::Provider(_))))
         .map(|attempt| (attempt.tokens, attempt.cost));
     let recorded: u128 = calls.chain(overhead).map(amount).map(u128::from).sum();
     let what = || format!("{settled} of {} settled, {recorded} recorded", level.name);
     (settled != recorded && evidence.ledger.is_some()).then(|| violation("levels", None, what()))
 }
 
-pub(super) fn rows(evidence: &Evidence, level: &Level, part: fn(&central::api::LedgerRow) -> u64) -> u128 {
+pub(super) fn rows(
+    evidence: &Evidence,
+    level: &BudgetSpec,
+    part: fn(&central::api::LedgerRow) -> u64,
+) -> u128 {
     let rows = evidence.ledger.iter().flat_map(|ledger| &ledger.rows);
     rows.filter(|row| row.budget.as_str() == level.name).map(|row| u128::from(part(row))).sum()
 }
@@ -139,15 +149,15 @@ mod tests {
         let mut evidence = sample();
         assert_eq!(judge(&evidence), []);
         evidence.facts.levels[0].limit = 1;
-        let later = Call { id: 1, started: at(5_000), ended: Some(at(5_100)), ..call() };
+        let later = ObservedCall { id: 1, started: at(5_000), ended: Some(at(5_100)), ..call() };
         evidence.history.calls.push(later);
-        evidence.history.served.push(Served { call: Some(1), ..served() });
+        evidence.history.served.push(ServedRequest { call: Some(1), ..served() });
         assert!(judge(&evidence)[0].what.starts_with("answers for 2 of at most 1 of one"));
         evidence.facts.levels[0].window = "rolling 5s".into();
         assert_eq!(judge(&evidence), [], "the first came free meanwhile");
         evidence.facts.levels[0].window = "rolling 6s".into();
         assert_eq!(judge(&evidence).len(), 1);
-        evidence.facts.levels[0].of = Of::User;
+        evidence.facts.levels[0].of = BudgetOwner::User;
         evidence.history.calls[1].caller = "another".into();
         assert_eq!(judge(&evidence), [], "each has the whole limit");
     }

@@ -9,20 +9,20 @@ use base::Mono;
 
 use super::{Violation, violation};
 use crate::evidence::Evidence;
-use crate::history::{FIRST, History, Look, Set, Shared, WriteOutcome};
-use crate::linear::{Action, MOST_STATES, Operation, Verdict, check};
+use crate::history::{FIRST, History, RegisterRead, RegisterWrite, SharedObject, WriteOutcome};
+use crate::linear::{Linearizability, MOST_STATES, RegisterAction, RegisterOperation, check};
 
 pub(super) fn judge(evidence: &Evidence) -> Vec<Violation> {
     let history = &evidence.history;
     let mut found: Vec<Violation> =
-        Shared::ALL.into_iter().filter_map(|object| in_order(history, object)).collect();
+        SharedObject::ALL.into_iter().filter_map(|object| in_order(history, object)).collect();
     found.extend(forward(history));
     found.extend(one_content(history));
     found.extend(history.sets.iter().filter_map(next_of_base));
     found
 }
 
-fn in_order(history: &History, object: Shared) -> Option<Violation> {
+fn in_order(history: &History, object: SharedObject) -> Option<Violation> {
     let sets = history.sets.iter().filter(|set| set.object == object);
     let writes = sets.filter_map(|set| {
         let ended = match set.outcome {
@@ -30,24 +30,26 @@ fn in_order(history: &History, object: Shared) -> Option<Violation> {
             WriteOutcome::Unknown(_) => None,
             WriteOutcome::Refused(_) => return None,
         };
-        Some(Operation { started: set.started, ended, action: Action::Write(set.value) })
+        Some(RegisterOperation { started: set.started, ended, action: RegisterAction::Write(set.value) })
     });
     let reads = history.looks.iter().filter_map(|look| {
-        let action = Action::Read(*look.values.get(&object)?);
-        Some(Operation { started: look.started, ended: Some(look.ended), action })
+        let action = RegisterAction::Read(*look.values.get(&object)?);
+        Some(RegisterOperation { started: look.started, ended: Some(look.ended), action })
     });
-    let operations: Vec<Operation> = writes.chain(reads).collect();
+    let operations: Vec<RegisterOperation> = writes.chain(reads).collect();
     let (at, what) = match check(FIRST, &operations, MOST_STATES) {
-        Verdict::Linearizable => return None,
-        Verdict::Broken(one) => (one.ended, format!("no order of operations explains {one:?}")),
-        Verdict::Undecided => (None, format!("undecided after {MOST_STATES} states: too many unknown")),
+        Linearizability::Linearizable => return None,
+        Linearizability::Broken(one) => (one.ended, format!("no order of operations explains {one:?}")),
+        Linearizability::Undecided => {
+            (None, format!("undecided after {MOST_STATES} states: too many unknown"))
+        }
     };
     Some(violation("linear", at, format!("{object:?}: {what}")))
 }
 
 /// An operation that showed an epoch.
 #[derive(Clone, Copy, Debug)]
-struct Shown {
+struct EpochObservation {
     started: Mono,
     ended: Mono,
     epoch: u64,
@@ -55,14 +57,14 @@ struct Shown {
     is_new: bool,
 }
 
-fn shown(history: &History) -> Vec<Shown> {
+fn shown(history: &History) -> Vec<EpochObservation> {
     let looks = history.looks.iter().filter_map(|look| {
         let (started, ended, epoch) = (look.started, look.ended, look.epoch?);
-        Some(Shown { started, ended, epoch, is_new: false })
+        Some(EpochObservation { started, ended, epoch, is_new: false })
     });
     let sets = history.sets.iter().filter_map(|set| match (&set.outcome, set.ended) {
         (WriteOutcome::Acked(epoch), Some(ended)) => {
-            Some(Shown { started: set.started, ended, epoch: *epoch, is_new: true })
+            Some(EpochObservation { started: set.started, ended, epoch: *epoch, is_new: true })
         }
         _ => None,
     });
@@ -90,7 +92,7 @@ fn forward(history: &History) -> Option<Violation> {
 }
 
 fn one_content(history: &History) -> Option<Violation> {
-    let mut seen: BTreeMap<(u64, Shared), &Look> = BTreeMap::new();
+    let mut seen: BTreeMap<(u64, SharedObject), &RegisterRead> = BTreeMap::new();
     for look in &history.looks {
         for (object, value) in look
             .epoch
@@ -107,7 +109,7 @@ fn one_content(history: &History) -> Option<Violation> {
     None
 }
 
-fn next_of_base(set: &Set) -> Option<Violation> {
+fn next_of_base(set: &RegisterWrite) -> Option<Violation> {
     match (set.base, &set.outcome) {
         (Some(base), WriteOutcome::Acked(epoch)) if *epoch != base + 1 => {
             let what = format!("made for epoch {base}, in force as epoch {epoch}: {set:?}");
@@ -122,9 +124,9 @@ mod tests {
     use super::*;
     use crate::invariants::samples::{at, evidence};
 
-    fn set(value: u64, epoch: u64, started: u64) -> Set {
-        Set {
-            object: Shared::Key,
+    fn set(value: u64, epoch: u64, started: u64) -> RegisterWrite {
+        RegisterWrite {
+            object: SharedObject::Key,
             value,
             base: None,
             node: "central-eu".into(),
@@ -134,18 +136,18 @@ mod tests {
         }
     }
 
-    fn look(value: u64, epoch: u64, started: u64) -> Look {
-        Look {
+    fn look(value: u64, epoch: u64, started: u64) -> RegisterRead {
+        RegisterRead {
             of: "catalog",
             node: "central-us".into(),
             started: at(started),
             ended: at(started + 10),
             epoch: Some(epoch),
-            values: BTreeMap::from([(Shared::Key, value)]),
+            values: BTreeMap::from([(SharedObject::Key, value)]),
         }
     }
 
-    fn of(sets: Vec<Set>, looks: Vec<Look>) -> Evidence {
+    fn of(sets: Vec<RegisterWrite>, looks: Vec<RegisterRead>) -> Evidence {
         let mut evidence = evidence();
         (evidence.history.sets, evidence.history.looks) = (sets, looks);
         evidence
@@ -185,7 +187,7 @@ mod tests {
 
     #[test]
     fn a_change_for_an_epoch_that_makes_another_than_the_next_is_found() {
-        let late = Set { base: Some(3), ..set(2, 5, 0) };
+        let late = RegisterWrite { base: Some(3), ..set(2, 5, 0) };
         assert!(judge(&of(vec![late], vec![]))[0].what.contains("made for epoch 3"));
     }
 }

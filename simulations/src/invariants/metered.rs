@@ -8,8 +8,8 @@ use std::time::Duration;
 
 use super::funded::faults_around;
 use super::{Violation, summary};
-use crate::evidence::{Evidence, Record};
-use crate::history::{Call, CallOutcome, Extra, Served, ServedEnd};
+use crate::evidence::{EdgeRecord, Evidence};
+use crate::history::{CallDetails, CallOutcome, ObservedCall, ServedEnd, ServedRequest};
 
 /// The most tokens that a model is taken to write in a second.
 const TOKENS_PER_SECOND: u128 = 2_000;
@@ -20,7 +20,7 @@ const TOKEN_BYTES: u64 = 5;
 
 pub(super) fn judge(evidence: &Evidence) -> Vec<Violation> {
     let history = &evidence.history;
-    let mut attempts: BTreeMap<Option<u64>, Vec<&Served>> = BTreeMap::new();
+    let mut attempts: BTreeMap<Option<u64>, Vec<&ServedRequest>> = BTreeMap::new();
     for served in &history.served {
         attempts.entry(served.call).or_default().push(served);
     }
@@ -39,22 +39,22 @@ pub(super) fn judge(evidence: &Evidence) -> Vec<Violation> {
 
 /// The most input and output tokens that an estimate may charge for a call that lasted `took`: a token per byte of the
 /// request, and what a model can write in that time within the call's cap.
-pub(super) fn bound(evidence: &Evidence, extra: &Extra, took: Duration) -> (u64, u64) {
+pub(super) fn bound(evidence: &Evidence, extra: &CallDetails, took: Duration) -> (u64, u64) {
     let written = u64::try_from((took.as_millis() + 1) * TOKENS_PER_SECOND / 1_000).unwrap_or(u64::MAX);
     (extra.body_bytes, written.min(extra.max_tokens.unwrap_or(evidence.facts.output_cap)))
 }
 
 fn wrong_count(
     evidence: &Evidence,
-    record: &Record,
-    call: &Call,
-    attempts: &[&Served],
+    record: &EdgeRecord,
+    call: &ObservedCall,
+    attempts: &[&ServedRequest],
 ) -> Option<&'static str> {
     if record.cost == 0 {
         return (call.outcome == CallOutcome::Complete).then_some("an answer cost nothing");
     }
     let charged = tokens(record);
-    let is_reported = |served: &&Served| {
+    let is_reported = |served: &&ServedRequest| {
         served.told == Some(charged) && evidence.cost(&served.model, charged) == record.cost
     };
     (!attempts.iter().any(is_reported))
@@ -63,9 +63,9 @@ fn wrong_count(
 
 fn wrong_estimate(
     evidence: &Evidence,
-    record: &Record,
-    (call, extra): (&Call, &Extra),
-    attempts: &[&Served],
+    record: &EdgeRecord,
+    (call, extra): (&ObservedCall, &CallDetails),
+    attempts: &[&ServedRequest],
 ) -> Option<&'static str> {
     let whole = || attempts.iter().filter(|served| served.end == ServedEnd::Complete);
     let is_finished = call.outcome == CallOutcome::Complete || extra.left_at_finish;
@@ -88,7 +88,7 @@ fn wrong_estimate(
     }
 }
 
-const fn tokens(record: &Record) -> (u64, u64) {
+const fn tokens(record: &EdgeRecord) -> (u64, u64) {
     (record.paid.tokens.saturating_sub(record.paid.output), record.paid.output)
 }
 

@@ -21,7 +21,7 @@ fn undone(evidence: &Evidence, what: &str) -> Option<Violation> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::history::Operated;
+    use crate::history::NodeOperation;
     use crate::invariants::samples::{at, evidence, struck};
 
     #[test]
@@ -30,7 +30,7 @@ mod tests {
         evidence.history.struck.push(struck("replace", "central-eu", 1_000));
         assert_eq!(judge(&evidence).len(), 1);
         let (machine, failed) = ("central-eu-2".to_owned(), None);
-        evidence.history.operated.push(Operated { at: at(2_000), what: "replace", machine, failed });
+        evidence.history.operated.push(NodeOperation { at: at(2_000), what: "replace", machine, failed });
         assert_eq!(judge(&evidence), []);
     }
 }

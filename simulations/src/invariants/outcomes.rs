@@ -30,7 +30,7 @@ pub(super) fn judge(evidence: &Evidence) -> Vec<Violation> {
     found
 }
 
-fn is_excused(evidence: &Evidence, call: &crate::history::Call) -> bool {
+fn is_excused(evidence: &Evidence, call: &crate::history::ObservedCall) -> bool {
     let silent = ["pause", "partition", "cut_region", "flap", "power_off", "lose_region", "degrade"];
     let machines = [call.edge.clone(), format!("callers-{}", call.region)];
     machines.iter().any(|machine| {

@@ -11,18 +11,18 @@ use base::Mono;
 use super::{Violation, violation};
 use crate::evidence::Evidence;
 use crate::history::{CallOutcome, ServedEnd};
-use crate::scenario::Limits;
-use crate::waits::{Wait, waits};
+use crate::scenario::LimitsSpec;
+use crate::waits::{CallWait, waits};
 
 /// When calls were in progress.
-type Spans = Vec<(Mono, Mono)>;
+type CallIntervals = Vec<(Mono, Mono)>;
 
 pub(super) fn judge(evidence: &Evidence) -> Vec<Violation> {
     let facts = &evidence.facts;
     if facts.crowds.is_empty() {
         return Vec::new();
     }
-    let mut spans: BTreeMap<(String, u32), Spans> = BTreeMap::new();
+    let mut spans: BTreeMap<(String, u32), CallIntervals> = BTreeMap::new();
     for wait in waits(evidence) {
         let (Some(served), Some(span)) = (wait.served, in_progress(&wait)) else { continue };
         let (edge, stream) = (&wait.call.edge, wait.call.stream);
@@ -46,13 +46,13 @@ pub(super) fn judge(evidence: &Evidence) -> Vec<Violation> {
 }
 
 /// The limits that count a call.
-fn limited(limits: Limits, stream: bool) -> impl Iterator<Item = (&'static str, u32)> {
+fn limited(limits: LimitsSpec, stream: bool) -> impl Iterator<Item = (&'static str, u32)> {
     let calls = limits.concurrency.map(|most| ("calls", most));
     calls.into_iter().chain(limits.streams.filter(|_| stream).map(|most| ("streams", most)))
 }
 
 /// When a call was in progress for certain.
-fn in_progress(wait: &Wait<'_>) -> Option<(Mono, Mono)> {
+fn in_progress(wait: &CallWait<'_>) -> Option<(Mono, Mono)> {
     let served = wait.served?;
     let end = match (wait.call.outcome, served.end) {
         (CallOutcome::Complete, ServedEnd::Complete) => served.ended?,
@@ -62,7 +62,7 @@ fn in_progress(wait: &Wait<'_>) -> Option<(Mono, Mono)> {
     (served.asked < end).then_some((served.asked, end))
 }
 
-fn too_many(name: &str, most: u32, spans: Spans) -> Option<Violation> {
+fn too_many(name: &str, most: u32, spans: CallIntervals) -> Option<Violation> {
     let mut changes: Vec<(Mono, bool)> =
         spans.into_iter().flat_map(|(from, upto)| [(from, true), (upto, false)]).collect();
     // Those that end make room for those that begin at the same moment.
@@ -81,21 +81,24 @@ fn too_many(name: &str, most: u32, spans: Spans) -> Option<Violation> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::history::{Call, Served};
+    use crate::history::{ObservedCall, ServedRequest};
     use crate::invariants::samples::{at, call, crowded, served};
 
     #[test]
     fn one_call_too_many_is_found_at_every_level() {
         let mut evidence = crowded();
         for id in 0..3 {
-            evidence.history.calls.push(Call { id, crowd: Some("gold".into()), ..call() });
-            evidence.history.served.push(Served { call: Some(id), ..served() });
+            evidence.history.calls.push(ObservedCall { id, crowd: Some("gold".into()), ..call() });
+            evidence.history.served.push(ServedRequest { call: Some(id), ..served() });
         }
         assert_eq!(judge(&evidence), []);
         let gold = evidence.facts.crowds.get_mut("gold").unwrap();
         gold.key_limits.streams = Some(2);
         assert!(judge(&evidence)[0].what.starts_with("3 streams of gold at edge-eu"));
-        evidence.facts.limits.insert("m".into(), Limits { concurrency: Some(2), ..Limits::default() });
+        evidence
+            .facts
+            .limits
+            .insert("m".into(), LimitsSpec { concurrency: Some(2), ..LimitsSpec::default() });
         evidence.facts.rooms.insert("model-eu".into(), 2);
         assert_eq!(judge(&evidence).len(), 3);
         evidence.history.calls[1].ended = Some(at(120));

@@ -2,15 +2,16 @@
 //! tried before (design.md §4: "the caller pays the attempt that answered").
 
 use super::{Violation, violation};
-use crate::evidence::{Evidence, Record};
-use crate::history::{Call, CallOutcome, ServedEnd};
+use crate::evidence::{EdgeRecord, Evidence};
+use crate::history::{CallOutcome, ObservedCall, ServedEnd};
 
 pub(super) fn judge(evidence: &Evidence) -> Vec<Violation> {
     let mut found = Vec::new();
     let calls = evidence.history.calls.iter().filter(|call| call.outcome == CallOutcome::Complete);
     for call in calls {
-        let is_its =
-            |record: &&Record| Some(&record.request) == call.request.as_ref() && record.outcome == "complete";
+        let is_its = |record: &&EdgeRecord| {
+            Some(&record.request) == call.request.as_ref() && record.outcome == "complete"
+        };
         let Some(record) = evidence.records.iter().find(is_its) else { continue };
         let worth = worth(evidence, call);
         if !worth.is_empty() && !worth.contains(&record.cost) {
@@ -23,7 +24,7 @@ pub(super) fn judge(evidence: &Evidence) -> Vec<Violation> {
 
 /// What the answer is worth, by each server that gave a whole one: an answer may be lost on its way, and another be had.
 /// Empty when one of them told no usage.
-fn worth(evidence: &Evidence, call: &Call) -> Vec<u64> {
+fn worth(evidence: &Evidence, call: &ObservedCall) -> Vec<u64> {
     let served = evidence.history.served.iter();
     let whole = served.filter(|served| served.call == Some(call.id) && served.end == ServedEnd::Complete);
     let worth: Option<Vec<u64>> =

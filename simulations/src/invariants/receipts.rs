@@ -5,14 +5,14 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use super::{Violation, violation};
-use crate::evidence::{Evidence, Record};
-use crate::history::{Call, CallOutcome};
+use crate::evidence::{EdgeRecord, Evidence};
+use crate::history::{CallOutcome, ObservedCall};
 
 /// Records wait at most this long for the disk.
 const WRITTEN_WITHIN: Duration = Duration::from_secs(5);
 
 pub(super) fn judge(evidence: &Evidence) -> Vec<Violation> {
-    let mut by_request: BTreeMap<&str, Vec<&Record>> = BTreeMap::new();
+    let mut by_request: BTreeMap<&str, Vec<&EdgeRecord>> = BTreeMap::new();
     for record in &evidence.records {
         by_request.entry(&record.request).or_default().push(record);
     }
@@ -42,7 +42,7 @@ pub(super) fn judge(evidence: &Evidence) -> Vec<Violation> {
     found
 }
 
-fn may_be_lost(evidence: &Evidence, call: &Call) -> bool {
+fn may_be_lost(evidence: &Evidence, call: &ObservedCall) -> bool {
     let without_sync = evidence.struck(&call.edge, &["power_off", "lose_region", "disk"]);
     let killed = evidence.struck(&call.edge, &["crash"]);
     let since = call.ended.unwrap_or(call.started);

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use super::{Violation, violation};
 use crate::evidence::Evidence;
-use crate::history::{Keyed, Pass, Struck};
+use crate::history::{InjectedFault, KeyDecision, KeyedRequest};
 
 /// Connecting takes 1 s at most.
 const ON_ITS_WAY: Duration = Duration::from_secs(2);
@@ -22,9 +22,9 @@ pub(super) fn judge(evidence: &Evidence) -> Vec<Violation> {
     let mut found = Vec::new();
     for refused in keyed {
         let rest = match refused.pass {
-            Pass::Served => continue,
-            Pass::Revoked => SUSPENDED,
-            Pass::Wait(seconds) => Duration::from_secs(seconds),
+            KeyDecision::Served => continue,
+            KeyDecision::Revoked => SUSPENDED,
+            KeyDecision::Wait(seconds) => Duration::from_secs(seconds),
         };
         let again = keyed.iter().find(|later| {
             let after = later.asked.since(refused.asked);
@@ -39,8 +39,8 @@ pub(super) fn judge(evidence: &Evidence) -> Vec<Violation> {
     found
 }
 
-fn is_struck(evidence: &Evidence, refused: &Keyed, again: &Keyed) -> bool {
-    let concerns = |struck: &&Struck| {
+fn is_struck(evidence: &Evidence, refused: &KeyedRequest, again: &KeyedRequest) -> bool {
+    let concerns = |struck: &&InjectedFault| {
         let names = [Some(&refused.server), refused.by.as_ref()];
         names.into_iter().flatten().any(|name| struck.machines.contains(name))
     };
@@ -54,16 +54,16 @@ mod tests {
     use super::*;
     use crate::invariants::samples::{at, evidence, struck};
 
-    fn keyed(ms: u64, pass: Pass) -> Keyed {
+    fn keyed(ms: u64, pass: KeyDecision) -> KeyedRequest {
         let (by, credential) = (Some("central-eu".to_owned()), "sk".to_owned());
-        Keyed { server: "vendor".into(), by, credential, asked: at(ms), pass }
+        KeyedRequest { server: "vendor".into(), by, credential, asked: at(ms), pass }
     }
 
     #[test]
     fn a_key_that_is_used_before_its_time_is_found() {
-        for (pass, rest) in [(Pass::Revoked, 8_000), (Pass::Wait(5), 5_000)] {
+        for (pass, rest) in [(KeyDecision::Revoked, 8_000), (KeyDecision::Wait(5), 5_000)] {
             let mut evidence = evidence();
-            evidence.history.keyed = vec![keyed(100, pass), keyed(100 + rest, Pass::Served)];
+            evidence.history.keyed = vec![keyed(100, pass), keyed(100 + rest, KeyDecision::Served)];
             assert_eq!(judge(&evidence), [], "its time is over");
             evidence.history.keyed[1].asked = at(99 + rest);
             assert_eq!(judge(&evidence).len(), 1);
@@ -78,7 +78,7 @@ mod tests {
     #[test]
     fn a_call_may_be_on_its_way() {
         let mut evidence = evidence();
-        evidence.history.keyed = vec![keyed(100, Pass::Revoked), keyed(2_100, Pass::Revoked)];
+        evidence.history.keyed = vec![keyed(100, KeyDecision::Revoked), keyed(2_100, KeyDecision::Revoked)];
         assert_eq!(judge(&evidence), []);
     }
 }

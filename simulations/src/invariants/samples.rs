@@ -4,14 +4,15 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use base::{Amount, BudgetId, Mono, Unit, WindowId};
-use central::api::{Ledger, LedgerRow};
+use central::api::{LedgerResponse, LedgerRow};
 
-use crate::evidence::{Evidence, Facts, InForce, Paid, Record};
-use crate::faults::Kind;
+use crate::evidence::{AppliedConfig, EdgeRecord, Evidence, RecordedCharge, ScenarioFacts};
+use crate::faults::MachineKind;
 use crate::history::{
-    Call, CallOutcome, Extra, History, Read, Served, ServedEnd, Struck, Write, WriteOutcome,
+    CallDetails, CallOutcome, ConfigRead, ConfigWrite, History, InjectedFault, ObservedCall, ServedEnd,
+    ServedRequest, WriteOutcome,
 };
-use crate::scenario::{self, Level, Of};
+use crate::scenario::{self, BudgetOwner, BudgetSpec};
 
 pub(crate) const fn at(ms: u64) -> Mono {
     Mono::from_nanos(ms * 1_000_000)
@@ -19,25 +20,34 @@ pub(crate) const fn at(ms: u64) -> Mono {
 
 /// One strict call that cost 1,000, one write and one read of it.
 pub(crate) fn evidence() -> Evidence {
-    let read =
-        Read { node: "central-eu".into(), started: at(30), ended: at(40), epoch: 2, serials: [0].into() };
-    let write = Write {
+    let read = ConfigRead {
+        node: "central-eu".into(),
+        started: at(30),
+        ended: at(40),
+        epoch: 2,
+        serials: [0].into(),
+    };
+    let write = ConfigWrite {
         serial: 0,
         node: "central-eu".into(),
         started: at(10),
         ended: Some(at(20)),
         outcome: WriteOutcome::Acked(2),
     };
-    let machines = [("central-eu", Kind::Central), ("edge-eu", Kind::Edge), ("model-eu", Kind::Model)];
+    let machines = [
+        ("central-eu", MachineKind::Central),
+        ("edge-eu", MachineKind::Edge),
+        ("model-eu", MachineKind::Model),
+    ];
     Evidence {
-        facts: Facts {
+        facts: ScenarioFacts {
             budget: 10_000,
             call_price: 100,
             input_price: 100,
             output_price: 200,
             machines: machines.map(|(name, kind)| (name.to_owned(), kind)).into(),
             converge_within: Duration::from_secs(10),
-            ..Facts::default()
+            ..ScenarioFacts::default()
         },
         history: History {
             calls: vec![call()],
@@ -49,7 +59,7 @@ pub(crate) fn evidence() -> Evidence {
         records: vec![record()],
         ledger: Some(ledger()),
         serials: Some([0].into()),
-        epochs: vec![InForce { edge: "edge-eu".into(), at: at(5), epoch: 2 }],
+        epochs: vec![AppliedConfig { edge: "edge-eu".into(), at: at(5), epoch: 2 }],
         converged: Some(Duration::from_secs(1)),
         fresh: vec![("a call at edge-eu".into(), None)],
         tasks: BTreeMap::from([("edge-eu".into(), (50, 52))]),
@@ -67,21 +77,26 @@ pub(crate) fn of_a_tenant() -> Evidence {
     evidence
         .history
         .extras
-        .insert(0, Extra { tenant: Some("shop".into()), body_bytes: 100, ..Extra::default() });
+        .insert(0, CallDetails { tenant: Some("shop".into()), body_bytes: 100, ..CallDetails::default() });
     evidence.history.tenant_budgets.insert("all".into(), "shop".into());
     evidence.ledger.as_mut().unwrap().rows[0].limit = Amount(1_000_000_000);
     evidence.records[0].tenant = Some("shop".into());
-    evidence.records[0].paid =
-        Paid { tokens: 7, output: 2, call: Some(0), took: Duration::from_millis(100), ..Paid::default() };
+    evidence.records[0].paid = RecordedCharge {
+        tokens: 7,
+        output: 2,
+        call: Some(0),
+        took: Duration::from_millis(100),
+        ..RecordedCharge::default()
+    };
     evidence
 }
 
-pub(crate) fn refused(id: u64, code: &str) -> Call {
-    Call { id, outcome: CallOutcome::Refused, status: Some(503), code: Some(code.into()), ..call() }
+pub(crate) fn refused(id: u64, code: &str) -> ObservedCall {
+    ObservedCall { id, outcome: CallOutcome::Refused, status: Some(503), code: Some(code.into()), ..call() }
 }
 
-pub(crate) fn call() -> Call {
-    Call {
+pub(crate) fn call() -> ObservedCall {
+    ObservedCall {
         id: 0,
         retry_of: None,
         revoked: false,
@@ -107,8 +122,8 @@ pub(crate) fn call() -> Call {
     }
 }
 
-pub(crate) fn served() -> Served {
-    Served {
+pub(crate) fn served() -> ServedRequest {
+    ServedRequest {
         server: "model-eu".into(),
         by: Some("edge-eu".into()),
         call: Some(0),
@@ -124,27 +139,27 @@ pub(crate) fn served() -> Served {
     }
 }
 
-pub(crate) fn record() -> Record {
-    Record {
+pub(crate) fn record() -> EdgeRecord {
+    EdgeRecord {
         edge: "edge-eu".into(),
         request: "r0".into(),
         tenant: Some("strict".into()),
         outcome: "complete".into(),
         cost: 1_000,
-        paid: Paid::default(),
+        paid: RecordedCharge::default(),
     }
 }
 
-pub(crate) fn struck(what: &'static str, machine: &str, ms: u64) -> Struck {
-    Struck { id: 0, at: at(ms), healed: None, what, machines: vec![machine.to_owned()] }
+pub(crate) fn struck(what: &'static str, machine: &str, ms: u64) -> InjectedFault {
+    InjectedFault { id: 0, at: at(ms), healed: None, what, machines: vec![machine.to_owned()] }
 }
 
 /// A hundred requests of the strict tenant.
-pub(crate) fn level() -> Level {
-    Level {
+pub(crate) fn level() -> BudgetSpec {
+    BudgetSpec {
         name: "one".into(),
-        of: Of::Tenant,
-        unit: scenario::Unit::Requests,
+        of: BudgetOwner::Tenant,
+        unit: scenario::BudgetUnit::Requests,
         window: "total".into(),
         limit: 100,
         soft: false,
@@ -153,7 +168,7 @@ pub(crate) fn level() -> Level {
     }
 }
 
-pub(crate) fn ledger() -> Ledger {
+pub(crate) fn ledger() -> LedgerResponse {
     let row = LedgerRow {
         id: BudgetId(1),
         budget: "all".parse().unwrap(),
@@ -175,7 +190,7 @@ pub(crate) fn ledger() -> Ledger {
         left: Amount(7_500),
         balanced: true,
     };
-    Ledger { balanced: true, rows: vec![row] }
+    LedgerResponse { balanced: true, rows: vec![row] }
 }
 
 #[test]

@@ -11,7 +11,7 @@ use base::Mono;
 
 use super::{Violation, violation};
 use crate::evidence::Evidence;
-use crate::waits::{Place, first_struck, place, waits};
+use crate::waits::{QueueId, first_struck, place, waits};
 
 /// From sending a call until it is in line.
 const ARRIVES: Duration = Duration::from_millis(500);
@@ -22,14 +22,14 @@ const OFF: u64 = 4;
 
 /// When a tenant's calls waited, and when they got places.
 #[derive(Debug, Default)]
-struct Tenant {
+struct TenantWaits {
     weight: u64,
     waits: Vec<(Mono, Mono)>,
     served: Vec<Mono>,
 }
 
 pub(super) fn judge(evidence: &Evidence) -> Vec<Violation> {
-    let mut lines: BTreeMap<Place<'_>, BTreeMap<&str, Tenant>> = BTreeMap::new();
+    let mut lines: BTreeMap<QueueId<'_>, BTreeMap<&str, TenantWaits>> = BTreeMap::new();
     let all = waits(evidence);
     for wait in all.iter().filter(|wait| !wait.call.batch) {
         let (Some(place), Some(asked)) = (wait.place(evidence), wait.asked()) else { continue };
@@ -62,7 +62,7 @@ pub(super) fn judge(evidence: &Evidence) -> Vec<Violation> {
     found
 }
 
-impl Tenant {
+impl TenantWaits {
     /// The spans in which some call of it waited all the time, and still did for a while after.
     fn spans(&self) -> Vec<(Mono, Mono)> {
         let mut waits = self.waits.clone();
@@ -83,7 +83,7 @@ impl Tenant {
 }
 
 /// Where two tenants' shares were not what their weights say.
-fn unfair(evidence: &Evidence, one: &Tenant, other: &Tenant) -> Option<(Mono, String)> {
+fn unfair(evidence: &Evidence, one: &TenantWaits, other: &TenantWaits) -> Option<(Mono, String)> {
     for (from, upto) in one.spans() {
         for (start, end) in other.spans() {
             let mut both = (from.max(start), upto.min(end));
@@ -110,7 +110,7 @@ fn unfair(evidence: &Evidence, one: &Tenant, other: &Tenant) -> Option<(Mono, St
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::history::{Call, Served};
+    use crate::history::{ObservedCall, ServedRequest};
     use crate::invariants::samples::{at, call, crowded, served};
 
     #[test]
@@ -120,9 +120,13 @@ mod tests {
         // Three of gold, then one of tin, whose weight is a third, all from one moment.
         for id in 0..80 {
             let crowd = Some(if id % 4 == 3 { "tin" } else { "gold" }.to_owned());
-            let call = Call { id, crowd, sent: Some(at(1_000)), ended: Some(at(20_000)), ..call() };
+            let call = ObservedCall { id, crowd, sent: Some(at(1_000)), ended: Some(at(20_000)), ..call() };
             evidence.history.calls.push(call);
-            evidence.history.served.push(Served { call: Some(id), asked: at(1_600 + id * 100), ..served() });
+            evidence.history.served.push(ServedRequest {
+                call: Some(id),
+                asked: at(1_600 + id * 100),
+                ..served()
+            });
         }
         assert_eq!(judge(&evidence), []);
         evidence.facts.crowds.get_mut("tin").unwrap().weight = 3;

@@ -49,11 +49,11 @@ mod tests {
     use tracing::Level;
 
     use super::*;
-    use crate::engine::Line;
+    use crate::engine::LogLine;
     use crate::invariants::samples::{at, call, evidence, struck};
 
-    fn line(ms: u64, text: &str) -> Line {
-        Line { at: at(ms), machine: "edge-eu".into(), level: Level::INFO, text: text.into() }
+    fn line(ms: u64, text: &str) -> LogLine {
+        LogLine { at: at(ms), machine: "edge-eu".into(), level: Level::INFO, text: text.into() }
     }
 
     #[test]
@@ -62,7 +62,7 @@ mod tests {
         evidence.facts.max_stale = Some(Duration::from_secs(60));
         evidence.log =
             vec![line(10, "attached to central level=1"), line(500, "the session with central ended")];
-        evidence.history.calls.push(crate::history::Call { sent: Some(at(62_400)), ..call() });
+        evidence.history.calls.push(crate::history::ObservedCall { sent: Some(at(62_400)), ..call() });
         assert_eq!(judge(&evidence), []);
         evidence.history.calls[1].sent = Some(at(62_600));
         assert_eq!(judge(&evidence).len(), 1);

@@ -8,7 +8,7 @@ use std::time::Duration;
 use super::funded::is_ample;
 use super::{Violation, summary};
 use crate::evidence::Evidence;
-use crate::history::{Call, CallOutcome, Struck};
+use crate::history::{CallOutcome, InjectedFault, ObservedCall};
 
 /// Standing credit has reached the edge this long after a call.
 const GRANTED_WITHIN: Duration = Duration::from_secs(3);
@@ -38,7 +38,7 @@ pub(super) fn judge(evidence: &Evidence) -> Vec<Violation> {
 }
 
 /// Whether an edge that `restart` stopped had time to renew its standing credit before `call`, with no other fault in the way.
-fn is_renewed(evidence: &Evidence, restart: &Struck, call: &Call) -> bool {
+fn is_renewed(evidence: &Evidence, restart: &InjectedFault, call: &ObservedCall) -> bool {
     let Some(renewed) = restart.healed.map(|healed| healed + RENEWED_WITHIN) else { return false };
     let mut others = evidence.history.struck.iter().filter(|other| other.id != restart.id);
     restart.what != "disk"
@@ -58,7 +58,8 @@ mod tests {
         let mut evidence = of_a_tenant();
         evidence.history.struck.push(struck("crash", "central-eu", 5_000));
         assert_eq!(judge(&evidence), []);
-        let call = Call { started: at(60_000), ended: Some(at(60_300)), ..refused(1, "budget_unavailable") };
+        let call =
+            ObservedCall { started: at(60_000), ended: Some(at(60_300)), ..refused(1, "budget_unavailable") };
         evidence.history.calls.push(call);
         evidence.history.extras.insert(1, evidence.history.extras[&0].clone());
         assert_eq!(judge(&evidence).len(), 1);
@@ -69,8 +70,9 @@ mod tests {
     #[test]
     fn a_restart_excuses_a_refusal_only_if_the_edge_had_no_time_to_renew_its_credit() {
         let mut evidence = of_a_tenant();
-        let call = Call { started: at(60_000), ended: Some(at(60_300)), ..refused(1, "budget_unavailable") };
-        let restart = Struck { id: 1, healed: Some(at(6_000)), ..struck("crash", &call.edge, 5_000) };
+        let call =
+            ObservedCall { started: at(60_000), ended: Some(at(60_300)), ..refused(1, "budget_unavailable") };
+        let restart = InjectedFault { id: 1, healed: Some(at(6_000)), ..struck("crash", &call.edge, 5_000) };
         evidence.history.struck = vec![restart, struck("crash", "central-eu", 20_000)];
         evidence.history.calls.push(call);
         evidence.history.extras.insert(1, evidence.history.extras[&0].clone());

@@ -8,13 +8,13 @@ use base::Mono;
 use super::{Violation, violation};
 use crate::evidence::Evidence;
 use crate::figures::sustained_calls;
-use crate::history::{Call, CallOutcome, ServedEnd};
-use crate::scenario::{Logged, Share};
+use crate::history::{CallOutcome, ObservedCall, ServedEnd};
+use crate::scenario::{ExpectedLogLine, ExpectedShare};
 
 pub(super) fn judge(evidence: &Evidence) -> Vec<Violation> {
     let expect = &evidence.facts.expect;
     let Some(struck) = evidence.history.struck.first().map(|struck| struck.at) else { return Vec::new() };
-    let is_late = |call: &&Call| {
+    let is_late = |call: &&ObservedCall| {
         expect.answered_within.is_some_and(|limit| {
             call.outcome != CallOutcome::HungUp
                 && (call.status != Some(200)
@@ -29,7 +29,7 @@ pub(super) fn judge(evidence: &Evidence) -> Vec<Violation> {
         .iter()
         .filter(|code| !evidence.history.calls.iter().any(|call| call.code.as_ref() == Some(code)));
     let logged = expect.logged.iter().filter_map(|logged| {
-        let (said, Logged { by, says, within }) = (said_after(evidence, logged), logged);
+        let (said, ExpectedLogLine { by, says, within }) = (said_after(evidence, logged), logged);
         let fits =
             within.map_or_else(|| said.is_none(), |limit| said.is_some_and(|after| after <= limit.most));
         (!fits).then(|| format!("{by} said {says:?} after {said:?}; expected: {within:?}"))
@@ -43,7 +43,7 @@ pub(super) fn judge(evidence: &Evidence) -> Vec<Violation> {
 }
 
 /// How long after the first fault a line was first logged.
-pub(crate) fn said_after(evidence: &Evidence, logged: &Logged) -> Option<Duration> {
+pub(crate) fn said_after(evidence: &Evidence, logged: &ExpectedLogLine) -> Option<Duration> {
     let struck = evidence.history.struck.first()?.at;
     let lines = evidence.log.iter().filter(|line| {
         line.at >= struck && line.machine.starts_with(&logged.by) && line.text.starts_with(&logged.says)
@@ -51,7 +51,7 @@ pub(crate) fn said_after(evidence: &Evidence, logged: &Logged) -> Option<Duratio
     lines.map(|line| line.at.since(struck)).min()
 }
 
-fn missed(evidence: &Evidence, share: &Share, struck: Mono) -> Option<String> {
+fn missed(evidence: &Evidence, share: &ExpectedShare, struck: Mono) -> Option<String> {
     let (history, span) = (&evidence.history, struck + share.during.least..struck + share.during.most);
     let is_meant = |id| {
         history

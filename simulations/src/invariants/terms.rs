@@ -5,14 +5,14 @@ use std::collections::BTreeMap;
 
 use super::{Violation, violation};
 use crate::evidence::Evidence;
-use crate::history::Observation;
+use crate::history::StatusObservation;
 
 pub(super) fn judge(evidence: &Evidence) -> Vec<Violation> {
     let mut found = Vec::new();
     let observations = &evidence.history.observations;
-    let mut answered: Vec<&Observation> = observations.iter().collect();
+    let mut answered: Vec<&StatusObservation> = observations.iter().collect();
     answered.sort_by_key(|seen| seen.answered);
-    let mut asked: Vec<&Observation> = observations.iter().collect();
+    let mut asked: Vec<&StatusObservation> = observations.iter().collect();
     asked.sort_by_key(|seen| seen.at);
     let (mut answered, mut last) = (answered.into_iter().peekable(), BTreeMap::<&str, u64>::new());
     for seen in asked {
@@ -33,7 +33,7 @@ pub(super) fn judge(evidence: &Evidence) -> Vec<Violation> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::history::Observation;
+    use crate::history::StatusObservation;
     use crate::invariants::samples::{at, evidence};
 
     #[test]
@@ -50,7 +50,7 @@ mod tests {
     fn seen(looks: [(u64, u64, u64); 2]) -> Evidence {
         let mut evidence = evidence();
         for (ms, answered, term) in looks {
-            evidence.history.observations.push(Observation {
+            evidence.history.observations.push(StatusObservation {
                 at: at(ms),
                 answered: at(answered),
                 node: "central-eu".into(),

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use super::{Violation, violation};
 use crate::evidence::Evidence;
-use crate::history::{Call, Served, ServedEnd, Struck};
+use crate::history::{InjectedFault, ObservedCall, ServedEnd, ServedRequest};
 
 /// A hedge that left before the first byte has arrived after this long.
 const UNDER_WAY: Duration = Duration::from_secs(1);
@@ -49,9 +49,9 @@ pub(super) fn judge(evidence: &Evidence) -> Vec<Violation> {
 }
 
 /// Whether another node than the call's edge asked, to which no word of the end could come.
-fn could_not_know(evidence: &Evidence, call: &Call, served: &Served) -> bool {
+fn could_not_know(evidence: &Evidence, call: &ObservedCall, served: &ServedRequest) -> bool {
     let Some(by) = served.by.as_ref().filter(|by| **by != call.edge) else { return false };
-    let hinders = |struck: &Struck| match struck.what {
+    let hinders = |struck: &InjectedFault| match struck.what {
         "partition" | "cut_region" | "flap" | "degrade" | "slow" => true,
         "pause" => struck.healed.is_some_and(|healed| healed.since(struck.at) < NOTICED),
         _else => false,
@@ -68,7 +68,7 @@ fn could_not_know(evidence: &Evidence, call: &Call, served: &Served) -> bool {
 }
 
 /// Whether some fault stood during the call: an answer may be lost on its way then, with all that was between.
-fn is_struck(evidence: &Evidence, call: &Call) -> bool {
+fn is_struck(evidence: &Evidence, call: &ObservedCall) -> bool {
     let mut struck = evidence.history.struck.iter();
     struck.any(|struck| {
         call.ended >= Some(struck.at) && struck.healed.is_none_or(|healed| healed >= call.started)
@@ -78,13 +78,14 @@ fn is_struck(evidence: &Evidence, call: &Call) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::history::Served;
+    use crate::history::ServedRequest;
     use crate::invariants::samples::{at, evidence, served, struck};
 
     #[test]
     fn a_second_server_asked_after_the_first_byte_is_found() {
         let mut evidence = evidence();
-        let second = Served { server: "model-us".into(), asked: at(120), end: ServedEnd::Left, ..served() };
+        let second =
+            ServedRequest { server: "model-us".into(), asked: at(120), end: ServedEnd::Left, ..served() };
         evidence.history.served.push(second);
         assert_eq!(judge(&evidence), [], "before the first byte it may be");
         evidence.history.served[1].asked = at(160);
@@ -94,7 +95,7 @@ mod tests {
     #[test]
     fn a_node_that_no_word_could_reach_may_serve_what_was_given_up() {
         let mut evidence = evidence();
-        let second = Served { asked: at(4_100), end: ServedEnd::Left, ..served() };
+        let second = ServedRequest { asked: at(4_100), end: ServedEnd::Left, ..served() };
         evidence.history.served.push(second);
         let mut cut = struck("partition", "edge-us", 90);
         cut.healed = Some(at(1_000));
@@ -116,7 +117,7 @@ mod tests {
     #[test]
     fn a_call_that_is_answered_twice_without_a_fault_is_found() {
         let mut evidence = evidence();
-        evidence.history.served.push(Served { server: "model-us".into(), ..served() });
+        evidence.history.served.push(ServedRequest { server: "model-us".into(), ..served() });
         assert!(judge(&evidence)[0].what.starts_with("2 whole answers"));
         evidence.history.struck.push(struck("power_off", "central-eu", 150));
         assert_eq!(judge(&evidence), [], "the first may be lost on its way");

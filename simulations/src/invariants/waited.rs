@@ -6,7 +6,7 @@ use std::time::Duration;
 use super::{Violation, violation};
 use crate::evidence::Evidence;
 use crate::history::CallOutcome;
-use crate::waits::{Wait, waits};
+use crate::waits::{CallWait, waits};
 
 /// The longest wait, as documented.
 const LONGEST: Duration = Duration::from_secs(20);
@@ -15,14 +15,14 @@ const AROUND: Duration = Duration::from_millis(1_000);
 
 pub(super) fn judge(evidence: &Evidence) -> Vec<Violation> {
     let waits = waits(evidence).into_iter().filter(|wait| wait.call.crowd.is_some());
-    let wrong = |wait: Wait<'_>| {
+    let wrong = |wait: CallWait<'_>| {
         let wrong = wrong(&wait)?;
         Some(violation("waited", Some(wait.ended), format!("a call {wrong}: {:?}", wait.call)))
     };
     waits.filter_map(wrong).collect()
 }
 
-fn wrong(wait: &Wait<'_>) -> Option<&'static str> {
+fn wrong(wait: &CallWait<'_>) -> Option<&'static str> {
     if let Some(asked) = wait.asked() {
         return (asked.since(wait.sent) > LONGEST + AROUND).then_some("waited for too long and was let in");
     }
@@ -50,7 +50,7 @@ mod tests {
     #[test]
     fn who_waits_too_long_or_not_long_enough_is_found() {
         let mut evidence = crowded();
-        evidence.history.calls.push(crate::history::Call {
+        evidence.history.calls.push(crate::history::ObservedCall {
             crowd: Some("gold".into()),
             outcome: CallOutcome::Refused,
             code: Some("concurrency_limited".into()),
@@ -71,7 +71,11 @@ mod tests {
     fn who_is_let_in_too_late_is_found() {
         let mut evidence = crowded();
         let crowd = Some("gold".to_owned());
-        evidence.history.calls.push(crate::history::Call { crowd, ended: Some(at(23_000)), ..call() });
+        evidence.history.calls.push(crate::history::ObservedCall {
+            crowd,
+            ended: Some(at(23_000)),
+            ..call()
+        });
         evidence.history.served.push(crate::invariants::samples::served());
         assert_eq!(judge(&evidence), []);
         evidence.history.served[0].asked = at(22_000);

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use super::{Violation, violation};
 use crate::evidence::Evidence;
-use crate::waits::{Place, Wait, waits};
+use crate::waits::{CallWait, QueueId, waits};
 
 /// After so long a batch call counts as interactive.
 const AGES: Duration = Duration::from_secs(10);
@@ -18,7 +18,7 @@ const AROUND: Duration = Duration::from_millis(500);
 
 pub(super) fn judge(evidence: &Evidence) -> Vec<Violation> {
     let waits = waits(evidence);
-    let mut lines: BTreeMap<Place<'_>, Vec<&Wait<'_>>> = BTreeMap::new();
+    let mut lines: BTreeMap<QueueId<'_>, Vec<&CallWait<'_>>> = BTreeMap::new();
     for wait in &waits {
         if let Some(place) = wait.place(evidence) {
             lines.entry(place).or_default().push(wait);
@@ -26,11 +26,11 @@ pub(super) fn judge(evidence: &Evidence) -> Vec<Violation> {
     }
     let mut found = Vec::new();
     for (place, line) in lines {
-        let (batch, interactive): (Vec<&Wait<'_>>, Vec<&Wait<'_>>) =
+        let (batch, interactive): (Vec<&CallWait<'_>>, Vec<&CallWait<'_>>) =
             line.into_iter().partition(|wait| wait.call.batch);
         for early in batch {
             let Some(asked) = early.asked() else { continue };
-            let waits = |other: &&&Wait<'_>| {
+            let waits = |other: &&&CallWait<'_>| {
                 other.sent + AROUND < asked && other.asked().is_some_and(|turn| turn > asked + AROUND)
             };
             let has_aged = asked.since(early.sent) + AROUND >= AGES;
@@ -46,19 +46,19 @@ pub(super) fn judge(evidence: &Evidence) -> Vec<Violation> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::history::{Call, Served};
+    use crate::history::{ObservedCall, ServedRequest};
     use crate::invariants::samples::{at, call, crowded, served};
-    use crate::scenario::Limits;
+    use crate::scenario::LimitsSpec;
 
     #[test]
     fn a_batch_call_that_goes_first_is_found_unless_it_has_aged() {
         let mut evidence = crowded();
-        evidence.facts.limits.insert("m".into(), Limits { streams: Some(1), ..Limits::default() });
+        evidence.facts.limits.insert("m".into(), LimitsSpec { streams: Some(1), ..LimitsSpec::default() });
         for (id, batch, asked) in [(0, false, 5_000), (1, true, 3_000)] {
             let (crowd, ended) = (Some("gold".to_owned()), Some(at(15_000)));
-            let call = Call { id, batch, crowd, sent: Some(at(1_000)), ended, ..call() };
+            let call = ObservedCall { id, batch, crowd, sent: Some(at(1_000)), ended, ..call() };
             evidence.history.calls.push(call);
-            evidence.history.served.push(Served { call: Some(id), asked: at(asked), ..served() });
+            evidence.history.served.push(ServedRequest { call: Some(id), asked: at(asked), ..served() });
         }
         assert_eq!(judge(&evidence).len(), 1);
         evidence.history.calls[1].batch = false;

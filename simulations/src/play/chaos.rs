@@ -2,42 +2,42 @@
 
 use std::time::Duration;
 
-use runtime::Stop;
+use runtime::StopToken;
 
-use super::Stage;
+use super::RunEnvironment;
 use crate::faults::Fault;
-use crate::history::Struck;
-use crate::schedule::{Dated, Schedule, Until};
+use crate::history::InjectedFault;
+use crate::schedule::{FaultEnd, Schedule, ScheduledFault};
 
 /// What happens to a fault, and when.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-enum Act {
+enum FaultAction {
     Heal,
     Turn,
     Strike,
 }
 
-impl Stage {
+impl RunEnvironment {
     /// Strikes and heals at the scheduled times, then heals everything that does not stay for ever.
-    pub(super) async fn chaos(&self, schedule: &Schedule, stop: &Stop) {
+    pub(super) async fn chaos(&self, schedule: &Schedule, stop: &StopToken) {
         let ground = self.field.ground();
         let began = ground.now();
         for (at, act, dated) in script(schedule) {
             let due = began + Duration::from_millis(at.min(schedule.chaos));
             ground.sleep(due.since(ground.now())).await;
             match act {
-                Act::Strike => self.strike(dated, stop),
-                Act::Turn => self.field.turn(dated.id),
-                Act::Heal => self.heal(dated.id),
+                FaultAction::Strike => self.strike(dated, stop),
+                FaultAction::Turn => self.field.turn(dated.id),
+                FaultAction::Heal => self.heal(dated.id),
             }
         }
         ground.sleep((began + Duration::from_millis(schedule.chaos)).since(ground.now())).await;
-        for dated in schedule.faults.iter().filter(|dated| dated.until != Until::Never) {
+        for dated in schedule.faults.iter().filter(|dated| dated.until != FaultEnd::Never) {
             self.heal(dated.id);
         }
     }
 
-    fn strike(&self, dated: &Dated, stop: &Stop) {
+    fn strike(&self, dated: &ScheduledFault, stop: &StopToken) {
         let (id, at, what) = (dated.id, self.field.ground().now(), dated.fault.kind());
         let machines = self.field.strike(dated);
         tracing::info!(?at, ?machines, fault = what, "struck");
@@ -51,7 +51,8 @@ impl Stage {
                 _ => {}
             }
         }
-        self.recorder.write(|history| history.struck.push(Struck { id, at, healed: None, what, machines }));
+        self.recorder
+            .write(|history| history.struck.push(InjectedFault { id, at, healed: None, what, machines }));
     }
 
     fn heal(&self, id: usize) {
@@ -66,20 +67,20 @@ impl Stage {
     }
 }
 
-fn script(schedule: &Schedule) -> Vec<(u64, Act, &Dated)> {
+fn script(schedule: &Schedule) -> Vec<(u64, FaultAction, &ScheduledFault)> {
     let mut script = Vec::new();
     for dated in &schedule.faults {
-        script.push((dated.at, Act::Strike, dated));
+        script.push((dated.at, FaultAction::Strike, dated));
         let until = match dated.until {
-            Until::At(until) => {
-                script.push((until, Act::Heal, dated));
+            FaultEnd::At(until) => {
+                script.push((until, FaultAction::Heal, dated));
                 until
             }
-            Until::Healed | Until::Never => schedule.chaos,
+            FaultEnd::Healed | FaultEnd::Never => schedule.chaos,
         };
         if let Fault::Flap { period_ms, .. } = dated.fault {
             let step = usize::try_from(period_ms).unwrap_or(usize::MAX).max(1);
-            script.extend((dated.at..until).step_by(step).skip(1).map(|at| (at, Act::Turn, dated)));
+            script.extend((dated.at..until).step_by(step).skip(1).map(|at| (at, FaultAction::Turn, dated)));
         }
     }
     script.sort_by_key(|(at, act, dated)| (*at, *act, dated.id));

@@ -4,15 +4,15 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::time::Duration;
 
-use central::api::Ledger;
+use central::api::LedgerResponse;
 
-use super::setup::{RECORDS, REVOKED, Stage};
+use super::setup::{RECORDS, REVOKED, RunEnvironment};
 use crate::actors::{CallerSetup, observation};
-use crate::evidence::{Evidence, Facts, InForce, Paid, Record};
-use crate::faults::Kind;
-use crate::history::{Call, CallOutcome, Observation};
+use crate::evidence::{AppliedConfig, EdgeRecord, Evidence, RecordedCharge, ScenarioFacts};
+use crate::faults::MachineKind;
+use crate::history::{CallOutcome, ObservedCall, StatusObservation};
 use crate::scenario::{Scenario, ServerSpec};
-use crate::schedule::{Schedule, Until};
+use crate::schedule::{FaultEnd, Schedule};
 
 /// Between two looks at a mesh that heals.
 const AGAIN: Duration = Duration::from_millis(200);
@@ -25,7 +25,7 @@ const ASK_AGAIN: Duration = Duration::from_secs(1);
 /// Records and receipts reach disks, and connections without use close.
 const QUIET: Duration = Duration::from_secs(3);
 
-impl Stage {
+impl RunEnvironment {
     /// Waits until the mesh is whole, and says how long that took; `None` when it took longer than `most`.
     pub(super) async fn converge(&self, most: Duration) -> Option<Duration> {
         let ground = self.field.ground();
@@ -45,7 +45,7 @@ impl Stage {
     /// epoch of the last look, which becomes that of this one: operators go on changing things.
     async fn is_whole(&self, newest: &mut u64) -> bool {
         let mut views = Vec::new();
-        for name in self.field.names(Kind::Central).iter().filter(|name| !self.field.is_out(name)) {
+        for name in self.field.names(MachineKind::Central).iter().filter(|name| !self.field.is_out(name)) {
             match self.look(name).await {
                 Some(seen) => views.push(seen),
                 None => return false,
@@ -54,9 +54,9 @@ impl Stage {
         let Some(now) = views.iter().map(|seen| seen.epoch).max() else { return false };
         let newest = std::mem::replace(newest, now);
         let leaders: BTreeSet<_> = views.iter().map(|seen| seen.leader.as_ref()).collect();
-        let edges = self.field.names(Kind::Edge);
+        let edges = self.field.names(MachineKind::Edge);
         let edges: Vec<_> = edges.iter().filter(|name| !self.field.is_out(name)).collect();
-        let attached = |seen: &Observation| {
+        let attached = |seen: &StatusObservation| {
             edges.iter().all(|name| {
                 matches!(seen.edges.get(*name), Some((Some(_central), Some(epoch))) if *epoch >= newest)
             })
@@ -64,7 +64,7 @@ impl Stage {
         leaders.len() == 1 && !leaders.contains(&None) && views.iter().all(attached)
     }
 
-    async fn look(&self, name: &str) -> Option<Observation> {
+    async fn look(&self, name: &str) -> Option<StatusObservation> {
         let operator = &self.operations.operator;
         let at = self.recorder.now();
         let status = operator.host().timeout(PATIENCE, operator.status(name)).await.ok()?.ok()?;
@@ -113,7 +113,7 @@ impl Stage {
     /// Fresh calls at every edge and a fresh write, with what was wrong.
     async fn try_all(&self, scenario: &Scenario, schedule: &Schedule) -> Vec<(String, Option<String>)> {
         let mut fresh = Vec::new();
-        for edge in self.field.names(Kind::Edge).into_iter().filter(|name| !self.field.is_out(name)) {
+        for edge in self.field.names(MachineKind::Edge).into_iter().filter(|name| !self.field.is_out(name)) {
             let mut call = self.ask(&edge, false, scenario, "fresh").await;
             // A model server that refuses by its nature may be unlucky three times, hardly more; what the limit of an account
             // lets pass comes free again.
@@ -128,11 +128,13 @@ impl Stage {
             let wrong = (call.outcome != CallOutcome::Complete).then(|| format!("{call:?}"));
             fresh.push((format!("a call at {edge}"), wrong));
         }
-        if schedule.faults.iter().all(|dated| dated.until != Until::Never) {
+        if schedule.faults.iter().all(|dated| dated.until != FaultEnd::Never) {
             fresh.extend(self.try_models(scenario).await);
         }
         if self.recorder.write(|history| history.revoked).is_some() {
-            for edge in self.field.names(Kind::Edge).into_iter().filter(|name| !self.field.is_out(name)) {
+            for edge in
+                self.field.names(MachineKind::Edge).into_iter().filter(|name| !self.field.is_out(name))
+            {
                 let setup = CallerSetup { keys: [REVOKED, REVOKED], ..self.callers(scenario) };
                 let call = self.ask_as(setup, &edge, false, "revoked").await;
                 let wrong = (call.outcome == CallOutcome::Complete).then(|| format!("served: {call:?}"));
@@ -157,7 +159,7 @@ impl Stage {
     async fn try_models(&self, scenario: &Scenario) -> Vec<(String, Option<String>)> {
         let (ground, usual) = (self.field.ground(), self.callers(scenario));
         let mut fresh = Vec::new();
-        for edge in self.field.names(Kind::Edge).into_iter().filter(|name| !self.field.is_out(name)) {
+        for edge in self.field.names(MachineKind::Edge).into_iter().filter(|name| !self.field.is_out(name)) {
             for model in &usual.models {
                 let setup = CallerSetup { models: vec![model.clone()], ..usual.clone() };
                 let began = ground.now();
@@ -175,7 +177,7 @@ impl Stage {
         fresh
     }
 
-    pub(super) async fn ledger(&self) -> Option<Ledger> {
+    pub(super) async fn ledger(&self) -> Option<LedgerResponse> {
         let operator = &self.operations.operator;
         for node in &self.centrals() {
             if let Ok(Ok(ledger)) = operator.host().timeout(PATIENCE, operator.ledger(node)).await {
@@ -201,15 +203,16 @@ impl Stage {
         None
     }
 
-    fn facts(&self, scenario: &Scenario, schedule: &Schedule) -> Facts {
-        let never = schedule.faults.iter().filter(|dated| dated.until == Until::Never).map(|dated| dated.id);
+    fn facts(&self, scenario: &Scenario, schedule: &Schedule) -> ScenarioFacts {
+        let never =
+            schedule.faults.iter().filter(|dated| dated.until == FaultEnd::Never).map(|dated| dated.id);
         let never: BTreeSet<usize> = never.collect();
         let struck = self.recorder.write(|history| history.struck.clone());
         let broken = struck.iter().filter(|struck| never.contains(&struck.id));
         let servers = scenario.topology.server.iter();
         let room = |server: &ServerSpec| Some((server.name.clone(), server.concurrency?));
         let crowds = scenario.crowd.iter().map(|crowd| (crowd.tenant.clone(), crowd.clone()));
-        Facts {
+        ScenarioFacts {
             budget: scenario.topology.budget,
             levels: scenario.topology.levels(),
             call_price: scenario.topology.call_price,
@@ -245,28 +248,28 @@ impl Stage {
     }
 
     /// What each machine is that was a part of the mesh.
-    fn machines(&self) -> BTreeMap<String, Kind> {
+    fn machines(&self) -> BTreeMap<String, MachineKind> {
         let places = self.field.places().iter().filter(|(name, _)| !self.field.is_absent(name));
         places.map(|(name, place)| (name.clone(), place.kind)).collect()
     }
 
     fn edge_regions(&self) -> BTreeMap<String, String> {
-        let places = self.field.places().iter().filter(|(_, place)| place.kind == Kind::Edge);
+        let places = self.field.places().iter().filter(|(_, place)| place.kind == MachineKind::Edge);
         places.map(|(name, place)| (name.clone(), place.region.clone())).collect()
     }
 
-    fn epochs(&self) -> Vec<InForce> {
-        let in_force = |line: crate::engine::Line| {
+    fn epochs(&self) -> Vec<AppliedConfig> {
+        let in_force = |line: crate::engine::LogLine| {
             let (_, after) = line.text.strip_prefix("configuration in force")?.split_once("epoch=")?;
             let digits = after.len() - after.trim_start_matches(|c: char| c.is_ascii_digit()).len();
-            Some(InForce { edge: line.machine, at: line.at, epoch: after.get(..digits)?.parse().ok()? })
+            Some(AppliedConfig { edge: line.machine, at: line.at, epoch: after.get(..digits)?.parse().ok()? })
         };
         self.field.ground().log().into_iter().filter_map(in_force).collect()
     }
 
-    async fn records(&self) -> Vec<Record> {
+    async fn records(&self) -> Vec<EdgeRecord> {
         let mut records = Vec::new();
-        for edge in self.field.names(Kind::Edge) {
+        for edge in self.field.names(MachineKind::Edge) {
             for text in self.field.ground().files(&edge, Path::new(RECORDS)).await {
                 records.extend(text.lines().filter_map(|line| record(&edge, line)));
             }
@@ -276,10 +279,10 @@ impl Stage {
 }
 
 /// A line of a record file; `None` for one that was torn.
-fn record(edge: &str, line: &str) -> Option<Record> {
+fn record(edge: &str, line: &str) -> Option<EdgeRecord> {
     let read: serde_json::Value = serde_json::from_str(line).ok()?;
     let text = |name: &str| read.get(name).and_then(serde_json::Value::as_str).map(str::to_owned);
-    Some(Record {
+    Some(EdgeRecord {
         edge: edge.to_owned(),
         request: text("request")?,
         tenant: text("tenant"),
@@ -289,11 +292,11 @@ fn record(edge: &str, line: &str) -> Option<Record> {
     })
 }
 
-fn paid(read: &serde_json::Value) -> Paid {
+fn paid(read: &serde_json::Value) -> RecordedCharge {
     let text = |name: &str| read.get(name).and_then(serde_json::Value::as_str).map(str::to_owned);
     let tokens = |side: &str| read.pointer(side).and_then(serde_json::Value::as_u64).unwrap_or(0);
     let off = read.get("features_off").and_then(serde_json::Value::as_array).into_iter().flatten();
-    Paid {
+    RecordedCharge {
         model: text("model"),
         provider: text("provider"),
         budget: text("budget"),
@@ -301,7 +304,7 @@ fn paid(read: &serde_json::Value) -> Paid {
         tokens: tokens("/usage/input") + tokens("/usage/output"),
         output: tokens("/usage/output"),
         estimated: read.get("estimated").and_then(serde_json::Value::as_bool).unwrap_or(false),
-        call: text("trace").and_then(|trace| Call::of_trace(&trace)),
+        call: text("trace").and_then(|trace| ObservedCall::of_trace(&trace)),
         took: Duration::from_micros(tokens("/total_us")),
         overhead: read
             .get("overhead")

@@ -4,11 +4,11 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use central::api::{Ledger, LedgerRow};
+use central::api::{LedgerResponse, LedgerRow};
 use serde_json::{Value, json};
 
-use super::Stage;
-use crate::faults::Kind;
+use super::RunEnvironment;
+use crate::faults::MachineKind;
 use crate::invariants::is_standing;
 
 /// Between two reads of the books.
@@ -17,16 +17,16 @@ const AGAIN: Duration = Duration::from_millis(200);
 /// this long never comes.
 const SETTLED_WITHIN: Duration = Duration::from_secs(20);
 
-impl Stage {
+impl RunEnvironment {
     /// The books once edges keep no more than standing credit, or as they are after a while.
-    pub(super) async fn idle_ledger(&self) -> Option<Ledger> {
-        let edges = self.field.names(Kind::Edge).len();
+    pub(super) async fn idle_ledger(&self) -> Option<LedgerResponse> {
+        let edges = self.field.names(MachineKind::Edge).len();
         self.ledger_when(|row| is_standing(row, edges)).await
     }
 
     /// The books once all credit is back, or as they are after a while. Its rows show the limits of `idle`, which all calls
     /// were made under.
-    pub(super) async fn recalled_ledger(&self, idle: Option<&Ledger>) -> Option<Ledger> {
+    pub(super) async fn recalled_ledger(&self, idle: Option<&LedgerResponse>) -> Option<LedgerResponse> {
         let is_back = |row: &LedgerRow| row.outstanding.0 == 0;
         let idle = idle?;
         if idle.rows.iter().all(is_back) || self.lower_limits().await.is_none() {
@@ -41,11 +41,12 @@ impl Stage {
     }
 
     /// Polls the books until no receipt is on its way and every row passes `test`.
-    async fn ledger_when(&self, test: impl Fn(&LedgerRow) -> bool) -> Option<Ledger> {
+    async fn ledger_when(&self, test: impl Fn(&LedgerRow) -> bool) -> Option<LedgerResponse> {
         let ground = self.field.ground();
         let began = ground.now();
-        let mut last: Option<Ledger> = None;
-        let is_settled = |ledger: &Ledger| ledger.rows.iter().all(|row| row.settling.0 == 0 && test(row));
+        let mut last: Option<LedgerResponse> = None;
+        let is_settled =
+            |ledger: &LedgerResponse| ledger.rows.iter().all(|row| row.settling.0 == 0 && test(row));
         while ground.now().since(began) < SETTLED_WITHIN {
             last = self.ledger().await.or(last);
             if last.as_ref().is_some_and(is_settled) {

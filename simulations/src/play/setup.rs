@@ -9,15 +9,20 @@ use std::time::Duration;
 use runtime::Host;
 
 use super::PlayError;
-use crate::actors::{Caller, CallerSetup, Centrals, Dns, ModelServer, Operations, Rivals, Steward};
-use crate::deployment::{Deployment, MODELS, PROVIDER_KEY, Plan, Spot};
+use crate::actors::{
+    CallerActor, CallerSetup, CentralMembers, ConcurrentOperators, ConfigOperator, EdgeResolver,
+    LiveChangeOperator, ModelServer,
+};
+use crate::backend::{Backend, SimulatedBackend};
+use crate::deployment::{Deployment, DeploymentPlan, MODELS, NodeLocation, PROVIDER_KEY};
 use crate::engine::{DiskFaults, Link, World};
-use crate::faults::{Field, Kind, Place};
-use crate::ground::{Ground, Simulated};
-use crate::history::{Call, CallOutcome, Recorder};
-use crate::operator::Operator;
-use crate::scenario::{AccountKey, Chance, Counts, Load, Scenario, ServerSpec, Topology, dollars};
-use crate::schedule::{CallerPlan, Schedule, Wire, successor};
+use crate::faults::{FaultInjector, MachineInfo, MachineKind};
+use crate::history::{CallOutcome, HistoryRecorder, ObservedCall};
+use crate::operator::SimOperator;
+use crate::scenario::{
+    AccountKey, CountRange, LoadSpec, Probability, Scenario, ServerSpec, Topology, dollars,
+};
+use crate::schedule::{CallerPlan, Schedule, ScheduledLink, successor};
 
 /// The key of the tenant that a strict budget pays for.
 pub(super) const STRICT: &str = "sk-of-the-strict-tenant-0123456789abcdef0123456789abcdef";
@@ -34,42 +39,43 @@ const AGAIN: Duration = Duration::from_millis(100);
 
 /// A mesh that serves, and those around it.
 #[derive(Debug)]
-pub(crate) struct Stage {
-    pub(super) field: Field,
-    pub(super) recorder: Recorder,
-    pub(super) operations: Operations,
-    pub(super) rivals: Rivals,
-    pub(super) steward: Steward,
-    pub(super) dns: Dns,
+pub(crate) struct RunEnvironment {
+    pub(super) field: FaultInjector,
+    pub(super) recorder: HistoryRecorder,
+    pub(super) operations: ConfigOperator,
+    pub(super) rivals: ConcurrentOperators,
+    pub(super) steward: LiveChangeOperator,
+    pub(super) dns: EdgeResolver,
     /// Callers' hosts by region.
     pub(super) hosts: BTreeMap<String, Host>,
 }
 
-impl Stage {
+impl RunEnvironment {
     /// Sets it in a simulated world.
     pub(super) async fn simulated(
         world: &World,
         scenario: &Scenario,
         schedule: &Schedule,
-        recorder: &Recorder,
+        recorder: &HistoryRecorder,
     ) -> Result<Self, PlayError> {
         world.default_link(usual_link(schedule));
-        let plan = Plan { previous_level: scenario.next_level, ..plan(&scenario.topology, schedule) };
+        let plan =
+            DeploymentPlan { previous_level: scenario.next_level, ..plan(&scenario.topology, schedule) };
         let mesh = Deployment::planned(world, &plan).await?;
         for name in actors(&scenario.topology) {
             let _found_by_name = world.machine(&name);
         }
-        let ground: Arc<dyn Ground> = Arc::new(Simulated::new(world, &mesh));
+        let ground: Arc<dyn Backend> = Arc::new(SimulatedBackend::new(world, &mesh));
         Self::set(&ground, mesh.operator(), scenario, schedule, recorder).await
     }
 
     /// Sets it on `ground`, on which central and edges have been started.
     pub(crate) async fn set(
-        ground: &Arc<dyn Ground>,
-        operator: &Operator,
+        ground: &Arc<dyn Backend>,
+        operator: &SimOperator,
         scenario: &Scenario,
         schedule: &Schedule,
-        recorder: &Recorder,
+        recorder: &HistoryRecorder,
     ) -> Result<Self, PlayError> {
         let topology = &scenario.topology;
         let mut servers = BTreeMap::new();
@@ -88,21 +94,22 @@ impl Stage {
             sync_jitter: Duration::from_micros(most.saturating_sub(least)),
             ..DiskFaults::default()
         };
-        let field = Field::new(ground, places(topology, schedule), servers, disk);
+        let field = FaultInjector::new(ground, places(topology, schedule), servers, disk);
         field.set_absent(spares(topology, schedule).into_iter().map(|spot| spot.name).collect());
         lay_links(&field, schedule);
-        let operations = Operations {
+        let operations = ConfigOperator {
             operator: operator.clone(),
-            centrals: Centrals::new(topology.centrals()),
+            centrals: CentralMembers::new(topology.centrals()),
             recorder: recorder.clone(),
         };
         let distances =
             schedule.links.iter().map(|wire| (wire.one.clone(), wire.other.clone(), wire.delay_us));
-        let dns = Dns::new(topology.edge_spots(), distances.collect());
+        let dns = EdgeResolver::new(topology.edge_spots(), distances.collect());
         let model = topology.models().first().cloned().unwrap_or_default();
         let centrals = operations.centrals.clone();
-        let rivals = Rivals::new(operator.clone(), centrals.clone(), recorder.clone(), &model);
-        let steward = Steward::new(operator.clone(), centrals, recorder.clone(), topology, &**ground);
+        let rivals = ConcurrentOperators::new(operator.clone(), centrals.clone(), recorder.clone(), &model);
+        let steward =
+            LiveChangeOperator::new(operator.clone(), centrals, recorder.clone(), topology, &**ground);
         let stage = Self { field, recorder: recorder.clone(), operations, rivals, steward, dns, hosts };
         let first = stage.operations.centrals.names().first().cloned().unwrap_or_default();
         // The first answers show that the models are in force at every edge, and so is all that was applied before them.
@@ -129,7 +136,7 @@ impl Stage {
     async fn first_answers(&self, scenario: &Scenario) -> Result<(), PlayError> {
         let ground = self.field.ground();
         let began = ground.now();
-        for edge in self.field.names(Kind::Edge) {
+        for edge in self.field.names(MachineKind::Edge) {
             for strict in [true, false] {
                 loop {
                     let call = self.ask(&edge, strict, scenario, "first").await;
@@ -147,12 +154,18 @@ impl Stage {
     }
 
     /// One call at `edge` by an ordinary caller of the region nearest to it, in the history as any other.
-    pub(super) async fn ask(&self, edge: &str, strict: bool, scenario: &Scenario, why: &str) -> Call {
+    pub(super) async fn ask(&self, edge: &str, strict: bool, scenario: &Scenario, why: &str) -> ObservedCall {
         self.ask_as(self.callers(scenario), edge, strict, why).await
     }
 
     /// The same with other keys or for other models.
-    pub(super) async fn ask_as(&self, setup: CallerSetup, edge: &str, strict: bool, why: &str) -> Call {
+    pub(super) async fn ask_as(
+        &self,
+        setup: CallerSetup,
+        edge: &str,
+        strict: bool,
+        why: &str,
+    ) -> ObservedCall {
         let region = self.field.places().get(edge).map(|place| place.region.clone()).unwrap_or_default();
         let plan = CallerPlan {
             name: format!("{why}-{edge}"),
@@ -161,12 +174,13 @@ impl Stage {
             at_once: 0,
             crowd: None,
         };
-        let load = Load { streamed: Chance(0), max_tokens: Counts::exactly(8), ..Load::default() };
+        let load =
+            LoadSpec { streamed: Probability(0), max_tokens: CountRange::exactly(8), ..LoadSpec::default() };
         let setup = CallerSetup { load, revoked: setup.keys.contains(&REVOKED), ..setup };
         let number = self.recorder.write(|history| history.calls.len());
         let random = self.field.ground().random(&format!("{why} at {edge} {number}"));
         let Some(host) = self.hosts.get(&region).cloned() else { return lost() };
-        let mut caller = Caller::new(host.clone(), plan, setup, random);
+        let mut caller = CallerActor::new(host.clone(), plan, setup, random);
         let edge = edge.to_owned();
         let asking = host.spawn("ask", async move { caller.call(Some(&edge), None).await });
         asking.await.unwrap_or_else(|_gone| lost())
@@ -174,8 +188,8 @@ impl Stage {
 }
 
 /// A call that was never made.
-fn lost() -> Call {
-    Call {
+fn lost() -> ObservedCall {
+    ObservedCall {
         id: u64::MAX,
         retry_of: None,
         caller: String::new(),
@@ -202,8 +216,8 @@ fn lost() -> Call {
 }
 
 /// What stands where, of the nodes.
-pub(crate) fn plan(topology: &Topology, schedule: &Schedule) -> Plan {
-    Plan {
+pub(crate) fn plan(topology: &Topology, schedule: &Schedule) -> DeploymentPlan {
+    DeploymentPlan {
         previous_level: false,
         centrals: topology.centrals(),
         spares: spares(topology, schedule),
@@ -214,8 +228,8 @@ pub(crate) fn plan(topology: &Topology, schedule: &Schedule) -> Plan {
 }
 
 /// Machines that stand ready to take the places of central nodes.
-fn spares(topology: &Topology, schedule: &Schedule) -> Vec<Spot> {
-    let spare = |spot: Spot| Spot { name: successor(&spot.name), region: spot.region };
+fn spares(topology: &Topology, schedule: &Schedule) -> Vec<NodeLocation> {
+    let spare = |spot: NodeLocation| NodeLocation { name: successor(&spot.name), region: spot.region };
     topology.centrals().into_iter().filter(|_| schedule.replaces()).map(spare).collect()
 }
 
@@ -231,18 +245,18 @@ fn callers_of(region: &str) -> String {
 }
 
 /// All machines, by name.
-fn places(topology: &Topology, schedule: &Schedule) -> BTreeMap<String, Place> {
-    let place = |region: &str, kind| Place { region: region.to_owned(), kind };
+fn places(topology: &Topology, schedule: &Schedule) -> BTreeMap<String, MachineInfo> {
+    let place = |region: &str, kind| MachineInfo { region: region.to_owned(), kind };
     let mut places = BTreeMap::new();
     let centrals = topology.centrals().into_iter().chain(spares(topology, schedule)).collect();
-    for (spots, kind) in [(centrals, Kind::Central), (topology.edge_spots(), Kind::Edge)] {
+    for (spots, kind) in [(centrals, MachineKind::Central), (topology.edge_spots(), MachineKind::Edge)] {
         places.extend(spots.into_iter().map(|spot| (spot.name, place(&spot.region, kind))));
     }
     let servers = topology.server.iter();
-    places.extend(servers.map(|server| (server.name.clone(), place(&server.region, Kind::Model))));
+    places.extend(servers.map(|server| (server.name.clone(), place(&server.region, MachineKind::Model))));
     let regions = topology.edges.keys();
-    places.extend(regions.map(|region| (callers_of(region), place(region, Kind::Callers))));
-    places.insert("operator".to_owned(), place("", Kind::Outside));
+    places.extend(regions.map(|region| (callers_of(region), place(region, MachineKind::Callers))));
+    places.insert("operator".to_owned(), place("", MachineKind::Outside));
     places
 }
 
@@ -252,8 +266,8 @@ fn usual_link(schedule: &Schedule) -> Link {
     Link { delay: Duration::from_micros(delay), ..Link::default() }
 }
 
-fn lay_links(field: &Field, schedule: &Schedule) {
-    let joins = |wire: &Wire, one: &str, other: &str| {
+fn lay_links(field: &FaultInjector, schedule: &Schedule) {
+    let joins = |wire: &ScheduledLink, one: &str, other: &str| {
         (wire.one == one && wire.other == other) || (wire.one == other && wire.other == one)
     };
     let usual = usual_link(schedule);
@@ -275,7 +289,7 @@ fn lay_links(field: &Field, schedule: &Schedule) {
 }
 
 /// Two tenants, one of them under a strict budget, and the models that the servers serve.
-fn catalog(topology: &Topology, ground: &dyn Ground) -> String {
+fn catalog(topology: &Topology, ground: &dyn Backend) -> String {
     let window = topology.window.name();
     let horizon = topology.horizon_ms.map_or_else(String::new, |ms| format!(", horizon_ms: {ms}"));
     let levels: String = topology.level.iter().map(|level| format!(", {}", level.text(&horizon))).collect();

@@ -3,19 +3,19 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use runtime::{Host, Stop, Task};
+use runtime::{Host, StopToken, Task};
 use simulation_hooks::Random;
 
-use super::{PlayError, Stage};
-use crate::actors::{Caller, CallerSetup};
-use crate::history::Recorder;
-use crate::scenario::{Population, Scenario, Tenant, Times};
+use super::{PlayError, RunEnvironment};
+use crate::actors::{CallerActor, CallerSetup};
+use crate::history::HistoryRecorder;
+use crate::scenario::{DurationRange, Population, PopulationTenant, Scenario};
 use crate::schedule::CallerPlan;
 
 /// A new key is first used this long after its change was acknowledged: the time in which a change must be in force.
 const IN_FORCE: Duration = Duration::from_secs(3);
 
-impl Stage {
+impl RunEnvironment {
     /// Applies the initial tenants of all populations through the node called `node`.
     pub(super) async fn create_tenants(&self, scenario: &Scenario, node: &str) -> Result<(), PlayError> {
         for population in scenario.population.iter().filter(|population| population.tenants > 0) {
@@ -34,7 +34,7 @@ impl Stage {
         &self,
         scenario: &Scenario,
         usual: &CallerSetup,
-        stop: &Stop,
+        stop: &StopToken,
     ) -> Vec<Task<()>> {
         let mut tasks = Vec::new();
         for population in &scenario.population {
@@ -57,9 +57,9 @@ impl Stage {
         &self,
         scenario: &Scenario,
         population: Population,
-        every: Times,
+        every: DurationRange,
         setup: CallerSetup,
-        stop: Stop,
+        stop: StopToken,
     ) -> Task<()> {
         let (operations, hosts) = (self.operations.clone(), self.hosts.clone());
         let regions = population.regions(&scenario.topology);
@@ -68,13 +68,13 @@ impl Stage {
             let mut callers = Vec::new();
             for (number, region) in (population.tenants..).zip(regions.iter().cycle()) {
                 operations.operator.host().sleep(every.draw(&mut random)).await;
-                let Some(host) = hosts.get(region).filter(|_| !stop.is_wanted()) else { break };
+                let Some(host) = hosts.get(region).filter(|_| !stop.is_requested()) else { break };
                 let tenant = population.tenant(region, number);
                 note_budgets(&operations.recorder, &population, &tenant);
                 let text = population.catalog(std::slice::from_ref(&tenant));
                 if operations.operator.apply(&operations.centrals.any(&mut random), &text).await.is_ok() {
                     let caller = caller(host, &population, tenant, &setup, Random::new(random.draw()));
-                    callers.push(caller.start_after(Times::exactly(IN_FORCE), stop.clone()));
+                    callers.push(caller.start_after(DurationRange::exactly(IN_FORCE), stop.clone()));
                 }
             }
             for caller in callers {
@@ -88,10 +88,10 @@ impl Stage {
 fn caller(
     host: &Host,
     population: &Population,
-    tenant: Tenant,
+    tenant: PopulationTenant,
     setup: &CallerSetup,
     mut random: Random,
-) -> Caller {
+) -> CallerActor {
     let plan = CallerPlan {
         name: tenant.name.clone(),
         region: tenant.region.clone(),
@@ -99,10 +99,15 @@ fn caller(
         at_once: population.at_once.draw(&mut random),
         crowd: None,
     };
-    Caller::new(host.clone(), plan, CallerSetup { tenant: Some(Arc::new(tenant)), ..setup.clone() }, random)
+    CallerActor::new(
+        host.clone(),
+        plan,
+        CallerSetup { tenant: Some(Arc::new(tenant)), ..setup.clone() },
+        random,
+    )
 }
 
-fn note_budgets(recorder: &Recorder, population: &Population, tenant: &Tenant) {
+fn note_budgets(recorder: &HistoryRecorder, population: &Population, tenant: &PopulationTenant) {
     let budgets = population.budgets_of(tenant).map(|budget| (budget, tenant.name.clone()));
     recorder.write(|history| history.tenant_budgets.extend(budgets));
 }

@@ -12,37 +12,37 @@ use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 use std::sync::mpsc;
 
-use runtime::{Boxed, ByteStream, Clock, Host, Listener, Net, Tasks};
-use simulation_chaos::{Actor, ChaosError, Namespace};
+use runtime::{BoxFuture, ByteStream, Host, HostClock, HostNetwork, StreamListener, TaskSpawner};
+use simulation_chaos::{ActorThread, ChaosError, Namespace};
 use tokio::net::TcpSocket;
 use tokio::runtime::{Builder, Handle};
 use tokio::sync::oneshot;
 use tokio::task::AbortHandle;
 
 /// Where hosts are, by name.
-pub(super) type Directory = Arc<BTreeMap<String, Ipv4Addr>>;
+pub(super) type HostDirectory = Arc<BTreeMap<String, Ipv4Addr>>;
 
 /// A process of an actor. Dropping it kills it.
 #[derive(Debug)]
-pub(super) struct Process {
+pub(super) struct ActorProcess {
     handle: Handle,
     /// The runtime ends when it goes.
     _end: oneshot::Sender<()>,
     /// The process stands still until it goes.
     paused: Option<mpsc::Sender<()>>,
     /// Dropped last, when the runtime has been told to end.
-    _thread: Actor,
+    _thread: ActorThread,
 }
 
-impl Process {
+impl ActorProcess {
     /// Starts one in `namespace`, or at `seat`, with nothing to do, and gives its host, whose clock is `clock`.
     pub(super) fn start(
         (namespace, seat): (Option<&Namespace>, Option<Ipv4Addr>),
-        clock: &Arc<dyn Clock>,
-        directory: &Directory,
+        clock: &Arc<dyn HostClock>,
+        directory: &HostDirectory,
     ) -> Result<(Self, Host), ChaosError> {
         let (end, ended) = oneshot::channel::<()>();
-        let (thread, handle) = Actor::start(namespace, move |tell, _ending| {
+        let (thread, handle) = ActorThread::start(namespace, move |tell, _ending| {
             let Ok(runtime) = Builder::new_current_thread().enable_all().build() else { return };
             tell(runtime.handle().clone());
             // It ends when the sender goes.
@@ -51,8 +51,8 @@ impl Process {
         })?;
         let mut parts = Host::real().parts().clone();
         parts.clock = Arc::clone(clock);
-        parts.tasks = Arc::new(On(handle.clone()));
-        parts.net = Arc::new(Named { directory: Arc::clone(directory), seat, net: parts.net });
+        parts.tasks = Arc::new(RuntimeTasks(handle.clone()));
+        parts.net = Arc::new(DirectoryNet { directory: Arc::clone(directory), seat, net: parts.net });
         Ok((Self { handle, _end: end, paused: None, _thread: thread }, Host::from_parts(parts)))
     }
 
@@ -73,10 +73,10 @@ impl Process {
 
 /// Tasks on a runtime.
 #[derive(Debug)]
-struct On(Handle);
+struct RuntimeTasks(Handle);
 
-impl Tasks for On {
-    fn spawn(&self, _name: &'static str, task: Boxed<'static, ()>) -> AbortHandle {
+impl TaskSpawner for RuntimeTasks {
+    fn spawn(&self, _name: &'static str, task: BoxFuture<'static, ()>) -> AbortHandle {
         self.0.spawn(task).abort_handle()
     }
 
@@ -87,23 +87,23 @@ impl Tasks for On {
 
 /// The system's network, in which hosts are found by a directory and a machine may have a seat.
 #[derive(Debug)]
-struct Named {
-    directory: Directory,
+struct DirectoryNet {
+    directory: HostDirectory,
     seat: Option<Ipv4Addr>,
-    net: Arc<dyn Net>,
+    net: Arc<dyn HostNetwork>,
 }
 
-impl Net for Named {
+impl HostNetwork for DirectoryNet {
     fn datagram(&self, at: SocketAddr) -> io::Result<Arc<dyn quinn::AsyncUdpSocket>> {
         self.net.datagram(at)
     }
 
-    fn listen(&self, at: SocketAddr) -> Boxed<'_, io::Result<Box<dyn Listener>>> {
+    fn listen(&self, at: SocketAddr) -> BoxFuture<'_, io::Result<Box<dyn StreamListener>>> {
         let ip = self.seat.filter(|_| at.ip().is_unspecified()).map_or_else(|| at.ip(), Into::into);
         self.net.listen((ip, at.port()).into())
     }
 
-    fn connect<'a>(&'a self, host: &'a str, port: u16) -> Boxed<'a, io::Result<ByteStream>> {
+    fn connect<'a>(&'a self, host: &'a str, port: u16) -> BoxFuture<'a, io::Result<ByteStream>> {
         Box::pin(async move {
             match (self.directory.get(host), self.seat) {
                 (Some(address), Some(seat)) => {
@@ -119,7 +119,7 @@ impl Net for Named {
         })
     }
 
-    fn lookup<'a>(&'a self, host: &'a str, port: u16) -> Boxed<'a, io::Result<Vec<SocketAddr>>> {
+    fn lookup<'a>(&'a self, host: &'a str, port: u16) -> BoxFuture<'a, io::Result<Vec<SocketAddr>>> {
         Box::pin(async move {
             match self.directory.get(host) {
                 Some(address) => Ok(vec![SocketAddr::from((*address, port))]),

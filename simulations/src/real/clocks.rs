@@ -6,7 +6,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use base::{Mono, WallMs};
-use simulation_hooks::{STEPS, Steps};
+use simulation_hooks::{ClockOffset, STEPS};
 
 use crate::files;
 
@@ -15,15 +15,15 @@ const LIBRARY: &str = "libsimulation_hooks.so";
 
 /// The clock of each node, by name.
 #[derive(Debug)]
-pub(super) struct Clocks {
+pub(super) struct NodeClocks {
     library: PathBuf,
-    clocks: BTreeMap<String, Stepped>,
+    clocks: BTreeMap<String, SteppedClock>,
 }
 
 #[derive(Debug)]
-struct Stepped {
+struct SteppedClock {
     file: PathBuf,
-    steps: Steps,
+    steps: ClockOffset,
     /// When it stepped, and by how many milliseconds it was ahead from then on.
     stepped: Vec<(Mono, i64)>,
 }
@@ -37,7 +37,7 @@ pub(super) fn library() -> Option<PathBuf> {
         .find_map(|beside| files::list(beside, "so").ok()?.into_iter().find(|file| file.ends_with(LIBRARY)))
 }
 
-impl Clocks {
+impl NodeClocks {
     /// A clock for each of the `nodes`, in files of the directory `root`.
     pub(super) fn make<'a>(
         library: PathBuf,
@@ -46,8 +46,8 @@ impl Clocks {
     ) -> io::Result<Self> {
         let stepped = |name: &String| {
             let file = root.join(format!("{name}.clock"));
-            let steps = Steps::create(&file)?;
-            Ok((name.clone(), Stepped { file, steps, stepped: Vec::new() }))
+            let steps = ClockOffset::create(&file)?;
+            Ok((name.clone(), SteppedClock { file, steps, stepped: Vec::new() }))
         };
         Ok(Self { library, clocks: nodes.map(stepped).collect::<io::Result<_>>()? })
     }
@@ -76,7 +76,7 @@ impl Clocks {
 
 /// Takes steps out of the times of a node's lines, which come in the order in which they were written.
 #[derive(Debug)]
-pub(super) struct Unstepped<'a> {
+pub(super) struct LogTimeCorrector<'a> {
     began: WallMs,
     ahead: i64,
     /// The time of the last line.
@@ -84,7 +84,7 @@ pub(super) struct Unstepped<'a> {
     steps: &'a [(Mono, i64)],
 }
 
-impl<'a> Unstepped<'a> {
+impl<'a> LogTimeCorrector<'a> {
     /// For lines of one node, whose wall clock showed `began` when time began.
     pub(super) fn new(began: WallMs, steps: &'a [(Mono, i64)]) -> Self {
         Self { began, ahead: 0, last: Mono::ZERO, steps }
@@ -129,7 +129,7 @@ mod tests {
     fn lines_are_dated_as_if_the_clock_had_not_stepped() {
         for by in [30_000, -30_000] {
             let steps = [(at(5_000), by), (at(9_000), 0)];
-            let mut unstepped = Unstepped::new(WallMs::from_millis(0), &steps);
+            let mut unstepped = LogTimeCorrector::new(WallMs::from_millis(0), &steps);
             let told = [1_000, 4_900, 5_100 + by, 8_900 + by, 9_200, 20_000];
             let dated: Vec<_> = told.iter().map(|told| unstepped.at(*told)).collect();
             assert_eq!(dated, [1_000, 4_900, 5_100, 8_900, 9_200, 20_000].map(at), "{by}");

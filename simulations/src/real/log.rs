@@ -5,14 +5,14 @@ use std::fmt::Write as _;
 use serde_json::Value;
 use tracing::Level;
 
-use super::clocks::Unstepped;
-use crate::engine::Line;
+use super::clocks::LogTimeCorrector;
+use crate::engine::LogLine;
 
 /// A day, in milliseconds.
 const DAY: u64 = 24 * 3600 * 1000;
 
 /// A line of the node called `machine`, dated by `times`; `None` for what is no line of a log.
-pub(super) fn line(machine: &str, times: &mut Unstepped<'_>, text: &str) -> Option<Line> {
+pub(super) fn line(machine: &str, times: &mut LogTimeCorrector<'_>, text: &str) -> Option<LogLine> {
     let read: Value = serde_json::from_str(text).ok()?;
     let of_day = time_of_day(read.get("timestamp")?.as_str()?)?;
     // A run is shorter than half a day, and no clock is set off by more.
@@ -25,7 +25,7 @@ pub(super) fn line(machine: &str, times: &mut Unstepped<'_>, text: &str) -> Opti
         // Writing to a string cannot fail.
         let _infallible = write!(said, " {name}={value}");
     }
-    Some(Line {
+    Some(LogLine {
         at: times.at(since),
         machine: machine.to_owned(),
         level: read.get("level")?.as_str()?.parse::<Level>().ok()?,
@@ -52,7 +52,7 @@ mod tests {
     #[test]
     fn a_line_reads_as_the_simulator_keeps_it_across_midnight_too() {
         let text = r#"{"timestamp":"2026-11-30T00:00:01.250999Z","level":"INFO","fields":{"message":"configuration in force","epoch":"3"},"target":"edge"}"#;
-        let mut times = Unstepped::new(WallMs::from_millis(20 * DAY - 1_000), &[]);
+        let mut times = LogTimeCorrector::new(WallMs::from_millis(20 * DAY - 1_000), &[]);
         let line = line("edge-eu", &mut times, text).unwrap();
         assert_eq!(line.text, "configuration in force epoch=3");
         assert_eq!(line.at.as_nanos(), 2_250_000_000);

@@ -3,10 +3,10 @@
 use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
 
-use netem::{Emulator, Loopback, Ports};
+use netem::{Emulator, ForwardedPorts, Loopback};
 use simulation_chaos::{ChaosError, Namespace};
 
-use super::links::Links;
+use super::links::RealLinks;
 use crate::deployment::{ADMIN, CALLS, MESH, MODELS};
 
 /// What namespaces are called, before the number of the process that made them.
@@ -16,7 +16,7 @@ const FIRST_ADDRESS: u32 = Ipv4Addr::new(10, 99, 0, 1).to_bits();
 
 /// What machines are made of.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Ground {
+pub enum NetworkMode {
     /// A network namespace each; needs root.
     Namespaces,
     /// Addresses of the loopback device; fewer faults.
@@ -25,20 +25,20 @@ pub enum Ground {
 
 /// All machines, in the order of their names.
 #[derive(Debug)]
-pub(super) enum Machines {
+pub(super) enum RealMachines {
     Namespaces(Vec<Namespace>),
     Loopback(Loopback),
 }
 
-impl Machines {
+impl RealMachines {
     /// Machines called so, and where others reach them.
     pub(super) fn make(
-        ground: Ground,
+        ground: NetworkMode,
         names: impl Iterator<Item = String>,
     ) -> Result<(Self, BTreeMap<String, Ipv4Addr>), ChaosError> {
         let addresses = (FIRST_ADDRESS..).map(Ipv4Addr::from_bits);
         let mut directory: BTreeMap<String, Ipv4Addr> = names.zip(addresses).collect();
-        if ground == Ground::Loopback {
+        if ground == NetworkMode::Loopback {
             let loopback = Loopback::new(directory.len());
             for (place, address) in directory.values_mut().enumerate() {
                 *address = loopback.face(place);
@@ -47,18 +47,18 @@ impl Machines {
         }
         let prefix = format!("{PREFIX}-{}", std::process::id());
         let namespace = |(name, address): (&String, &Ipv4Addr)| {
-            Namespace::new(&prefix, &simulation_chaos::Host { name: name.clone(), address: *address })
+            Namespace::new(&prefix, &simulation_chaos::HostSpec { name: name.clone(), address: *address })
         };
         let namespaces = directory.iter().map(namespace).collect::<Result<_, _>>()?;
         Ok((Self::Namespaces(namespaces), directory))
     }
 
     /// Starts what is between them.
-    pub(super) fn join(&mut self, links: Links) -> Result<Emulator<Links>, ChaosError> {
+    pub(super) fn join(&mut self, links: RealLinks) -> Result<Emulator<RealLinks>, ChaosError> {
         match self {
             Self::Namespaces(namespaces) => simulation_chaos::connect_namespaces(namespaces, links),
             Self::Loopback(loopback) => {
-                let ports = Ports { datagrams: MESH, streams: &[ADMIN, CALLS, MODELS] };
+                let ports = ForwardedPorts { datagrams: MESH, streams: &[ADMIN, CALLS, MODELS] };
                 Ok(Emulator::on_loopback(*loopback, &ports, links, simulation_chaos::urgent)?)
             }
         }

@@ -5,15 +5,15 @@ use std::net::{Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use mesh::pki::{self, Issued};
-use mesh::{AUTHORITIES, CERTIFICATE, Identity, IdentityError, KEY};
+use mesh::pki::{self, IssuedCertificate};
+use mesh::{CA_FILE, CERTIFICATE_FILE, IdentityError, KEY_FILE, NodeIdentity};
 use runtime::Host;
 
 use super::RealError;
-use super::actor::Directory;
-use super::ground::Node;
+use super::actor::HostDirectory;
+use super::backend::NodeCommand;
 use crate::authority::{EnrolError, MESH};
-use crate::deployment::{self, Plan, configs};
+use crate::deployment::{self, DeploymentPlan, configs};
 use crate::files;
 
 /// Longer than any run, and than nodes warn of.
@@ -21,14 +21,14 @@ const VALIDITY: Duration = Duration::from_secs(30 * 24 * 3600);
 
 /// An authority, and where everything goes.
 #[derive(Debug)]
-pub(super) struct Provisions<'a> {
+pub(super) struct NodeProvisioner<'a> {
     host: &'a Host,
     root: &'a Path,
     logs: &'a Path,
-    authority: Issued,
+    authority: IssuedCertificate,
 }
 
-impl<'a> Provisions<'a> {
+impl<'a> NodeProvisioner<'a> {
     pub(super) fn new(host: &'a Host, root: &'a Path, logs: &'a Path) -> Result<Self, RealError> {
         let wrong = |why| EnrolError::from(IdentityError::Part { part: "mesh", text: MESH.to_owned(), why });
         let mesh = MESH.parse().map_err(wrong)?;
@@ -43,13 +43,13 @@ impl<'a> Provisions<'a> {
 
     /// Gives the machine called `name` the identity `portolan://MESH/{who}`; says where.
     pub(super) fn enrol(&self, name: &str, who: &str) -> Result<PathBuf, RealError> {
-        let identity: Identity = format!("portolan://{MESH}/{who}").parse().map_err(EnrolError::from)?;
+        let identity: NodeIdentity = format!("portolan://{MESH}/{who}").parse().map_err(EnrolError::from)?;
         let issued = pki::issue(self.host, &self.authority, &identity, VALIDITY).map_err(EnrolError::from)?;
         let directory = self.root(name).join(configs::CREDENTIALS.trim_start_matches('/'));
         for (file, contents) in [
-            (CERTIFICATE, &issued.certificate),
-            (KEY, &issued.key),
-            (AUTHORITIES, &self.authority.certificate),
+            (CERTIFICATE_FILE, &issued.certificate),
+            (KEY_FILE, &issued.key),
+            (CA_FILE, &self.authority.certificate),
         ] {
             write(&directory.join(file), contents.as_bytes())?;
         }
@@ -57,11 +57,11 @@ impl<'a> Provisions<'a> {
     }
 
     /// Nodes as they will stand.
-    pub(super) fn nodes(&self, plan: &Plan) -> BTreeMap<String, Node> {
+    pub(super) fn nodes(&self, plan: &DeploymentPlan) -> BTreeMap<String, NodeCommand> {
         let named = |command| {
-            move |spot: &deployment::Spot| {
+            move |spot: &deployment::NodeLocation| {
                 let log = self.logs.join(format!("{}.log", spot.name));
-                (spot.name.clone(), Node { command, root: self.root(&spot.name), log })
+                (spot.name.clone(), NodeCommand { command, root: self.root(&spot.name), log })
             }
         };
         let centrals = plan.centrals.iter().chain(&plan.spares).map(named("central"));
@@ -71,8 +71,8 @@ impl<'a> Provisions<'a> {
     /// Lays out what nodes need; those without a seat listen at any address.
     pub(super) fn lay_out(
         &self,
-        plan: &Plan,
-        directory: &Directory,
+        plan: &DeploymentPlan,
+        directory: &HostDirectory,
         seats: &BTreeMap<String, Ipv4Addr>,
     ) -> Result<(), RealError> {
         let seat = |name: &String| seats.get(name).copied().unwrap_or(Ipv4Addr::UNSPECIFIED);
@@ -81,7 +81,7 @@ impl<'a> Provisions<'a> {
             SocketAddr::from((address, deployment::MESH))
         };
         let numbered = (1..).zip(plan.centrals.iter().chain(&plan.spares));
-        let numbered = numbered.map(|(id, spot)| configs::Member {
+        let numbered = numbered.map(|(id, spot)| configs::MemberConfig {
             id,
             name: spot.name.clone(),
             region: spot.region.clone(),

@@ -2,7 +2,7 @@
 
 use std::fmt::Write as _;
 
-use super::{Processes, Report, Scenario, plot, ratio};
+use super::{RealRunDetails, ScenarioReport, SweepReport, plot, ratio};
 use crate::figures::percentile;
 use crate::marks::Mark;
 
@@ -17,7 +17,7 @@ svg .curve{fill:none;stroke:#2b6cb0;stroke-width:1.6}.key span{display:inline-bl
 .key i{display:inline-block;width:11px;height:11px;margin-right:5px}h2{margin-top:38px;border-bottom:1px solid #ddd}";
 
 /// The whole page, beside `old` where there is one.
-pub(super) fn page(report: &Report, old: Option<&Report>) -> String {
+pub(super) fn page(report: &SweepReport, old: Option<&SweepReport>) -> String {
     let title = if is_real(report) { "Failures of real processes" } else { "Simulated failures" };
     let mut page = format!(
         "<!doctype html><html lang='en'><meta charset='utf-8'><title>{title}</title>\
@@ -42,11 +42,11 @@ pub(super) fn page(report: &Report, old: Option<&Report>) -> String {
     page + "</html>\n"
 }
 
-fn is_real(report: &Report) -> bool {
+fn is_real(report: &SweepReport) -> bool {
     report.scenarios.values().any(|scenario| scenario.real.is_some())
 }
 
-fn overview(report: &Report, old: Option<&Report>) -> String {
+fn overview(report: &SweepReport, old: Option<&SweepReport>) -> String {
     let time = if is_real(report) { "<th>s" } else { "<th>simulated s<th>per CPU-s" };
     let mut rows = format!(
         "<table><tr><th>scenario<th>seeds<th>runs<th>failed{time}<th>sustained calls failed<th>overspent\
@@ -84,7 +84,7 @@ fn overview(report: &Report, old: Option<&Report>) -> String {
     rows + "</table><p>Overspent and ledger error are in nano-dollars, the worst of all runs.</p>"
 }
 
-fn coverage(report: &Report) -> String {
+fn coverage(report: &SweepReport) -> String {
     let mut text = String::from("<h2>Coverage</h2><table><tr><th>must happen sometimes<th>runs</tr>");
     for mark in Mark::ALL {
         let count: u64 = report.scenarios.values().filter_map(|scenario| scenario.marks.get(mark)).sum();
@@ -92,7 +92,7 @@ fn coverage(report: &Report) -> String {
         let _infallible = write!(text, "<tr><td>{mark:?}<td{class}>{count}</tr>");
     }
     text += "</table><table><tr><th>fault<th>struck<th>noticed by somebody</tr>";
-    let mut sums = crate::figures::Figures::default();
+    let mut sums = crate::figures::RunMetrics::default();
     for scenario in report.scenarios.values() {
         sums.add(&scenario.figures);
     }
@@ -103,7 +103,7 @@ fn coverage(report: &Report) -> String {
     text + "</table>"
 }
 
-fn one(name: &str, scenario: &Scenario, old: Option<&Scenario>) -> String {
+fn one(name: &str, scenario: &ScenarioReport, old: Option<&ScenarioReport>) -> String {
     let mut text = format!("<h2 id='{name}'>{name}</h2><p>{}</p>", escape(&scenario.about));
     for short in scenario.short_of() {
         let _infallible = write!(text, "<p class='bad'>{}</p>", escape(&short));
@@ -159,7 +159,7 @@ fn one(name: &str, scenario: &Scenario, old: Option<&Scenario>) -> String {
 }
 
 /// What is said of runs with real processes alone.
-fn processes(of: &Processes) -> String {
+fn processes(of: &RealRunDetails) -> String {
     let mut text = String::new();
     if of.void > 0 {
         let _infallible = write!(
@@ -196,7 +196,7 @@ fn shares(times: &[u64]) -> String {
     format!("p50 {} ms, p90 {} ms, p99 {} ms, max {} ms", at(50), at(90), at(99), at(100))
 }
 
-fn was(old: Option<&Scenario>, of: impl Fn(&Scenario) -> String) -> String {
+fn was(old: Option<&ScenarioReport>, of: impl Fn(&ScenarioReport) -> String) -> String {
     old.map_or_else(String::new, |old| format!(" ({})", of(old)))
 }
 

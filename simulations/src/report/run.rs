@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use netem::Lateness;
+use netem::EmulatorStats;
 use serde::{Deserialize, Serialize};
 
 use crate::evidence::Evidence;
@@ -13,7 +13,7 @@ use crate::{play, real};
 
 /// A run as reports count it.
 #[derive(Debug)]
-pub struct Run<'a> {
+pub struct ReportedRun<'a> {
     /// Its seed.
     pub seed: u64,
     /// What must not be.
@@ -29,25 +29,25 @@ pub struct Run<'a> {
     /// Whether it was played twice, and was the same.
     pub twice: bool,
     /// What only a run with real processes has.
-    pub real: Option<Processes>,
+    pub real: Option<RealRunDetails>,
 }
 
 /// What only runs with real processes have.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
-pub struct Processes {
+pub struct RealRunDetails {
     /// Runs that say nothing, since packets were too late.
     pub void: u64,
     /// What of the schedules was not done, and why.
     pub skipped: BTreeSet<String>,
     /// What the link emulator did, by seed.
-    pub links: BTreeMap<u64, Links>,
+    pub links: BTreeMap<u64, LinkStats>,
 }
 
 /// What a link emulator did. Packets were so late, in microseconds, beside what their links were to take.
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
-pub struct Links {
+pub struct LinkStats {
     /// Packets delivered.
     pub packets: u64,
     /// Packets dropped for want of room.
@@ -62,7 +62,7 @@ pub struct Links {
     pub real_time: bool,
 }
 
-impl Processes {
+impl RealRunDetails {
     pub(super) fn add(&mut self, more: &Self) {
         self.void += more.void;
         self.skipped.extend(more.skipped.iter().cloned());
@@ -70,8 +70,8 @@ impl Processes {
     }
 }
 
-impl From<&Lateness> for Links {
-    fn from(lateness: &Lateness) -> Self {
+impl From<&EmulatorStats> for LinkStats {
+    fn from(lateness: &EmulatorStats) -> Self {
         let us = |per_mille| u64::try_from(lateness.within(per_mille).as_micros()).unwrap_or(u64::MAX);
         Self {
             packets: lateness.delivered(),
@@ -84,8 +84,8 @@ impl From<&Lateness> for Links {
     }
 }
 
-impl<'a> From<&'a play::Outcome> for Run<'a> {
-    fn from(outcome: &'a play::Outcome) -> Self {
+impl<'a> From<&'a play::RunOutcome> for ReportedRun<'a> {
+    fn from(outcome: &'a play::RunOutcome) -> Self {
         Self {
             seed: outcome.schedule.seed,
             violations: &outcome.violations,
@@ -99,12 +99,12 @@ impl<'a> From<&'a play::Outcome> for Run<'a> {
     }
 }
 
-impl<'a> From<&'a real::Outcome> for Run<'a> {
-    fn from(outcome: &'a real::Outcome) -> Self {
-        let processes = Processes {
+impl<'a> From<&'a real::RealOutcome> for ReportedRun<'a> {
+    fn from(outcome: &'a real::RealOutcome) -> Self {
+        let processes = RealRunDetails {
             void: u64::from(outcome.lateness.is_void()),
             skipped: outcome.skipped.iter().cloned().collect(),
-            links: BTreeMap::from([(outcome.seed, Links::from(&outcome.lateness))]),
+            links: BTreeMap::from([(outcome.seed, LinkStats::from(&outcome.lateness))]),
         };
         Self {
             seed: outcome.seed,

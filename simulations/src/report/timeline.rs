@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::{Run, outcome_name};
+use super::{ReportedRun, outcome_name};
 use crate::figures::is_served;
 use crate::history::CallOutcome;
 
@@ -28,7 +28,7 @@ pub struct Timeline {
 impl Timeline {
     /// That of a run.
     #[must_use]
-    pub fn of(run: &Run<'_>) -> Self {
+    pub fn of(run: &ReportedRun<'_>) -> Self {
         let ms = |at: base::Mono| at.as_nanos() / 1_000_000;
         let history = &run.evidence.history;
         let end = crate::schedule::millis(run.took);

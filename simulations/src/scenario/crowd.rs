@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use super::{Chance, Counts, HangUps, Load, Times};
+use super::{CountRange, DisconnectRates, DurationRange, LoadSpec, Probability};
 
 /// A tenant, with one application and one key, and its callers.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
@@ -17,39 +17,39 @@ pub struct Crowd {
     pub weight: u32,
     /// The share of its calls that say that they are batch.
     #[serde(default)]
-    pub batch: Chance,
+    pub batch: Probability,
     /// Its limits at one edge.
     #[serde(default)]
-    pub limits: Limits,
+    pub limits: LimitsSpec,
     /// Its application's.
     #[serde(default)]
-    pub app_limits: Limits,
+    pub app_limits: LimitsSpec,
     /// Its key's.
     #[serde(default)]
-    pub key_limits: Limits,
+    pub key_limits: LimitsSpec,
     /// The regions that its calls are bound to.
     #[serde(default)]
     pub residency: Option<Vec<String>>,
     /// Callers per region with edges.
     #[serde(default = "single")]
-    pub callers: Counts,
+    pub callers: CountRange,
     /// Calls that each makes at once.
-    pub burst: Counts,
+    pub burst: CountRange,
     /// From the end of all of them to the next burst.
     #[serde(default = "often")]
-    pub burst_every: Times,
+    pub burst_every: DurationRange,
     /// The share of calls streamed.
     #[serde(default = "all")]
-    pub streamed: Chance,
+    pub streamed: Probability,
     /// Callers who hang up.
     #[serde(default)]
-    pub hang_up: HangUps,
+    pub hang_up: DisconnectRates,
 }
 
 /// Limits as configurations have them; absent: unlimited.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]
 #[serde(deny_unknown_fields, default)]
-pub struct Limits {
+pub struct LimitsSpec {
     /// Calls in a second.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub requests_per_s: Option<u32>,
@@ -71,16 +71,16 @@ const fn one() -> u32 {
     1
 }
 
-const fn single() -> Counts {
-    Counts::exactly(1)
+const fn single() -> CountRange {
+    CountRange::exactly(1)
 }
 
-const fn often() -> Times {
-    Times { least: Duration::from_secs(1), most: Duration::from_secs(5) }
+const fn often() -> DurationRange {
+    DurationRange { least: Duration::from_secs(1), most: Duration::from_secs(5) }
 }
 
-const fn all() -> Chance {
-    Chance(1_000_000)
+const fn all() -> Probability {
+    Probability(1_000_000)
 }
 
 impl Crowd {
@@ -94,7 +94,7 @@ impl Crowd {
     #[must_use]
     pub fn catalog(&self) -> String {
         let Self { tenant, weight, .. } = self;
-        let [limits, app, key] = [self.limits, self.app_limits, self.key_limits].map(Limits::text);
+        let [limits, app, key] = [self.limits, self.app_limits, self.key_limits].map(LimitsSpec::text);
         let secret = self.secret();
         let bound =
             self.residency.as_ref().map(|regions| format!(", residency: {regions:?}")).unwrap_or_default();
@@ -107,13 +107,13 @@ impl Crowd {
 
     /// What its callers do, where other callers do as `load` says.
     #[must_use]
-    pub fn load(&self, load: &Load) -> Load {
-        Load {
+    pub fn load(&self, load: &LoadSpec) -> LoadSpec {
+        LoadSpec {
             streamed: self.streamed,
             hang_up: self.hang_up,
             burst_every: self.burst_every,
             retries: 0,
-            idempotent: Chance(0),
+            idempotent: Probability(0),
             ..load.clone()
         }
     }
@@ -121,11 +121,11 @@ impl Crowd {
     /// Whether it has limits of its own.
     #[must_use]
     pub fn is_limited(&self) -> bool {
-        [self.limits, self.app_limits, self.key_limits].iter().any(|limits| *limits != Limits::default())
+        [self.limits, self.app_limits, self.key_limits].iter().any(|limits| *limits != LimitsSpec::default())
     }
 }
 
-impl Limits {
+impl LimitsSpec {
     /// In the form that `apply` reads.
     #[must_use]
     pub fn text(self) -> String {

@@ -5,41 +5,41 @@ use std::time::Duration;
 use serde::Deserialize;
 use simulation_hooks::Random;
 
-use super::{Chance, Counts, Scenario, Times};
-use crate::faults::{Degrade, DiskFault, Fault, Mode, Target};
-use crate::schedule::{Dated, Until, millis};
+use super::{CountRange, DurationRange, Probability, Scenario};
+use crate::faults::{Degrade, DiskFault, Fault, FaultTarget, PartitionMode};
+use crate::schedule::{FaultEnd, ScheduledFault, millis};
 
 /// One `[[fault]]` of a file.
 #[derive(Clone, Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct FaultSpec {
     /// When it strikes, since the chaos phase began.
-    at: Times,
+    at: DurationRange,
     /// How long it lasts; absent: until the chaos phase ends.
     #[serde(rename = "for")]
-    lasts: Option<Times>,
+    lasts: Option<DurationRange>,
     /// Whether it stays when the others heal.
     #[serde(default)]
     for_ever: bool,
     /// What it does.
     #[serde(rename = "do")]
-    kind: Kind,
+    kind: FaultKind,
     /// Whom it strikes.
-    target: Option<Target>,
+    target: Option<FaultTarget>,
     /// The other side of a link or a partition; absent: everybody else.
-    other: Option<Target>,
+    other: Option<FaultTarget>,
     /// A region, for faults that strike one.
     region: Option<String>,
     /// What a cut link does with packets.
     #[serde(default)]
-    mode: Mode,
+    mode: PartitionMode,
     /// Whether what was not synced is partly lost, rather than all of it.
     #[serde(default)]
     torn: bool,
     /// How far a clock steps.
-    by: Option<Times>,
+    by: Option<DurationRange>,
     /// By how much clocks are fast, in millionths.
-    drift: Option<Counts>,
+    drift: Option<CountRange>,
     /// Whether the clock steps backwards, and is slow rather than fast.
     #[serde(default)]
     backwards: bool,
@@ -47,31 +47,31 @@ pub struct FaultSpec {
     #[serde(default)]
     back: bool,
     /// How many times slower a machine is.
-    times: Option<Counts>,
+    times: Option<CountRange>,
     /// What a disk does.
     disk: Option<DiskFault>,
     /// Degraded links: added delay.
-    delay: Option<Times>,
+    delay: Option<DurationRange>,
     /// Degraded links: added jitter.
-    jitter: Option<Times>,
+    jitter: Option<DurationRange>,
     /// Degraded links: packets lost.
     #[serde(default)]
-    loss: Chance,
+    loss: Probability,
     /// Degraded links: datagrams that arrive twice.
     #[serde(default)]
-    duplicate: Chance,
+    duplicate: Probability,
     /// Degraded links: datagrams that are overtaken.
     #[serde(default)]
-    reorder: Chance,
+    reorder: Probability,
     /// Degraded links: bytes per second.
-    rate: Option<Counts>,
+    rate: Option<CountRange>,
     /// Flapping links: how long they are up, and down.
-    period: Option<Times>,
+    period: Option<DurationRange>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "snake_case")]
-enum Kind {
+enum FaultKind {
     Crash,
     PowerOff,
     Pause,
@@ -96,29 +96,29 @@ enum Kind {
 #[serde(deny_unknown_fields)]
 pub struct Swarm {
     /// What may happen; each seed turns about half of it on.
-    pub classes: Vec<Class>,
+    pub classes: Vec<FaultClass>,
     /// How often something happens.
-    pub per_minute: Counts,
+    pub per_minute: CountRange,
     /// How long each lasts.
     #[serde(default = "usual_length")]
-    pub lasts: Times,
+    pub lasts: DurationRange,
     /// At least this long after a fault began nothing new begins.
     #[serde(default = "usual_calm")]
-    pub min_calm: Times,
+    pub min_calm: DurationRange,
 }
 
-const fn usual_length() -> Times {
-    Times::ms(500, 8_000)
+const fn usual_length() -> DurationRange {
+    DurationRange::ms(500, 8_000)
 }
 
-const fn usual_calm() -> Times {
-    Times::ms(1_000, 1_000)
+const fn usual_calm() -> DurationRange {
+    DurationRange::ms(1_000, 1_000)
 }
 
 /// A class of drawn faults.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Class {
+pub enum FaultClass {
     /// A node's process is killed.
     Crash,
     /// A node's machine loses its power.
@@ -164,16 +164,16 @@ impl FaultSpec {
     ///
     /// # Errors
     /// What it lacks.
-    pub fn draw(&self, id: usize, random: &mut Random, chaos: Duration) -> Result<Dated, String> {
+    pub fn draw(&self, id: usize, random: &mut Random, chaos: Duration) -> Result<ScheduledFault, String> {
         let at = self.at.draw(random);
         let until = match (&self.lasts, self.for_ever) {
-            (_, true) => Until::Never,
-            (None, false) => Until::Healed,
-            (Some(lasts), false) => Until::At(millis((at + lasts.draw(random)).min(chaos))),
+            (_, true) => FaultEnd::Never,
+            (None, false) => FaultEnd::Healed,
+            (Some(lasts), false) => FaultEnd::At(millis((at + lasts.draw(random)).min(chaos))),
         };
         let pick = random.draw();
         let (at, fault) = (millis(at), self.fault(random)?);
-        Ok(Dated { id, at, until: fault.lasts(at, until), pick, fault })
+        Ok(ScheduledFault { id, at, until: fault.lasts(at, until), pick, fault })
     }
 
     fn fault(&self, random: &mut Random) -> Result<Fault, String> {
@@ -181,34 +181,34 @@ impl FaultSpec {
         let region = || {
             self.region.clone().ok_or("needs `region`, the region that is struck, such as region = \"eu\"")
         };
-        let other = self.other.clone().unwrap_or(Target::Everybody);
+        let other = self.other.clone().unwrap_or(FaultTarget::Everybody);
         Ok(match self.kind {
-            Kind::Crash => Fault::Crash { target: target()? },
-            Kind::PowerOff => Fault::PowerOff { target: target()?, torn: self.torn },
-            Kind::Pause => Fault::Pause { target: target()? },
-            Kind::Partition => Fault::Partition { target: target()?, other, mode: self.mode },
-            Kind::Degrade => Fault::Degrade { target: target()?, other, how: self.degrade(random) },
-            Kind::CutRegion => Fault::CutRegion { region: region()?, mode: self.mode },
-            Kind::LoseRegion => Fault::LoseRegion { region: region()?, torn: self.torn },
-            Kind::ClockStep => {
+            FaultKind::Crash => Fault::Crash { target: target()? },
+            FaultKind::PowerOff => Fault::PowerOff { target: target()?, torn: self.torn },
+            FaultKind::Pause => Fault::Pause { target: target()? },
+            FaultKind::Partition => Fault::Partition { target: target()?, other, mode: self.mode },
+            FaultKind::Degrade => Fault::Degrade { target: target()?, other, how: self.degrade(random) },
+            FaultKind::CutRegion => Fault::CutRegion { region: region()?, mode: self.mode },
+            FaultKind::LoseRegion => Fault::LoseRegion { region: region()?, torn: self.torn },
+            FaultKind::ClockStep => {
                 let by = self.by.ok_or("needs `by`, how far the clock steps, such as by = \"5s..60s\"")?;
                 let by = i64::try_from(millis(by.draw(random))).unwrap_or(i64::MAX);
                 Fault::ClockStep { target: target()?, by_ms: if self.backwards { -by } else { by } }
             }
-            Kind::Disk => {
+            FaultKind::Disk => {
                 let how = self.disk.ok_or("needs `disk`: slow, full, fails or lies")?;
                 Fault::Disk { target: target()?, how }
             }
-            Kind::Flap => {
-                let period = self.period.unwrap_or(Times::ms(300, 1_500)).draw(random);
+            FaultKind::Flap => {
+                let period = self.period.unwrap_or(DurationRange::ms(300, 1_500)).draw(random);
                 Fault::Flap { target: target()?, other, period_ms: millis(period).max(1) }
             }
-            Kind::Slow => {
+            FaultKind::Slow => {
                 let times =
                     self.times.ok_or("needs `times`, how many times slower, such as times = \"10..50\"")?;
                 Fault::Slow { target: target()?, times: times.draw(random) }
             }
-            Kind::ClockSkew => {
+            FaultKind::ClockSkew => {
                 let drift = self.drift.ok_or("needs `drift`, in millionths, such as drift = \"50..500\"")?;
                 let signed = |number: u64| {
                     let number = i64::try_from(number).unwrap_or(i64::MAX);
@@ -218,17 +218,18 @@ impl FaultSpec {
                 let (by_ms, drift_ppm) = (signed(by), signed(drift.draw(random)));
                 Fault::ClockSkew { target: target()?, by_ms, drift_ppm }
             }
-            Kind::Drain => Fault::Drain { target: target()? },
-            Kind::Upgrade => Fault::Upgrade { target: target()?, ahead: u16::from(!self.back) },
-            Kind::RaiseLevel => Fault::RaiseLevel { target: Target::Leader },
-            Kind::Transfer => Fault::Transfer { target: target()? },
-            Kind::Replace => Fault::Replace { target: target()? },
+            FaultKind::Drain => Fault::Drain { target: target()? },
+            FaultKind::Upgrade => Fault::Upgrade { target: target()?, ahead: u16::from(!self.back) },
+            FaultKind::RaiseLevel => Fault::RaiseLevel { target: FaultTarget::Leader },
+            FaultKind::Transfer => Fault::Transfer { target: target()? },
+            FaultKind::Replace => Fault::Replace { target: target()? },
         })
     }
 
     fn degrade(&self, random: &mut Random) -> Degrade {
-        let ms =
-            |times: Option<Times>, random: &mut Random| times.map_or(0, |times| millis(times.draw(random)));
+        let ms = |times: Option<DurationRange>, random: &mut Random| {
+            times.map_or(0, |times| millis(times.draw(random)))
+        };
         Degrade {
             delay_ms: ms(self.delay, random),
             jitter_ms: ms(self.jitter, random),
@@ -243,8 +244,8 @@ impl FaultSpec {
 impl Swarm {
     /// The faults that `random` has for a chaos phase of `chaos`, numbered from `first`.
     #[must_use]
-    pub fn draw(&self, first: usize, random: &mut Random, chaos: Duration) -> Vec<Dated> {
-        let mut on: Vec<Class> = self.classes.iter().copied().filter(|_| random.below(2) == 0).collect();
+    pub fn draw(&self, first: usize, random: &mut Random, chaos: Duration) -> Vec<ScheduledFault> {
+        let mut on: Vec<FaultClass> = self.classes.iter().copied().filter(|_| random.below(2) == 0).collect();
         if on.is_empty() {
             on.clone_from(&self.classes);
         }
@@ -266,40 +267,46 @@ impl Swarm {
             let Some(class) = class else { continue };
             let until = at.saturating_add(millis(self.lasts.draw(random))).min(millis(chaos));
             let mut fault = class.draw(random);
-            let is_replace = |dated: &Dated| matches!(dated.fault, Fault::Replace { .. });
+            let is_replace = |dated: &ScheduledFault| matches!(dated.fault, Fault::Replace { .. });
             // Central must not lose a majority of its disks.
             if let Fault::Replace { target } = &fault
                 && drawn.iter().any(is_replace)
             {
                 fault = Fault::Transfer { target: target.clone() };
             }
-            let until = fault.lasts(at, Until::At(until));
-            drawn.push(Dated { id, at, until, pick: random.draw(), fault });
+            let until = fault.lasts(at, FaultEnd::At(until));
+            drawn.push(ScheduledFault { id, at, until, pick: random.draw(), fault });
         }
         drawn
     }
 }
 
-impl Class {
+impl FaultClass {
     fn draw(self, random: &mut Random) -> Fault {
-        let one_of = |names: &[Target], random: &mut Random| {
+        let one_of = |names: &[FaultTarget], random: &mut Random| {
             let pick = usize::try_from(random.below(names.len() as u64)).unwrap_or(0);
-            names.get(pick).cloned().unwrap_or(Target::Leader)
+            names.get(pick).cloned().unwrap_or(FaultTarget::Leader)
         };
-        let nodes = [Target::Leader, Target::Follower, Target::AnyCentral, Target::AnyEdge, Target::AnyEdge];
-        let all = [&nodes[..], &[Target::AnyModel]].concat();
+        let nodes = [
+            FaultTarget::Leader,
+            FaultTarget::Follower,
+            FaultTarget::AnyCentral,
+            FaultTarget::AnyEdge,
+            FaultTarget::AnyEdge,
+        ];
+        let all = [&nodes[..], &[FaultTarget::AnyModel]].concat();
         let mode = match random.below(4) {
-            0 => Mode::Hold,
-            1 => Mode::In,
-            2 => Mode::Out,
-            _ => Mode::Drop,
+            0 => PartitionMode::Hold,
+            1 => PartitionMode::In,
+            2 => PartitionMode::Out,
+            _ => PartitionMode::Drop,
         };
         match self {
             Self::Crash => Fault::Crash { target: one_of(&all, random) },
             Self::Power => Fault::PowerOff { target: one_of(&all, random), torn: random.below(2) == 0 },
             Self::Pause => Fault::Pause { target: one_of(&all, random) },
             Self::Partition => {
-                let others = [Target::Everybody, Target::AllCentrals, Target::AllEdges];
+                let others = [FaultTarget::Everybody, FaultTarget::AllCentrals, FaultTarget::AllEdges];
                 Fault::Partition { target: one_of(&all, random), other: one_of(&others, random), mode }
             }
             Self::Degrade => {
@@ -311,18 +318,18 @@ impl Class {
                     reorder: u32::try_from(random.below(50_000)).unwrap_or(0),
                     rate: (random.below(4) == 0).then(|| 20_000 + random.below(200_000)),
                 };
-                Fault::Degrade { target: one_of(&nodes, random), other: Target::Everybody, how }
+                Fault::Degrade { target: one_of(&nodes, random), other: FaultTarget::Everybody, how }
             }
             Self::Flap => {
                 let period_ms = 200 + random.below(2_000);
-                Fault::Flap { target: one_of(&nodes, random), other: Target::Everybody, period_ms }
+                Fault::Flap { target: one_of(&nodes, random), other: FaultTarget::Everybody, period_ms }
             }
             Self::Clock => {
                 let far = i64::try_from(random.below(120_000)).unwrap_or(0);
                 Fault::ClockStep { target: one_of(&nodes, random), by_ms: far - 60_000 }
             }
             Self::Disk => match random.below(3) {
-                0 => Fault::Disk { target: Target::AnyEdge, how: DiskFault::Full },
+                0 => Fault::Disk { target: FaultTarget::AnyEdge, how: DiskFault::Full },
                 _ => Fault::Disk { target: one_of(&nodes, random), how: DiskFault::Slow },
             },
             Self::Slow => Fault::Slow { target: one_of(&nodes, random), times: 10 + random.below(90) },
@@ -333,8 +340,8 @@ impl Class {
                 Fault::ClockSkew { target: one_of(&nodes, random), by_ms, drift_ppm }
             }
             Self::Operations => match random.below(4) {
-                0 => Fault::Transfer { target: Target::AnyCentral },
-                1 => Fault::Replace { target: Target::AnyCentral },
+                0 => Fault::Transfer { target: FaultTarget::AnyCentral },
+                1 => Fault::Replace { target: FaultTarget::AnyCentral },
                 _ => Fault::Drain { target: one_of(&nodes, random) },
             },
         }

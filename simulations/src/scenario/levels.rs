@@ -9,13 +9,13 @@ use serde::Deserialize;
 /// A budget of some level.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct Level {
+pub struct BudgetSpec {
     /// Its name.
     pub name: String,
     /// Which calls it pays for.
-    pub of: Of,
+    pub of: BudgetOwner,
     /// In what it counts.
-    pub unit: Unit,
+    pub unit: BudgetUnit,
     /// As configurations say it: `total`, `minute`, `rolling 20s`.
     #[serde(default = "total")]
     pub window: String,
@@ -29,14 +29,14 @@ pub struct Level {
     pub overdraft: u64,
     /// What it does to calls before it is exhausted.
     #[serde(default)]
-    pub threshold: Vec<Step>,
+    pub threshold: Vec<ThresholdSpec>,
 }
 
 /// Which calls a budget pays for. All but the last two are the strict tenant's, whose calls all say the same scenario, and
 /// the caller's name as the user's.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Of {
+pub enum BudgetOwner {
     /// The tenant's.
     Tenant,
     /// Its application's.
@@ -58,7 +58,7 @@ pub enum Of {
 /// In what a budget counts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Unit {
+pub enum BudgetUnit {
     /// Nano-dollars.
     Usd,
     /// Input and output.
@@ -70,7 +70,7 @@ pub enum Unit {
 /// A threshold.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct Step {
+pub struct ThresholdSpec {
     /// From so many thousandths of the limit on.
     pub at_per_mille: u64,
     /// `warn`, `downgrade` or `refuse`.
@@ -112,14 +112,14 @@ const fn some_seconds() -> u64 {
     6
 }
 
-impl Level {
+impl BudgetSpec {
     /// The budget that limits the calls a minute of `provider`'s account.
     #[must_use]
     pub fn account(provider: &str, limit: u64) -> Self {
         Self {
             name: format!("{provider}.requests_per_min"),
-            of: Of::Provider(provider.to_owned()),
-            unit: Unit::Requests,
+            of: BudgetOwner::Provider(provider.to_owned()),
+            unit: BudgetUnit::Requests,
             window: "rolling 60s".to_owned(),
             limit,
             soft: false,
@@ -146,19 +146,19 @@ impl Level {
     pub fn text(&self, horizon: &str) -> String {
         let Self { name, window, .. } = self;
         let of = match &self.of {
-            Of::Tenant => "tenant: strict".to_owned(),
-            Of::App => "tenant: strict, app: web".to_owned(),
-            Of::Key => "key: strict-key".to_owned(),
-            Of::Scenario => format!("tenant: strict, scenario: {SCENARIO}"),
-            Of::User => "tenant: strict, each: user".to_owned(),
-            Of::Model(model) => format!("tenant: strict, model: {model}"),
-            Of::Provider(provider) => format!("provider: {provider}"),
-            Of::Overhead(provider) => format!("provider: {provider}, overhead: true"),
+            BudgetOwner::Tenant => "tenant: strict".to_owned(),
+            BudgetOwner::App => "tenant: strict, app: web".to_owned(),
+            BudgetOwner::Key => "key: strict-key".to_owned(),
+            BudgetOwner::Scenario => format!("tenant: strict, scenario: {SCENARIO}"),
+            BudgetOwner::User => "tenant: strict, each: user".to_owned(),
+            BudgetOwner::Model(model) => format!("tenant: strict, model: {model}"),
+            BudgetOwner::Provider(provider) => format!("provider: {provider}"),
+            BudgetOwner::Overhead(provider) => format!("provider: {provider}, overhead: true"),
         };
         let (unit, limit, overdraft) = match self.unit {
-            Unit::Usd => ("usd", dollars(self.limit), dollars(self.overdraft)),
-            Unit::Tokens => ("tokens", self.limit.to_string(), self.overdraft.to_string()),
-            Unit::Requests => ("requests", self.limit.to_string(), self.overdraft.to_string()),
+            BudgetUnit::Usd => ("usd", dollars(self.limit), dollars(self.overdraft)),
+            BudgetUnit::Tokens => ("tokens", self.limit.to_string(), self.overdraft.to_string()),
+            BudgetUnit::Requests => ("requests", self.limit.to_string(), self.overdraft.to_string()),
         };
         let mut text =
             format!("{{name: {name}, {of}, unit: {unit}, window: {window}, limit: {limit}{horizon}");
@@ -167,7 +167,7 @@ impl Level {
             let _infallible = write!(text, ", mode: soft, overdraft: {overdraft}");
         }
         if !self.threshold.is_empty() {
-            let steps: Vec<_> = self.threshold.iter().map(Step::text).collect();
+            let steps: Vec<_> = self.threshold.iter().map(ThresholdSpec::text).collect();
             let _infallible = write!(text, ", thresholds: [{}]", steps.join(", "));
         }
         text + "}"
@@ -183,7 +183,7 @@ impl Level {
     }
 }
 
-impl Step {
+impl ThresholdSpec {
     fn text(&self) -> String {
         let (at, does) = (self.at_per_mille, &self.does);
         let mut text = format!("{{at: {}.{:03}, do: {does}", at / 1_000, at % 1_000);

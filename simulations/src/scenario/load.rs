@@ -4,91 +4,91 @@ use std::time::Duration;
 
 use serde::Deserialize;
 
-use super::{Chance, Counts, Times};
+use super::{CountRange, DurationRange, Probability};
 
 /// What callers and operators do.
 #[derive(Clone, Debug, Deserialize)]
 #[serde(deny_unknown_fields, default)]
-pub struct Load {
+pub struct LoadSpec {
     /// Callers per region with edges.
-    pub callers: Counts,
+    pub callers: CountRange,
     /// Between a caller's calls.
-    pub pause: Times,
+    pub pause: DurationRange,
     /// The share of calls streamed.
-    pub streamed: Chance,
+    pub streamed: Probability,
     /// The share of callers under the strict budget.
-    pub strict: Chance,
+    pub strict: Probability,
     /// Models asked for, each as often; absent: all that are served.
     pub models: Vec<String>,
     /// Every second call offers a tool.
     pub tools: bool,
     /// The most tokens asked for.
-    pub max_tokens: Counts,
+    pub max_tokens: CountRange,
     /// Callers who hang up.
-    pub hang_up: HangUps,
+    pub hang_up: DisconnectRates,
     /// How often a caller asks again when it got no answer or one that is worth it.
     pub retries: u64,
     /// The share of calls that have an idempotency key and are sent several times, at any edge.
-    pub idempotent: Chance,
+    pub idempotent: Probability,
     /// Between an operator's changes of the configuration; absent: none.
-    pub write_every: Option<Times>,
+    pub write_every: Option<DurationRange>,
     /// Operators who change it: one goes through any central node, several each through one of their own.
     pub writers: u64,
     /// Between an operator's reads of it; absent: none.
-    pub read_every: Option<Times>,
+    pub read_every: Option<DurationRange>,
     /// Between two looks at the status or the ledger, which take turns.
     pub observe_every_ms: u64,
     /// Calls that a region's burst caller makes at once; 0: there is none.
-    pub burst: Counts,
+    pub burst: CountRange,
     /// Between two bursts.
-    pub burst_every: Times,
+    pub burst_every: DurationRange,
     /// Between an operator's changes of what calls use: a key's models and calls, a provider's server and credential;
     /// absent: none. With it, a caller in each region has that key.
-    pub adjust_every: Option<Times>,
+    pub adjust_every: Option<DurationRange>,
     /// Operators who change and read the same few objects at the same time.
     pub rivals: u64,
     /// Between what each of them does.
-    pub rival_every: Times,
+    pub rival_every: DurationRange,
 }
 
 /// The shares of callers who hang up, by when.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(deny_unknown_fields, default)]
-pub struct HangUps {
+pub struct DisconnectRates {
     /// Before an answer's head.
-    pub before_head: Chance,
+    pub before_head: Probability,
     /// How long those wait; absent: up to 200 ms.
-    pub after: Option<Times>,
+    pub after: Option<DurationRange>,
     /// After some of an answer's body.
-    pub midway: Chance,
+    pub midway: Probability,
     /// On reading a stream's finish reason, before its usage.
-    pub at_finish: Chance,
+    pub at_finish: Probability,
     /// On reading `[DONE]`, before the end of the body, as OpenAI's Python client does.
-    pub at_done: Chance,
+    pub at_done: Probability,
 }
 
-impl Default for Load {
+impl Default for LoadSpec {
     fn default() -> Self {
         Self {
-            callers: Counts::exactly(2),
-            pause: Times::ms(200, 800),
-            streamed: Chance(500_000),
-            strict: Chance(500_000),
+            callers: CountRange::exactly(2),
+            pause: DurationRange::ms(200, 800),
+            streamed: Probability(500_000),
+            strict: Probability(500_000),
             models: Vec::new(),
             tools: false,
-            max_tokens: Counts { least: 4, most: 32 },
-            hang_up: HangUps::default(),
+            max_tokens: CountRange { least: 4, most: 32 },
+            hang_up: DisconnectRates::default(),
             retries: 0,
-            idempotent: Chance(0),
-            write_every: Some(Times::ms(1_000, 3_000)),
+            idempotent: Probability(0),
+            write_every: Some(DurationRange::ms(1_000, 3_000)),
             writers: 1,
-            read_every: Some(Times::exactly(Duration::from_secs(1))),
+            read_every: Some(DurationRange::exactly(Duration::from_secs(1))),
             observe_every_ms: 500,
-            burst: Counts::exactly(0),
-            burst_every: Times::ms(1_000, 5_000),
+            burst: CountRange::exactly(0),
+            burst_every: DurationRange::ms(1_000, 5_000),
             adjust_every: None,
             rivals: 0,
-            rival_every: Times::ms(50, 250),
+            rival_every: DurationRange::ms(50, 250),
         }
     }
 }

@@ -3,7 +3,7 @@
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-use super::{Chance, Counts, Load, Times, Topology, dollars};
+use super::{CountRange, DurationRange, LoadSpec, Probability, Topology, dollars};
 
 /// One `[[population]]` of a file.
 #[derive(Clone, Debug, Deserialize)]
@@ -22,19 +22,19 @@ pub struct Population {
     #[serde(default = "one")]
     pub budgets: u64,
     /// Time until a tenant's first call; absent: up to the longest `pause`.
-    first: Option<Times>,
+    first: Option<DurationRange>,
     /// Time between a tenant's calls.
-    pub pause: Times,
+    pub pause: DurationRange,
     /// Calls that a tenant makes at once.
     #[serde(default = "single")]
-    pub at_once: Counts,
+    pub at_once: CountRange,
     /// Time between two changes that each add a tenant with its key and budgets; absent: none is added.
-    pub added_every: Option<Times>,
+    pub added_every: Option<DurationRange>,
 }
 
 /// One tenant of a population.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Tenant {
+pub struct PopulationTenant {
     /// The name of the tenant and of its key.
     pub name: String,
     /// The region that it calls from.
@@ -45,8 +45,8 @@ const fn one() -> u64 {
     1
 }
 
-const fn single() -> Counts {
-    Counts::exactly(1)
+const fn single() -> CountRange {
+    CountRange::exactly(1)
 }
 
 impl Population {
@@ -58,33 +58,33 @@ impl Population {
 
     /// The tenant numbered `number` in `region`.
     #[must_use]
-    pub fn tenant(&self, region: &str, number: u64) -> Tenant {
-        Tenant { name: format!("{}-{region}-{number}", self.name), region: region.to_owned() }
+    pub fn tenant(&self, region: &str, number: u64) -> PopulationTenant {
+        PopulationTenant { name: format!("{}-{region}-{number}", self.name), region: region.to_owned() }
     }
 
     /// The tenants that exist at the start.
     #[must_use]
-    pub fn initial(&self, topology: &Topology) -> Vec<Tenant> {
+    pub fn initial(&self, topology: &Topology) -> Vec<PopulationTenant> {
         let regions = self.regions(topology);
         let of_number = |number| regions.iter().map(move |region| self.tenant(region, number));
         (0..self.tenants).flat_map(of_number).collect()
     }
 
     /// The names of a tenant's budgets.
-    pub fn budgets_of<'a>(&self, tenant: &'a Tenant) -> impl Iterator<Item = String> + use<'a> {
+    pub fn budgets_of<'a>(&self, tenant: &'a PopulationTenant) -> impl Iterator<Item = String> + use<'a> {
         (0..self.budgets).map(|number| format!("{}-b{number}", tenant.name))
     }
 
     /// Time until a tenant's first call.
     #[must_use]
-    pub fn first(&self) -> Times {
-        self.first.unwrap_or(Times { least: std::time::Duration::ZERO, most: self.pause.most })
+    pub fn first(&self) -> DurationRange {
+        self.first.unwrap_or(DurationRange { least: std::time::Duration::ZERO, most: self.pause.most })
     }
 
     /// The objects of `tenants` in the form that `apply` reads.
     #[must_use]
-    pub fn catalog(&self, tenants: &[Tenant]) -> String {
-        let each = |object: fn(&Tenant) -> Value| tenants.iter().map(object).collect::<Value>();
+    pub fn catalog(&self, tenants: &[PopulationTenant]) -> String {
+        let each = |object: fn(&PopulationTenant) -> Value| tenants.iter().map(object).collect::<Value>();
         let limit = dollars(self.budget);
         let budgets = tenants.iter().flat_map(|tenant| {
             let (key, limit) = (&tenant.name, &limit);
@@ -105,8 +105,8 @@ impl Population {
 
     /// The behaviour of its callers, where other callers follow `load`. They never retry, so that no refusal is hidden.
     #[must_use]
-    pub fn load(&self, load: &Load) -> Load {
-        Load { pause: self.pause, retries: 0, idempotent: Chance(0), ..load.clone() }
+    pub fn load(&self, load: &LoadSpec) -> LoadSpec {
+        LoadSpec { pause: self.pause, retries: 0, idempotent: Probability(0), ..load.clone() }
     }
 
     pub(super) fn check(&self, topology: &Topology) -> Result<(), String> {
@@ -121,7 +121,7 @@ impl Population {
     }
 }
 
-impl Tenant {
+impl PopulationTenant {
     /// The secret of its key.
     #[must_use]
     pub fn secret(&self) -> String {

@@ -8,7 +8,7 @@ use simulation_hooks::Random;
 /// A time between two ends, in steps of a microsecond.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
 #[serde(try_from = "String")]
-pub struct Times {
+pub struct DurationRange {
     /// The shortest.
     pub least: Duration,
     /// The longest.
@@ -17,8 +17,8 @@ pub struct Times {
 
 /// A whole number between two ends, both included.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
-#[serde(try_from = "Written")]
-pub struct Counts {
+#[serde(try_from = "NumberOrText")]
+pub struct CountRange {
     /// The smallest.
     pub least: u64,
     /// The largest.
@@ -28,16 +28,16 @@ pub struct Counts {
 /// A chance, written as a share of one, kept in a million.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(try_from = "f64")]
-pub struct Chance(pub u32);
+pub struct Probability(pub u32);
 
 #[derive(Deserialize)]
 #[serde(untagged)]
-enum Written {
+enum NumberOrText {
     Number(u64),
     Text(String),
 }
 
-impl Times {
+impl DurationRange {
     /// Always `time`.
     #[must_use]
     pub const fn exactly(time: Duration) -> Self {
@@ -58,7 +58,7 @@ impl Times {
     }
 }
 
-impl Counts {
+impl CountRange {
     /// Always `count`.
     #[must_use]
     pub const fn exactly(count: u64) -> Self {
@@ -71,14 +71,14 @@ impl Counts {
     }
 }
 
-impl Chance {
+impl Probability {
     /// Whether it comes true this time.
     pub fn draw(self, random: &mut Random) -> bool {
         random.chance(self.0)
     }
 }
 
-impl TryFrom<String> for Times {
+impl TryFrom<String> for DurationRange {
     type Error = String;
 
     fn try_from(text: String) -> Result<Self, String> {
@@ -87,13 +87,13 @@ impl TryFrom<String> for Times {
     }
 }
 
-impl TryFrom<Written> for Counts {
+impl TryFrom<NumberOrText> for CountRange {
     type Error = String;
 
-    fn try_from(written: Written) -> Result<Self, String> {
+    fn try_from(written: NumberOrText) -> Result<Self, String> {
         match written {
-            Written::Number(count) => Ok(Self::exactly(count)),
-            Written::Text(text) => {
+            NumberOrText::Number(count) => Ok(Self::exactly(count)),
+            NumberOrText::Text(text) => {
                 let (least, most) = ends(&text, |part| {
                     part.parse().map_err(|_not_one| format!("{part:?} is no count; write 3 or \"3..10\""))
                 })?;
@@ -103,7 +103,7 @@ impl TryFrom<Written> for Counts {
     }
 }
 
-impl TryFrom<f64> for Chance {
+impl TryFrom<f64> for Probability {
     type Error = String;
 
     #[expect(
@@ -153,10 +153,10 @@ mod tests {
     #[test]
     fn draws_stay_between_the_ends_and_reach_both() {
         let mut random = Random::new(1);
-        let times = Times::try_from("5ms..6ms".to_owned()).unwrap();
+        let times = DurationRange::try_from("5ms..6ms".to_owned()).unwrap();
         let drawn: Vec<Duration> = (0..1_000).map(|_| times.draw(&mut random)).collect();
         assert!(drawn.iter().all(|time| (times.least..=times.most).contains(time)));
-        let counts = Counts::try_from(Written::Text("3..5".to_owned())).unwrap();
+        let counts = CountRange::try_from(NumberOrText::Text("3..5".to_owned())).unwrap();
         let drawn: std::collections::BTreeSet<u64> = (0..100).map(|_| counts.draw(&mut random)).collect();
         assert_eq!(drawn.into_iter().collect::<Vec<_>>(), [3, 4, 5]);
     }
@@ -164,9 +164,9 @@ mod tests {
     #[test]
     fn what_is_no_value_is_refused_with_the_mend() {
         for wrong in ["5", "s", "8s..5s", "5s..", "1h", "-1s"] {
-            assert!(Times::try_from(wrong.to_owned()).is_err(), "{wrong}");
+            assert!(DurationRange::try_from(wrong.to_owned()).is_err(), "{wrong}");
         }
-        assert!(Chance::try_from(1.5).unwrap_err().contains("between 0 and 1"));
-        assert_eq!(Chance::try_from(0.25), Ok(Chance(250_000)));
+        assert!(Probability::try_from(1.5).unwrap_err().contains("between 0 and 1"));
+        assert_eq!(Probability::try_from(0.25), Ok(Probability(250_000)));
     }
 }

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use super::{Chance, LinkSpec, Scenario, Times};
+use super::{DurationRange, LinkSpec, Probability, Scenario};
 
 /// Round trips by pair of cloud regions, in microseconds.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -61,10 +61,10 @@ impl RoundTrips {
                     .get(&(from.clone(), to.clone()))
                     .or_else(|| self.0.get(&(to.clone(), from.clone())));
                 let micros = micros.ok_or_else(|| format!("the table has no pair {from}, {to}"))?;
-                let delay = Times::exactly(Duration::from_micros(micros / 2));
+                let delay = DurationRange::exactly(Duration::from_micros(micros / 2));
                 let name = format!("{one}-{other}");
                 let old = scenario.links.get(&name).or_else(|| scenario.links.get("between")).copied();
-                let old = old.unwrap_or(LinkSpec { delay, jitter_ms: 1, loss: Chance(0) });
+                let old = old.unwrap_or(LinkSpec { delay, jitter_ms: 1, loss: Probability(0) });
                 scenario.links.remove(&format!("{other}-{one}"));
                 scenario.links.insert(name, LinkSpec { delay, ..old });
             }
@@ -87,7 +87,7 @@ mod tests {
         let mut scenario = Scenario::parse("x", TEXT).unwrap();
         RoundTrips::parse(TABLE).unwrap().lay(&mut scenario).unwrap();
         let link = scenario.links["eu-us"];
-        assert_eq!((link.delay, link.jitter_ms), (Times::exactly(Duration::from_micros(45_250)), 7));
+        assert_eq!((link.delay, link.jitter_ms), (DurationRange::exactly(Duration::from_micros(45_250)), 7));
     }
 
     #[test]

@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use serde::Deserialize;
 
-use super::{AccountKey, Chance, Counts, Level, Limits, Times};
-use crate::deployment::Spot;
+use super::{AccountKey, BudgetSpec, CountRange, DurationRange, LimitsSpec, Probability};
+use crate::deployment::NodeLocation;
 
 /// What stands where.
 #[derive(Clone, Debug, Deserialize)]
@@ -36,7 +36,7 @@ pub struct Topology {
     pub window: BudgetWindow,
     /// Budgets beside it.
     #[serde(default)]
-    pub level: Vec<Level>,
+    pub level: Vec<BudgetSpec>,
     /// The longest that an edge's credit lasts, in milliseconds.
     #[serde(default)]
     pub horizon_ms: Option<u64>,
@@ -51,7 +51,7 @@ pub struct Topology {
     pub dear: BTreeMap<String, u64>,
     /// Limits of models at one edge.
     #[serde(default)]
-    pub limits: BTreeMap<String, Limits>,
+    pub limits: BTreeMap<String, LimitsSpec>,
     /// What the configuration says under `serving`, by model.
     #[serde(default)]
     pub serving: BTreeMap<String, serde_json::Value>,
@@ -60,10 +60,10 @@ pub struct Topology {
     pub max_stale_s: Option<u64>,
     /// The longest round trip between central nodes, which elections follow from; absent: measured from the links.
     #[serde(default)]
-    pub round_trip: Option<Times>,
+    pub round_trip: Option<DurationRange>,
     /// How long a sync of a central node's or an edge's disk takes.
     #[serde(default = "usual_sync")]
-    pub sync: Times,
+    pub sync: DurationRange,
 }
 
 /// Token prices and sizes of a model.
@@ -112,8 +112,8 @@ const fn plenty() -> u64 {
     1_000_000_000_000
 }
 
-const fn usual_sync() -> Times {
-    Times { least: Duration::from_millis(1), most: Duration::from_millis(4) }
+const fn usual_sync() -> DurationRange {
+    DurationRange { least: Duration::from_millis(1), most: Duration::from_millis(4) }
 }
 
 /// A model server.
@@ -143,61 +143,61 @@ pub struct ServerSpec {
     pub concurrency: Option<u32>,
     /// What it does.
     #[serde(default)]
-    pub does: Behaviour,
+    pub does: ServerBehaviour,
 }
 
 /// What a model server does; each request draws its own. Chances are of one.
 #[derive(Clone, Copy, Debug, Deserialize)]
 #[serde(deny_unknown_fields, default)]
-pub struct Behaviour {
+pub struct ServerBehaviour {
     /// From the request to the first token.
-    pub first_token: Times,
+    pub first_token: DurationRange,
     /// Tokens of an answer, unless the caller's cap is lower.
-    pub tokens: Counts,
+    pub tokens: CountRange,
     /// Tokens per second after the first.
-    pub tokens_per_s: Counts,
+    pub tokens_per_s: CountRange,
     /// It answers 429, half of them with Retry-After.
-    pub too_many: Chance,
+    pub too_many: Probability,
     /// It answers 500 or 503.
-    pub error: Chance,
+    pub error: Probability,
     /// It answers 500 because its accelerator is out of memory.
-    pub out_of_memory: Chance,
+    pub out_of_memory: Probability,
     /// It answers 200 without any content.
-    pub empty: Chance,
+    pub empty: Probability,
     /// It sends a token a second: never silent for long enough to be given up.
-    pub drip: Chance,
+    pub drip: Probability,
     /// It stops after some tokens and keeps the connection.
-    pub hang: Chance,
+    pub hang: Probability,
     /// It breaks the connection off after some tokens, or before the first.
-    pub reset: Chance,
+    pub reset: Probability,
     /// It tells no usage.
-    pub no_usage: Chance,
+    pub no_usage: Probability,
     /// It tells a usage that is not true, but below any bound.
-    pub lying_usage: Chance,
+    pub lying_usage: Probability,
     /// The delay from a stream's finish reason to its usage and `[DONE]`, and again to the end of its body; absent: all
     /// are one write.
-    pub ends_after: Option<Times>,
+    pub ends_after: Option<DurationRange>,
     /// Its answers say in an ORCA header that it is idle.
     pub claims_idle: bool,
     /// Milliseconds more until the first token while its cache is cold: in full after a start, not at all after 20 requests.
     pub cold_ms: u64,
 }
 
-impl Default for Behaviour {
+impl Default for ServerBehaviour {
     fn default() -> Self {
         Self {
-            first_token: Times::ms(30, 150),
-            tokens: Counts { least: 3, most: 12 },
-            tokens_per_s: Counts { least: 40, most: 120 },
-            too_many: Chance(0),
-            error: Chance(0),
-            out_of_memory: Chance(0),
-            empty: Chance(0),
-            drip: Chance(0),
-            hang: Chance(0),
-            reset: Chance(0),
-            no_usage: Chance(0),
-            lying_usage: Chance(0),
+            first_token: DurationRange::ms(30, 150),
+            tokens: CountRange { least: 3, most: 12 },
+            tokens_per_s: CountRange { least: 40, most: 120 },
+            too_many: Probability(0),
+            error: Probability(0),
+            out_of_memory: Probability(0),
+            empty: Probability(0),
+            drip: Probability(0),
+            hang: Probability(0),
+            reset: Probability(0),
+            no_usage: Probability(0),
+            lying_usage: Probability(0),
             ends_after: None,
             claims_idle: false,
             cold_ms: 0,
@@ -210,32 +210,33 @@ impl Default for Behaviour {
 #[serde(deny_unknown_fields)]
 pub struct LinkSpec {
     /// One way.
-    pub delay: Times,
+    pub delay: DurationRange,
     /// At most this much is added, drawn for each packet.
     #[serde(default)]
     pub jitter_ms: u64,
     /// The chance that a packet is lost.
     #[serde(default)]
-    pub loss: Chance,
+    pub loss: Probability,
 }
 
 impl Topology {
     /// The central nodes.
     #[must_use]
-    pub fn centrals(&self) -> Vec<Spot> {
-        let spot = |region: &String| Spot { name: format!("central-{region}"), region: region.clone() };
+    pub fn centrals(&self) -> Vec<NodeLocation> {
+        let spot =
+            |region: &String| NodeLocation { name: format!("central-{region}"), region: region.clone() };
         self.central.iter().map(spot).collect()
     }
 
     /// The edges.
     #[must_use]
-    pub fn edge_spots(&self) -> Vec<Spot> {
+    pub fn edge_spots(&self) -> Vec<NodeLocation> {
         let named = |region: &String, number: u64| match number {
             1 => format!("edge-{region}"),
             _ => format!("edge-{region}-{number}"),
         };
         let of = |(region, count): (&String, &u64)| {
-            let spot = |number| Spot { name: named(region, number), region: region.clone() };
+            let spot = |number| NodeLocation { name: named(region, number), region: region.clone() };
             (1..=*count).map(spot).collect::<Vec<_>>()
         };
         self.edges.iter().flat_map(of).filter(|spot| !self.without.contains(&spot.name)).collect()
@@ -252,8 +253,8 @@ impl Topology {
 
     /// All budgets beside the strict tenant's own, limits of accounts with them.
     #[must_use]
-    pub fn levels(&self) -> Vec<Level> {
-        let limit = |server: &ServerSpec| Some(Level::account(&server.name, server.requests_per_min?));
+    pub fn levels(&self) -> Vec<BudgetSpec> {
+        let limit = |server: &ServerSpec| Some(BudgetSpec::account(&server.name, server.requests_per_min?));
         self.level.iter().cloned().chain(self.server.iter().filter_map(limit)).collect()
     }
 

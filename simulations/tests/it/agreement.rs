@@ -10,14 +10,14 @@ use std::time::Duration;
 
 use base::{Name, NodeId, Revision, Role};
 use central::consensus::{
-    Consensus, MemberChange, MemberError, Options as Member, ProposeError, ReadError, StorageState,
+    Consensus, ConsensusOptions as Member, MemberChange, MemberError, ProposeError, ReadError, StorageState,
 };
-use central_core::{Command, Registration, Reply, State};
-use mesh::{Credentials, Endpoint, Purpose};
+use central_core::{Command, CommandReply, Registration, ReplicatedState};
+use mesh::{ConnectionPurpose, MeshEndpoint, NodeCredentials};
 use runtime::Host;
-use simulations::authority::Authority;
-use simulations::engine::{Cut, Link, Machine, Options, PowerLoss, Random, World, run, run_twice};
-use wire::control::{Hello, NodeAddr, Opening};
+use simulations::authority::SimCa;
+use simulations::engine::{CutMode, EngineOptions, Link, Machine, PowerLoss, Random, World, run, run_twice};
+use wire::control::{Hello, NodeAddr, StreamPurpose};
 
 const PORT: u16 = 7000;
 const CREDENTIALS: &str = "/credentials";
@@ -26,8 +26,8 @@ const SECOND: Duration = Duration::from_secs(1);
 
 #[test]
 fn acknowledged_commands_survive_the_leader_and_the_power_of_all() {
-    let report = run_twice(&Options::seed(1), |world| async move {
-        let mut group = Group::new(&world, 3).await;
+    let report = run_twice(&EngineOptions::seed(1), |world| async move {
+        let mut group = RaftGroup::new(&world, 3).await;
         group.start_all().await;
         let leader = group.leader().await;
         group.register_from(leader, 0..5).await;
@@ -55,13 +55,13 @@ fn acknowledged_commands_survive_the_leader_and_the_power_of_all() {
 
 #[test]
 fn a_newcomer_gets_a_snapshot_and_takes_a_voters_place() {
-    let run = run(&Options::seed(2), |world| async move {
-        let mut group = Group::new(&world, 3).await;
+    let run = run(&EngineOptions::seed(2), |world| async move {
+        let mut group = RaftGroup::new(&world, 3).await;
         group.start_all().await;
         let leader = group.leader().await;
         // More entries than a snapshot is made after.
         group.register_many(leader, 0..1_200).await;
-        let standing = group.member(leader).standing();
+        let standing = group.member(leader).status();
         assert!(standing.snapshot > Revision(0), "{standing:?}");
 
         let newcomer = group.machines.len();
@@ -78,24 +78,24 @@ fn a_newcomer_gets_a_snapshot_and_takes_a_voters_place() {
         while group.leader().await != newcomer {
             world.sleep(50 * MS).await;
         }
-        let term = group.member(newcomer).standing().term;
+        let term = group.member(newcomer).status().term;
         group.change(leader, MemberChange::Transfer(number(newcomer))).await;
         world.sleep(3_000 * MS).await;
-        let standing = group.member(newcomer).standing();
+        let standing = group.member(newcomer).status();
         let unchanged = (Some(number(newcomer)), term);
         assert_eq!((standing.leader, standing.term), unchanged, "a transfer to the leader changes nothing");
         group.register_from(leader, 1_200..1_205).await;
         group.agree().await;
-        let voters = group.member(newcomer).standing().members;
-        assert_eq!(voters.iter().filter(|member| member.votes).count(), 3, "{voters:?}");
+        let voters = group.member(newcomer).status().members;
+        assert_eq!(voters.iter().filter(|member| member.is_voter).count(), 3, "{voters:?}");
     });
     run.unwrap();
 }
 
 #[test]
 fn a_learner_is_known_to_hold_a_log_before_anybody_lets_it_vote() {
-    let run = run(&Options::seed(8), |world| async move {
-        let mut group = Group::new(&world, 3).await;
+    let run = run(&EngineOptions::seed(8), |world| async move {
+        let mut group = RaftGroup::new(&world, 3).await;
         group.start_all().await;
         let leader = group.leader().await;
         group.register_from(leader, 0..5).await;
@@ -104,7 +104,7 @@ fn a_learner_is_known_to_hold_a_log_before_anybody_lets_it_vote() {
         // Its log is empty until it starts, long after the members changed.
         group.change(leader, MemberChange::AddLearner(number(newcomer), addr)).await;
         world.sleep(3 * SECOND).await;
-        let knows = |group: &Group| {
+        let knows = |group: &RaftGroup| {
             group.member(leader).read(|state| state.registry().joined.contains(&number(newcomer)))
         };
         assert!(!knows(&group));
@@ -119,8 +119,8 @@ fn a_learner_is_known_to_hold_a_log_before_anybody_lets_it_vote() {
 
 #[test]
 fn a_member_whose_disk_was_wiped_does_not_come_back_as_itself() {
-    let run = run(&Options::seed(3), |world| async move {
-        let mut group = Group::new(&world, 3).await;
+    let run = run(&EngineOptions::seed(3), |world| async move {
+        let mut group = RaftGroup::new(&world, 3).await;
         group.start_all().await;
         let leader = group.leader().await;
         group.register_from(leader, 0..5).await;
@@ -141,8 +141,8 @@ fn a_member_whose_disk_was_wiped_does_not_come_back_as_itself() {
 
 #[test]
 fn members_change_whoever_leads() {
-    let run = run(&Options::seed(5), |world| async move {
-        let mut group = Group::new(&world, 3).await;
+    let run = run(&EngineOptions::seed(5), |world| async move {
+        let mut group = RaftGroup::new(&world, 3).await;
         group.start_all().await;
         let leader = group.leader().await;
         let newcomer = group.machines.len();
@@ -185,8 +185,8 @@ fn members_change_whoever_leads() {
 
 #[test]
 fn a_leader_whose_clock_is_wrong_dates_nothing_wrongly() {
-    let run = run(&Options::seed(6), |world| async move {
-        let mut group = Group::new(&world, 3).await;
+    let run = run(&EngineOptions::seed(6), |world| async move {
+        let mut group = RaftGroup::new(&world, 3).await;
         group.start_all().await;
         let leader = group.leader().await;
         world.sleep(2 * SECOND).await;
@@ -202,8 +202,8 @@ fn a_leader_whose_clock_is_wrong_dates_nothing_wrongly() {
 
 #[test]
 fn a_full_disk_refuses_hands_over_and_recovers_with_nothing_lost() {
-    let run = run(&Options::seed(4), |world| async move {
-        let mut group = Group::new(&world, 3).await;
+    let run = run(&EngineOptions::seed(4), |world| async move {
+        let mut group = RaftGroup::new(&world, 3).await;
         group.start_all().await;
         let full = group.leader().await;
         group.register_from(full, 0..5).await;
@@ -226,7 +226,7 @@ fn a_full_disk_refuses_hands_over_and_recovers_with_nothing_lost() {
         }
         let before = world.now();
         // The full member cannot even note the new leader, so that the others are asked.
-        while group.member(other_than(full)).standing().leader == Some(number(full)) {
+        while group.member(other_than(full)).status().leader == Some(number(full)) {
             world.sleep(50 * MS).await;
         }
         assert!(world.now().since(before) < 10 * SECOND);
@@ -241,8 +241,8 @@ fn a_full_disk_refuses_hands_over_and_recovers_with_nothing_lost() {
 
 #[test]
 fn a_member_whose_sync_fails_stops_and_the_others_go_on() {
-    let run = run(&Options::seed(5), |world| async move {
-        let mut group = Group::new(&world, 3).await;
+    let run = run(&EngineOptions::seed(5), |world| async move {
+        let mut group = RaftGroup::new(&world, 3).await;
         group.start_all().await;
         let failing = group.leader().await;
         group.register_from(failing, 0..5).await;
@@ -261,15 +261,15 @@ fn a_member_whose_sync_fails_stops_and_the_others_go_on() {
 /// databendlabs/openraft#2080: a leader that reaches one voter and no majority keeps that voter from electing another.
 #[test]
 fn a_leader_that_reaches_one_voter_only_gives_way_to_the_majority() {
-    let run = run(&Options::seed(6), |world| async move {
-        let mut group = Group::new(&world, 5).await;
+    let run = run(&EngineOptions::seed(6), |world| async move {
+        let mut group = RaftGroup::new(&world, 5).await;
         group.start_all().await;
         let old = group.leader().await;
         group.register_from(old, 0..3).await;
         let bridge = (old + 1) % 5;
         let far: Vec<Machine> =
             (0..5).filter(|at| *at != old && *at != bridge).map(|at| group.machines[at].clone()).collect();
-        world.partition(&[group.machines[old].clone()], &far, Cut::Drop);
+        world.partition(&[group.machines[old].clone()], &far, CutMode::Drop);
         let before = world.now();
         group.register_from((old + 2) % 5, 3..4).await;
         let took = world.now().since(before);
@@ -283,8 +283,8 @@ fn a_leader_that_reaches_one_voter_only_gives_way_to_the_majority() {
 /// Its heartbeats arrive and keep the others from standing, its writes are answered in time, and its questions are not.
 #[test]
 fn a_leader_whose_majority_answers_too_late_hands_over() {
-    let run = run(&Options::seed(7), |world| async move {
-        let mut group = Group::new(&world, 3).await;
+    let run = run(&EngineOptions::seed(7), |world| async move {
+        let mut group = RaftGroup::new(&world, 3).await;
         group.start_all().await;
         let slow = group.leader().await;
         group.register_from(slow, 0..3).await;
@@ -301,7 +301,7 @@ fn a_leader_whose_majority_answers_too_late_hands_over() {
         }
         let (before, member, host) = (world.now(), group.member(slow), group.machines[slow].host().unwrap());
         for next in 3.. {
-            if group.member(other_than(slow)).standing().leader != Some(number(slow)) {
+            if group.member(other_than(slow)).status().leader != Some(number(slow)) {
                 break;
             }
             assert!(world.now().since(before) < 5 * SECOND);
@@ -324,13 +324,13 @@ fn a_leader_whose_majority_answers_too_late_hands_over() {
 #[test]
 fn nothing_acknowledged_is_lost_whatever_fails_in_whatever_order() {
     for seed in 0..6 {
-        run(&Options::seed(seed), move |world| nemesis(world, seed)).unwrap();
+        run(&EngineOptions::seed(seed), move |world| nemesis(world, seed)).unwrap();
     }
-    run_twice(&Options::seed(100), |world| nemesis(world, 100)).unwrap();
+    run_twice(&EngineOptions::seed(100), |world| nemesis(world, 100)).unwrap();
 }
 
 async fn nemesis(world: World, seed: u64) {
-    let mut group = Group::new(&world, 3).await;
+    let mut group = RaftGroup::new(&world, 3).await;
     group.start_all().await;
     let mut random = world.random("nemesis");
     let mut next = 0;
@@ -357,9 +357,9 @@ const fn other_than(at: usize) -> usize {
 }
 
 /// Members of a group, each on a machine of its own.
-struct Group {
+struct RaftGroup {
     world: World,
-    authority: Authority,
+    authority: SimCa,
     machines: Vec<Machine>,
     members: Vec<Option<Consensus>>,
     first: BTreeMap<NodeId, NodeAddr>,
@@ -367,12 +367,12 @@ struct Group {
     acknowledged: BTreeSet<u64>,
 }
 
-impl Group {
+impl RaftGroup {
     async fn new(world: &World, count: usize) -> Self {
         world.default_link(Link { delay: 15 * MS, jitter: 2 * MS, ..Link::default() });
         let mut group = Self {
             world: world.clone(),
-            authority: Authority::new(world).await.unwrap(),
+            authority: SimCa::new(world).await.unwrap(),
             machines: Vec::new(),
             members: Vec::new(),
             first: BTreeMap::new(),
@@ -413,9 +413,9 @@ impl Group {
             id: number(at),
             dir: PathBuf::from("/central"),
             round_trip: 40 * MS,
-            first_members: self.first.clone(),
-            patience: SECOND,
-            feed: central::receipt_feed::Feed::default(),
+            initial_members: self.first.clone(),
+            request_timeout: SECOND,
+            feed: central::receipt_feed::ReceiptFeed::default(),
         };
         let starting = start(host.clone(), self.machines[at].at(PORT), options);
         self.members[at] = Some(host.spawn("central", starting).await.unwrap());
@@ -442,7 +442,7 @@ impl Group {
     /// Where the leader is, once all members that run agree on it.
     async fn leader(&self) -> usize {
         loop {
-            let seen: Vec<_> = self.running().iter().map(|at| self.member(*at).standing().leader).collect();
+            let seen: Vec<_> = self.running().iter().map(|at| self.member(*at).status().leader).collect();
             if let [Some(leader), rest @ ..] = seen.as_slice()
                 && rest.iter().all(|other| other == &Some(*leader))
             {
@@ -482,7 +482,7 @@ impl Group {
             () = self.world.sleep(2 * SECOND) => return false,
         };
         match proposed {
-            Ok(Ok(Reply::Registered(_))) => self.acknowledged.insert(number),
+            Ok(Ok(CommandReply::Registered(_))) => self.acknowledged.insert(number),
             Ok(Ok(other)) => panic!("{other:?}"),
             Ok(Err(_)) | Err(_) => return false,
         };
@@ -549,9 +549,9 @@ impl Group {
                 }
                 self.start_all().await;
             }
-            4 => self.world.partition(&self.machines[at..=at], &self.machines, Cut::Drop),
-            5 => self.world.cut(&self.machines[at..=at], &self.machines, Cut::Drop),
-            _ => self.world.partition(&self.machines[at..=at], &self.machines, Cut::Hold),
+            4 => self.world.partition(&self.machines[at..=at], &self.machines, CutMode::Drop),
+            5 => self.world.cut(&self.machines[at..=at], &self.machines, CutMode::Drop),
+            _ => self.world.partition(&self.machines[at..=at], &self.machines, CutMode::Hold),
         }
     }
 
@@ -572,7 +572,7 @@ impl Group {
             }
         }
         self.world.sleep(2 * SECOND).await;
-        let states: Vec<_> = running.iter().map(|at| self.member(*at).read(State::clone)).collect();
+        let states: Vec<_> = running.iter().map(|at| self.member(*at).read(ReplicatedState::clone)).collect();
         for state in &states {
             let edges = &state.registry().edges;
             for number in &self.acknowledged {
@@ -589,9 +589,9 @@ fn number(at: usize) -> NodeId {
 }
 
 async fn start(host: Host, at: std::net::SocketAddr, options: Member) -> Consensus {
-    let credentials = Credentials::load(&host, Path::new(CREDENTIALS)).await.unwrap();
-    let endpoint = Endpoint::bind(&host, at, credentials).unwrap();
-    let started = Consensus::start(&host, options, &endpoint, State::default()).await;
+    let credentials = NodeCredentials::load(&host, Path::new(CREDENTIALS)).await.unwrap();
+    let endpoint = MeshEndpoint::bind(&host, at, credentials).unwrap();
+    let started = Consensus::start(&host, options, &endpoint, ReplicatedState::default()).await;
     let (member, mut events) = started.unwrap();
     drop(host.spawn("events", async move { while events.recv().await.is_some() {} }));
     let (serving, spawner) = (member.clone(), host.clone());
@@ -600,10 +600,12 @@ async fn start(host: Host, at: std::net::SocketAddr, options: Member) -> Consens
             let member = serving.clone();
             drop(spawner.spawn("serve", async move {
                 match connection.purpose() {
-                    Purpose::Consensus => member.serve(connection).await,
-                    Purpose::Calls => {
-                        while let Ok((Opening::Rpc, sender, receiver)) = connection.accept_stream().await {
-                            drop(member.answer(&connection, sender, receiver).await);
+                    ConnectionPurpose::Consensus => member.serve(connection).await,
+                    ConnectionPurpose::Calls => {
+                        while let Ok((StreamPurpose::Rpc, sender, receiver)) =
+                            connection.accept_stream().await
+                        {
+                            drop(member.serve_rpc(&connection, sender, receiver).await);
                         }
                     }
                 }

@@ -6,23 +6,24 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use central::api::Changed;
+use central::api::ChangeResponse;
 use runtime::Lock;
-use simulations::deployment::{Deployment, Layout};
-use simulations::engine::{Cut, Link, Machine, Options, PowerLoss, World, run};
+use simulations::deployment::{Deployment, MeshLayout};
+use simulations::engine::{CutMode, EngineOptions, Link, Machine, PowerLoss, World, run};
 use simulations::http::ExchangeError;
 
 const CENTRALS: [&str; 3] = ["central-eu", "central-us", "central-ap"];
 const MS: Duration = Duration::from_millis(1);
 
 /// What came of a change, once it is known.
-type Answer = Arc<Lock<Option<Result<Changed, ExchangeError>>>>;
+type ChangeResult = Arc<Lock<Option<Result<ChangeResponse, ExchangeError>>>>;
 
 #[test]
 fn a_change_that_others_overwrote_while_its_fate_was_unknown_never_comes_back() {
-    let run = run(&Options::seed(1), |world| async move {
+    let run = run(&EngineOptions::seed(1), |world| async move {
         world.default_link(Link { delay: 20 * MS, ..Link::default() });
-        let layout = Layout { centrals: vec!["eu", "us", "ap"], round_trip: 40 * MS, ..Layout::default() };
+        let layout =
+            MeshLayout { centrals: vec!["eu", "us", "ap"], round_trip: 40 * MS, ..MeshLayout::default() };
         let mesh = Deployment::new(&world, &layout).await.unwrap();
         mesh.apply(CENTRALS[0], "tenants: [{name: a}]").await.unwrap();
         let mut overwritten = 0;
@@ -50,7 +51,7 @@ async fn turn_of(world: &World, mesh: &Deployment, turn: u32) -> bool {
     let answer = ask(mesh, asked, ours);
     // A connection, a handshake and a confirmed read take seven ways; then the proposal is on its way.
     world.sleep(10 * MS * (13 + turn)).await;
-    world.cut(&[machine(leader)], &[machine(asked)], Cut::Drop);
+    world.cut(&[machine(leader)], &[machine(asked)], CutMode::Drop);
     world.sleep(60 * MS).await;
     let is_seen = limit(mesh, leader).await == Some(ours);
     machine(leader).power_off(PowerLoss::Unsynced);
@@ -72,8 +73,8 @@ async fn turn_of(world: &World, mesh: &Deployment, turn: u32) -> bool {
     is_seen && is_open
 }
 
-fn ask(mesh: &Deployment, node: &'static str, limit: u64) -> Answer {
-    let (answer, operator) = (Answer::default(), mesh.operator().clone());
+fn ask(mesh: &Deployment, node: &'static str, limit: u64) -> ChangeResult {
+    let (answer, operator) = (ChangeResult::default(), mesh.operator().clone());
     let told = Arc::clone(&answer);
     drop(mesh.operator().host().spawn("change", async move {
         let done = operator.apply(node, &budget(limit)).await;

@@ -9,12 +9,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use base::{Mono, Name, NodeId, Role};
-use central::consensus::{Consensus, Options as Member, ProposeError, StorageState};
-use central_core::{Command, Registration, Reply, State};
-use mesh::{Credentials, Endpoint, Purpose};
+use central::consensus::{Consensus, ConsensusOptions as Member, ProposeError, StorageState};
+use central_core::{Command, CommandReply, Registration, ReplicatedState};
+use mesh::{ConnectionPurpose, MeshEndpoint, NodeCredentials};
 use runtime::{Host, Lock};
-use simulations::authority::Authority;
-use simulations::engine::{Cut, Failure, Link, Machine, Options, PowerLoss, Report, World, run, run_twice};
+use simulations::authority::SimCa;
+use simulations::engine::{
+    CutMode, EngineError, EngineOptions, EngineReport, Link, Machine, PowerLoss, World, run, run_twice,
+};
 use wire::control::{Hello, NodeAddr};
 
 const REGIONS: [&str; 3] = ["eu", "us", "ap"];
@@ -83,7 +85,7 @@ fn a_killed_leader_is_replaced_within_two_seconds_and_comes_back() {
 
 #[test]
 fn a_leader_cut_off_acknowledges_nothing_and_its_side_catches_up() {
-    for (seed, cut) in [(1, Cut::Drop), (2, Cut::Hold)] {
+    for (seed, cut) in [(1, CutMode::Drop), (2, CutMode::Hold)] {
         check(seed, move |cluster| async move {
             cluster.world.sleep(2 * SECOND).await;
             let leader = cluster.leader().unwrap();
@@ -154,12 +156,12 @@ fn a_run_with_every_fault_repeats_byte_for_byte() {
 }
 
 /// Runs a cluster under writes, lets `faults` happen, and checks that it comes back with everything acknowledged.
-fn check<S, F>(seed: u64, faults: S) -> Report<History>
+fn check<S, F>(seed: u64, faults: S) -> EngineReport<WriteHistory>
 where
     S: FnOnce(Cluster) -> F + Send + 'static,
     F: Future<Output = ()>,
 {
-    let report: Result<_, Failure> = run(&options(seed), |world| async move {
+    let report: Result<_, EngineError> = run(&options(seed), |world| async move {
         let cluster = Cluster::new(world).await;
         faults(cluster.clone()).await;
         cluster.settle().await
@@ -170,13 +172,13 @@ where
 }
 
 #[expect(clippy::disallowed_methods, reason = "a person who looks into a failure asks for its log")]
-fn options(seed: u64) -> Options {
-    Options { log: std::env::var("SIMULATION_LOG").ok(), ..Options::seed(seed) }
+fn options(seed: u64) -> EngineOptions {
+    EngineOptions { log: std::env::var("SIMULATION_LOG").ok(), ..EngineOptions::seed(seed) }
 }
 
 /// What writers saw.
 #[derive(Clone, Debug, Default)]
-struct History {
+struct WriteHistory {
     next: u64,
     acknowledged: BTreeSet<String>,
     /// When the newest of those acknowledged was proposed.
@@ -194,13 +196,13 @@ struct Cluster {
     machines: Vec<Machine>,
     members: BTreeMap<NodeId, NodeAddr>,
     running: Arc<Lock<BTreeMap<usize, Consensus>>>,
-    history: Arc<Lock<History>>,
+    history: Arc<Lock<WriteHistory>>,
 }
 
 impl Cluster {
     async fn new(world: World) -> Self {
         world.default_link(Link { delay: 15 * MS, jitter: 2 * MS, loss: 500, ..Link::default() });
-        let authority = Authority::new(&world).await.unwrap();
+        let authority = SimCa::new(&world).await.unwrap();
         let mut machines = Vec::new();
         let mut members = BTreeMap::new();
         for (id, region) in (1..).zip(REGIONS) {
@@ -241,9 +243,9 @@ impl Cluster {
             id: NodeId(at as u64 + 1),
             dir: "/central".into(),
             round_trip: 40 * MS,
-            first_members: self.members.clone(),
-            patience: 2 * SECOND,
-            feed: central::receipt_feed::Feed::default(),
+            initial_members: self.members.clone(),
+            request_timeout: 2 * SECOND,
+            feed: central::receipt_feed::ReceiptFeed::default(),
         };
         let running = Arc::clone(&self.running);
         drop(host.spawn(
@@ -272,7 +274,7 @@ impl Cluster {
         let running = self.running.lock();
         running
             .iter()
-            .filter(|(at, member)| self.machines[**at].host().is_some() && member.leads())
+            .filter(|(at, member)| self.machines[**at].host().is_some() && member.is_leader())
             .map(|(at, _)| *at)
             .collect()
     }
@@ -286,7 +288,7 @@ impl Cluster {
     }
 
     /// Waits until all nodes run and agree, and checks them against what was acknowledged.
-    async fn settle(&self) -> History {
+    async fn settle(&self) -> WriteHistory {
         let before = self.acknowledged();
         let began = self.world.now();
         while self.acknowledged() < before + 20 {
@@ -313,7 +315,7 @@ impl Cluster {
     }
 }
 
-async fn propose(world: &World, member: &Consensus, history: &Lock<History>) {
+async fn propose(world: &World, member: &Consensus, history: &Lock<WriteHistory>) {
     let began = world.now();
     let (edge, bulky) = {
         let mut history = history.lock();
@@ -324,7 +326,7 @@ async fn propose(world: &World, member: &Consensus, history: &Lock<History>) {
         drop(member.propose(register("bulk", 400_000)).await);
     }
     match member.propose(register(&edge, 10)).await {
-        Ok(Reply::Registered(_)) => {
+        Ok(CommandReply::Registered(_)) => {
             let mut history = history.lock();
             history.acknowledged.insert(edge);
             history.newest = history.newest.max(began);
@@ -336,21 +338,22 @@ async fn propose(world: &World, member: &Consensus, history: &Lock<History>) {
 }
 
 async fn serve(host: Host, member: Member, ready: impl FnOnce(Consensus)) {
-    let credentials = Credentials::load(&host, Path::new("/credentials")).await.unwrap();
-    let endpoint = Endpoint::bind(&host, ([0, 0, 0, 0], PORT).into(), credentials).unwrap();
-    let (consensus, mut events) = Consensus::start(&host, member, &endpoint, State::default()).await.unwrap();
+    let credentials = NodeCredentials::load(&host, Path::new("/credentials")).await.unwrap();
+    let endpoint = MeshEndpoint::bind(&host, ([0, 0, 0, 0], PORT).into(), credentials).unwrap();
+    let (consensus, mut events) =
+        Consensus::start(&host, member, &endpoint, ReplicatedState::default()).await.unwrap();
     drop(host.spawn("events", async move { while events.recv().await.is_some() {} }));
     ready(consensus.clone());
     while let Some(connection) = endpoint.accept().await {
         let (consensus, serving) = (consensus.clone(), host.clone());
         drop(host.spawn("connection", async move {
             match connection.purpose() {
-                Purpose::Consensus => consensus.serve(connection).await,
-                Purpose::Calls => {
+                ConnectionPurpose::Consensus => consensus.serve(connection).await,
+                ConnectionPurpose::Calls => {
                     while let Ok((_, sender, receiver)) = connection.accept_stream().await {
                         let (consensus, connection) = (consensus.clone(), connection.clone());
                         drop(serving.spawn("answer", async move {
-                            drop(consensus.answer(&connection, sender, receiver).await);
+                            drop(consensus.serve_rpc(&connection, sender, receiver).await);
                         }));
                     }
                 }

@@ -6,8 +6,8 @@ use std::io::ErrorKind;
 use std::path::Path;
 
 use bytes::Bytes;
-use runtime::{Open, write_atomic};
-use simulations::engine::{DiskFaults, Machine, Options, PowerLoss, World, run};
+use runtime::{OpenMode, write_atomic};
+use simulations::engine::{DiskFaults, EngineOptions, Machine, PowerLoss, World, run};
 
 const DIR: &str = "/data";
 
@@ -17,9 +17,9 @@ fn a_kill_keeps_what_was_written_and_a_power_loss_only_what_was_synced() {
         let host = machine.start();
         let disk = host.disk();
         write_atomic(&**disk, &path("kept"), Bytes::from_static(b"old")).await.unwrap();
-        let file = disk.open(&path("kept"), Open::Write).await.unwrap();
+        let file = disk.open(&path("kept"), OpenMode::Write).await.unwrap();
         file.write_at(0, Bytes::from_static(b"new")).await.unwrap();
-        drop(disk.open(&path("unnamed"), Open::Create).await.unwrap());
+        drop(disk.open(&path("unnamed"), OpenMode::Create).await.unwrap());
 
         machine.crash();
         let disk = machine.disk();
@@ -64,7 +64,7 @@ fn a_lying_disk_loses_and_a_failing_one_says_so() {
         assert_eq!(machine.disk().read(&path("state")).await.unwrap_err().kind(), ErrorKind::NotFound);
 
         machine.disk_faults(|faults| *faults = DiskFaults { fails_syncs: true, ..DiskFaults::default() });
-        let file = machine.disk().open(&path("state"), Open::Create).await.unwrap();
+        let file = machine.disk().open(&path("state"), OpenMode::Create).await.unwrap();
         file.write_at(0, Bytes::from_static(b"lost")).await.unwrap();
         assert_eq!(file.sync_data().await.unwrap_err().raw_os_error(), Some(5));
         machine.disk_faults(|faults| faults.fails_syncs = false);
@@ -84,9 +84,9 @@ fn a_full_disk_refuses_before_it_writes_and_takes_more_once_there_is_room() {
     with_disk(1, |machine| async move {
         machine.disk_faults(|faults| faults.capacity = Some(8192));
         let disk = machine.disk();
-        let first = disk.open(&path("first"), Open::Create).await.unwrap();
+        let first = disk.open(&path("first"), OpenMode::Create).await.unwrap();
         first.write_at(0, Bytes::from(vec![1; 8192])).await.unwrap();
-        let second = disk.open(&path("second"), Open::Create).await.unwrap();
+        let second = disk.open(&path("second"), OpenMode::Create).await.unwrap();
         let full = second.write_at(0, Bytes::from_static(b"x")).await.unwrap_err();
         assert_eq!(full.kind(), ErrorKind::StorageFull);
         assert_eq!(second.size().await.unwrap(), 0);
@@ -116,7 +116,7 @@ fn a_lock_ends_with_its_process() {
 }
 
 fn with_disk<F: Future<Output = ()>>(seed: u64, work: impl FnOnce(Machine) -> F + Send + 'static) {
-    run(&Options::seed(seed), |world: World| async move {
+    run(&EngineOptions::seed(seed), |world: World| async move {
         let machine = world.machine("machine");
         machine.disk().create_dir_all(Path::new(DIR)).await.unwrap();
         work(machine).await;

@@ -7,11 +7,11 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use base::{Amount, Mono, NodeId};
-use central::api::{AddMember, LedgerRow};
+use central::api::{AddMemberRequest, LedgerRow};
 use runtime::Lock;
-use simulations::caller::{Answer, Caller};
-use simulations::deployment::{Deployment, Layout, MODELS, PROVIDER_KEY};
-use simulations::engine::{Cut, Link, Machine, Options, PowerLoss, World, run};
+use simulations::caller::{EdgeResponse, SimClient};
+use simulations::deployment::{Deployment, MODELS, MeshLayout, PROVIDER_KEY};
+use simulations::engine::{CutMode, EngineOptions, Link, Machine, PowerLoss, World, run};
 
 const STRICT: &str = "sk-of-the-strict-tenant-0123456789abcdef0123456789abcdef";
 const FREE: &str = "sk-of-the-free-tenant-0123456789abcdef0123456789abcdef";
@@ -63,8 +63,8 @@ fn calls_far_beyond_a_budget_are_paid_to_the_last_unit_and_told_that_it_is_exhau
 }
 
 async fn rush(world: World) {
-    let layout = Layout { edges: vec!["eu", "us", "ap"], ..Layout::default() };
-    let mesh = Mesh::start(&world, layout).await;
+    let layout = MeshLayout { edges: vec!["eu", "us", "ap"], ..MeshLayout::default() };
+    let mesh = EdgeFixture::start(&world, layout).await;
     world.sleep(2 * SECOND).await;
     let began = world.now();
     let calls: Vec<_> = (0..600)
@@ -88,7 +88,7 @@ async fn rush(world: World) {
 }
 
 async fn alone(world: World) {
-    let mesh = Mesh::start(&world, Layout::default()).await;
+    let mesh = EdgeFixture::start(&world, MeshLayout::default()).await;
     for _call in 0..30 {
         mesh.pays().await;
         world.sleep(50 * MS).await;
@@ -121,7 +121,7 @@ async fn alone(world: World) {
     mesh.check_books().await;
 }
 
-async fn spend_the_rest(mesh: &Mesh) {
+async fn spend_the_rest(mesh: &EdgeFixture) {
     let before = mesh.paid();
     while mesh.is_paid().await {
         assert!(mesh.paid() < 1_000, "credit without an end");
@@ -134,7 +134,7 @@ async fn spend_the_rest(mesh: &Mesh) {
 }
 
 async fn twins(world: World) {
-    let mesh = Mesh::start(&world, Layout { twins: vec!["eu"], ..Layout::default() }).await;
+    let mesh = EdgeFixture::start(&world, MeshLayout { twins: vec!["eu"], ..MeshLayout::default() }).await;
     for _call in 0..5 {
         mesh.pays().await;
     }
@@ -160,7 +160,7 @@ async fn twins(world: World) {
 }
 
 async fn reattached(world: World) {
-    let mesh = Mesh::start(&world, Layout::default()).await;
+    let mesh = EdgeFixture::start(&world, MeshLayout::default()).await;
     for leader in [false, true] {
         for is_power in [false, true] {
             world.sleep(5 * SECOND).await;
@@ -183,7 +183,7 @@ async fn reattached(world: World) {
 }
 
 async fn replaced(world: World, is_leader: bool) {
-    let mesh = Mesh::start(&world, Layout { spare: Some("sa"), ..Layout::default() }).await;
+    let mesh = EdgeFixture::start(&world, MeshLayout { spare: Some("sa"), ..MeshLayout::default() }).await;
     world.sleep(SECOND).await;
     // The member that goes is the one that the edge is attached to.
     for central in &CENTRALS[..2] {
@@ -197,7 +197,7 @@ async fn replaced(world: World, is_leader: bool) {
     mesh.lead(is_leader).await;
     mesh.deployment.start("central-sa");
     world.sleep(SECOND).await;
-    let spare = AddMember {
+    let spare = AddMemberRequest {
         id: NodeId(4),
         name: "central-sa".parse().unwrap(),
         region: "sa".parse().unwrap(),
@@ -217,7 +217,7 @@ async fn replaced(world: World, is_leader: bool) {
 }
 
 async fn full(world: World, crashes: bool) {
-    let mesh = Mesh::begin(&world, Layout::default()).await;
+    let mesh = EdgeFixture::begin(&world, MeshLayout::default()).await;
     let edge = mesh.machine("edge-eu");
     while !mesh.said("edge-eu", "configuration in force") {
         world.sleep(50 * MS).await;
@@ -251,13 +251,14 @@ async fn full(world: World, crashes: bool) {
 }
 
 async fn other_path(world: World) {
-    let layout = Layout { edges: vec!["eu", "us"], models: vec!["us", "provider"], ..Layout::default() };
-    let mesh = Mesh::start(&world, layout).await;
+    let layout =
+        MeshLayout { edges: vec!["eu", "us"], models: vec!["us", "provider"], ..MeshLayout::default() };
+    let mesh = EdgeFixture::start(&world, layout).await;
     world.sleep(2 * SECOND).await;
     let (eu, us) = ([mesh.machine("edge-eu")], [mesh.machine("edge-us")]);
     let centrals = CENTRALS.map(|name| mesh.machine(name));
     for stream in [false, true] {
-        for cut in [Cut::Drop, Cut::Hold] {
+        for cut in [CutMode::Drop, CutMode::Hold] {
             mesh.answers("both", stream, "model-us").await;
             mesh.answers("relay-first", stream, "model-provider").await;
             // Every link to the preferred target is cut, so there is no detour.
@@ -277,7 +278,7 @@ async fn other_path(world: World) {
     for (far, model, server) in
         [(&us[..], "both", "model-us"), (&centrals[..], "relay-first", "model-provider")]
     {
-        world.partition(&eu, far, Cut::Drop);
+        world.partition(&eu, far, CutMode::Drop);
         world.sleep(3 * SECOND).await;
         mesh.answers(model, true, server).await;
         world.heal();
@@ -286,27 +287,27 @@ async fn other_path(world: World) {
 }
 
 /// A mesh with an edge in `eu`, a tenant under a strict budget and one without any.
-struct Mesh {
+struct EdgeFixture {
     world: World,
     deployment: Deployment,
     /// Under the budget, and under none.
-    callers: (Caller, Caller),
+    callers: (SimClient, SimClient),
     paid: Lock<u64>,
 }
 
-impl Mesh {
-    async fn start(world: &World, layout: Layout) -> Self {
+impl EdgeFixture {
+    async fn start(world: &World, layout: MeshLayout) -> Self {
         let mesh = Self::begin(world, layout).await;
         mesh.serves_free(10 * SECOND).await;
         mesh
     }
 
-    async fn begin(world: &World, layout: Layout) -> Self {
+    async fn begin(world: &World, layout: MeshLayout) -> Self {
         world.default_link(Link { delay: 15 * MS, jitter: 2 * MS, ..Link::default() });
         let or = |given: Vec<&'static str>, usual: &[&'static str]| {
             if given.is_empty() { usual.to_vec() } else { given }
         };
-        let layout = Layout {
+        let layout = MeshLayout {
             centrals: vec!["eu", "us", "ap"],
             edges: or(layout.edges, &["eu"]),
             models: or(layout.models, &["us", "provider"]),
@@ -315,7 +316,7 @@ impl Mesh {
         };
         let deployment = Deployment::new(world, &layout).await.unwrap();
         assert!(deployment.apply("central-eu", &catalog(&layout)).await.unwrap().changed);
-        let caller = |key| Caller::new(world.machine(&key_name(key)).start(), key);
+        let caller = |key| SimClient::new(world.machine(&key_name(key)).start(), key);
         let callers = (caller(STRICT), caller(FREE));
         Self { world: world.clone(), deployment, callers, paid: Lock::default() }
     }
@@ -329,7 +330,7 @@ impl Mesh {
         *self.paid.lock()
     }
 
-    async fn strict(&self, edge: &str) -> Answer {
+    async fn strict(&self, edge: &str) -> EdgeResponse {
         self.callers.0.chat(edge, "cent", false).await.unwrap()
     }
 
@@ -454,7 +455,7 @@ fn key_name(key: &str) -> String {
 }
 
 /// Models that cost a cent and half a dollar a call; a model and a route that go by a peer or by central's relay.
-fn catalog(layout: &Layout) -> String {
+fn catalog(layout: &MeshLayout) -> String {
     let near = format!("http://model-{}:{MODELS}", layout.models[0]);
     let replicas: Vec<String> = layout
         .edges
@@ -480,6 +481,6 @@ fn catalog(layout: &Layout) -> String {
 }
 
 #[expect(clippy::disallowed_methods, reason = "a person who looks into a failure asks for its log")]
-fn options(seed: u64) -> Options {
-    Options { log: std::env::var("SIMULATION_LOG").ok(), ..Options::seed(seed) }
+fn options(seed: u64) -> EngineOptions {
+    EngineOptions { log: std::env::var("SIMULATION_LOG").ok(), ..EngineOptions::seed(seed) }
 }

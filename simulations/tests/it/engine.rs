@@ -15,7 +15,9 @@ use hyper_util::rt::TokioIo;
 use quinn::Endpoint;
 use runtime::{Host, QuicRuntime};
 use rustls::pki_types::PrivatePkcs8KeyDer;
-use simulations::engine::{Cut, Failure, Link, Machine, Options, PowerLoss, Reorder, World, run, run_twice};
+use simulations::engine::{
+    CutMode, EngineError, EngineOptions, Link, Machine, PowerLoss, Reorder, World, run, run_twice,
+};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
 const PORT: u16 = 443;
@@ -23,10 +25,10 @@ const MS: Duration = Duration::from_millis(1);
 
 #[test]
 fn a_quic_echo_over_a_bad_link_repeats_with_every_encrypted_byte() {
-    let report = run_twice(&Options::seed(7), quic_echo).unwrap();
+    let report = run_twice(&EngineOptions::seed(7), quic_echo).unwrap();
     assert_eq!(report.value, 20);
     assert!(report.draws > 0, "TLS drew its keys from the hosts");
-    let other = run(&Options::seed(8), quic_echo).unwrap();
+    let other = run(&EngineOptions::seed(8), quic_echo).unwrap();
     assert_ne!(report.trace.hash(), other.trace.hash());
 }
 
@@ -43,13 +45,13 @@ fn runs_side_by_side_on_two_threads_repeat_a_run_alone() {
 
 #[test]
 fn http_over_byte_streams_repeats_and_survives_a_short_cut() {
-    let report = run_twice(&Options::seed(3), http_echo).unwrap();
+    let report = run_twice(&EngineOptions::seed(3), http_echo).unwrap();
     assert!(report.value >= 2 * 400 * MS, "the cut held the call up: {:?}", report.value);
 }
 
 #[test]
 fn a_killed_process_resets_and_a_dark_machine_is_silent() {
-    run(&Options::seed(1), |world: World| async move {
+    run(&EngineOptions::seed(1), |world: World| async move {
         let (server, client) = (world.machine("server"), world.machine("client"));
         let host = server.start();
         let caller = client.start();
@@ -69,14 +71,14 @@ fn a_killed_process_resets_and_a_dark_machine_is_silent() {
             kill(&server);
             ended.push(read.await.unwrap().map(|read| read.unwrap_err().kind()));
         }
-        assert_eq!(ended, [Ok(std::io::ErrorKind::ConnectionReset), Err(runtime::Late)]);
+        assert_eq!(ended, [Ok(std::io::ErrorKind::ConnectionReset), Err(runtime::Elapsed)]);
     })
     .unwrap();
 }
 
 #[test]
 fn a_paused_process_answers_once_resumed_and_a_held_link_delivers_late() {
-    run(&Options::seed(1), |world: World| async move {
+    run(&EngineOptions::seed(1), |world: World| async move {
         let (server, client) = (world.machine("server"), world.machine("client"));
         let host = server.start();
         serve_bytes(&host, server.at(PORT)).await;
@@ -98,7 +100,7 @@ fn a_paused_process_answers_once_resumed_and_a_held_link_delivers_late() {
         let slow = slow.await.unwrap();
         assert!(slow >= Duration::from_secs(2) && slow < Duration::from_millis(2010), "{slow:?}");
 
-        world.partition(std::slice::from_ref(&server), std::slice::from_ref(&client), Cut::Hold);
+        world.partition(std::slice::from_ref(&server), std::slice::from_ref(&client), CutMode::Hold);
         let held = caller.spawn("ask", ask(caller.clone()));
         world.sleep(Duration::from_secs(3)).await;
         world.heal();
@@ -110,7 +112,7 @@ fn a_paused_process_answers_once_resumed_and_a_held_link_delivers_late() {
 
 #[test]
 fn each_host_has_its_own_clock_and_entropy() {
-    run(&Options::seed(1), |world: World| async move {
+    run(&EngineOptions::seed(1), |world: World| async move {
         let (one, other) = (world.machine("one"), world.machine("other"));
         let (first, second) = (one.start(), other.start());
         assert_eq!(first.wall(), second.wall());
@@ -134,18 +136,18 @@ fn each_host_has_its_own_clock_and_entropy() {
 
 #[test]
 fn what_goes_past_a_host_fails_the_run() {
-    let leaked = |options: &Options, leak: fn(Host)| {
+    let leaked = |options: &EngineOptions, leak: fn(Host)| {
         let scenario = move |world: World| async move {
             let host = world.machine("leaky").start();
             leak(host);
             world.sleep(MS).await;
         };
         match run(options, scenario) {
-            Err(Failure::Leaked { leaks, .. }) => leaks,
+            Err(EngineError::Leaked { leaks, .. }) => leaks,
             other => panic!("{other:?}"),
         }
     };
-    let options = Options::seed(1);
+    let options = EngineOptions::seed(1);
     #[expect(clippy::disallowed_methods, reason = "a spawn past the host is what is tested")]
     let spawned = leaked(&options, |_host| drop(tokio::spawn(async {})));
     assert_eq!(spawned.tasks.len(), 1);
@@ -154,11 +156,11 @@ fn what_goes_past_a_host_fails_the_run() {
     let panicked = leaked(&options, |host| drop(host.spawn("panics", async { panic!("as it should") })));
     assert_eq!(panicked.panics, ["panics on leaky"]);
     let late = run(&options, |_world| std::future::pending::<()>()).unwrap_err();
-    assert!(matches!(late, Failure::Late { .. }));
+    assert!(matches!(late, EngineError::Late { .. }));
 }
 
 fn hash_of_seed(seed: u64) -> u64 {
-    run(&Options::seed(seed), quic_echo).unwrap().trace.hash()
+    run(&EngineOptions::seed(seed), quic_echo).unwrap().trace.hash()
 }
 
 /// A client sends 20 messages and gets them back, over a link with every fault that does not cut it.
@@ -183,7 +185,7 @@ async fn quic_echo(world: World) -> usize {
     echoed
 }
 
-fn serve_quic(host: Host, at: SocketAddr) -> (Bytes, runtime::Bound<()>) {
+fn serve_quic(host: Host, at: SocketAddr) -> (Bytes, runtime::AbortOnDrop<()>) {
     let key = ring_key();
     let signed = rcgen::CertificateParams::new(vec!["server".to_owned()]).unwrap().self_signed(&key).unwrap();
     let chain = vec![signed.der().clone()];
@@ -202,7 +204,7 @@ fn serve_quic(host: Host, at: SocketAddr) -> (Bytes, runtime::Bound<()>) {
             }));
         }
     });
-    (Bytes::copy_from_slice(signed.der()), serving.bound())
+    (Bytes::copy_from_slice(signed.der()), serving.abort_on_drop())
 }
 
 async fn ask_quic(host: Host, at: SocketAddr, certificate: Bytes) -> usize {
@@ -257,7 +259,7 @@ async fn http_echo(world: World) -> Duration {
         let stream = caller.connect("server", PORT).await.unwrap();
         let (mut sender, connection) =
             hyper::client::conn::http1::handshake(TokioIo::new(stream)).await.unwrap();
-        let connection = caller.spawn("connection", async move { connection.await.unwrap() }).bound();
+        let connection = caller.spawn("connection", async move { connection.await.unwrap() }).abort_on_drop();
         caller.sleep(100 * MS).await;
         let before = caller.now();
         let sent = Bytes::from(vec![b'x'; 1_000_000]);
@@ -270,7 +272,7 @@ async fn http_echo(world: World) -> Duration {
         caller.now().since(before)
     });
     world.sleep(50 * MS).await;
-    world.partition(std::slice::from_ref(&server), std::slice::from_ref(&client), Cut::Drop);
+    world.partition(std::slice::from_ref(&server), std::slice::from_ref(&client), CutMode::Drop);
     world.sleep(Duration::from_secs(1)).await;
     world.heal();
     let took = call.await.unwrap();

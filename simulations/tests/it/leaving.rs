@@ -8,8 +8,8 @@ use std::time::Duration;
 
 use base::Mono;
 use runtime::{ByteStream, Host, Lock};
-use simulations::deployment::{CALLS, Deployment, Layout, MODELS};
-use simulations::engine::{Link, Machine, Options, World, run};
+use simulations::deployment::{CALLS, Deployment, MODELS, MeshLayout};
+use simulations::engine::{EngineOptions, Link, Machine, World, run};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
 const KEY: &str = "sk-of-the-scenario-0123456789abcdef0123456789abcdef";
@@ -27,16 +27,16 @@ const PATHS: [&str; 3] = ["near", "far", "relayed"];
 
 #[test]
 fn a_caller_that_leaves_lets_the_upstream_go_within_a_second_by_every_path_and_in_every_phase() {
-    run(&Options::seed(21), leaving).unwrap();
+    run(&EngineOptions::seed(21), leaving).unwrap();
 }
 
 #[test]
 fn a_caller_that_takes_nothing_holds_the_upstream_back_and_is_cut_by_every_path() {
-    run(&Options::seed(22), stalling).unwrap();
+    run(&EngineOptions::seed(22), stalling).unwrap();
 }
 
 async fn leaving(world: World) {
-    let mesh = Mesh::start(&world).await;
+    let mesh = DisconnectFixture::start(&world).await;
     for path in PATHS {
         for act in ["silent", "talks"] {
             let seen = mesh.seen();
@@ -53,7 +53,7 @@ async fn leaving(world: World) {
 }
 
 async fn stalling(world: World) {
-    let mesh = Mesh::start(&world).await;
+    let mesh = DisconnectFixture::start(&world).await;
     for path in PATHS {
         let before = mesh.seen();
         let (stream, caller) = mesh.ask(&format!("{path}-floods"), true).await;
@@ -71,32 +71,32 @@ async fn stalling(world: World) {
 }
 
 /// A mesh, and an upstream of ours that stands in its first region, in its second and behind central.
-struct Mesh {
+struct DisconnectFixture {
     world: World,
     deployment: Deployment,
-    seen: Arc<Lock<Seen>>,
+    seen: Arc<Lock<UpstreamObservations>>,
     callers: Lock<u32>,
 }
 
 /// What the upstream saw.
 #[derive(Clone, Copy, Debug, Default)]
-struct Seen {
+struct UpstreamObservations {
     asked: usize,
     let_go: usize,
     sent: usize,
 }
 
-impl Mesh {
+impl DisconnectFixture {
     async fn start(world: &World) -> Self {
         world.default_link(Link { delay: 15 * MS, ..Link::default() });
-        let layout = Layout {
+        let layout = MeshLayout {
             centrals: vec!["eu", "us", "ap"],
             edges: vec!["eu", "us"],
             models: Vec::new(),
             round_trip: 40 * MS,
-            ..Layout::default()
+            ..MeshLayout::default()
         };
-        let seen = Arc::<Lock<Seen>>::default();
+        let seen = Arc::<Lock<UpstreamObservations>>::default();
         let host = world.machine("upstream").start();
         drop(host.spawn("upstream", upstream(host.clone(), Arc::clone(&seen))));
         let deployment = Deployment::new(world, &layout).await.unwrap();
@@ -108,7 +108,7 @@ impl Mesh {
         mesh
     }
 
-    fn seen(&self) -> Seen {
+    fn seen(&self) -> UpstreamObservations {
         *self.seen.lock()
     }
 
@@ -138,7 +138,7 @@ impl Mesh {
             caller.crash();
             self.world.sleep(SECOND).await;
             if served {
-                *self.seen.lock() = Seen::default();
+                *self.seen.lock() = UpstreamObservations::default();
                 return;
             }
             assert!(self.world.now().since(began) < 15 * SECOND, "{path} never serves");
@@ -204,7 +204,7 @@ fn catalog() -> String {
     yaml
 }
 
-async fn upstream(host: Host, seen: Arc<Lock<Seen>>) {
+async fn upstream(host: Host, seen: Arc<Lock<UpstreamObservations>>) {
     let listener = host.listen(([0, 0, 0, 0], MODELS).into()).await.unwrap();
     while let Ok((stream, _peer)) = listener.accept().await {
         drop(host.spawn("connection", connection(stream, Arc::clone(&seen))));
@@ -212,7 +212,7 @@ async fn upstream(host: Host, seen: Arc<Lock<Seen>>) {
 }
 
 /// One call: it says nothing, says a word, or never stops, and in the end sees that it was let go.
-async fn connection(mut stream: ByteStream, seen: Arc<Lock<Seen>>) {
+async fn connection(mut stream: ByteStream, seen: Arc<Lock<UpstreamObservations>>) {
     let mut asked = Vec::new();
     while !asked.ends_with(b"}]}") {
         // Connections that stand ahead of need are closed without a word.

@@ -6,12 +6,12 @@ use std::path::Path;
 use std::time::Duration;
 
 use base::Role;
-use mesh::{Credentials, Endpoint, Links};
+use mesh::{MeshEndpoint, NodeCredentials, PeerLinks};
 use runtime::Host;
-use simulations::authority::Authority;
-use simulations::engine::{Cut, Link, Machine, Options, PowerLoss, World, run_twice};
-use wire::control::{NodeAddr, Opening};
-use wire::frame::Kind;
+use simulations::authority::SimCa;
+use simulations::engine::{CutMode, EngineOptions, Link, Machine, PowerLoss, World, run_twice};
+use wire::control::{NodeAddr, StreamPurpose};
+use wire::frame::FrameKind;
 
 const PORT: u16 = 7000;
 const DIR: &str = "/credentials";
@@ -19,7 +19,7 @@ const MS: Duration = Duration::from_millis(1);
 
 #[test]
 fn links_repeat_and_come_back_after_a_kill_a_power_loss_and_a_partition() {
-    let report = run_twice(&Options::seed(5), faults).unwrap();
+    let report = run_twice(&EngineOptions::seed(5), faults).unwrap();
     let [calm, killed, dark, cut] = report.value;
     assert!(calm < 200 * MS, "{calm:?}");
     for back in [killed, dark, cut] {
@@ -30,7 +30,7 @@ fn links_repeat_and_come_back_after_a_kill_a_power_loss_and_a_partition() {
 /// How long it takes until an answer comes, without a fault and after each.
 async fn faults(world: World) -> [Duration; 4] {
     world.default_link(Link { delay: 25 * MS, jitter: 2 * MS, loss: 1000, ..Link::default() });
-    let authority = Authority::new(&world).await.unwrap();
+    let authority = SimCa::new(&world).await.unwrap();
     let (server, client) = (world.machine("server"), world.machine("client"));
     let to = NodeAddr {
         name: "server".parse().unwrap(),
@@ -43,7 +43,7 @@ async fn faults(world: World) -> [Duration; 4] {
     start(&server);
     let host = client.start();
     let caller = host.clone();
-    let bind = async move { Links::new(bind(&caller, 0).await) };
+    let bind = async move { PeerLinks::new(bind(&caller, 0).await) };
     let links = host.spawn("links", bind).await.unwrap();
 
     let calm = first_answer(&world, &host, &links, &to).await;
@@ -54,7 +54,7 @@ async fn faults(world: World) -> [Duration; 4] {
     world.sleep(Duration::from_secs(5)).await;
     start(&server);
     let dark = first_answer(&world, &host, &links, &to).await;
-    world.partition(std::slice::from_ref(&server), std::slice::from_ref(&client), Cut::Drop);
+    world.partition(std::slice::from_ref(&server), std::slice::from_ref(&client), CutMode::Drop);
     world.sleep(Duration::from_secs(10)).await;
     world.heal();
     let cut = first_answer(&world, &host, &links, &to).await;
@@ -63,7 +63,7 @@ async fn faults(world: World) -> [Duration; 4] {
 
 #[test]
 fn nodes_of_one_role_share_a_connection_that_either_of_them_may_dial() {
-    let report = run_twice(&Options::seed(6), sharing).unwrap();
+    let report = run_twice(&EngineOptions::seed(6), sharing).unwrap();
     assert!(report.value.iter().all(|taken| *taken < Duration::from_secs(3)), "{:?}", report.value);
 }
 
@@ -71,7 +71,7 @@ fn nodes_of_one_role_share_a_connection_that_either_of_them_may_dial() {
 /// both do after the other's death.
 async fn sharing(world: World) -> [Duration; 3] {
     world.default_link(Link { delay: 25 * MS, ..Link::default() });
-    let authority = Authority::new(&world).await.unwrap();
+    let authority = SimCa::new(&world).await.unwrap();
     let (one, two) = (world.machine("e1"), world.machine("e2"));
     for (machine, identity) in [(&one, "edge/eu/e1"), (&two, "edge/eu/e2")] {
         authority.enrol(machine, identity, Path::new(DIR)).await.unwrap();
@@ -97,14 +97,14 @@ async fn sharing(world: World) -> [Duration; 3] {
 }
 
 /// A node that answers, and keeps a link to `other` unless that is itself.
-async fn peer(machine: &Machine, other: &NodeAddr) -> Looking {
+async fn peer(machine: &Machine, other: &NodeAddr) -> LinkedNode {
     let host = machine.start();
     let (at, keeping, to) = (host.clone(), host.clone(), other.clone());
     let is_itself = machine.name() == other.name.as_str();
     let bind = async move { bind(&at, PORT).await };
     let endpoint = host.spawn("bind", bind).await.unwrap();
     drop(host.spawn("serve", answer(host.clone(), endpoint.clone())));
-    let links = Links::new(endpoint);
+    let links = PeerLinks::new(endpoint);
     let kept = links.clone();
     if !is_itself {
         drop(host.spawn("keep", async move {
@@ -114,18 +114,18 @@ async fn peer(machine: &Machine, other: &NodeAddr) -> Looking {
             }
         }));
     }
-    Looking { host, links, to: other.clone() }
+    LinkedNode { host, links, to: other.clone() }
 }
 
 /// A node with a link.
-struct Looking {
+struct LinkedNode {
     host: Host,
-    links: Links,
+    links: PeerLinks,
     to: NodeAddr,
 }
 
 /// Waits until every node's link stands and answers.
-async fn until_linked(world: &World, nodes: &[&Looking]) -> Duration {
+async fn until_linked(world: &World, nodes: &[&LinkedNode]) -> Duration {
     let before = world.now();
     for node in nodes {
         loop {
@@ -143,7 +143,7 @@ async fn until_linked(world: &World, nodes: &[&Looking]) -> Duration {
     world.now().since(before)
 }
 
-async fn first_answer(world: &World, host: &Host, links: &Links, to: &NodeAddr) -> Duration {
+async fn first_answer(world: &World, host: &Host, links: &PeerLinks, to: &NodeAddr) -> Duration {
     let before = world.now();
     loop {
         let (links, to, asking) = (links.clone(), to.clone(), host.clone());
@@ -155,12 +155,12 @@ async fn first_answer(world: &World, host: &Host, links: &Links, to: &NodeAddr) 
     }
 }
 
-async fn ask(links: &Links, to: &NodeAddr) -> Result<(), mesh::MeshError> {
+async fn ask(links: &PeerLinks, to: &NodeAddr) -> Result<(), mesh::MeshError> {
     let connection = links.connect(to).await?;
-    let (mut sender, mut receiver) = connection.open(Opening::Rpc).await?;
-    sender.send(Kind::RPC_REQUEST, &7u64).await?;
+    let (mut sender, mut receiver) = connection.open(StreamPurpose::Rpc).await?;
+    sender.send(FrameKind::RPC_REQUEST, &7u64).await?;
     sender.finish()?;
-    assert_eq!(receiver.expect::<u64>(Kind::RPC_REQUEST).await?, 8);
+    assert_eq!(receiver.expect::<u64>(FrameKind::RPC_REQUEST).await?, 8);
     Ok(())
 }
 
@@ -174,19 +174,19 @@ async fn serve(host: Host) {
     answer(host, endpoint).await;
 }
 
-async fn answer(host: Host, endpoint: Endpoint) {
+async fn answer(host: Host, endpoint: MeshEndpoint) {
     while let Some(connection) = endpoint.accept().await {
         drop(host.spawn("connection", async move {
             while let Ok((_, mut sender, mut receiver)) = connection.accept_stream().await {
-                let number = receiver.expect::<u64>(Kind::RPC_REQUEST).await.unwrap();
-                sender.send(Kind::RPC_REQUEST, &(number + 1)).await.unwrap();
+                let number = receiver.expect::<u64>(FrameKind::RPC_REQUEST).await.unwrap();
+                sender.send(FrameKind::RPC_REQUEST, &(number + 1)).await.unwrap();
                 sender.finish().unwrap();
             }
         }));
     }
 }
 
-async fn bind(host: &Host, port: u16) -> Endpoint {
-    let credentials = Credentials::load(host, Path::new(DIR)).await.unwrap();
-    Endpoint::bind(host, ([0, 0, 0, 0], port).into(), credentials).unwrap()
+async fn bind(host: &Host, port: u16) -> MeshEndpoint {
+    let credentials = NodeCredentials::load(host, Path::new(DIR)).await.unwrap();
+    MeshEndpoint::bind(host, ([0, 0, 0, 0], port).into(), credentials).unwrap()
 }

@@ -8,9 +8,9 @@ use std::time::Duration;
 
 use base::Amount;
 use central::api::LedgerRow;
-use simulations::caller::Caller;
-use simulations::deployment::{Deployment, Layout, MODELS};
-use simulations::engine::{Link, Options, PowerLoss, World, run};
+use simulations::caller::SimClient;
+use simulations::deployment::{Deployment, MODELS, MeshLayout};
+use simulations::engine::{EngineOptions, Link, PowerLoss, World, run};
 
 const KEY: &str = "sk-of-the-only-tenant-0123456789abcdef0123456789abcdef";
 /// What a call costs, in nano-dollars: its hold is its charge.
@@ -28,27 +28,27 @@ const IDLE: Duration = Duration::from_secs(2);
 #[test]
 fn no_call_is_refused_while_credit_lies_idle_elsewhere() {
     for seed in 0..3 {
-        run(&Options::seed(seed), elsewhere).unwrap();
+        run(&EngineOptions::seed(seed), elsewhere).unwrap();
     }
 }
 
 #[test]
 fn an_edge_without_calls_gives_back_all_but_its_standing_credit() {
-    run(&Options::seed(3), idle).unwrap();
+    run(&EngineOptions::seed(3), idle).unwrap();
 }
 
 #[test]
 fn what_a_vanished_edge_strands_is_bounded_and_comes_back_with_it() {
-    run(&Options::seed(4), vanished).unwrap();
+    run(&EngineOptions::seed(4), vanished).unwrap();
 }
 
 #[test]
 fn what_a_vanished_edge_strands_ends_with_the_window() {
-    run(&Options::seed(5), forgotten).unwrap();
+    run(&EngineOptions::seed(5), forgotten).unwrap();
 }
 
 async fn elsewhere(world: World) {
-    let mesh = Mesh::start(&world, "total").await;
+    let mesh = CreditFixture::start(&world, "total").await;
     for _call in 0..60 {
         assert_eq!(mesh.call("edge-eu", "half-dollar").await, 200);
         world.sleep(20 * MS).await;
@@ -67,7 +67,7 @@ async fn elsewhere(world: World) {
 }
 
 async fn idle(world: World) {
-    let mesh = Mesh::start(&world, "total").await;
+    let mesh = CreditFixture::start(&world, "total").await;
     for _call in 0..40 {
         assert_eq!(mesh.call("edge-eu", "cent").await, 200);
         world.sleep(20 * MS).await;
@@ -85,7 +85,7 @@ async fn idle(world: World) {
 }
 
 async fn vanished(world: World) {
-    let mesh = Mesh::start(&world, "total").await;
+    let mesh = CreditFixture::start(&world, "total").await;
     let began = world.now();
     let calls = 200;
     for _call in 0..calls {
@@ -118,7 +118,7 @@ async fn vanished(world: World) {
 }
 
 async fn forgotten(world: World) {
-    let mesh = Mesh::start(&world, "minute").await;
+    let mesh = CreditFixture::start(&world, "minute").await;
     for _call in 0..40 {
         assert_eq!(mesh.call("edge-eu", "cent").await, 200);
         world.sleep(20 * MS).await;
@@ -135,24 +135,24 @@ async fn forgotten(world: World) {
     );
 }
 
-struct Mesh {
+struct CreditFixture {
     deployment: Deployment,
-    caller: Caller,
+    caller: SimClient,
 }
 
-impl Mesh {
+impl CreditFixture {
     async fn start(world: &World, window: &str) -> Self {
         world.default_link(Link { delay: 15 * MS, jitter: 2 * MS, ..Link::default() });
-        let layout = Layout {
+        let layout = MeshLayout {
             centrals: vec!["eu", "us", "ap"],
             edges: vec!["eu", "us"],
             models: vec!["us"],
             round_trip: 40 * MS,
-            ..Layout::default()
+            ..MeshLayout::default()
         };
         let deployment = Deployment::new(world, &layout).await.unwrap();
         assert!(deployment.apply("central-eu", &catalog(window)).await.unwrap().changed);
-        let mesh = Self { deployment, caller: Caller::new(world.machine("caller").start(), KEY) };
+        let mesh = Self { deployment, caller: SimClient::new(world.machine("caller").start(), KEY) };
         for edge in ["edge-eu", "edge-us"] {
             while mesh.call(edge, "free").await != 200 {
                 world.sleep(20 * MS).await;

@@ -7,7 +7,7 @@ use std::io::ErrorKind;
 use std::time::Duration;
 
 use runtime::{ByteStream, Host};
-use simulations::engine::{Cut, Link, Machine, Options, PowerLoss, World, run};
+use simulations::engine::{CutMode, EngineOptions, Link, Machine, PowerLoss, World, run};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
 const PORT: u16 = 80;
@@ -64,15 +64,16 @@ fn what_arrives_at_an_end_that_was_let_go_resets_the_sender() {
 
 #[test]
 fn who_gave_up_opening_behind_a_cut_resets_what_was_opened_once_it_heals() {
-    run(&Options::seed(1), |world: World| async move {
+    run(&EngineOptions::seed(1), |world: World| async move {
         world.default_link(Link { delay: 2 * MS, ..Link::default() });
         let (server, client) = (world.machine("server"), world.machine("client"));
         let (listening, host) = (server.start(), client.start());
         let listener = listening.listen(server.at(PORT)).await.unwrap();
         let opening = host.clone();
-        let opening = host.spawn("open", async move { opening.connect("server", PORT).await }).bound();
+        let opening =
+            host.spawn("open", async move { opening.connect("server", PORT).await }).abort_on_drop();
         host.sleep(MS).await;
-        world.partition(std::slice::from_ref(&client), std::slice::from_ref(&server), Cut::Drop);
+        world.partition(std::slice::from_ref(&client), std::slice::from_ref(&server), CutMode::Drop);
         let (mut far, _peer) = listener.accept().await.unwrap();
         drop(opening);
         world.sleep(Duration::from_secs(1)).await;
@@ -86,7 +87,7 @@ fn who_gave_up_opening_behind_a_cut_resets_what_was_opened_once_it_heals() {
 fn a_cut_that_stays_fails_the_writer_in_the_end_and_one_that_heals_does_not() {
     with_stream(|world, mut near, mut far, host| async move {
         let [server, client] = ends(&world);
-        world.cut(std::slice::from_ref(&client), std::slice::from_ref(&server), Cut::Drop);
+        world.cut(std::slice::from_ref(&client), std::slice::from_ref(&server), CutMode::Drop);
         near.write_all(b"late").await.unwrap();
         world.sleep(Duration::from_secs(20)).await;
         world.heal();
@@ -94,7 +95,7 @@ fn a_cut_that_stays_fails_the_writer_in_the_end_and_one_that_heals_does_not() {
         far.read_exact(&mut read).await.unwrap();
         assert_eq!(&read, b"late");
 
-        world.cut(std::slice::from_ref(&client), std::slice::from_ref(&server), Cut::Drop);
+        world.cut(std::slice::from_ref(&client), std::slice::from_ref(&server), CutMode::Drop);
         near.write_all(b"lost").await.unwrap();
         let began = host.now();
         assert_eq!(near.read(&mut read).await.unwrap_err().kind(), ErrorKind::TimedOut);
@@ -128,7 +129,7 @@ fn with_stream<F>(work: fn(World, ByteStream, ByteStream, Host) -> F)
 where
     F: Future<Output = ()> + Send + 'static,
 {
-    run(&Options::seed(1), move |world: World| async move {
+    run(&EngineOptions::seed(1), move |world: World| async move {
         world.default_link(Link { delay: 2 * MS, ..Link::default() });
         let (server, client) = (world.machine("server"), world.machine("client"));
         let listening = server.start();

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use base::Mono;
-use simulations::play::{How, play};
+use simulations::play::{PlayOptions, play};
 use simulations::scenario::Scenario;
 use simulations::schedule::Schedule;
 
@@ -17,7 +17,7 @@ fn the_level_rises_after_the_last_upgrade_and_reaches_every_node() {
     let file = Path::new(env!("CARGO_MANIFEST_DIR")).join("scenarios/rolling-upgrade.toml");
     let scenario = Arc::new(Scenario::load(&file).unwrap());
     let schedule = Arc::new(Schedule::draw(&scenario, 1));
-    let outcome = play(&scenario, &schedule, &How::default());
+    let outcome = play(&scenario, &schedule, &PlayOptions::default());
     assert_eq!(outcome.violations, []);
 
     let raised =

@@ -6,9 +6,9 @@
 use std::time::Duration;
 
 use base::NanoUsd;
-use simulations::caller::Caller;
-use simulations::deployment::{Deployment, Layout, MODELS};
-use simulations::engine::{Link, Options, World, run_twice};
+use simulations::caller::SimClient;
+use simulations::deployment::{Deployment, MODELS, MeshLayout};
+use simulations::engine::{EngineOptions, Link, World, run_twice};
 
 const KEY: &str = "sk-of-the-scenario-0123456789abcdef0123456789abcdef";
 const CENTRALS: [&str; 3] = ["central-eu", "central-us", "central-ap"];
@@ -19,17 +19,17 @@ const ENTRIES: u64 = 2_500;
 
 #[test]
 fn a_store_that_was_lost_is_complete_again_and_tells_what_the_ledger_says() {
-    run_twice(&Options::seed(31), lost).unwrap();
+    run_twice(&EngineOptions::seed(31), lost).unwrap();
 }
 
 async fn lost(world: World) {
     world.default_link(Link { delay: Duration::from_millis(5), ..Link::default() });
-    let layout = Layout {
+    let layout = MeshLayout {
         centrals: vec!["eu", "us", "ap"],
         edges: vec!["eu", "us"],
         models: vec!["eu"],
         round_trip: Duration::from_millis(20),
-        ..Layout::default()
+        ..MeshLayout::default()
     };
     let mesh = Deployment::new(&world, &layout).await.unwrap();
     mesh.apply("central-eu", &catalog()).await.unwrap();
@@ -49,7 +49,7 @@ async fn lost(world: World) {
 
 /// Calls at both edges until the log has so many entries.
 async fn use_until(world: &World, mesh: &Deployment, entries: u64) {
-    let caller = Caller::new(world.machine("caller").start(), KEY);
+    let caller = SimClient::new(world.machine("caller").start(), KEY);
     for _ in 0..1_000 {
         if applied(mesh).await >= entries {
             return;

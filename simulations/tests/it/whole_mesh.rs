@@ -8,9 +8,9 @@ use std::time::Duration;
 
 use base::Amount;
 use runtime::Lock;
-use simulations::caller::Caller;
-use simulations::deployment::{Deployment, Layout, MODELS, PROVIDER_KEY};
-use simulations::engine::{Link, Machine, Options, PowerLoss, World, run, run_twice};
+use simulations::caller::SimClient;
+use simulations::deployment::{Deployment, MODELS, MeshLayout, PROVIDER_KEY};
+use simulations::engine::{EngineOptions, Link, Machine, PowerLoss, World, run, run_twice};
 
 const KEY: &str = "sk-of-the-scenario-0123456789abcdef0123456789abcdef";
 const CENTRALS: [&str; 3] = ["central-eu", "central-us", "central-ap"];
@@ -34,7 +34,7 @@ fn grants_outlast_central_and_the_books_balance_after_an_edge_was_killed() {
 /// All of central loses its power under a steady load, comes back, and then an edge is killed.
 async fn outage(world: World) {
     let (mesh, caller) = start(&world).await;
-    let steady = Steady::start(&world);
+    let steady = SteadyClients::start(&world);
     world.sleep(5 * SECOND).await;
     for name in CENTRALS {
         mesh.machine(name).unwrap().power_off(PowerLoss::Torn);
@@ -47,7 +47,7 @@ async fn outage(world: World) {
     let (served, failed) = steady.stop();
     assert_eq!(failed, [] as [&str; 0], "of {} calls", served + failed.len());
 
-    let steady = Steady::start(&world);
+    let steady = SteadyClients::start(&world);
     world.sleep(2 * SECOND).await;
     mesh.machine("edge-us").unwrap().crash();
     mesh.start("edge-us");
@@ -61,7 +61,7 @@ async fn outage(world: World) {
 
 async fn scenario(world: World) {
     let (mesh, caller) = start(&world).await;
-    let steady = Steady::start(&world);
+    let steady = SteadyClients::start(&world);
     serve_all_paths(&caller).await;
 
     let leader = leader(&mesh, "central-eu").await;
@@ -84,18 +84,18 @@ async fn scenario(world: World) {
 }
 
 /// A mesh that serves, and a caller.
-async fn start(world: &World) -> (Deployment, Caller) {
+async fn start(world: &World) -> (Deployment, SimClient) {
     world.default_link(Link { delay: 15 * MS, jitter: 2 * MS, loss: 1000, ..Link::default() });
-    let layout = Layout {
+    let layout = MeshLayout {
         centrals: vec!["eu", "us", "ap"],
         edges: vec!["eu", "us"],
         models: vec!["eu", "us", "provider"],
         round_trip: 40 * MS,
-        ..Layout::default()
+        ..MeshLayout::default()
     };
     let mesh = Deployment::new(world, &layout).await.unwrap();
     apply(&mesh, "central-eu", &catalog(100)).await;
-    let caller = Caller::new(world.machine("caller").start(), KEY);
+    let caller = SimClient::new(world.machine("caller").start(), KEY);
     first_answer(world, &caller).await;
     (mesh, caller)
 }
@@ -124,7 +124,7 @@ async fn leader(mesh: &Deployment, seen_by: &'static str) -> String {
 }
 
 /// Waits until both edges have the configuration.
-async fn first_answer(world: &World, caller: &Caller) {
+async fn first_answer(world: &World, caller: &SimClient) {
     let began = world.now();
     while call(caller, "edge-eu", "near", false).await.is_err()
         || call(caller, "edge-us", "far", false).await.is_err()
@@ -135,7 +135,7 @@ async fn first_answer(world: &World, caller: &Caller) {
 }
 
 /// Both edges serve from their own region, from the other one and through central, whole and streamed.
-async fn serve_all_paths(caller: &Caller) {
+async fn serve_all_paths(caller: &SimClient) {
     for edge in ["edge-eu", "edge-us"] {
         for (model, server) in [("near", "model-eu"), ("far", "model-us"), ("relayed", "model-provider")] {
             for stream in [false, true] {
@@ -150,15 +150,15 @@ async fn serve_all_paths(caller: &Caller) {
 }
 
 /// Callers at both edges, at a steady pace, that ask for both regions' models.
-struct Steady {
+struct SteadyClients {
     machine: Machine,
     calls: Arc<Lock<(usize, Vec<String>)>>,
 }
 
-impl Steady {
+impl SteadyClients {
     fn start(world: &World) -> Self {
         let machine = world.machine(&format!("steady-{:?}", world.now()));
-        let caller = Caller::new(machine.start(), KEY);
+        let caller = SimClient::new(machine.start(), KEY);
         let calls = Arc::<Lock<(usize, Vec<String>)>>::default();
         for (edge, model) in
             [("edge-eu", "near"), ("edge-us", "near"), ("edge-eu", "far"), ("edge-us", "far")]
@@ -187,7 +187,7 @@ impl Steady {
 
 /// The body of an answer, or what was wrong.
 async fn call(
-    caller: &Caller,
+    caller: &SimClient,
     edge: &'static str,
     model: &'static str,
     stream: bool,
@@ -206,6 +206,6 @@ async fn check_books(mesh: &Deployment, node: &str) {
 }
 
 #[expect(clippy::disallowed_methods, reason = "a person who looks into a failure asks for its log")]
-fn options(seed: u64) -> Options {
-    Options { log: std::env::var("SIMULATION_LOG").ok(), ..Options::seed(seed) }
+fn options(seed: u64) -> EngineOptions {
+    EngineOptions { log: std::env::var("SIMULATION_LOG").ok(), ..EngineOptions::seed(seed) }
 }

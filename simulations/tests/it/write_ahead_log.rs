@@ -9,18 +9,18 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use runtime::{Host, Lock};
-use simulations::engine::{Machine, Options, PowerLoss, Random, World, run};
-use wal::{Record, Wal};
+use simulations::engine::{EngineOptions, Machine, PowerLoss, Random, World, run};
+use wal::{Wal, WalRecord};
 
 const SEEDS: u64 = 150;
 const ROUNDS: u64 = 6;
-const LAYOUT: wal::Options = wal::Options { segment_bytes: 16 * 1024, max_record: 2000 };
+const LAYOUT: wal::WalOptions = wal::WalOptions { segment_bytes: 16 * 1024, max_record: 2000 };
 
 #[test]
 fn acknowledged_records_survive_power_losses_and_kills_at_any_instant() {
     let mut acknowledged = 0;
     for seed in 0..SEEDS {
-        let report = run(&Options::seed(seed), move |world| survive(world, seed)).unwrap();
+        let report = run(&EngineOptions::seed(seed), move |world| survive(world, seed)).unwrap();
         acknowledged += report.value;
     }
     assert!(acknowledged > 100 * SEEDS, "{acknowledged} records were acknowledged");
@@ -29,10 +29,10 @@ fn acknowledged_records_survive_power_losses_and_kills_at_any_instant() {
 /// The test of the test: with syncs that make nothing durable the check has to fail.
 #[test]
 fn a_lying_disk_is_caught_losing_what_was_acknowledged() {
-    let caught = run(&Options::seed(1), |world| async move {
+    let caught = run(&EngineOptions::seed(1), |world| async move {
         let machine = world.machine("machine");
         machine.disk_faults(|faults| faults.lies = true);
-        let history = Arc::new(Lock::new(History::default()));
+        let history = Arc::new(Lock::new(AppendHistory::default()));
         live(&world, &machine, &history, Duration::from_millis(50)).await;
         machine.power_off(PowerLoss::Unsynced);
         match open(&machine.start()).await {
@@ -48,7 +48,7 @@ async fn survive(world: World, seed: u64) -> u64 {
     let machine = world.machine("machine");
     machine.disk_faults(|faults| faults.sync_jitter = Duration::from_millis(3));
     let mut random = world.random("rounds");
-    let history = Arc::new(Lock::new(History::default()));
+    let history = Arc::new(Lock::new(AppendHistory::default()));
     for round in 0..ROUNDS {
         let time = Duration::from_millis(random.below(40));
         live(&world, &machine, &history, time).await;
@@ -67,14 +67,14 @@ async fn survive(world: World, seed: u64) -> u64 {
 }
 
 /// Opens the log and appends and purges for a while.
-async fn live(world: &World, machine: &Machine, history: &Arc<Lock<History>>, time: Duration) {
+async fn live(world: &World, machine: &Machine, history: &Arc<Lock<AppendHistory>>, time: Duration) {
     let host = machine.start();
     let random = world.random(&format!("appends at {:?}", world.now()));
     drop(host.spawn("appends", append(host.clone(), Arc::clone(history), random)));
     world.sleep(time).await;
 }
 
-async fn append(host: Host, history: Arc<Lock<History>>, mut random: Random) {
+async fn append(host: Host, history: Arc<Lock<AppendHistory>>, mut random: Random) {
     let (wal, _) = open(&host).await.unwrap();
     loop {
         for _ in 0..random.below(20) {
@@ -96,7 +96,7 @@ async fn append(host: Host, history: Arc<Lock<History>>, mut random: Random) {
     }
 }
 
-async fn open(host: &Host) -> Result<(Wal, Vec<Record>), wal::WalError> {
+async fn open(host: &Host) -> Result<(Wal, Vec<WalRecord>), wal::WalError> {
     Wal::open(host, Path::new("/log"), LAYOUT).await
 }
 
@@ -109,7 +109,7 @@ fn payload(value: u64, random: &mut Random) -> Bytes {
 
 /// What was appended, numbered from 1 without gaps, and what the log promised of it.
 #[derive(Debug, Default)]
-struct History {
+struct AppendHistory {
     appended: u64,
     acknowledged: u64,
     acknowledged_seq: u64,
@@ -118,7 +118,7 @@ struct History {
     purging: u64,
 }
 
-impl History {
+impl AppendHistory {
     const fn next_value(&mut self) -> u64 {
         self.appended += 1;
         self.appended
@@ -136,7 +136,7 @@ impl History {
         (self.acknowledged, self.acknowledged_seq)
     }
 
-    fn check(&self, found: &[Record]) -> Result<(), String> {
+    fn check(&self, found: &[WalRecord]) -> Result<(), String> {
         let values: Vec<u64> = found.iter().map(value).collect();
         if !values.is_sorted_by(|one, next| one + 1 == *next) {
             return Err(format!("a gap in {values:?}"));
@@ -153,7 +153,7 @@ impl History {
     }
 
     /// What was found is what there is from now on.
-    fn settle(&mut self, found: &[Record]) {
+    fn settle(&mut self, found: &[WalRecord]) {
         if let (Some(first), Some(last)) = (found.first(), found.last()) {
             self.purged = value(first);
             self.purging = value(first);
@@ -166,6 +166,6 @@ impl History {
     }
 }
 
-fn value(record: &Record) -> u64 {
+fn value(record: &WalRecord) -> u64 {
     u64::from_le_bytes(*record.payload.first_chunk().unwrap())
 }

@@ -14,20 +14,20 @@ use hdrhistogram::Histogram;
 use tokio::sync::{Mutex, mpsc};
 use tokio::task::JoinSet;
 
-use super::connection::Connection;
+use super::connection::LoadConnection;
 use super::process;
-use super::report::{Summary, histogram, micros, quantiles, record, say};
-use super::target::{Ask, Caller, Target};
-use crate::client::Failed;
+use super::report::{SummaryLine, histogram, micros, quantiles, record, say};
+use super::target::{CallerArgs, LoadTarget, RequestSpec};
+use crate::client::ClientError;
 
 /// Options of a load of calls.
 #[derive(Args, Debug)]
-pub(super) struct Options {
+pub(super) struct CallsOptions {
     /// The gateway.
     #[arg(long)]
     url: String,
     #[command(flatten)]
-    caller: Caller,
+    caller: CallerArgs,
     /// Connections, each with one call at a time.
     #[arg(long, default_value_t = 16, value_parser = clap::value_parser!(u32).range(1..=10_000))]
     connections: u32,
@@ -52,7 +52,7 @@ pub(super) struct Options {
 }
 
 /// Gives out turns.
-enum Turns {
+enum CallPacer {
     /// At once, until so many were given or the time is over.
     Free { given: AtomicU64, calls: u64, until: Instant },
     /// As a clock releases them.
@@ -60,15 +60,15 @@ enum Turns {
 }
 
 /// What the calls of one connection came to.
-struct Tally {
+struct ConnectionTally {
     latency: Histogram<u64>,
     failures: BTreeMap<String, u64>,
 }
 
 /// Runs the load and prints what it measured.
-pub(super) async fn run(options: &Options) -> Result<(), Failed> {
+pub(super) async fn run(options: &CallsOptions) -> Result<(), ClientError> {
     let target = options.caller.target(&options.url)?;
-    let ask = Ask { stream: false, words: 8, max_tokens: options.max_tokens, paced: None };
+    let ask = RequestSpec { stream: false, words: 8, max_tokens: options.max_tokens, paced: None };
     let request: Arc<[u8]> = options.caller.request(&target, ask).into();
     let mut ready = Vec::new();
     for _ in 0..options.connections {
@@ -84,7 +84,7 @@ pub(super) async fn run(options: &Options) -> Result<(), Failed> {
     for connection in ready {
         workers.spawn(work(connection, target.clone(), Arc::clone(&request), Arc::clone(&turns)));
     }
-    let mut total = Tally { latency: histogram(), failures: BTreeMap::new() };
+    let mut total = ConnectionTally { latency: histogram(), failures: BTreeMap::new() };
     while let Some(tally) = workers.join_next().await {
         total.add(tally?)?;
     }
@@ -95,9 +95,9 @@ pub(super) async fn run(options: &Options) -> Result<(), Failed> {
     Ok(())
 }
 
-async fn warm(target: &Target, request: &[u8], calls: u32) -> Result<Connection, Failed> {
+async fn warm(target: &LoadTarget, request: &[u8], calls: u32) -> Result<LoadConnection, ClientError> {
     let mut connection =
-        Connection::open(target).await.map_err(|error| format!("{}: {error}", target.addr))?;
+        LoadConnection::open(target).await.map_err(|error| format!("{}: {error}", target.addr))?;
     for _ in 0..calls {
         let reply = connection.send(request).await?;
         let status = reply.status;
@@ -106,20 +106,20 @@ async fn warm(target: &Target, request: &[u8], calls: u32) -> Result<Connection,
             return Err(format!("status {status}: {}", String::from_utf8_lossy(connection.body())).into());
         }
         if !keep {
-            connection = Connection::open(target).await?;
+            connection = LoadConnection::open(target).await?;
         }
     }
     Ok(connection)
 }
 
 fn turns(
-    options: &Options,
+    options: &CallsOptions,
     start: Instant,
     until: Instant,
-) -> (Turns, Option<thread::JoinHandle<Histogram<u64>>>) {
+) -> (CallPacer, Option<thread::JoinHandle<Histogram<u64>>>) {
     let calls = options.calls;
     let Some(rate) = options.rate else {
-        return (Turns::Free { given: AtomicU64::new(0), calls, until }, None);
+        return (CallPacer::Free { given: AtomicU64::new(0), calls, until }, None);
     };
     let (release, released) = mpsc::unbounded_channel();
     // A thread, because the kernel wakes it within tens of microseconds; the runtime's timers tick in milliseconds.
@@ -136,10 +136,10 @@ fn turns(
         }
         lag
     });
-    (Turns::Paced(Mutex::new(released)), Some(clock))
+    (CallPacer::Paced(Mutex::new(released)), Some(clock))
 }
 
-impl Turns {
+impl CallPacer {
     /// When the next call's turn came; `None` when there is none any more.
     async fn next(&self) -> Option<Instant> {
         match self {
@@ -152,8 +152,13 @@ impl Turns {
     }
 }
 
-async fn work(mut connection: Connection, target: Target, request: Arc<[u8]>, turns: Arc<Turns>) -> Tally {
-    let mut tally = Tally { latency: histogram(), failures: BTreeMap::new() };
+async fn work(
+    mut connection: LoadConnection,
+    target: LoadTarget,
+    request: Arc<[u8]>,
+    turns: Arc<CallPacer>,
+) -> ConnectionTally {
+    let mut tally = ConnectionTally { latency: histogram(), failures: BTreeMap::new() };
     while let Some(turn) = turns.next().await {
         let keep = match call(&mut connection, &request).await {
             Ok((200, keep)) => {
@@ -172,7 +177,7 @@ async fn work(mut connection: Connection, target: Target, request: Arc<[u8]>, tu
         if keep {
             continue;
         }
-        match Connection::open(&target).await {
+        match LoadConnection::open(&target).await {
             Ok(fresh) => connection = fresh,
             // The old connection fails the next call too, which then counts.
             Err(_refused) => tokio::time::sleep(Duration::from_millis(10)).await,
@@ -181,18 +186,18 @@ async fn work(mut connection: Connection, target: Target, request: Arc<[u8]>, tu
     tally
 }
 
-async fn call(connection: &mut Connection, request: &[u8]) -> std::io::Result<(u16, bool)> {
+async fn call(connection: &mut LoadConnection, request: &[u8]) -> std::io::Result<(u16, bool)> {
     let reply = connection.send(request).await?;
     let status = reply.status;
     Ok((status, connection.finish(reply).await?))
 }
 
-impl Tally {
+impl ConnectionTally {
     fn fail(&mut self, kind: String) {
         *self.failures.entry(kind).or_default() += 1;
     }
 
-    fn add(&mut self, other: Self) -> Result<(), Failed> {
+    fn add(&mut self, other: Self) -> Result<(), ClientError> {
         self.latency.add(other.latency)?;
         for (kind, count) in other.failures {
             *self.failures.entry(kind).or_default() += count;
@@ -202,9 +207,9 @@ impl Tally {
 }
 
 fn print(
-    total: &Tally,
+    total: &ConnectionTally,
     wall: Duration,
-    (before, after): (process::Usage, process::Usage),
+    (before, after): (process::ResourceUsage, process::ResourceUsage),
     lag: Option<&Histogram<u64>>,
 ) {
     let served = total.latency.len();
@@ -228,7 +233,7 @@ fn print(
         "gateway: {cpu_us:.1} µs CPU per call, {busy:.0} % of a core, {:.1} MiB resident",
         after.rss_kib as f64 / 1024.0
     ));
-    Summary::new()
+    SummaryLine::new()
         .with("calls_per_s", format_args!("{per_s:.0}"))
         .with("p50_us", format_args!("{:.0}", micros(&total.latency, 0.5)))
         .with("p90_us", format_args!("{:.0}", micros(&total.latency, 0.9)))

@@ -9,8 +9,8 @@ use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 
-use super::target::Target;
-use crate::http1::{self, Body, Head};
+use super::target::LoadTarget;
+use crate::http1::{self, BodyReader, MessageHead};
 
 /// Longest that a call may go without a byte.
 const PATIENCE: Duration = Duration::from_secs(30);
@@ -19,21 +19,21 @@ trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
 impl<T: AsyncRead + AsyncWrite + Send + Unpin> Stream for T {}
 
 /// An HTTP/1.1 connection, plain or TLS.
-pub(super) struct Connection {
+pub(super) struct LoadConnection {
     stream: Box<dyn Stream>,
     buffer: BytesMut,
     body: BytesMut,
 }
 
 /// A reply whose body is still to be read.
-pub(super) struct Reply {
+pub(super) struct PendingResponse {
     pub(super) status: u16,
     close: bool,
-    body: Body,
+    body: BodyReader,
 }
 
-impl Connection {
-    pub(super) async fn open(target: &Target) -> io::Result<Self> {
+impl LoadConnection {
+    pub(super) async fn open(target: &LoadTarget) -> io::Result<Self> {
         let stream = TcpStream::connect(target.addr).await?;
         stream.set_nodelay(true)?;
         let stream: Box<dyn Stream> = match &target.tls {
@@ -46,16 +46,20 @@ impl Connection {
     }
 
     /// Sends a request and reads the head of its reply.
-    pub(super) async fn send(&mut self, request: &[u8]) -> io::Result<Reply> {
+    pub(super) async fn send(&mut self, request: &[u8]) -> io::Result<PendingResponse> {
         self.stream.write_all(request).await?;
         let head = patient(http1::read_head(&mut self.stream, &mut self.buffer)).await?;
-        let Head { framing, close, .. } = head.as_ref().ok_or(io::ErrorKind::UnexpectedEof)?.clone();
+        let MessageHead { framing, close, .. } = head.as_ref().ok_or(io::ErrorKind::UnexpectedEof)?.clone();
         self.body.clear();
-        Ok(Reply { status: head.map_or(0, |head| head.status()), close, body: Body::new(framing) })
+        Ok(PendingResponse {
+            status: head.map_or(0, |head| head.status()),
+            close,
+            body: BodyReader::new(framing),
+        })
     }
 
-    /// Reads the whole body; whether the connection can be used again. [`Connection::body`] then has it.
-    pub(super) async fn finish(&mut self, mut reply: Reply) -> io::Result<bool> {
+    /// Reads the whole body; whether the connection can be used again. [`LoadConnection::body`] then has it.
+    pub(super) async fn finish(&mut self, mut reply: PendingResponse) -> io::Result<bool> {
         while patient(reply.body.read(&mut self.stream, &mut self.buffer, &mut self.body)).await? {}
         Ok(!reply.close)
     }
@@ -66,7 +70,7 @@ impl Connection {
     }
 
     /// The data of the next event; `None` when the body ended. Comments are skipped.
-    pub(super) async fn event(&mut self, reply: &mut Reply) -> io::Result<Option<BytesMut>> {
+    pub(super) async fn event(&mut self, reply: &mut PendingResponse) -> io::Result<Option<BytesMut>> {
         loop {
             while let Some(end) = memmem::find(&self.body, b"\n\n") {
                 let mut event = self.body.split_to(end);

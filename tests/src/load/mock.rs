@@ -18,12 +18,12 @@ use tokio::time::Instant;
 
 use super::report::say;
 use super::target::loopback;
-use crate::client::Failed;
-use crate::http1::{self, Body, Framing};
+use crate::client::ClientError;
+use crate::http1::{self, BodyFraming, BodyReader};
 
 /// Options of the mock upstream.
 #[derive(Args, Debug)]
-pub(super) struct Options {
+pub(super) struct MockOptions {
     /// Loopback address to listen on.
     #[arg(long, default_value = "127.0.0.1:18080")]
     listen: SocketAddr,
@@ -39,7 +39,7 @@ pub(super) struct Options {
 }
 
 /// Replies prepared once.
-struct Mock {
+struct MockResponses {
     whole: Vec<u8>,
     models: Vec<u8>,
     opening: Vec<u8>,
@@ -54,10 +54,10 @@ struct Mock {
 const STAMP_DIGITS: usize = 19;
 
 /// Serves until the process is ended.
-pub(super) async fn run(options: Options) -> Result<(), Failed> {
+pub(super) async fn run(options: MockOptions) -> Result<(), ClientError> {
     let listener = TcpListener::bind(loopback(options.listen)?).await?;
     say(&format!("mock upstream on http://{}", listener.local_addr()?));
-    let mock = Rc::new(Mock::new(&options));
+    let mock = Rc::new(MockResponses::new(&options));
     LocalSet::new()
         .run_until(async move {
             loop {
@@ -71,8 +71,8 @@ pub(super) async fn run(options: Options) -> Result<(), Failed> {
         .await
 }
 
-impl Mock {
-    fn new(options: &Options) -> Self {
+impl MockResponses {
+    fn new(options: &MockOptions) -> Self {
         let empty = reply("").len();
         let whole = reply(&"x".repeat(options.reply_bytes.saturating_sub(empty)));
         let chunk = chunked(&event(&format!(r#"{{"content":"@{} "}}"#, "0".repeat(STAMP_DIGITS)), "null"));
@@ -96,8 +96,8 @@ impl Mock {
         let mut request = BytesMut::with_capacity(8 * 1024);
         while let Some(head) = http1::read_head(&mut stream, &mut buffer).await? {
             request.clear();
-            if head.framing != Framing::UntilClose {
-                let mut body = Body::new(head.framing);
+            if head.framing != BodyFraming::UntilClose {
+                let mut body = BodyReader::new(head.framing);
                 while body.read(&mut stream, &mut buffer, &mut request).await? {}
             }
             if head.line.starts_with("GET ") {
@@ -190,8 +190,12 @@ mod tests {
 
     #[test]
     fn replies_have_the_size_asked_for_and_are_json() {
-        let mock =
-            Mock::new(&Options { listen: ([127, 0, 0, 1], 0).into(), reply_bytes: 1024, chunks: 1, gap: 1 });
+        let mock = MockResponses::new(&MockOptions {
+            listen: ([127, 0, 0, 1], 0).into(),
+            reply_bytes: 1024,
+            chunks: 1,
+            gap: 1,
+        });
         let body = &mock.whole[memmem::find(&mock.whole, b"\r\n\r\n").unwrap() + 4..];
         assert_eq!(body.len(), 1024);
         assert!(serde_json::from_slice::<serde_json::Value>(body).is_ok());

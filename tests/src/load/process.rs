@@ -3,14 +3,14 @@
 use std::fs;
 use std::time::Duration;
 
-use crate::client::Failed;
+use crate::client::ClientError;
 
 /// Ticks a second in `/proc/PID/stat`: `USER_HZ`, 100 on every Linux architecture that Rust has.
 const TICKS_PER_S: u32 = 100;
 
 /// CPU time and memory of some processes, summed.
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) struct Usage {
+pub(super) struct ResourceUsage {
     /// Time on a CPU since the start, user and system.
     pub(super) cpu: Duration,
     /// Resident memory.
@@ -18,8 +18,8 @@ pub(super) struct Usage {
 }
 
 /// Reads the present usage of all `pids`.
-pub(super) fn usage(pids: &[u32]) -> Result<Usage, Failed> {
-    let mut sum = Usage::default();
+pub(super) fn usage(pids: &[u32]) -> Result<ResourceUsage, ClientError> {
+    let mut sum = ResourceUsage::default();
     for pid in pids {
         let one = of(*pid).map_err(|error| format!("process {pid}: {error}"))?;
         sum.cpu += one.cpu;
@@ -28,13 +28,13 @@ pub(super) fn usage(pids: &[u32]) -> Result<Usage, Failed> {
     Ok(sum)
 }
 
-fn of(pid: u32) -> Result<Usage, Failed> {
+fn of(pid: u32) -> Result<ResourceUsage, ClientError> {
     let stat = fs::read_to_string(format!("/proc/{pid}/stat"))?;
     let status = fs::read_to_string(format!("/proc/{pid}/status"))?;
     let rss = status.lines().find_map(|line| line.strip_prefix("VmRSS:"));
     let rss_kib =
         rss.and_then(|rest| rest.split_whitespace().next()).ok_or("no VmRSS in its status")?.parse()?;
-    Ok(Usage { cpu: cpu(&stat).ok_or("its stat has another shape")?, rss_kib })
+    Ok(ResourceUsage { cpu: cpu(&stat).ok_or("its stat has another shape")?, rss_kib })
 }
 
 /// User and system time are the 14th and 15th field; the second, in parentheses, may hold anything.

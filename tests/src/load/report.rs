@@ -45,9 +45,9 @@ pub(super) fn micros(of: &Histogram<u64>, quantile: f64) -> f64 {
 
 /// The last line.
 #[derive(Debug)]
-pub(super) struct Summary(String);
+pub(super) struct SummaryLine(String);
 
-impl Summary {
+impl SummaryLine {
     pub(super) fn new() -> Self {
         Self("result".to_owned())
     }

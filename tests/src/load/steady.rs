@@ -13,19 +13,19 @@ use clap::Args;
 use memchr::memmem;
 use tokio::sync::mpsc;
 
-use super::connection::Connection;
-use super::report::{Summary, histogram, micros, quantiles, record, say};
-use super::target::{Ask, Caller, Target};
-use crate::client::Failed;
+use super::connection::LoadConnection;
+use super::report::{SummaryLine, histogram, micros, quantiles, record, say};
+use super::target::{CallerArgs, LoadTarget, RequestSpec};
+use crate::client::ClientError;
 
 /// Options of a steady load.
 #[derive(Args, Debug)]
-pub(super) struct Options {
+pub(super) struct SteadyOptions {
     /// An edge; repeat for more, which take turns.
     #[arg(long = "url", required = true)]
     urls: Vec<String>,
     #[command(flatten)]
-    caller: Caller,
+    caller: CallerArgs,
     /// Calls started a second.
     #[arg(long, default_value_t = 50, value_parser = clap::value_parser!(u32).range(1..=5_000))]
     rate: u32,
@@ -59,15 +59,15 @@ const CONNECTING: Duration = Duration::from_secs(5);
 const LASTING: Duration = Duration::from_secs(120);
 
 /// An edge and its prepared calls.
-struct Edge {
-    target: Target,
+struct EdgeTarget {
+    target: LoadTarget,
     whole: Vec<u8>,
     stream: Vec<u8>,
 }
 
 /// Why a call failed.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-enum Kind {
+enum FailureKind {
     /// No edge took the connection.
     Refused,
     /// The connection broke.
@@ -82,26 +82,26 @@ enum Kind {
 
 /// A failure and when it struck.
 #[derive(Clone, Debug)]
-struct Failure {
-    kind: Kind,
+struct CallFailure {
+    kind: FailureKind,
     after_first_byte: bool,
 }
 
 /// One call's end.
-struct End {
+struct CallResult {
     number: u64,
     is_stream: bool,
     started: Duration,
     lasted: Duration,
     first_byte: Option<Duration>,
     moved: bool,
-    failure: Option<Failure>,
+    failure: Option<CallFailure>,
 }
 
 /// Runs the load, tells failures as they happen, and prints the table.
-pub(super) async fn run(options: Options) -> Result<(), Failed> {
-    let edges: Arc<[Edge]> =
-        options.urls.iter().map(|url| Edge::new(&options, url)).collect::<Result<_, _>>()?;
+pub(super) async fn run(options: SteadyOptions) -> Result<(), ClientError> {
+    let edges: Arc<[EdgeTarget]> =
+        options.urls.iter().map(|url| EdgeTarget::new(&options, url)).collect::<Result<_, _>>()?;
     let (done, mut ends) = mpsc::unbounded_channel();
     let start = Instant::now();
     let begin = tokio::time::Instant::from_std(start);
@@ -135,7 +135,7 @@ pub(super) async fn run(options: Options) -> Result<(), Failed> {
 /// Streams that many callers begin at the same instant and leave: some before the answer's head, some after a few
 /// events. Gives how many were begun.
 async fn storms(
-    edges: Arc<[Edge]>,
+    edges: Arc<[EdgeTarget]>,
     begin: tokio::time::Instant,
     (every, streams): (u64, u64),
     seconds: u64,
@@ -154,9 +154,10 @@ async fn storms(
 }
 
 /// Begins a stream and leaves it.
-async fn leave(edges: &[Edge], number: u64) -> Option<()> {
+async fn leave(edges: &[EdgeTarget], number: u64) -> Option<()> {
     let edge = edges.get(usize::try_from(number).ok()? % edges.len())?;
-    let mut connection = tokio::time::timeout(CONNECTING, Connection::open(&edge.target)).await.ok()?.ok()?;
+    let mut connection =
+        tokio::time::timeout(CONNECTING, LoadConnection::open(&edge.target)).await.ok()?.ok()?;
     let patience = Duration::from_millis(number % LEAVES_WITHIN);
     let events = number % 4;
     if events == 0 {
@@ -170,10 +171,15 @@ async fn leave(edges: &[Edge], number: u64) -> Option<()> {
     Some(())
 }
 
-impl Edge {
-    fn new(options: &Options, url: &str) -> Result<Self, Failed> {
+impl EdgeTarget {
+    fn new(options: &SteadyOptions, url: &str) -> Result<Self, ClientError> {
         let target = options.caller.target(url)?;
-        let ask = |stream| Ask { stream, words: options.words, max_tokens: options.max_tokens, paced: None };
+        let ask = |stream| RequestSpec {
+            stream,
+            words: options.words,
+            max_tokens: options.max_tokens,
+            paced: None,
+        };
         let (whole, stream) =
             (options.caller.request(&target, ask(false)), options.caller.request(&target, ask(true)));
         Ok(Self { target, whole, stream })
@@ -186,13 +192,13 @@ fn per_mille(share: &str) -> Result<u64, String> {
     per_mille.filter(|share| *share <= 1_000).ok_or_else(|| "a share is from 0 to 1".to_owned())
 }
 
-async fn call(edges: &[Edge], number: u64, streams_per_mille: u64, start: Instant) -> End {
+async fn call(edges: &[EdgeTarget], number: u64, streams_per_mille: u64, start: Instant) -> CallResult {
     // Streams are spread evenly among the calls, and both take turns among the edges by themselves.
     let streams_before = number * streams_per_mille / 1_000;
     let is_stream = (number + 1) * streams_per_mille / 1_000 > streams_before;
     let turn = if is_stream { streams_before } else { number - streams_before };
     let begun = Instant::now();
-    let mut end = End {
+    let mut end = CallResult {
         number,
         is_stream,
         started: begun - start,
@@ -202,9 +208,10 @@ async fn call(edges: &[Edge], number: u64, streams_per_mille: u64, start: Instan
         failure: None,
     };
     let turn = usize::try_from(turn).unwrap_or_default() % edges.len();
-    let mut failure = Some(Failure { kind: Kind::Refused, after_first_byte: false });
+    let mut failure = Some(CallFailure { kind: FailureKind::Refused, after_first_byte: false });
     for edge in edges.iter().cycle().skip(turn).take(edges.len()) {
-        let Ok(Ok(mut connection)) = tokio::time::timeout(CONNECTING, Connection::open(&edge.target)).await
+        let Ok(Ok(mut connection)) =
+            tokio::time::timeout(CONNECTING, LoadConnection::open(&edge.target)).await
         else {
             end.moved = true;
             continue;
@@ -212,11 +219,11 @@ async fn call(edges: &[Edge], number: u64, streams_per_mille: u64, start: Instan
         let request = if is_stream { &edge.stream } else { &edge.whole };
         let exchange =
             exchange(&mut connection, request, is_stream, || end.first_byte = Some(begun.elapsed()));
-        let outcome = tokio::time::timeout(LASTING, exchange).await.unwrap_or(Err(Kind::Late));
+        let outcome = tokio::time::timeout(LASTING, exchange).await.unwrap_or(Err(FailureKind::Late));
         failure = outcome.err().map(|kind| {
             // An error status is the gateway's own first byte: the caller may try again.
-            let after_first_byte = end.first_byte.is_some() && !matches!(kind, Kind::Status(..));
-            Failure { kind, after_first_byte }
+            let after_first_byte = end.first_byte.is_some() && !matches!(kind, FailureKind::Status(..));
+            CallFailure { kind, after_first_byte }
         });
         break;
     }
@@ -226,29 +233,32 @@ async fn call(edges: &[Edge], number: u64, streams_per_mille: u64, start: Instan
 }
 
 async fn exchange(
-    connection: &mut Connection,
+    connection: &mut LoadConnection,
     request: &[u8],
     is_stream: bool,
     mut first_byte: impl FnMut(),
-) -> Result<(), Kind> {
-    let of = |error: io::Error| Kind::of(&error);
+) -> Result<(), FailureKind> {
+    let of = |error: io::Error| FailureKind::of(&error);
     let mut reply = connection.send(request).await.map_err(of)?;
     first_byte();
     let status = reply.status;
     if status != 200 || !is_stream {
         connection.finish(reply).await.map_err(of)?;
         let body = String::from_utf8_lossy(connection.body()).into_owned();
-        return if status == 200 { Ok(()) } else { Err(Kind::Status(status, code(&body))) };
+        return if status == 200 { Ok(()) } else { Err(FailureKind::Status(status, code(&body))) };
     }
     while let Some(event) = connection.event(&mut reply).await.map_err(of)? {
         if event.as_ref() == b"[DONE]" {
             return Ok(());
         }
         if event.starts_with(b"{\"error\"") || memmem::find(&event, b"\"choices\"").is_none() {
-            return Err(Kind::Stream(format!("error event {}", code(&String::from_utf8_lossy(&event)))));
+            return Err(FailureKind::Stream(format!(
+                "error event {}",
+                code(&String::from_utf8_lossy(&event))
+            )));
         }
     }
-    Err(Kind::Stream("ended without [DONE]".to_owned()))
+    Err(FailureKind::Stream("ended without [DONE]".to_owned()))
 }
 
 /// The code of an error body in OpenAI's shape, or its beginning.
@@ -258,7 +268,7 @@ fn code(body: &str) -> String {
     code.unwrap_or_else(|| body.chars().take(80).collect())
 }
 
-impl Kind {
+impl FailureKind {
     fn of(error: &io::Error) -> Self {
         match error.kind() {
             io::ErrorKind::TimedOut => Self::Late,
@@ -267,7 +277,7 @@ impl Kind {
     }
 }
 
-impl fmt::Display for Kind {
+impl fmt::Display for FailureKind {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Refused => f.write_str("no edge took the connection"),
@@ -279,14 +289,14 @@ impl fmt::Display for Kind {
     }
 }
 
-impl fmt::Display for Failure {
+impl fmt::Display for CallFailure {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let when = if self.after_first_byte { "after" } else { "before" };
         write!(f, "{} ({when} the first byte)", self.kind)
     }
 }
 
-fn tell(end: &End, failure: &Failure) {
+fn tell(end: &CallResult, failure: &CallFailure) {
     let what = if end.is_stream { "stream" } else { "call" };
     say(&format!(
         "{} failed: {what} {} started at {:.3} s, lasted {:.3} s: {failure}",
@@ -305,7 +315,7 @@ fn clock_time() -> String {
 }
 
 /// From the start of the first of some consecutive failed calls to the start of the next that succeeded.
-fn longest_outage(ends: &[End]) -> Duration {
+fn longest_outage(ends: &[CallResult]) -> Duration {
     let mut longest = Duration::ZERO;
     let mut since = None;
     for end in ends {
@@ -324,7 +334,7 @@ fn longest_outage(ends: &[End]) -> Duration {
     }
 }
 
-fn print(ends: &[End]) {
+fn print(ends: &[CallResult]) {
     let mut kinds: BTreeMap<String, u64> = BTreeMap::new();
     let mut first_byte = histogram();
     for end in ends {
@@ -348,7 +358,7 @@ fn print(ends: &[End]) {
     }
     say(&format!("longest outage {:.3} s", outage.as_secs_f64()));
     say(&format!("first byte: {}", quantiles(&first_byte)));
-    Summary::new()
+    SummaryLine::new()
         .with("calls", ends.len())
         .with("failed", failed)
         .with("failed_before_first_byte", before)
@@ -364,16 +374,16 @@ mod tests {
 
     #[test]
     fn an_outage_lasts_until_a_call_succeeds_again() {
-        let end = |number: u64, ok: bool| End {
+        let end = |number: u64, ok: bool| CallResult {
             number,
             is_stream: false,
             started: Duration::from_millis(number * 20),
             lasted: Duration::from_millis(5),
             first_byte: None,
             moved: false,
-            failure: (!ok).then_some(Failure { kind: Kind::Refused, after_first_byte: false }),
+            failure: (!ok).then_some(CallFailure { kind: FailureKind::Refused, after_first_byte: false }),
         };
-        let run = |pattern: &str| -> Vec<End> {
+        let run = |pattern: &str| -> Vec<CallResult> {
             pattern.bytes().zip(0..).map(|(byte, number)| end(number, byte == b'.')).collect()
         };
         assert_eq!(longest_outage(&run("...")), Duration::ZERO);

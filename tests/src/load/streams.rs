@@ -13,21 +13,21 @@ use memchr::memmem;
 use runtime::Lock;
 use tokio::task::JoinSet;
 
-use super::connection::{Connection, Reply};
+use super::connection::{LoadConnection, PendingResponse};
 use super::mock::wall_ns;
-use super::process::{self, Usage};
-use super::report::{Summary, histogram, micros, quantiles, record, say};
-use super::target::{Ask, Caller, Target};
-use crate::client::Failed;
+use super::process::{self, ResourceUsage};
+use super::report::{SummaryLine, histogram, micros, quantiles, record, say};
+use super::target::{CallerArgs, LoadTarget, RequestSpec};
+use crate::client::ClientError;
 
 /// Options of a load of streams.
 #[derive(Args, Debug)]
-pub(super) struct Options {
+pub(super) struct StreamsOptions {
     /// The gateway.
     #[arg(long)]
     url: String,
     #[command(flatten)]
-    caller: Caller,
+    caller: CallerArgs,
     /// Parallel streams, each on a connection of its own.
     #[arg(long, default_value_t = 1_000, value_parser = clap::value_parser!(u32).range(1..=20_000))]
     streams: u32,
@@ -46,21 +46,21 @@ pub(super) struct Options {
 }
 
 /// Shared by all streams.
-struct Watch {
+struct StreamCounters {
     opened: AtomicU64,
     ended: AtomicU64,
     chunks: AtomicU64,
     measuring: AtomicBool,
-    timing: Lock<Timing>,
+    timing: Lock<ChunkTiming>,
 }
 
-struct Timing {
+struct ChunkTiming {
     gap: Histogram<u64>,
     delay: Histogram<u64>,
 }
 
 /// What was measured while all streams were open.
-struct Window {
+struct MeasuredWindow {
     chunks: u64,
     wall: Duration,
     cpu: Duration,
@@ -72,7 +72,7 @@ struct Window {
 const POLL: Duration = Duration::from_millis(5);
 
 /// Runs the load and prints what it measured.
-pub(super) async fn run(options: Options) -> Result<(), Failed> {
+pub(super) async fn run(options: StreamsOptions) -> Result<(), ClientError> {
     let target = options.caller.target(&options.url)?;
     let opening = f64::from(options.streams) / f64::from(options.opened_per_s);
     let lasting = f64::from(options.chunks) * f64::from(options.gap_ms) / 1_000.0;
@@ -83,17 +83,17 @@ pub(super) async fn run(options: Options) -> Result<(), Failed> {
         )
         .into());
     }
-    let ask = |chunks| Ask {
+    let ask = |chunks| RequestSpec {
         stream: true,
         words: 8,
         max_tokens: options.chunks,
         paced: Some((chunks, options.gap_ms)),
     };
-    let first = follow(&target, &options.caller.request(&target, ask(1)), &Watch::new()).await;
+    let first = follow(&target, &options.caller.request(&target, ask(1)), &StreamCounters::new()).await;
     first.map_err(|error| format!("the first stream failed: {error}"))?;
 
     let before = process::usage(&options.pids)?;
-    let watch = Arc::new(Watch::new());
+    let watch = Arc::new(StreamCounters::new());
     let request: Arc<[u8]> = options.caller.request(&target, ask(options.chunks)).into();
     let mut streams = JoinSet::new();
     for at in 0..options.streams {
@@ -119,21 +119,21 @@ pub(super) async fn run(options: Options) -> Result<(), Failed> {
     Ok(())
 }
 
-impl Watch {
+impl StreamCounters {
     fn new() -> Self {
         Self {
             opened: AtomicU64::new(0),
             ended: AtomicU64::new(0),
             chunks: AtomicU64::new(0),
             measuring: AtomicBool::new(false),
-            timing: Lock::new(Timing { gap: histogram(), delay: histogram() }),
+            timing: Lock::new(ChunkTiming { gap: histogram(), delay: histogram() }),
         }
     }
 }
 
 /// Reads one stream to its end; how many chunks of content came.
-async fn follow(target: &Target, request: &[u8], watch: &Watch) -> Result<u64, Failed> {
-    let mut connection = Connection::open(target).await?;
+async fn follow(target: &LoadTarget, request: &[u8], watch: &StreamCounters) -> Result<u64, ClientError> {
+    let mut connection = LoadConnection::open(target).await?;
     let mut reply = connection.send(request).await?;
     if reply.status != 200 {
         return refused(connection, reply).await;
@@ -162,7 +162,7 @@ async fn follow(target: &Target, request: &[u8], watch: &Watch) -> Result<u64, F
     Err(format!("the stream ended after {chunks} chunks without [DONE]").into())
 }
 
-async fn refused(mut connection: Connection, reply: Reply) -> Result<u64, Failed> {
+async fn refused(mut connection: LoadConnection, reply: PendingResponse) -> Result<u64, ClientError> {
     let status = reply.status;
     connection.finish(reply).await?;
     Err(format!("status {status}: {}", String::from_utf8_lossy(connection.body())).into())
@@ -176,7 +176,7 @@ fn sent_ns(event: &[u8]) -> Option<u64> {
     std::str::from_utf8(&digits[..end]).ok()?.parse().ok()
 }
 
-impl Watch {
+impl StreamCounters {
     fn chunk(&self, now: Instant, last: Option<Instant>, delay: Duration) {
         self.chunks.fetch_add(1, Ordering::Relaxed);
         if !self.measuring.load(Ordering::Relaxed) {
@@ -196,7 +196,11 @@ impl Watch {
     }
 }
 
-async fn measure(options: &Options, watch: &Watch, before: Usage) -> Result<Window, Failed> {
+async fn measure(
+    options: &StreamsOptions,
+    watch: &StreamCounters,
+    before: ResourceUsage,
+) -> Result<MeasuredWindow, ClientError> {
     let all = u64::from(options.streams);
     watch
         .until(|watch| {
@@ -210,7 +214,7 @@ async fn measure(options: &Options, watch: &Watch, before: Usage) -> Result<Wind
     watch.until(|watch| watch.ended.load(Ordering::Relaxed) > 0).await;
     watch.measuring.store(false, Ordering::Relaxed);
     let after = process::usage(&options.pids)?;
-    Ok(Window {
+    Ok(MeasuredWindow {
         chunks: watch.chunks.load(Ordering::Relaxed) - chunks,
         wall: start.elapsed(),
         cpu: after.cpu.saturating_sub(usage.cpu),
@@ -219,7 +223,13 @@ async fn measure(options: &Options, watch: &Watch, before: Usage) -> Result<Wind
     })
 }
 
-fn print(options: &Options, window: &Window, timing: &Timing, received: u64, broken: &[String]) {
+fn print(
+    options: &StreamsOptions,
+    window: &MeasuredWindow,
+    timing: &ChunkTiming,
+    received: u64,
+    broken: &[String],
+) {
     let cpu_us = window.cpu.as_secs_f64() * 1e6 / window.chunks.max(1) as f64;
     let grown = window.rss_kib.saturating_sub(window.rss_kib_before) as f64 / f64::from(options.streams);
     let per_s = window.chunks as f64 / window.wall.as_secs_f64();
@@ -239,7 +249,7 @@ fn print(options: &Options, window: &Window, timing: &Timing, received: u64, bro
         window.cpu.as_secs_f64() / window.wall.as_secs_f64() * 100.0,
         window.rss_kib as f64 / 1024.0
     ));
-    Summary::new()
+    SummaryLine::new()
         .with("chunks_per_s", format_args!("{per_s:.0}"))
         .with("cpu_us", format_args!("{cpu_us:.1}"))
         .with("kib_per_stream", format_args!("{grown:.1}"))

@@ -10,11 +10,11 @@ use clap::Args;
 use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, ServerName};
 
-use crate::client::Failed;
+use crate::client::ClientError;
 
 /// The credentials and model of all calls of a load.
 #[derive(Args, Clone, Debug)]
-pub(super) struct Caller {
+pub(super) struct CallerArgs {
     /// Bearer key.
     #[arg(long, default_value = "")]
     key: String,
@@ -28,7 +28,7 @@ pub(super) struct Caller {
 
 /// A gateway on this machine.
 #[derive(Clone, Debug)]
-pub(super) struct Target {
+pub(super) struct LoadTarget {
     pub(super) addr: SocketAddr,
     pub(super) tls: Option<(Arc<rustls::ClientConfig>, ServerName<'static>)>,
     authority: String,
@@ -36,7 +36,7 @@ pub(super) struct Target {
 
 /// What a call asks for.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Ask {
+pub(super) struct RequestSpec {
     /// Stream the reply.
     pub(super) stream: bool,
     /// Words in the user's message; the demo model server says them back.
@@ -47,9 +47,9 @@ pub(super) struct Ask {
     pub(super) paced: Option<(u32, u32)>,
 }
 
-impl Caller {
+impl CallerArgs {
     /// The gateway at `url`.
-    pub(super) fn target(&self, url: &str) -> Result<Target, Failed> {
+    pub(super) fn target(&self, url: &str) -> Result<LoadTarget, ClientError> {
         let (scheme, authority) =
             url.trim_end_matches('/').split_once("://").ok_or("a URL is http://HOST:PORT")?;
         let (host, port) = authority.rsplit_once(':').ok_or("a URL is http://HOST:PORT, without a path")?;
@@ -64,11 +64,11 @@ impl Caller {
             "https" => Some((self.trust()?, ServerName::try_from(host.to_owned())?)),
             _ => return Err(format!("{scheme} is neither http nor https").into()),
         };
-        Ok(Target { addr, tls, authority: authority.to_owned() })
+        Ok(LoadTarget { addr, tls, authority: authority.to_owned() })
     }
 
     /// The bytes of a call.
-    pub(super) fn request(&self, target: &Target, ask: Ask) -> Vec<u8> {
+    pub(super) fn request(&self, target: &LoadTarget, ask: RequestSpec) -> Vec<u8> {
         let words: Vec<String> = (0..ask.words).map(|at| format!("word{at}")).collect();
         let mut body = serde_json::json!({
             "model": self.model,
@@ -94,7 +94,7 @@ impl Caller {
         (request + "\r\n" + &body).into_bytes()
     }
 
-    fn trust(&self) -> Result<Arc<rustls::ClientConfig>, Failed> {
+    fn trust(&self) -> Result<Arc<rustls::ClientConfig>, ClientError> {
         let path = self.ca.as_ref().ok_or("https needs --ca")?;
         let mut roots = rustls::RootCertStore::empty();
         for certificate in CertificateDer::pem_reader_iter(&mut BufReader::new(File::open(path)?)) {
@@ -110,7 +110,7 @@ impl Caller {
 }
 
 /// Refuses every address that leaves this machine.
-pub(super) fn loopback(addr: SocketAddr) -> Result<SocketAddr, Failed> {
+pub(super) fn loopback(addr: SocketAddr) -> Result<SocketAddr, ClientError> {
     if addr.ip().is_loopback() {
         return Ok(addr);
     }
@@ -123,7 +123,7 @@ mod tests {
 
     #[test]
     fn only_this_machine_is_loaded() {
-        let caller = Caller { key: String::new(), model: "m".to_owned(), ca: None };
+        let caller = CallerArgs { key: String::new(), model: "m".to_owned(), ca: None };
         assert!(caller.target("http://localhost:80").is_ok());
         assert!(caller.target("http://[::1]:80/").is_ok());
         for url in

@@ -5,7 +5,7 @@ use std::fs::write;
 use std::net::{SocketAddr, TcpListener, UdpSocket};
 use std::process::{Command, Stdio};
 
-use super::{Mesh, Node, append};
+use super::{Mesh, NodeInfo, append};
 
 impl Mesh {
     /// Starts a central node that is no member yet, and gives where its mesh endpoint listens.
@@ -34,7 +34,7 @@ impl Mesh {
             .spawn()
             .unwrap();
         self.facts.admin.push(admin.to_string());
-        self.facts.nodes.push(Node {
+        self.facts.nodes.push(NodeInfo {
             name: name.to_owned(),
             role: "central".to_owned(),
             region: region.to_owned(),

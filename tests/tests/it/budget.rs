@@ -11,9 +11,9 @@ use std::time::Duration;
 use http_body_util::BodyExt as _;
 use runtime::Host;
 use serde_json::{Value, json};
-use tests::client::{Client, get, post};
-use tests::configure::Story;
-use tests::faulty::{Fault, Faulty};
+use tests::client::{TestClient, get, post};
+use tests::configure::TenantConfig;
+use tests::faulty::{FaultyUpstream, UpstreamFault};
 use tests::mesh::Mesh;
 use tests::until::until;
 
@@ -31,7 +31,7 @@ async fn b102_a_strict_budget_is_never_overspent_and_used_to_the_last_unit() {
 
 /// The model is priced per call, so that a hold equals its charge: a dollar pays for exactly a hundred.
 async fn exactly_a_hundred_of_a_thousand(mesh: &Mesh) {
-    let story = Story::new("hundred")
+    let story = TenantConfig::new("hundred")
         .with(&model(mesh, "cent", "{input: 0, output: 0, call: 0.01}"))
         .with("budgets: [{name: hundred, key: hundred-key, unit: usd, window: total, limit: 1.00}]");
     story.apply(mesh);
@@ -48,9 +48,9 @@ async fn exactly_a_hundred_of_a_thousand(mesh: &Mesh) {
 /// Holds are 1.5 to 20 times what a call costs in the end; refused callers come back until the budget is gone.
 async fn charged_within_one_hold_of_the_limit(mesh: &Mesh) {
     let limit = 40_000;
-    let story = Story::new("holds").with(&model(mesh, "tokens", "{input: 1, output: 1}")).with(&format!(
-        "budgets: [{{name: holds, key: holds-key, unit: tokens, window: total, limit: {limit}}}]"
-    ));
+    let story = TenantConfig::new("holds").with(&model(mesh, "tokens", "{input: 1, output: 1}")).with(
+        &format!("budgets: [{{name: holds, key: holds-key, unit: tokens, window: total, limit: {limit}}}]"),
+    );
     story.apply(mesh);
     known_everywhere(mesh, &story, "tokens").await;
 
@@ -81,9 +81,9 @@ async fn charged_within_one_hold_of_the_limit(mesh: &Mesh) {
 
 /// A stream in Europe holds nearly all; while it lasts, calls in America wait for what it will not need.
 async fn credit_is_asked_back_and_metrics_tell(mesh: &Mesh) {
-    let held = Faulty::start().await;
-    held.set(Fault::Held);
-    let story = Story::new("recall")
+    let held = FaultyUpstream::start().await;
+    held.set(UpstreamFault::Held);
+    let story = TenantConfig::new("recall")
         .with(&format!(
             "models: [{{name: held, price: {{input: 1, output: 1}}, context: 8192, output_cap: 6000, \
              replicas: [{{name: a, region: eu, url: \"{0}\"}}, {{name: b, region: us, url: \"{0}\"}}]}}]",
@@ -163,7 +163,7 @@ async fn settled(mesh: &Mesh, budget: &str) -> Value {
     panic!("credit of {budget} never came back: {:?}", mesh.operate(&["ledger", "check"]));
 }
 
-async fn in_parallel(mesh: &Mesh, story: &Story, calls: usize, body: &str) -> BTreeMap<u16, usize> {
+async fn in_parallel(mesh: &Mesh, story: &TenantConfig, calls: usize, body: &str) -> BTreeMap<u16, usize> {
     let host = Host::real();
     let tasks: Vec<_> = (0..calls)
         .map(|n| {
@@ -180,7 +180,7 @@ async fn in_parallel(mesh: &Mesh, story: &Story, calls: usize, body: &str) -> BT
 }
 
 /// Calls as SDKs do: a 503 or a 429 says that nothing was spent and when to come back.
-async fn call(client: &Client, url: &str, key: &str, body: String) -> u16 {
+async fn call(client: &TestClient, url: &str, key: &str, body: String) -> u16 {
     for _ in 0..30 {
         let answer = client.post(url, "/v1/chat/completions", key, body.clone()).await.unwrap();
         match answer.status.as_u16() {
@@ -197,7 +197,7 @@ async fn call(client: &Client, url: &str, key: &str, body: String) -> u16 {
     503
 }
 
-async fn known_everywhere(mesh: &Mesh, story: &Story, model: &str) {
+async fn known_everywhere(mesh: &Mesh, story: &TenantConfig, model: &str) {
     for region in REGIONS {
         let mut known = false;
         for _ in 0..2_000 {

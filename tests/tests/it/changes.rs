@@ -12,9 +12,9 @@ use std::time::Duration;
 use base::Mono;
 use runtime::{Host, Task};
 use serde_json::{Value, json};
-use tests::client::{Client, post};
-use tests::configure::Story;
-use tests::faulty::Faulty;
+use tests::client::{TestClient, post};
+use tests::configure::TenantConfig;
+use tests::faulty::FaultyUpstream;
 use tests::mesh::Mesh;
 
 const REGIONS: [&str; 3] = ["eu", "us", "ap"];
@@ -25,11 +25,12 @@ const ROUNDS: usize = 5;
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn every_change_is_in_force_at_every_edge_within_a_second() {
     let mesh = Mesh::start(env!("CARGO_BIN_EXE_node"));
-    let server = Faulty::start().await;
+    let server = FaultyUpstream::start().await;
     for round in 0..ROUNDS {
         let name = format!("changes-{round}");
-        let story = |target, replica| Story::new(&name).with(&served(&name, &server.url(), target, replica));
-        let callers = REGIONS.map(|region| Caller::new(&mesh, region, &story("one", "a").key(), &name));
+        let story =
+            |target, replica| TenantConfig::new(&name).with(&served(&name, &server.url(), target, replica));
+        let callers = REGIONS.map(|region| RouteClient::new(&mesh, region, &story("one", "a").key(), &name));
 
         seen(&callers, "a new key", "200", || story("one", "a").apply(&mesh)).await;
         seen(&callers, "a changed route", "model two", || story("two", "a").apply(&mesh)).await;
@@ -40,7 +41,7 @@ async fn every_change_is_in_force_at_every_edge_within_a_second() {
 }
 
 /// Makes a change while callers look for its sign at every edge, and holds it to the promise.
-async fn seen(callers: &[Caller; 3], what: &str, sign: &'static str, apply: impl FnOnce()) {
+async fn seen(callers: &[RouteClient; 3], what: &str, sign: &'static str, apply: impl FnOnce()) {
     let host = Host::real();
     for caller in callers {
         let before = caller.look().await;
@@ -64,14 +65,14 @@ async fn seen(callers: &[Caller; 3], what: &str, sign: &'static str, apply: impl
 
 /// One who calls a route at an edge.
 #[derive(Clone)]
-struct Caller {
-    client: Client,
+struct RouteClient {
+    client: TestClient,
     url: String,
     key: String,
     ask: String,
 }
 
-impl Caller {
+impl RouteClient {
     fn new(mesh: &Mesh, region: &str, key: &str, route: &str) -> Self {
         let messages = json!([{"role": "user", "content": "hi"}]);
         let ask = json!({"model": route, "max_tokens": 4, "messages": messages}).to_string();

@@ -2,7 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
-use central_core::State;
+use central_core::ReplicatedState;
 use serde_json::Value;
 use tests::client::get;
 use tests::mesh::{self, Mesh};
@@ -63,8 +63,8 @@ fn the_state_in_a_snapshot_of_level_1_encodes_to_the_same_bytes() {
     // An envelope of 8 bytes, then the sections for meta and state, each with a header of 16 that ends in its length.
     let meta = usize::try_from(u64::from_le_bytes(snapshot[16..24].try_into().unwrap())).unwrap();
     let released = &snapshot[8 + 16 + meta + 16..];
-    assert!(wire::codec::can_carry_level::<State>());
-    let state: State = wire::codec::decode_state(released).unwrap();
+    assert!(wire::codec::can_carry_level::<ReplicatedState>());
+    let state: ReplicatedState = wire::codec::decode_state(released).unwrap();
     assert_eq!(state.catalog().keys.len(), 4);
     assert!(wire::codec::encode_state(&state).unwrap() == released);
 }

@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
 use base::KeyHash;
-use central_core::yaml::{Source, read};
+use central_core::yaml::{SourceFile, read};
 use wire::catalog::Catalog;
 
 #[test]
@@ -24,17 +24,17 @@ fn the_example_of_a_name_server_is_one_and_needs_its_places() {
     assert_eq!(parse(&["toml edge"]).unwrap().dns, None);
     assert!(parse(&["toml edge", "toml dns"]).unwrap_err().to_string().contains("add a table [geo]"));
     let dns = parse(&["toml edge", "toml geo", "toml dns"]).unwrap().dns.unwrap();
-    zone::RoundTrips::parse("round-trips.toml", &example("toml round-trips"), &dns.regions).unwrap();
+    zone::RttModel::parse("round-trips.toml", &example("toml round-trips"), &dns.regions).unwrap();
 }
 
 #[test]
 fn the_example_of_a_central_node_is_one() {
-    central::config::Config::parse("central.toml", &example("toml central")).unwrap();
+    central::config::CentralConfig::parse("central.toml", &example("toml central")).unwrap();
 }
 
 #[test]
 fn the_example_of_a_mesh_is_one() {
-    let sources = [Source { name: "mesh.yaml".into(), text: example("yaml") }];
+    let sources = [SourceFile { name: "mesh.yaml".into(), text: example("yaml") }];
     let parsed = read(&sources, &Catalog::default(), &BTreeSet::new(), &|_secret| KeyHash([0; 32])).unwrap();
     let mut kinds = Vec::new();
     for kind in parsed.objects.iter().map(std::mem::discriminant) {

@@ -5,8 +5,8 @@
 
 use serde_json::{Value, json};
 use tests::client::post;
-use tests::configure::Story;
-use tests::faulty::{Fault, Faulty};
+use tests::configure::TenantConfig;
+use tests::faulty::{FaultyUpstream, UpstreamFault};
 use tests::mesh::{self, Mesh};
 use tests::until::until;
 
@@ -16,8 +16,8 @@ const ANSWER: u64 = 8 * 3_000 + 3 * 15_000;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_killed_edge_charges_an_estimate_for_what_was_in_flight_and_one_command_refunds_it() {
-    let (mut mesh, faulty) = (Mesh::start(env!("CARGO_BIN_EXE_node")), Faulty::start().await);
-    let story = Story::new("crash").with(&format!(
+    let (mut mesh, faulty) = (Mesh::start(env!("CARGO_BIN_EXE_node")), FaultyUpstream::start().await);
+    let story = TenantConfig::new("crash").with(&format!(
         "models: [{{name: large, price: {{input: 3, output: 15}}, context: 200000, output_cap: 64000, \
          replicas: [{{name: a, region: eu, url: \"{}\"}}]}}]\n\
          budgets: [{{name: of-tenant, tenant: crash, unit: usd, window: month, limit: 1000}}, \
@@ -33,13 +33,13 @@ async fn a_killed_edge_charges_an_estimate_for_what_was_in_flight_and_one_comman
         (answer.status == 200).then_some(())
     };
     until("the model is served", &answered).await;
-    faulty.set(Fault::Held);
+    faulty.set(UpstreamFault::Held);
     let mut streams = Vec::new();
     for _stream in 0..3 {
         streams.push(client.open(&url, post(CHAT, &key, body(true).to_string())).await.unwrap());
     }
     assert!(streams.iter().all(|stream| stream.status() == 200));
-    faulty.set(Fault::None);
+    faulty.set(UpstreamFault::None);
     answered().await.unwrap();
     mesh::kill(mesh.edge("eu").pid);
     mesh.restart("edge-eu");

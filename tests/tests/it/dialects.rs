@@ -5,10 +5,10 @@
 #![expect(clippy::indexing_slicing, reason = "a missing field is the test's failure")]
 
 use serde_json::{Value, json};
-use tests::client::{Answer, Client};
-use tests::configure::Story;
-use tests::faulty::Faulty;
-use tests::foreign::Foreign;
+use tests::client::{TestClient, TestResponse};
+use tests::configure::TenantConfig;
+use tests::faulty::FaultyUpstream;
+use tests::foreign::DialectServer;
 use tests::mesh::Mesh;
 use tests::until::until;
 
@@ -21,10 +21,10 @@ const EMBED_COST: u64 = 4 * 150;
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn openai_callers_use_models_of_other_apis_and_pay_what_they_used() {
     let mesh = Mesh::start(env!("CARGO_BIN_EXE_node"));
-    let (server, plain) = (Foreign::start().await, Faulty::start().await);
-    let story = Story::new("abroad").with(&catalog(&server.url(), &plain.url()));
+    let (server, plain) = (DialectServer::start().await, FaultyUpstream::start().await);
+    let story = TenantConfig::new("abroad").with(&catalog(&server.url(), &plain.url()));
     story.apply(&mesh);
-    let asking = Asking { client: mesh.client(), url: mesh.plain("eu"), key: story.key() };
+    let asking = DialectClient { client: mesh.client(), url: mesh.plain("eu"), key: story.key() };
     until("the edge knows the models", async || {
         let embedded = asking.embed("vectors").await;
         (asking.chat("claude", json!({})).await.status == 200
@@ -84,11 +84,11 @@ async fn a_private_api_is_served_by_configuration_alone_on_every_path() {
         .1
         .replace("pythia", "near")
         .replace("provider: oracle", &replicas);
-    let story = Story::new("private").with(&example).with(&near);
+    let story = TenantConfig::new("private").with(&example).with(&near);
     story.apply(&mesh);
 
     for (region, model) in [("eu", "near"), ("us", "near"), ("eu", "pythia")] {
-        let asking = Asking { client: mesh.client(), url: mesh.plain(region), key: story.key() };
+        let asking = DialectClient { client: mesh.client(), url: mesh.plain(region), key: story.key() };
         let served = async |words, more: Value| {
             until("it is served", async || {
                 Some(asking.saying(model, words, more.clone()).await).filter(|answer| answer.status == 200)
@@ -165,7 +165,12 @@ fn fixtures_hold_mappings_of_vectors_and_sound() {
 }
 
 /// Whole answers, and what the server was asked.
-async fn answers(mesh: &Mesh, server: &Foreign, asking: &Asking, (model, cost, path): (&str, u64, &str)) {
+async fn answers(
+    mesh: &Mesh,
+    server: &DialectServer,
+    asking: &DialectClient,
+    (model, cost, path): (&str, u64, &str),
+) {
     let answer = asking.chat(model, json!({"seed": 7})).await;
     let body = answer.json();
     assert_eq!(body["object"], "chat.completion", "{body}");
@@ -192,7 +197,7 @@ async fn answers(mesh: &Mesh, server: &Foreign, asking: &Asking, (model, cost, p
 }
 
 /// Streams: words, calls of tools, and one that breaks.
-async fn streams(mesh: &Mesh, asking: &Asking, (model, cost): (&str, u64)) {
+async fn streams(mesh: &Mesh, asking: &DialectClient, (model, cost): (&str, u64)) {
     let streams = json!({"stream": true});
     let answer = asking.chat(model, streams.clone()).await;
     let chunks = chunks(&answer);
@@ -219,7 +224,7 @@ async fn streams(mesh: &Mesh, asking: &Asking, (model, cost): (&str, u64)) {
 }
 
 /// The Responses API: a call of a function, its result answered as a stream, a stream that breaks, and stored state.
-async fn responds(mesh: &Mesh, asking: &Asking, (model, cost): (&str, u64)) {
+async fn responds(mesh: &Mesh, asking: &DialectClient, (model, cost): (&str, u64)) {
     let tools = json!([{"type": "function", "name": "weather"}]);
     let answer = asking.respond(json!({"model": model, "input": "hi", "tools": tools, "store": true})).await;
     assert_eq!(recorded(mesh, &answer).await["cost"], cost);
@@ -228,7 +233,7 @@ async fn responds(mesh: &Mesh, asking: &Asking, (model, cost): (&str, u64)) {
     let call = body["output"].as_array().unwrap().last().unwrap();
     assert_eq!([&call["arguments"], &body["tools"][0]["name"]], ["{\"city\":\"Köln\"}", "weather"], "{body}");
 
-    let last = |answer: &Answer| -> Value {
+    let last = |answer: &TestResponse| -> Value {
         serde_json::from_str(String::from_utf8_lossy(&answer.body).rsplit("data: ").next().unwrap()).unwrap()
     };
     let result = json!({"type": "function_call_output", "call_id": call["call_id"], "output": "sun"});
@@ -252,28 +257,28 @@ async fn responds(mesh: &Mesh, asking: &Asking, (model, cost): (&str, u64)) {
     );
 }
 
-struct Asking {
-    client: Client,
+struct DialectClient {
+    client: TestClient,
     url: String,
     key: String,
 }
 
-impl Asking {
-    async fn chat(&self, model: &str, more: Value) -> Answer {
+impl DialectClient {
+    async fn chat(&self, model: &str, more: Value) -> TestResponse {
         self.saying(model, "hi", more).await
     }
 
-    async fn saying(&self, model: &str, words: &str, more: Value) -> Answer {
+    async fn saying(&self, model: &str, words: &str, more: Value) -> TestResponse {
         let mut body = json!({"model": model, "messages": [{"role": "user", "content": words}]});
         body.as_object_mut().unwrap().extend(more.as_object().unwrap().clone());
         self.client.post(&self.url, "/v1/chat/completions", &self.key, body.to_string()).await.unwrap()
     }
 
-    async fn respond(&self, body: Value) -> Answer {
+    async fn respond(&self, body: Value) -> TestResponse {
         self.client.post(&self.url, "/v1/responses", &self.key, body.to_string()).await.unwrap()
     }
 
-    async fn embed(&self, model: &str) -> Answer {
+    async fn embed(&self, model: &str) -> TestResponse {
         let body = json!({"model": model, "input": ["a", "b"]}).to_string();
         self.client.post(&self.url, "/v1/embeddings", &self.key, body).await.unwrap()
     }
@@ -287,7 +292,7 @@ fn tools() -> Value {
 }
 
 /// The chunks of a stream that ended well.
-fn chunks(answer: &Answer) -> Vec<Value> {
+fn chunks(answer: &TestResponse) -> Vec<Value> {
     let stream = String::from_utf8(answer.body.to_vec()).unwrap();
     assert!(answer.status == 200 && stream.trim_end().ends_with("data: [DONE]"), "{stream}");
     let payloads = stream.lines().filter_map(|line| line.strip_prefix("data: "));
@@ -302,7 +307,7 @@ fn text(chunks: &[Value]) -> String {
 }
 
 /// What the edge in Europe wrote of a call.
-async fn recorded(mesh: &Mesh, answer: &Answer) -> Value {
+async fn recorded(mesh: &Mesh, answer: &TestResponse) -> Value {
     assert_eq!(answer.status, 200, "{answer:?}");
     until("the record is written", async || {
         let request = answer.headers["x-request-id"].to_str().unwrap();

@@ -6,9 +6,9 @@
 use std::path::PathBuf;
 
 use serde_json::{Value, json};
-use tests::client::{Answer, post};
-use tests::configure::Story;
-use tests::faulty::{Fault, Faulty};
+use tests::client::{TestResponse, post};
+use tests::configure::TenantConfig;
+use tests::faulty::{FaultyUpstream, UpstreamFault};
 use tests::mesh::{Mesh, kill, text_so_far};
 use tests::until::until;
 
@@ -17,9 +17,9 @@ const MODEL: &str = "price: {input: 1, output: 2}, context: 8192, output_cap: 64
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn named_regions_call_a_provider_while_central_is_down_also_after_a_restart() {
-    let (mut mesh, provider) = (Mesh::start(env!("CARGO_BIN_EXE_node")), Faulty::start().await);
+    let (mut mesh, provider) = (Mesh::start(env!("CARGO_BIN_EXE_node")), FaultyUpstream::start().await);
     let config = |direct: &str, credential: &str| {
-        Story::new(TENANT).with(&format!(
+        TenantConfig::new(TENANT).with(&format!(
             "providers: [{{name: vendor, base_url: \"{}\", direct: [{direct}], keys: [{{name: main{credential}}}]}}]\n\
              models: [{{name: m, {MODEL}, provider: vendor}}]",
             provider.url()
@@ -51,7 +51,7 @@ async fn named_regions_call_a_provider_while_central_is_down_also_after_a_restar
     config("eu", ", credential: sk-canary-second").apply(&mesh);
     until("the rotation in eu", async || (text_so_far(&sealed_file(&mesh, "eu")) != before).then_some(()))
         .await;
-    provider.set_for("sk-canary-first", Fault::Status401);
+    provider.set_for("sk-canary-first", UpstreamFault::Status401);
 
     kill_central(&mesh);
     until_served(&mesh, "eu", "direct").await;
@@ -69,13 +69,13 @@ async fn named_regions_call_a_provider_while_central_is_down_also_after_a_restar
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_central_node_restarted_alone_relays_with_the_last_committed_configuration() {
-    let (mut mesh, provider) = (Mesh::start(env!("CARGO_BIN_EXE_node")), Faulty::start().await);
+    let (mut mesh, provider) = (Mesh::start(env!("CARGO_BIN_EXE_node")), FaultyUpstream::start().await);
     let config = format!(
         "providers: [{{name: vendor, base_url: \"{}\", credential: sk-canary}}]\n\
          models: [{{name: m, {MODEL}, provider: vendor}}]",
         provider.url()
     );
-    Story::new(TENANT).with(&config).apply(&mesh);
+    TenantConfig::new(TENANT).with(&config).apply(&mesh);
     // A call would leave a receipt, whose log entry would record the commit as well.
     runtime::Host::real().sleep(std::time::Duration::from_millis(1_500)).await;
     kill_central(&mesh);
@@ -86,10 +86,10 @@ async fn a_central_node_restarted_alone_relays_with_the_last_committed_configura
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_replica_gets_its_credential_which_stays_in_its_region_and_at_its_origin() {
     let mesh = Mesh::start(env!("CARGO_BIN_EXE_node"));
-    let (server, elsewhere) = (Faulty::start().await, Faulty::start().await);
+    let (server, elsewhere) = (FaultyUpstream::start().await, FaultyUpstream::start().await);
     let config = |url: String, more: &str| {
         let replica = format!("{{name: a, region: eu, url: \"{url}\"{more}}}");
-        Story::new(TENANT).with(&format!("models: [{{name: m, {MODEL}, replicas: [{replica}]}}]"))
+        TenantConfig::new(TENANT).with(&format!("models: [{{name: m, {MODEL}, replicas: [{replica}]}}]"))
     };
     config(server.url(), ", credential: sk-canary-first").apply(&mesh);
     until_served(&mesh, "eu", "local").await;
@@ -113,9 +113,9 @@ async fn a_replica_gets_its_credential_which_stays_in_its_region_and_at_its_orig
     until("the withdrawal", async || (!sealed_file(&mesh, "eu").exists()).then_some(())).await;
 }
 
-async fn call(mesh: &Mesh, region: &str) -> Option<Answer> {
+async fn call(mesh: &Mesh, region: &str) -> Option<TestResponse> {
     let body = json!({"model": "m", "max_tokens": 4, "messages": [{"role": "user", "content": "hi"}]});
-    let request = post("/v1/chat/completions?debug=true", &Story::new(TENANT).key(), body.to_string());
+    let request = post("/v1/chat/completions?debug=true", &TenantConfig::new(TENANT).key(), body.to_string());
     mesh.client().ask(&mesh.plain(region), request).await.ok()
 }
 

@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use runtime::Host;
 use serde_json::{Value, json};
-use tests::client::Answer;
-use tests::configure::Story;
+use tests::client::TestResponse;
+use tests::configure::TenantConfig;
 use tests::mesh::{self, Mesh};
 
 /// What a call costs, in nano-dollars: its hold is its charge.
@@ -23,11 +23,11 @@ async fn edges_start_without_central_and_the_newest_of_one_name_serves() {
         "models: [{{name: cent, price: {{input: 0, output: 0, call: 0.01}}, context: 8192, output_cap: 64, \
          replicas: [{{name: a, region: eu, url: \"{eu}\"}}, {{name: b, region: us, url: \"{us}\"}}]}}]"
     );
-    let strict = Story::new("strict").with(&model).with(
+    let strict = TenantConfig::new("strict").with(&model).with(
         "budgets: [{name: strict, key: strict-key, unit: usd, window: total, limit: 50, horizon_ms: 3000}]",
     );
     strict.apply(&mesh);
-    let free = Story::new("free");
+    let free = TenantConfig::new("free");
     free.apply(&mesh);
     let mut callers = Callers { strict, free, paid: 0 };
 
@@ -96,13 +96,13 @@ async fn until<T>(what: &str, mut look: impl FnMut() -> Option<T>) -> T {
 
 struct Callers {
     /// Under a strict budget, and under none.
-    strict: Story,
-    free: Story,
+    strict: TenantConfig,
+    free: TenantConfig,
     paid: u64,
 }
 
 impl Callers {
-    async fn ask(&self, mesh: &Mesh, url: &str, story: &Story) -> Option<Answer> {
+    async fn ask(&self, mesh: &Mesh, url: &str, story: &TenantConfig) -> Option<TestResponse> {
         let body = json!({"model": "cent", "messages": [{"role": "user", "content": "One word, please."}]});
         mesh.client().post(url, "/v1/chat/completions", &story.key(), body.to_string()).await.ok()
     }

@@ -8,15 +8,15 @@ use std::fmt::Write as _;
 
 use futures_util::future::join_all;
 use serde_json::json;
-use tests::client::{Answer, Client, get, post};
-use tests::configure::Story;
-use tests::faulty::{Fault, Faulty};
+use tests::client::{TestClient, TestResponse, get, post};
+use tests::configure::TenantConfig;
+use tests::faulty::{FaultyUpstream, UpstreamFault};
 use tests::mesh::Mesh;
 use tests::until::until;
 
 /// How a call ends.
 #[derive(Clone, Copy, Debug)]
-enum Expected {
+enum ExpectedOutcome {
     /// With the whole answer.
     Whole,
     /// With a status and a code.
@@ -25,28 +25,32 @@ enum Expected {
     Broken(&'static str),
 }
 
-use Expected::{Broken, Refused, Whole};
+use ExpectedOutcome::{Broken, Refused, Whole};
 
 /// What a call comes to under each fault, whole and streamed.
-const TABLE: [(Fault, Expected, Expected); 14] = [
-    (Fault::None, Whole, Whole),
-    (Fault::Empty, Whole, Whole),
-    (Fault::Status500, Refused(502, "upstream_error"), Refused(502, "upstream_error")),
-    (Fault::Status429, Refused(429, "upstream_rate_limited"), Refused(429, "upstream_rate_limited")),
-    (Fault::RetryAfter, Refused(429, "upstream_rate_limited"), Refused(429, "upstream_rate_limited")),
-    (Fault::ErrorIn200, Refused(502, "upstream_error"), Refused(502, "upstream_error")),
-    (Fault::Html, Refused(502, "upstream_invalid_response"), Refused(502, "upstream_invalid_response")),
-    (Fault::HalfJson, Refused(502, "upstream_invalid_response"), Broken("upstream_invalid_response")),
+const TABLE: [(UpstreamFault, ExpectedOutcome, ExpectedOutcome); 14] = [
+    (UpstreamFault::None, Whole, Whole),
+    (UpstreamFault::Empty, Whole, Whole),
+    (UpstreamFault::Status500, Refused(502, "upstream_error"), Refused(502, "upstream_error")),
+    (UpstreamFault::Status429, Refused(429, "upstream_rate_limited"), Refused(429, "upstream_rate_limited")),
+    (UpstreamFault::RetryAfter, Refused(429, "upstream_rate_limited"), Refused(429, "upstream_rate_limited")),
+    (UpstreamFault::ErrorIn200, Refused(502, "upstream_error"), Refused(502, "upstream_error")),
     (
-        Fault::EndlessHeaders,
+        UpstreamFault::Html,
         Refused(502, "upstream_invalid_response"),
         Refused(502, "upstream_invalid_response"),
     ),
-    (Fault::Drop, Refused(502, "upstream_unreachable"), Broken("upstream_cut")),
-    (Fault::DropAtOnce, Refused(502, "upstream_unreachable"), Refused(502, "upstream_unreachable")),
-    (Fault::Silent, Refused(504, "upstream_timeout"), Refused(504, "upstream_timeout")),
-    (Fault::SilentBody, Refused(504, "upstream_timeout"), Refused(504, "upstream_timeout")),
-    (Fault::SlowDrip, Refused(504, "upstream_timeout"), Refused(504, "upstream_timeout")),
+    (UpstreamFault::HalfJson, Refused(502, "upstream_invalid_response"), Broken("upstream_invalid_response")),
+    (
+        UpstreamFault::EndlessHeaders,
+        Refused(502, "upstream_invalid_response"),
+        Refused(502, "upstream_invalid_response"),
+    ),
+    (UpstreamFault::Drop, Refused(502, "upstream_unreachable"), Broken("upstream_cut")),
+    (UpstreamFault::DropAtOnce, Refused(502, "upstream_unreachable"), Refused(502, "upstream_unreachable")),
+    (UpstreamFault::Silent, Refused(504, "upstream_timeout"), Refused(504, "upstream_timeout")),
+    (UpstreamFault::SilentBody, Refused(504, "upstream_timeout"), Refused(504, "upstream_timeout")),
+    (UpstreamFault::SlowDrip, Refused(504, "upstream_timeout"), Refused(504, "upstream_timeout")),
 ];
 
 const PATHS: [(&str, &str); 3] = [("near", "local"), ("far", "peer:ap"), ("provided", "relay")];
@@ -54,8 +58,8 @@ const PATHS: [(&str, &str); 3] = [("near", "local"), ("far", "peer:ap"), ("provi
 #[tokio::test]
 async fn every_fault_of_an_upstream_comes_to_the_same_end_by_every_path() {
     let mesh = Mesh::start(env!("CARGO_BIN_EXE_node"));
-    let faulty = Faulty::start().await;
-    let story = Story::new("faults").with(&catalog(&faulty.url()));
+    let faulty = FaultyUpstream::start().await;
+    let story = TenantConfig::new("faults").with(&catalog(&faulty.url()));
     story.apply(&mesh);
     let (client, url, key) = (mesh.client(), mesh.url("eu"), story.key());
     until("the models at the edge", async || {
@@ -119,7 +123,7 @@ fn catalog(url: &str) -> String {
     yaml
 }
 
-async fn ask(client: &Client, url: &str, key: &str, model: &str, stream: bool) -> Answer {
+async fn ask(client: &TestClient, url: &str, key: &str, model: &str, stream: bool) -> TestResponse {
     let body =
         json!({"model": model, "stream": stream, "messages": [{"role": "user", "content": "How are you?"}]});
     let mut request = post("/v1/chat/completions", key, body.to_string());
@@ -128,7 +132,7 @@ async fn ask(client: &Client, url: &str, key: &str, model: &str, stream: bool) -
 }
 
 /// What is wrong with an answer, if anything is.
-fn wrong(answer: &Answer, fault: Fault, expected: Expected) -> Option<String> {
+fn wrong(answer: &TestResponse, fault: UpstreamFault, expected: ExpectedOutcome) -> Option<String> {
     let (status, text) = (answer.status.as_u16(), String::from_utf8_lossy(&answer.body));
     let named = answer.headers["x-request-id"].to_str().unwrap().starts_with("req_");
     let wait = answer.headers.get("retry-after").map(|wait| wait.to_str().unwrap());
@@ -143,6 +147,6 @@ fn wrong(answer: &Answer, fault: Fault, expected: Expected) -> Option<String> {
                 && !text.contains("\"stop\"")
         }
     };
-    let waits = fault != Fault::RetryAfter || wait == Some("7");
+    let waits = fault != UpstreamFault::RetryAfter || wait == Some("7");
     (!(named && as_said && waits)).then(|| format!("not {expected:?} but {status}, wait {wait:?}: {text}"))
 }

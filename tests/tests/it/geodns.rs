@@ -7,7 +7,7 @@ use runtime::Host;
 use tests::mesh::{self, Mesh};
 use tests::until::until;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
-use zone::testing::{Told, ZONE, query};
+use zone::testing::{ParsedDnsResponse, ZONE, query};
 
 const EU: &str = "192.0.2.1";
 const US: &str = "192.0.2.2";
@@ -94,7 +94,7 @@ async fn answers(port: u16, name: &str, addresses: &[&str]) {
         stream.write_all(&query).await.ok()?;
         let mut answer = vec![0; stream.read_u16().await.ok()?.into()];
         stream.read_exact(&mut answer).await.ok()?;
-        (Told::read(&answer)?.addresses == addresses).then_some(())
+        (ParsedDnsResponse::read(&answer)?.addresses == addresses).then_some(())
     })
     .await;
 }

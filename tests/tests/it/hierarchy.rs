@@ -5,16 +5,16 @@
 
 use runtime::Host;
 use serde_json::{Value, json};
-use tests::client::{Answer, post};
-use tests::configure::Story;
-use tests::faulty::Faulty;
+use tests::client::{TestResponse, post};
+use tests::configure::TenantConfig;
+use tests::faulty::FaultyUpstream;
 use tests::mesh::Mesh;
 use tests::until::until;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn every_level_pays_and_the_first_that_cannot_is_named() {
     let mesh = Mesh::start(env!("CARGO_BIN_EXE_node"));
-    let story = Story::new("levels")
+    let story = TenantConfig::new("levels")
         .with(&format!("models:\n{}{}", model(&mesh, "dear"), model(&mesh, "cheap")))
         .with("groups: [{name: precious, models: [dear]}]")
         .with("routes: [{name: either, strategy: ordered, targets: [dear, cheap]}]")
@@ -27,7 +27,7 @@ async fn every_level_pays_and_the_first_that_cannot_is_named() {
   - {name: levels-rolling, tenant: levels, scenario: rolls, unit: requests, window: rolling 1h, limit: 10}",
         );
     story.apply(&mesh);
-    let asking = Asking { mesh: &mesh, key: story.key() };
+    let asking = BudgetClient { mesh: &mesh, key: story.key() };
     until("the edge knows the models", async || (asking.call(None).await.status == 200).then_some(())).await;
 
     // The first was the call above, by the dear model, whose budget pays for two more.
@@ -101,12 +101,12 @@ async fn every_level_pays_and_the_first_that_cannot_is_named() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn each_user_of_an_application_has_the_whole_limit() {
     let mesh = Mesh::start(env!("CARGO_BIN_EXE_node"));
-    let story = Story::new("users")
+    let story = TenantConfig::new("users")
         .with(&format!("models:\n{}", model(&mesh, "cheap")))
         .with("routes: [{name: either, strategy: ordered, targets: [cheap]}]")
         .with("budgets: [{name: users-each, tenant: users, app: app, each: user, unit: requests, window: total, limit: 3}]");
     story.apply(&mesh);
-    let asking = Asking { mesh: &mesh, key: story.key() };
+    let asking = BudgetClient { mesh: &mesh, key: story.key() };
     until("the edge knows the models", async || (asking.of(None).await == 200).then_some(())).await;
     for user in ["ann", "bob", "Ann"] {
         let mut answered = Vec::new();
@@ -150,7 +150,7 @@ async fn each_user_of_an_application_has_the_whole_limit() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_soft_budget_warns_then_makes_calls_cheaper_then_refuses() {
     let mesh = Mesh::start(env!("CARGO_BIN_EXE_node"));
-    let story = Story::new("soft")
+    let story = TenantConfig::new("soft")
         .with(&format!("models:\n{}{}", model_at(&mesh, "dear", "0.02"), model(&mesh, "cheap")))
         .with("routes: [{name: either, strategy: ordered, targets: [dear, cheap]}]")
         .with(
@@ -168,7 +168,7 @@ async fn a_soft_budget_warns_then_makes_calls_cheaper_then_refuses() {
       - {at: 1.5, do: refuse}",
         );
     story.apply(&mesh);
-    let asking = Asking { mesh: &mesh, key: story.key() };
+    let asking = BudgetClient { mesh: &mesh, key: story.key() };
     until("the edge knows the models", async || (asking.call(None).await.status == 200).then_some(())).await;
 
     let (mut served, mut seen) = (1, Vec::new());
@@ -214,8 +214,8 @@ async fn a_soft_budget_warns_then_makes_calls_cheaper_then_refuses() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn b103_a_providers_limits_are_held_over_all_edges() {
     let mesh = Mesh::start(env!("CARGO_BIN_EXE_node"));
-    let provider = Faulty::start().await;
-    let story = Story::new("account")
+    let provider = FaultyUpstream::start().await;
+    let story = TenantConfig::new("account")
         .with(&format!(
             "providers: [{{name: shared, base_url: \"{}\", credential: sk-shared, limits: {{requests_per_min: 30}}}}]",
             provider.url()
@@ -262,8 +262,8 @@ async fn b103_a_providers_limits_are_held_over_all_edges() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_threshold_turns_features_off_and_refuses_what_cannot_do_without() {
     let mesh = Mesh::start(env!("CARGO_BIN_EXE_node"));
-    let server = Faulty::start().await;
-    let story = Story::new("plain")
+    let server = FaultyUpstream::start().await;
+    let story = TenantConfig::new("plain")
         .with(&format!(
             "models: [{{name: either, price: {{input: 0, output: 0}}, context: 8192, output_cap: 64, replicas: [{{name: a, region: eu, url: \"{}\"}}]}}]",
             server.url()
@@ -318,14 +318,14 @@ async fn a_threshold_turns_features_off_and_refuses_what_cannot_do_without() {
     assert!(record["features_off"].as_array().is_none_or(Vec::is_empty), "{record}");
 }
 
-struct Asking<'a> {
+struct BudgetClient<'a> {
     mesh: &'a Mesh,
     key: String,
 }
 
-impl Asking<'_> {
+impl BudgetClient<'_> {
     /// Calls in a scenario.
-    async fn call(&self, scenario: Option<&str>) -> Answer {
+    async fn call(&self, scenario: Option<&str>) -> TestResponse {
         self.saying("x-portolan-scenario", scenario).await
     }
 
@@ -335,7 +335,7 @@ impl Asking<'_> {
     }
 
     /// Calls as SDKs do: a 503 says that nothing was spent and when to come back.
-    async fn saying(&self, header: &'static str, value: Option<&str>) -> Answer {
+    async fn saying(&self, header: &'static str, value: Option<&str>) -> TestResponse {
         let body = json!({"model": "either", "messages": [{"role": "user", "content": "One word, please."}]});
         let mut request = post("/v1/chat/completions", &self.key, body.to_string());
         request.headers_mut().insert("x-portolan-debug", "true".parse().unwrap());
@@ -357,18 +357,18 @@ impl Asking<'_> {
     }
 }
 
-fn by(answer: &Answer) -> String {
+fn by(answer: &TestResponse) -> String {
     let told: Value = serde_json::from_slice(answer.headers["x-portolan-debug"].as_bytes()).unwrap();
     told["model"].as_str().unwrap_or_default().to_owned()
 }
 
 /// What operators are told of a refused call.
-fn explained(mesh: &Mesh, refused: &Answer) -> Value {
+fn explained(mesh: &Mesh, refused: &TestResponse) -> Value {
     serde_json::from_str(&mesh.operate(&["explain-refusal", &request(refused), "--json"]).unwrap()).unwrap()
 }
 
 /// What the edge in Europe wrote of a call.
-async fn recorded(mesh: &Mesh, answer: &Answer) -> Value {
+async fn recorded(mesh: &Mesh, answer: &TestResponse) -> Value {
     let records = mesh.dir().join("mesh/records/edge-eu/calls-0.jsonl");
     until("the record is written", async || {
         let text = tests::mesh::text_so_far(&records);
@@ -378,11 +378,11 @@ async fn recorded(mesh: &Mesh, answer: &Answer) -> Value {
     .await
 }
 
-fn request(answer: &Answer) -> String {
+fn request(answer: &TestResponse) -> String {
     answer.headers["x-request-id"].to_str().unwrap().to_owned()
 }
 
-fn said(answer: &Answer) -> String {
+fn said(answer: &TestResponse) -> String {
     answer.json()["error"]["message"].as_str().unwrap_or_default().to_owned()
 }
 

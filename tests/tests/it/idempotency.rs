@@ -9,9 +9,9 @@ use futures_util::future::join_all;
 use http::{Request, StatusCode};
 use http_body_util::{BodyExt as _, Full};
 use serde_json::{Value, json};
-use tests::client::{Answer, get, post};
-use tests::configure::Story;
-use tests::faulty::{Fault, Faulty};
+use tests::client::{TestResponse, get, post};
+use tests::configure::TenantConfig;
+use tests::faulty::{FaultyUpstream, UpstreamFault};
 use tests::mesh::{Mesh, kill, rewrite};
 use tests::until::until;
 
@@ -23,7 +23,7 @@ const LENIENT: &str = "sk-of-the-lenient-0123456789abcdef";
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_key_makes_one_call_and_one_charge_at_any_edge() {
-    let (mesh, server) = (Mesh::start(env!("CARGO_BIN_EXE_node")), Faulty::start().await);
+    let (mesh, server) = (Mesh::start(env!("CARGO_BIN_EXE_node")), FaultyUpstream::start().await);
     let secret = configure(&mesh, &server).await;
 
     let first = raced_and_replayed(&mesh, &server, &secret).await;
@@ -44,7 +44,7 @@ async fn a_key_makes_one_call_and_one_charge_at_any_edge() {
     assert_eq!(server.calls(), 1);
     charged_once(&mesh, &first).await;
 
-    server.set(Fault::None);
+    server.set(UpstreamFault::None);
     assert!(!is_replay(&ask(&mesh, "eu", chat(LENIENT, "raced", "once", true)).await), "keys are per tenant");
     assert_eq!(
         refusal(&ask(&mesh, "us", chat(&secret, "freed", "none", false)).await),
@@ -57,8 +57,8 @@ async fn a_key_makes_one_call_and_one_charge_at_any_edge() {
 }
 
 /// Gives the id of the request that won.
-async fn raced_and_replayed(mesh: &Mesh, server: &Faulty, secret: &str) -> String {
-    server.set(Fault::Held);
+async fn raced_and_replayed(mesh: &Mesh, server: &FaultyUpstream, secret: &str) -> String {
+    server.set(UpstreamFault::Held);
     let request = || chat(secret, "raced", "once", true);
     let open = async |region| mesh.client().open(&mesh.plain(region), request()).await.unwrap();
     let mut heads = join_all(REGIONS.map(open)).await;
@@ -87,11 +87,11 @@ async fn charged_once(mesh: &Mesh, request: &str) {
 }
 
 /// It stands in for a failure: a prompt retry at another edge is made anew.
-async fn an_old_answer_uses_no_key(mesh: &Mesh, server: &Faulty, secret: &str) {
+async fn an_old_answer_uses_no_key(mesh: &Mesh, server: &FaultyUpstream, secret: &str) {
     assert!(!is_replay(&ask(mesh, "eu", chat(secret, "kept", "lasting", false)).await));
-    server.set(Fault::Status500);
+    server.set(UpstreamFault::Status500);
     let old = ask(mesh, "eu", chat(secret, "stood-in", "lasting", false)).await;
-    server.set(Fault::None);
+    server.set(UpstreamFault::None);
     let anew = ask(mesh, "us", chat(secret, "stood-in", "lasting", false)).await;
     assert_eq!(old.headers["x-portolan-fallback"], "cached");
     assert!(!is_replay(&anew) && !anew.headers.contains_key("x-portolan-fallback"));
@@ -113,8 +113,8 @@ async fn without_central(mesh: &Mesh, secret: &str) {
 }
 
 /// Gives the tenant's API key, once every edge knows everything.
-async fn configure(mesh: &Mesh, server: &Faulty) -> String {
-    let story = Story::new("once").with(&format!(
+async fn configure(mesh: &Mesh, server: &FaultyUpstream) -> String {
+    let story = TenantConfig::new("once").with(&format!(
         "models: [{{name: once, price: {{input: 0, output: 0, call: 0.01}}, replicas: [{{name: a, region: eu, url: \"{}\"}}]}}]",
         server.url()
     )).with("routes: [{name: lasting, targets: [once], stale_if_error_s: 600}]");
@@ -143,17 +143,17 @@ fn chat(secret: &str, key: &str, model: &str, stream: bool) -> Request<Full<Byte
     request
 }
 
-async fn ask(mesh: &Mesh, region: &str, request: Request<Full<Bytes>>) -> Answer {
+async fn ask(mesh: &Mesh, region: &str, request: Request<Full<Bytes>>) -> TestResponse {
     mesh.client().ask(&mesh.plain(region), request).await.unwrap()
 }
 
 /// Of an answer that must be a success.
 #[track_caller]
-fn is_replay(answer: &Answer) -> bool {
+fn is_replay(answer: &TestResponse) -> bool {
     assert_eq!(answer.status, StatusCode::OK, "{answer:?}");
     answer.headers.get("idempotent-replayed").is_some_and(|value| value == "true")
 }
 
-fn refusal(answer: &Answer) -> String {
+fn refusal(answer: &TestResponse) -> String {
     format!("{} {}", answer.status.as_u16(), answer.code())
 }

@@ -3,8 +3,8 @@
 
 use serde_json::{Value, json};
 use tests::client::get;
-use tests::configure::Story;
-use tests::faulty::{Fault, Faulty};
+use tests::configure::TenantConfig;
+use tests::faulty::{FaultyUpstream, UpstreamFault};
 use tests::mesh::Mesh;
 use tests::until::until;
 
@@ -13,10 +13,10 @@ const CALLS: u64 = 60;
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn no_call_fails_for_a_key_and_usage_tells_which_key_served() {
     let mesh = Mesh::start(env!("CARGO_BIN_EXE_node"));
-    let provider = Faulty::start().await;
-    provider.set_for("sk-canary-revoked", Fault::Status401);
-    provider.set_for("sk-canary-limited", Fault::RetryAfter);
-    let story = Story::new("pooled").with(&catalog(&provider.url(), "sk-canary-revoked"));
+    let provider = FaultyUpstream::start().await;
+    provider.set_for("sk-canary-revoked", UpstreamFault::Status401);
+    provider.set_for("sk-canary-limited", UpstreamFault::RetryAfter);
+    let story = TenantConfig::new("pooled").with(&catalog(&provider.url(), "sk-canary-revoked"));
     story.apply(&mesh);
     let (client, url, key) = (mesh.client(), mesh.url("eu"), story.key());
     until("the model at the edge", async || {
@@ -70,7 +70,7 @@ async fn no_call_fails_for_a_key_and_usage_tells_which_key_served() {
     assert!(shown.iter().all(|text| !text.contains("canary")), "{shown:?}");
 
     // A new credential of one key, the others' left out: it serves at once, and they still do.
-    let renewed = Story::new("pooled").with(&catalog(&provider.url(), "sk-canary-new"));
+    let renewed = TenantConfig::new("pooled").with(&catalog(&provider.url(), "sk-canary-new"));
     renewed.apply(&mesh);
     until("a call with the new credential", async || {
         let ask =

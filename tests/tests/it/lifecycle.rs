@@ -15,9 +15,9 @@ use http_body_util::{BodyExt as _, Full};
 use hyper::body::Incoming;
 use runtime::Host;
 use serde_json::{Value, json};
-use tests::client::{Answer, get, post};
-use tests::configure::Story;
-use tests::faulty::{Fault, Faulty};
+use tests::client::{TestResponse, get, post};
+use tests::configure::TenantConfig;
+use tests::faulty::{FaultyUpstream, UpstreamFault};
 use tests::mesh::Mesh;
 use tests::until::until;
 
@@ -26,7 +26,7 @@ const REGIONS: [&str; 3] = ["eu", "us", "ap"];
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_edge_that_is_told_to_stop_ends_its_streams_and_others_take_new_calls() {
     let mesh = Mesh::start(env!("CARGO_BIN_EXE_node"));
-    let lives = Lives::prepare(mesh).await;
+    let lives = ShutdownFixture::prepare(mesh).await;
     let (_told, own) = lives.stream("eu", "held").await;
     let (told, forwarded) = lives.stream("ap", "held").await;
     assert_eq!(told["served_by"], "peer:eu");
@@ -54,7 +54,7 @@ async fn an_edge_that_is_told_to_stop_ends_its_streams_and_others_take_new_calls
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_leader_that_is_told_to_stop_ends_what_it_relays_and_others_lead_and_relay() {
-    let lives = Lives::prepare(Mesh::start(env!("CARGO_BIN_EXE_node"))).await;
+    let lives = ShutdownFixture::prepare(Mesh::start(env!("CARGO_BIN_EXE_node"))).await;
     let (told, stream) = lives.stream("eu", "held-relayed").await;
     let relay = told["served_by"].as_str().unwrap().strip_prefix("relay:").unwrap();
     let mesh = &lives.mesh;
@@ -131,21 +131,21 @@ async fn an_edge_whose_logs_nobody_reads_serves_stops_and_fails() {
 }
 
 /// A mesh with models whose streams end when the test says so.
-struct Lives {
+struct ShutdownFixture {
     mesh: Mesh,
     key: String,
-    held: Faulty,
+    held: FaultyUpstream,
 }
 
-impl Lives {
+impl ShutdownFixture {
     async fn prepare(mesh: Mesh) -> Self {
-        let held = Faulty::start().await;
-        held.set(Fault::Held);
+        let held = FaultyUpstream::start().await;
+        held.set(UpstreamFault::Held);
         let demo =
             |region: &str| mesh.facts.demo.iter().find(|demo| demo.region == region).unwrap().url.clone();
         let (eu, us, url) = (demo("eu"), demo("us"), held.url());
         let sizes = "price: {input: 1, output: 2}, context: 8192, output_cap: 64";
-        let story = Story::new("lifecycle").with(&format!(
+        let story = TenantConfig::new("lifecycle").with(&format!(
             "providers: [{{name: held, base_url: \"{url}\"}}]\n\
              models:\n\
              - {{name: held, {sizes}, replicas: [{{name: a, region: eu, url: \"{url}\"}}]}}\n\
@@ -178,7 +178,7 @@ impl Lives {
         (told(&head.headers), body)
     }
 
-    async fn call(&self, region: &str, model: &str) -> Answer {
+    async fn call(&self, region: &str, model: &str) -> TestResponse {
         self.mesh.client().ask(&self.mesh.plain(region), self.ask(model, false)).await.unwrap()
     }
 

@@ -5,8 +5,8 @@
 use runtime::{Host, Task};
 use serde_json::{Value, json};
 use tests::client::{get, post};
-use tests::configure::Story;
-use tests::faulty::{Fault, Faulty};
+use tests::configure::TenantConfig;
+use tests::faulty::{FaultyUpstream, UpstreamFault};
 use tests::mesh::Mesh;
 use tests::until::until;
 
@@ -15,7 +15,7 @@ const MANY: usize = 8;
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_tenant_with_many_waiting_calls_leaves_another_edges_tenant_its_turns() {
     let mesh = Mesh::start(env!("CARGO_BIN_EXE_node"));
-    let line = Line::prepare(&mesh).await;
+    let line = QueueFixture::prepare(&mesh).await;
     let first = until("the only place is taken", async || {
         let ask = post("/v1/chat/completions", &line.many.key(), line.ask("first", true));
         let answer = mesh.client().open(&mesh.plain("us"), ask).await.ok()?;
@@ -46,24 +46,24 @@ async fn a_tenant_with_many_waiting_calls_leaves_another_edges_tenant_its_turns(
 }
 
 /// A model with one server in Europe that takes one call at a time.
-struct Line<'a> {
+struct QueueFixture<'a> {
     mesh: &'a Mesh,
     host: Host,
-    server: Faulty,
-    many: Story,
-    few: Story,
+    server: FaultyUpstream,
+    many: TenantConfig,
+    few: TenantConfig,
 }
 
-impl<'a> Line<'a> {
+impl<'a> QueueFixture<'a> {
     async fn prepare(mesh: &'a Mesh) -> Self {
-        let server = Faulty::start().await;
-        server.set(Fault::Held);
+        let server = FaultyUpstream::start().await;
+        server.set(UpstreamFault::Held);
         let model = format!(
             "models: [{{name: narrow, price: {{input: 0, output: 0}}, context: 8192, output_cap: 64, \
              replicas: [{{name: a, region: eu, url: \"{}\", concurrency: 1}}]}}]",
             server.url()
         );
-        let (many, few) = (Story::new("many").with(&model), Story::new("few"));
+        let (many, few) = (TenantConfig::new("many").with(&model), TenantConfig::new("few"));
         for story in [&many, &few] {
             story.apply(mesh);
         }
@@ -84,7 +84,7 @@ impl<'a> Line<'a> {
         json!({"model": "narrow", "stream": stream, "user": user, "messages": messages}).to_string()
     }
 
-    fn call(&self, region: &str, story: &Story, user: &str) -> Task<u16> {
+    fn call(&self, region: &str, story: &TenantConfig, user: &str) -> Task<u16> {
         let (client, url) = (self.mesh.client(), self.mesh.plain(region));
         let (key, ask) = (story.key(), self.ask(user, false));
         self.host.spawn("caller", async move {

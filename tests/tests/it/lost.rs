@@ -5,7 +5,7 @@
 #![expect(clippy::indexing_slicing, reason = "a missing field is the test's failure")]
 
 use serde_json::{Value, json};
-use tests::configure::Story;
+use tests::configure::TenantConfig;
 use tests::mesh::{self, Mesh};
 use tests::until::until;
 
@@ -23,7 +23,7 @@ async fn a_lost_edge_is_written_off_and_settles_when_it_comes_back() {
         url("eu"),
         url("us")
     );
-    let story = Story::new("lost")
+    let story = TenantConfig::new("lost")
         .with(&models)
         .with("budgets: [{name: lost, key: lost-key, unit: usd, window: total, limit: 0.60}]");
     story.apply(&mesh);
@@ -106,7 +106,7 @@ async fn corrected(mesh: &Mesh, paid: u64) {
     assert!(mesh.operate(&["budgets"]).unwrap().contains("key lost-key"));
 }
 
-async fn pay(mesh: &Mesh, story: &Story, region: &str) -> u16 {
+async fn pay(mesh: &Mesh, story: &TenantConfig, region: &str) -> u16 {
     let body = json!({"model": "cent", "messages": [{"role": "user", "content": "One word, please."}]});
     let answer =
         mesh.client().post(&mesh.plain(region), "/v1/chat/completions", &story.key(), body.to_string()).await;

@@ -5,7 +5,7 @@
 #![expect(clippy::indexing_slicing, reason = "a missing field is the test's failure")]
 
 use serde_json::Value;
-use tests::configure::Story;
+use tests::configure::TenantConfig;
 use tests::mesh::{Mesh, kill};
 use tests::until::until;
 
@@ -83,7 +83,7 @@ fn voters(mesh: &Mesh) -> Vec<u64> {
 }
 
 fn writes_are_taken(mesh: &Mesh, name: &str) {
-    Story::new(name).apply(mesh);
+    TenantConfig::new(name).apply(mesh);
     let got = mesh.operate(&["get", "tenants", name]).unwrap();
     assert!(got.contains(name), "{got}");
 }

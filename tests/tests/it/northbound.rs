@@ -7,19 +7,19 @@
 use http::Request;
 use http_body_util::Full;
 use serde_json::{Value, json};
-use tests::client::{Answer, Client, get};
-use tests::configure::Story;
+use tests::client::{TestClient, TestResponse, get};
+use tests::configure::TenantConfig;
 use tests::mesh::Mesh;
 use tests::until::until;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn callers_of_other_apis_are_answered_in_theirs_from_everywhere() {
     let mesh = Mesh::start(env!("CARGO_BIN_EXE_node"));
-    let story = Story::new("northbound")
+    let story = TenantConfig::new("northbound")
         .with(&models(&mesh))
         .with("budgets: [{name: northbound, key: northbound-key, unit: usd, window: total, limit: 100}]");
     story.apply(&mesh);
-    let caller = Caller { client: mesh.client(), key: story.key() };
+    let caller = NorthboundClient { client: mesh.client(), key: story.key() };
     let us = mesh.url("us");
     until("the models", async || {
         let answer = caller.client.ask(&us, get("/v1beta/models", &caller.key)).await.ok()?;
@@ -70,22 +70,22 @@ fn message(model: &str) -> Value {
     json!({"model": model, "max_tokens": 16, "messages": [{"role": "user", "content": "Where are you?"}]})
 }
 
-struct Caller {
-    client: Client,
+struct NorthboundClient {
+    client: TestClient,
     key: String,
 }
 
 /// A call's id, and the tokens of its answer.
-type Used = (String, u64);
+type CallUsage = (String, u64);
 
-impl Caller {
-    async fn ask(&self, url: &str, path: &str, carrier: &str, body: &Value) -> Answer {
+impl NorthboundClient {
+    async fn ask(&self, url: &str, path: &str, carrier: &str, body: &Value) -> TestResponse {
         let request = Request::post(path).header("content-type", "application/json").header("host", "mesh");
         let request = request.header(carrier, &self.key).body(Full::new(body.to_string().into())).unwrap();
         self.client.ask(url, request).await.unwrap()
     }
 
-    async fn is_told_a_message(&self, url: &str, model: &str) -> Used {
+    async fn is_told_a_message(&self, url: &str, model: &str) -> CallUsage {
         let answer = self.ask(url, "/v1/messages", "x-api-key", &message(model)).await;
         let body = answer.json();
         assert_eq!((answer.status.as_u16(), &body["type"]), (200, &json!("message")), "{body}");
@@ -94,14 +94,14 @@ impl Caller {
         used(&answer, &body["usage"]["output_tokens"])
     }
 
-    async fn is_told_a_content(&self, url: &str, model: &str) -> Used {
+    async fn is_told_a_content(&self, url: &str, model: &str) -> CallUsage {
         let answer = self.ask(url, &path(model, "generateContent"), "x-goog-api-key", &content()).await;
         let body = answer.json();
         assert!(!text(&body).is_empty(), "{body}");
         used(&answer, &body["usageMetadata"]["candidatesTokenCount"])
     }
 
-    async fn streams_events(&self, url: &str, model: &str) -> Used {
+    async fn streams_events(&self, url: &str, model: &str) -> CallUsage {
         let mut ask = message(model);
         ask["stream"] = true.into();
         let answer = self.ask(url, "/v1/messages", "x-api-key", &ask).await;
@@ -116,7 +116,7 @@ impl Caller {
         used(&answer, &last["usage"]["output_tokens"])
     }
 
-    async fn streams_an_array(&self, url: &str, model: &str) -> Used {
+    async fn streams_an_array(&self, url: &str, model: &str) -> CallUsage {
         let answer = self.ask(url, &path(model, "streamGenerateContent"), "x-goog-api-key", &content()).await;
         let chunks = answer.json();
         let chunks = chunks.as_array().unwrap();
@@ -139,7 +139,7 @@ fn text(response: &Value) -> String {
     response["candidates"][0]["content"]["parts"][0]["text"].as_str().unwrap_or_default().to_owned()
 }
 
-fn used(answer: &Answer, output: &Value) -> Used {
+fn used(answer: &TestResponse, output: &Value) -> CallUsage {
     let id = answer.headers["x-request-id"].to_str().unwrap().to_owned();
     assert!(output.as_u64().is_some_and(|tokens| tokens > 0), "no usage in {answer:?}");
     (id, output.as_u64().unwrap())

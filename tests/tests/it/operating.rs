@@ -10,7 +10,7 @@ use std::process::Output;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use serde_json::{Value, json};
-use tests::configure::Story;
+use tests::configure::TenantConfig;
 use tests::mesh::Mesh;
 use tests::until::until;
 
@@ -35,7 +35,7 @@ fn keys_are_revoked_while_others_change_the_configuration() {
         )
     });
     let keys: String = keys.collect();
-    Story::new("busy").apply(&mesh);
+    TenantConfig::new("busy").apply(&mesh);
     let busy = file(&mesh, "keys.yaml", &format!("keys:\n{keys}"));
     assert!(mesh.run(&["apply", "-f", &busy]).status.success());
     let done = AtomicBool::new(false);

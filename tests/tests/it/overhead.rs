@@ -5,9 +5,9 @@
 #![expect(clippy::indexing_slicing, reason = "a missing field is the test's failure")]
 
 use serde_json::{Value, json};
-use tests::client::Answer;
-use tests::configure::Story;
-use tests::faulty::{Fault, Faulty};
+use tests::client::TestResponse;
+use tests::configure::TenantConfig;
+use tests::faulty::{FaultyUpstream, UpstreamFault};
 use tests::mesh::Mesh;
 use tests::until::until;
 
@@ -18,12 +18,12 @@ async fn failed_attempts_are_paid_by_the_providers_budgets_until_those_are_spent
     let mesh = Mesh::start(env!("CARGO_BIN_EXE_node"));
     assert!(!mesh.operate(&["budgets"]).unwrap().contains("1970-"), "windows are today's before any call");
     for (name, fault, scope, attempts, billed) in [
-        ("account", Fault::Silent, "", 2, 2),
-        ("waste", Fault::Html, ", overhead: true", 2, 2),
-        ("refused", Fault::Status500, "", 3, 0),
+        ("account", UpstreamFault::Silent, "", 2, 2),
+        ("waste", UpstreamFault::Html, ", overhead: true", 2, 2),
+        ("refused", UpstreamFault::Status500, "", 3, 0),
     ] {
-        let (provider, own) = (Faulty::start().await, Faulty::start().await);
-        let story = Story::new(name).with(&catalog(name, fault, scope, (&provider, &own)));
+        let (provider, own) = (FaultyUpstream::start().await, FaultyUpstream::start().await);
+        let story = TenantConfig::new(name).with(&catalog(name, fault, scope, (&provider, &own)));
         story.apply(&mesh);
         // Until credit and links are there, calls pass the provider over.
         let request = until("a call that tries the provider", async || {
@@ -56,8 +56,8 @@ async fn failed_attempts_are_paid_by_the_providers_budgets_until_those_are_spent
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_client_that_leaves_pays_an_estimate_and_the_providers_budget_the_remaining_risk() {
-    let (mesh, provider) = (Mesh::start(env!("CARGO_BIN_EXE_node")), Faulty::start().await);
-    let story = Story::new("leaver").with(&format!(
+    let (mesh, provider) = (Mesh::start(env!("CARGO_BIN_EXE_node")), FaultyUpstream::start().await);
+    let story = TenantConfig::new("leaver").with(&format!(
         "providers: [{{name: vendor, base_url: \"{}\", credential: sk-provider}}]\n\
          models: [{{name: large, provider: vendor, price: {{input: 0, output: 15}}, context: 200000, output_cap: 64000}}]\n\
          routes: [{{name: best, strategy: ordered, targets: [large]}}]\n\
@@ -67,7 +67,7 @@ async fn a_client_that_leaves_pays_an_estimate_and_the_providers_budget_the_rema
     ));
     story.apply(&mesh);
     until("a call is served", async || call(&mesh, &story, "large").await).await;
-    provider.set(Fault::Silent);
+    provider.set(UpstreamFault::Silent);
     let before = provider.calls();
     tokio::select! {
         biased;
@@ -91,7 +91,12 @@ async fn a_client_that_leaves_pays_an_estimate_and_the_providers_budget_the_rema
 }
 
 /// A route over two failing models of a provider, whose budget pays for two attempts, to a model that answers.
-fn catalog(name: &str, fault: Fault, scope: &str, (provider, own): (&Faulty, &Faulty)) -> String {
+fn catalog(
+    name: &str,
+    fault: UpstreamFault,
+    scope: &str,
+    (provider, own): (&FaultyUpstream, &FaultyUpstream),
+) -> String {
     let priced = "price: {input: 0, output: 0, call: 0.01}, context: 8192, output_cap: 64";
     let failing = format!(
         "{priced}, provider: {name}, upstream_model: {}, timeouts: {{first_byte_ms: 1000}}",
@@ -110,12 +115,12 @@ fn catalog(name: &str, fault: Fault, scope: &str, (provider, own): (&Faulty, &Fa
 }
 
 /// The identifier of a call that was answered.
-async fn call(mesh: &Mesh, story: &Story, model: &str) -> Option<String> {
+async fn call(mesh: &Mesh, story: &TenantConfig, model: &str) -> Option<String> {
     let answer = ask(mesh, story, model).await;
     (answer.status == 200).then(|| answer.headers["x-request-id"].to_str().unwrap().to_owned())
 }
 
-async fn ask(mesh: &Mesh, story: &Story, model: &str) -> Answer {
+async fn ask(mesh: &Mesh, story: &TenantConfig, model: &str) -> TestResponse {
     let body = json!({"model": model, "messages": [{"role": "user", "content": "hi"}]}).to_string();
     mesh.client().post(&mesh.plain("eu"), "/v1/chat/completions", &story.key(), body).await.unwrap()
 }

@@ -7,8 +7,8 @@ mod server;
 mod steering;
 
 use serde_json::{Value, json};
-use tests::client::{Answer, post};
-use tests::configure::Story;
+use tests::client::{TestResponse, post};
+use tests::configure::TenantConfig;
 use tests::mesh::{self, Mesh};
 use tests::until::until;
 
@@ -18,7 +18,7 @@ const SPEED: &str =
 /// A mesh with the tenant `t`.
 fn start() -> Mesh {
     let mesh = Mesh::start(env!("CARGO_BIN_EXE_node"));
-    Story::new("t").apply(&mesh);
+    TenantConfig::new("t").apply(&mesh);
     mesh
 }
 
@@ -46,10 +46,13 @@ async fn shown(mesh: &Mesh, command: &str, wanted: impl Fn(&Value) -> bool) -> V
     .await
 }
 
-async fn ask(mesh: &Mesh, region: &str, text: &str, stream: bool) -> Option<Answer> {
+async fn ask(mesh: &Mesh, region: &str, text: &str, stream: bool) -> Option<TestResponse> {
     let body = json!({"model": "m", "messages": [{"role": "user", "content": text}], "stream": stream, "max_tokens": 1});
     mesh.client()
-        .ask(&mesh.plain(region), post("/v1/chat/completions", &Story::new("t").key(), body.to_string()))
+        .ask(
+            &mesh.plain(region),
+            post("/v1/chat/completions", &TenantConfig::new("t").key(), body.to_string()),
+        )
         .await
         .ok()
 }
@@ -59,7 +62,7 @@ async fn outcome(mesh: &Mesh, region: &str) -> String {
     said(ask(mesh, region, "secret", false).await)
 }
 
-fn said(answer: Option<Answer>) -> String {
+fn said(answer: Option<TestResponse>) -> String {
     answer
         .map(|answer| {
             answer.json()["choices"][0]["message"]["content"]

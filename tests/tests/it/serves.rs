@@ -9,16 +9,16 @@ use bytes::Bytes;
 use http::{Method, Request};
 use http_body_util::Full;
 use serde_json::{Value, json};
-use tests::client::{Answer, Client, get, post};
-use tests::configure::Story;
+use tests::client::{TestClient, TestResponse, get, post};
+use tests::configure::TenantConfig;
 use tests::mesh::Mesh;
 
 #[tokio::test]
 async fn a_mesh_serves_from_its_region_a_peer_and_a_provider() {
     let mesh = Mesh::start(env!("CARGO_BIN_EXE_node"));
-    let story = Story::new("serves").with(&models(&mesh));
+    let story = TenantConfig::new("serves").with(&models(&mesh));
     story.apply(&mesh);
-    let caller = Caller { client: mesh.client(), key: story.key() };
+    let caller = EdgeClient { client: mesh.client(), key: story.key() };
 
     let (eu, ap) = (mesh.url("eu"), mesh.url("ap"));
     until_known(&caller, &eu, "in-eu").await;
@@ -47,13 +47,13 @@ fn models(mesh: &Mesh) -> String {
     )
 }
 
-struct Caller {
-    client: Client,
+struct EdgeClient {
+    client: TestClient,
     key: String,
 }
 
-impl Caller {
-    async fn post(&self, url: &str, path: &str, body: impl Into<Bytes>) -> Answer {
+impl EdgeClient {
+    async fn post(&self, url: &str, path: &str, body: impl Into<Bytes>) -> TestResponse {
         self.client.post(url, path, &self.key, body).await.unwrap()
     }
 
@@ -99,7 +99,7 @@ impl Caller {
     }
 
     async fn speaks_http_1(&self, mesh: &Mesh) {
-        let client = Client::trusting(&mesh.facts.ca, &["http/1.1"]);
+        let client = TestClient::trusting(&mesh.facts.ca, &["http/1.1"]);
         let answer = client
             .post(&mesh.url("us"), "/v1/chat/completions", &self.key, chat("in-eu", false).to_string())
             .await
@@ -159,7 +159,7 @@ impl Caller {
 }
 
 /// A change reaches edges by push; calls before that see the configuration before it.
-async fn until_known(caller: &Caller, url: &str, model: &str) {
+async fn until_known(caller: &EdgeClient, url: &str, model: &str) {
     for _ in 0..2_000 {
         let answer = caller.client.ask(url, get("/v1/models", &caller.key)).await.unwrap();
         if answer.status == 200 && answer.json()["data"].as_array().unwrap().iter().any(|m| m["id"] == model)
@@ -174,12 +174,12 @@ fn chat(model: &str, stream: bool) -> Value {
     json!({"model": model, "stream": stream, "max_tokens": 16, "messages": [{"role": "user", "content": "Where are you?"}]})
 }
 
-fn events(answer: &Answer) -> Vec<String> {
+fn events(answer: &TestResponse) -> Vec<String> {
     let text = String::from_utf8(answer.body.to_vec()).unwrap();
     text.lines().filter_map(|line| line.strip_prefix("data: ")).map(str::to_owned).collect()
 }
 
-fn tests_usage(answer: &Answer) -> Value {
+fn tests_usage(answer: &TestResponse) -> Value {
     let with_usage = events(answer).into_iter().rev().find(|event| event.contains("\"total_tokens\""));
     serde_json::from_str::<Value>(&with_usage.unwrap_or_else(|| panic!("no usage in {answer:?}"))).unwrap()["usage"].clone()
 }

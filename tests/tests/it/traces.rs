@@ -15,21 +15,21 @@ use prost::Message as _;
 use runtime::Host;
 use serde_json::json;
 use tests::client::post;
-use tests::configure::Story;
+use tests::configure::TenantConfig;
 use tests::mesh::Mesh;
-use tests::recording::Recording;
+use tests::recording::RecordingServer;
 
 const CALLER: &str = "00f067aa0ba902b7";
 const ANSWER: &str = r#"{"id":"c1","object":"chat.completion","created":1,"model":"m","choices":[{"index":0,"message":{"role":"assistant","content":"hello"},"finish_reason":"stop"}],"usage":{"prompt_tokens":7,"completion_tokens":3,"total_tokens":10}}"#;
 
 #[tokio::test]
 async fn every_path_joins_caller_edge_serving_node_and_upstream() {
-    let collector = Recording::start("application/x-protobuf", "").await;
-    let upstream = Recording::start("application/json", ANSWER).await;
+    let collector = RecordingServer::start("application/x-protobuf", "").await;
+    let upstream = RecordingServer::start("application/json", ANSWER).await;
     let mesh = Mesh::start_with(env!("CARGO_BIN_EXE_node"), &["--traces", &collector.url]);
-    let story = Story::new("traces").with(&models(&upstream.url));
+    let story = TenantConfig::new("traces").with(&models(&upstream.url));
     story.apply(&mesh);
-    let world = World { mesh, collector, upstream, key: story.key(), host: Host::real() };
+    let world = TraceFixture { mesh, collector, upstream, key: story.key(), host: Host::real() };
 
     let local = world.call("eu", "near", 1).await;
     assert_eq!(
@@ -79,17 +79,17 @@ fn models(upstream: &str) -> String {
     )
 }
 
-struct World {
+struct TraceFixture {
     mesh: Mesh,
-    collector: Recording,
-    upstream: Recording,
+    collector: RecordingServer,
+    upstream: RecordingServer,
     key: String,
     host: Host,
 }
 
 /// A span as a collector got it, and the node that it came from.
 #[derive(Clone, Debug)]
-struct Seen {
+struct CollectedSpan {
     node: String,
     id: String,
     parent: String,
@@ -100,9 +100,9 @@ struct Seen {
     facts: Vec<(String, String)>,
 }
 
-impl World {
+impl TraceFixture {
     /// Makes a call of trace `number` and gives its spans from the caller's down, each the only child of the one before.
-    async fn call(&self, region: &str, model: &str, number: u64) -> Vec<Seen> {
+    async fn call(&self, region: &str, model: &str, number: u64) -> Vec<CollectedSpan> {
         let trace = format!("4bf92f3577b34da6a3ce929d0e0e{number:04}");
         let traceparent = format!("00-{trace}-{CALLER}-01");
         let ask = json!({"model": model, "messages": [{"role": "user", "content": "hi"}]}).to_string();
@@ -139,7 +139,7 @@ impl World {
     }
 
     /// Makes a call of trace `number` that is refused before it is admitted, and gives its only span.
-    async fn refused(&self, region: &str, number: u64) -> Seen {
+    async fn refused(&self, region: &str, number: u64) -> CollectedSpan {
         let trace = format!("4bf92f3577b34da6a3ce929d0e0e{number:04}");
         let ask = json!({"model": "nonsense", "messages": [{"role": "user", "content": "hi"}]}).to_string();
         let mut request = post("/v1/chat/completions", &self.key, ask);
@@ -157,14 +157,14 @@ impl World {
         self.host.timeout(Duration::from_secs(20), arriving).await.unwrap()
     }
 
-    fn seen(&self, trace: &str) -> Vec<Seen> {
+    fn seen(&self, trace: &str) -> Vec<CollectedSpan> {
         let mut seen = Vec::new();
         for (_headers, body) in self.collector.asked() {
             for resource in ExportTraceServiceRequest::decode(body).unwrap().resource_spans {
                 let node = facts(&resource.resource.unwrap().attributes);
                 let node = node.into_iter().find(|(key, _)| key == "service.instance.id").unwrap().1;
                 let spans = resource.scope_spans.into_iter().flat_map(|scope| scope.spans);
-                seen.extend(spans.filter(|span| hex(&span.trace_id) == trace).map(|span| Seen {
+                seen.extend(spans.filter(|span| hex(&span.trace_id) == trace).map(|span| CollectedSpan {
                     node: node.clone(),
                     id: hex(&span.span_id),
                     parent: hex(&span.parent_span_id),
@@ -181,8 +181,8 @@ impl World {
 }
 
 /// The spans from the caller's down; `None` while some are missing. No span may come twice.
-fn line(seen: &[Seen]) -> Option<Vec<Seen>> {
-    let mut line: Vec<Seen> = Vec::new();
+fn line(seen: &[CollectedSpan]) -> Option<Vec<CollectedSpan>> {
+    let mut line: Vec<CollectedSpan> = Vec::new();
     let mut parent = CALLER;
     while line.len() < seen.len() {
         let mut children = seen.iter().filter(|span| span.parent == parent);
@@ -197,11 +197,11 @@ fn line(seen: &[Seen]) -> Option<Vec<Seen>> {
     (!line.is_empty()).then_some(line)
 }
 
-fn tree(line: &[Seen]) -> Vec<String> {
+fn tree(line: &[CollectedSpan]) -> Vec<String> {
     line.iter().map(|span| format!("{} {:?} {}", span.name, span.kind, span.node)).collect()
 }
 
-impl Seen {
+impl CollectedSpan {
     fn fact(&self, name: &str) -> &str {
         let fact = self.facts.iter().find(|(key, _)| key == name);
         fact.map_or_else(|| panic!("no {name} in {self:?}"), |(_, value)| value)

@@ -7,11 +7,11 @@ use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use bytes::BytesMut;
-use runtime::{Bound, Host};
+use runtime::{AbortOnDrop, Host};
 use serde_json::{Value, json};
-use tests::client::{Answer, get, post};
-use tests::configure::Story;
-use tests::http1::{self, Body};
+use tests::client::{TestResponse, get, post};
+use tests::configure::TenantConfig;
+use tests::http1::{self, BodyReader};
 use tests::mesh::{self, Mesh};
 use tests::until::until;
 use tokio::io::AsyncWriteExt as _;
@@ -23,7 +23,7 @@ static RESTARTED: AtomicBool = AtomicBool::new(false);
 async fn uploads_pass_at_constant_memory_and_a_batch_outlives_its_edge() {
     let mut mesh = Mesh::start(env!("CARGO_BIN_EXE_node"));
     let (url, asked, _server) = serve().await;
-    let story = Story::new("media").with(&format!("providers: [{{name: far, base_url: '{url}'}}]
+    let story = TenantConfig::new("media").with(&format!("providers: [{{name: far, base_url: '{url}'}}]
 models:
   - {{name: peer, operations: [transcriptions, moderations], replicas: [{{name: a, region: us, url: '{url}'}}]}}
   - {{name: relayed, operations: [transcriptions], provider: far}}"));
@@ -102,7 +102,13 @@ async fn killed_batch(mesh: &mut Mesh, key: &str, asked: watch::Receiver<Vec<Str
     }
 }
 
-async fn upload(mesh: &Mesh, path: &str, key: &str, (name, value): (&str, &str), file: &[u8]) -> Answer {
+async fn upload(
+    mesh: &Mesh,
+    path: &str,
+    key: &str,
+    (name, value): (&str, &str),
+    file: &[u8],
+) -> TestResponse {
     let mut body = [b"--B0\r\ncontent-disposition: form-data; name=file; filename=a\r\n\r\n", file].concat();
     write!(body, "\r\n--B0\r\ncontent-disposition: form-data; name={name}\r\n\r\n{value}\r\n--B0--").unwrap();
     let mut request = post(path, key, body);
@@ -111,7 +117,7 @@ async fn upload(mesh: &Mesh, path: &str, key: &str, (name, value): (&str, &str),
 }
 
 /// Says how many bytes it was sent, and notes inputs. Those that begin with `hang` get no answer before the restart.
-async fn serve() -> (String, watch::Receiver<Vec<String>>, Bound<()>) {
+async fn serve() -> (String, watch::Receiver<Vec<String>>, AbortOnDrop<()>) {
     let listener = Host::real().listen(([127, 0, 0, 1], 0).into()).await.unwrap();
     let (url, (noting, noted)) =
         (format!("http://{}", listener.local_addr().unwrap()), watch::channel(Vec::new()));
@@ -120,13 +126,13 @@ async fn serve() -> (String, watch::Receiver<Vec<String>>, Bound<()>) {
             drop(Host::real().spawn("served", answer(stream, noting.clone())));
         }
     };
-    (url, noted, Host::real().spawn("server", accepting).bound())
+    (url, noted, Host::real().spawn("server", accepting).abort_on_drop())
 }
 
 async fn answer(mut stream: runtime::ByteStream, noting: watch::Sender<Vec<String>>) -> std::io::Result<()> {
     let mut buffer = BytesMut::new();
     while let Some(head) = http1::read_head(&mut stream, &mut buffer).await? {
-        let (mut body, mut all) = (Body::new(head.framing), BytesMut::new());
+        let (mut body, mut all) = (BodyReader::new(head.framing), BytesMut::new());
         while body.read(&mut stream, &mut buffer, &mut all).await? {}
         if let Some(Value::String(input)) =
             serde_json::from_slice::<Value>(&all).unwrap_or_default().get("input")

@@ -10,7 +10,7 @@ use std::io::{BufRead as _, BufReader};
 use std::process::{Child, Command, Stdio};
 
 use serde_json::json;
-use tests::faulty::Faulty;
+use tests::faulty::FaultyUpstream;
 use tests::mesh::Mesh;
 
 const BINARY: &str = env!("CARGO_BIN_EXE_node");
@@ -18,7 +18,7 @@ const KEY: &str = "sk-of-the-server";
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_server_is_asked_for_its_models_and_called_with_its_key() {
-    let (server, dir) = (Server::start("theirs"), tempfile::tempdir().unwrap());
+    let (server, dir) = (KeyedDemoServer::start("theirs"), tempfile::tempdir().unwrap());
     let key = dir.path().join("key");
     std::fs::write(&key, format!("{KEY}\n")).unwrap();
     // As vendors write their base URLs.
@@ -29,7 +29,7 @@ async fn a_server_is_asked_for_its_models_and_called_with_its_key() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn models_that_are_named_are_served_and_the_server_is_not_asked() {
-    let server = Faulty::start().await;
+    let server = FaultyUpstream::start().await;
     let named = ["--upstream", &server.url(), "--upstream-model", "first", "--upstream-model", "second:7b"];
     let mesh = Mesh::start_with(BINARY, &named);
     served(&mesh, "first").await;
@@ -39,8 +39,8 @@ async fn models_that_are_named_are_served_and_the_server_is_not_asked() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_server_that_cannot_be_used_is_named_before_anything_starts() {
-    let (server, empty) = (Server::start("theirs"), Faulty::start().await);
-    let own = Server::start("demo-small");
+    let (server, empty) = (KeyedDemoServer::start("theirs"), FaultyUpstream::start().await);
+    let own = KeyedDemoServer::start("demo-small");
     let dir = tempfile::tempdir().unwrap();
     let blank = dir.path().join("blank");
     std::fs::write(&blank, "\n").unwrap();
@@ -72,12 +72,12 @@ async fn served(mesh: &Mesh, model: &str) {
 }
 
 /// A demo model server that demands a key, as a process of its own.
-struct Server {
+struct KeyedDemoServer {
     process: Child,
     url: String,
 }
 
-impl Server {
+impl KeyedDemoServer {
     fn start(name: &str) -> Self {
         let mut process = Command::new(BINARY)
             .args(["demo", "--listen", "127.0.0.1:0", "--name", name, "--key", KEY])
@@ -90,7 +90,7 @@ impl Server {
     }
 }
 
-impl Drop for Server {
+impl Drop for KeyedDemoServer {
     fn drop(&mut self) {
         drop(self.process.kill());
         drop(self.process.wait());

@@ -12,9 +12,9 @@ use std::time::Duration;
 
 use runtime::Host;
 use serde_json::{Value, json};
-use tests::client::{Client, post};
-use tests::configure::Story;
-use tests::faulty::Faulty;
+use tests::client::{TestClient, post};
+use tests::configure::TenantConfig;
+use tests::faulty::FaultyUpstream;
 use tests::mesh::{Mesh, kill, text};
 use tests::until::until;
 
@@ -24,7 +24,7 @@ const CALLS: usize = 60;
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn every_node_tells_what_the_ledger_says_whatever_it_lost() {
     let mut mesh = Mesh::start(env!("CARGO_BIN_EXE_node"));
-    let story = Story::new("billed").with(&model(&mesh)).with(
+    let story = TenantConfig::new("billed").with(&model(&mesh)).with(
         "budgets: [{name: billed, key: billed-key, unit: usd, window: total, limit: 100, standing_ms: 0}]",
     );
     story.apply(&mesh);
@@ -96,8 +96,8 @@ async fn every_node_tells_what_the_ledger_says_whatever_it_lost() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_providers_bill_is_checked_line_by_line() {
     let mesh = Mesh::start(env!("CARGO_BIN_EXE_node"));
-    let provider = Faulty::start().await;
-    let story = Story::new("reconciled").with(&sold(&provider.url()));
+    let provider = FaultyUpstream::start().await;
+    let story = TenantConfig::new("reconciled").with(&sold(&provider.url()));
     story.apply(&mesh);
     for n in 0..12 {
         let model = ["fast", "slow"][n % 2];
@@ -178,7 +178,7 @@ fn sold(url: &str) -> String {
 }
 
 /// Calls from all regions at once; gives the identifiers of those that were answered, which must be all.
-async fn calls(mesh: &Mesh, story: &Story, count: usize) -> Vec<String> {
+async fn calls(mesh: &Mesh, story: &TenantConfig, count: usize) -> Vec<String> {
     let host = Host::real();
     let tasks: Vec<_> = (0..count)
         .map(|n| {
@@ -193,7 +193,7 @@ async fn calls(mesh: &Mesh, story: &Story, count: usize) -> Vec<String> {
     ids
 }
 
-async fn call(client: &Client, url: &str, key: &str, n: usize) -> String {
+async fn call(client: &TestClient, url: &str, key: &str, n: usize) -> String {
     let body = json!({
         "model": "priced", "max_tokens": 8 + n,
         "messages": [{"role": "user", "content": "One word, please. ".repeat(1 + n % 7)}]

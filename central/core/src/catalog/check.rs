@@ -9,81 +9,87 @@ use std::fmt;
 
 use base::{ModelName, Name};
 use wire::catalog::{
-    App, Budget, Catalog, Group, Key, Limits, Mode, Model, ObjectId, Provider, Replica, Route, Scope,
-    Strategy, Target, Tenant, Timeouts,
+    App, Budget, BudgetMode, BudgetScope, Catalog, Key, Limits, Model, ModelGroup, ObjectId, Provider,
+    Replica, Route, RouteStrategy, RouteTarget, Tenant, Timeouts,
 };
 
-use super::{speaks, url};
-use crate::KeyOf;
+use super::{compatibility, url};
+use crate::CredentialId;
 
 /// Largest weight of a tenant: shares finer than a thousandth make no difference in lines of some hundreds.
-const HEAVIEST: u32 = 1_000;
+const MAX_TENANT_WEIGHT: u32 = 1_000;
 
 /// Longest call that may be configured: a day.
-const LONGEST_MS: u32 = 86_400_000;
+const MAX_TIMEOUT_MS: u32 = 86_400_000;
 
 /// Longest horizon of a budget: an hour. More would strand most of a budget at edges.
-const LONGEST_HORIZON_MS: u32 = 3_600_000;
+const MAX_HORIZON_MS: u32 = 3_600_000;
 
 /// Longest time for which an answer may be kept against an outage: a week.
-const LONGEST_STALE_S: u32 = 604_800;
+const MAX_STALE_S: u32 = 604_800;
 
 /// A fault of the configuration.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Problem {
+pub struct CatalogProblem {
     /// The object at fault.
     pub object: ObjectId,
     /// Its field, as files spell it, with the position in a list when it is one.
     pub field: String,
     /// What is wrong and how to mend it.
-    pub what: String,
+    pub message: String,
 }
 
-impl fmt::Display for Problem {
+impl fmt::Display for CatalogProblem {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}: {}: {}", self.object, self.field, self.what)
+        write!(f, "{}: {}: {}", self.object, self.field, self.message)
     }
 }
 
 /// Every fault of `catalog`, in the order of its objects.
 #[must_use]
-pub fn check(catalog: &Catalog) -> Vec<Problem> {
-    let mut report = Report { catalog, problems: Vec::new() };
-    catalog.tenants.values().for_each(|tenant| report.tenant(tenant));
-    catalog.apps.values().for_each(|app| report.app(app));
-    catalog.keys.values().for_each(|key| report.key(key));
-    report.hashes();
-    report.serving();
-    catalog.budgets.values().for_each(|budget| report.budget(budget));
-    report.problems
+pub fn check(catalog: &Catalog) -> Vec<CatalogProblem> {
+    let mut checker = Checker { catalog, problems: Vec::new() };
+    catalog.tenants.values().for_each(|tenant| checker.tenant(tenant));
+    catalog.apps.values().for_each(|app| checker.app(app));
+    catalog.keys.values().for_each(|key| checker.key(key));
+    checker.unique_secrets();
+    checker.serving();
+    catalog.budgets.values().for_each(|budget| checker.budget(budget));
+    checker.problems
 }
 
 /// Providers' keys and authenticated replicas that have no credential, of which `sealed` knows. A key without one would be refused.
-pub fn unsealed(catalog: &Catalog, sealed: impl Fn(&KeyOf) -> bool) -> Vec<Problem> {
+pub fn missing_credentials(catalog: &Catalog, sealed: impl Fn(&CredentialId) -> bool) -> Vec<CatalogProblem> {
     let keys = catalog.providers.values().flat_map(|provider| {
         provider.keys.iter().enumerate().map(move |(at, key)| (&provider.name, at, &key.name))
     });
-    let lacks = |(provider, at, key): (&Name, usize, &Name)| {
-        let of = KeyOf::of_provider(provider.clone(), key.clone());
-        (!sealed(&of)).then(|| Problem {
+    let problem_for = |(provider, at, key): (&Name, usize, &Name)| {
+        let of = CredentialId::of_provider(provider.clone(), key.clone());
+        (!sealed(&of)).then(|| CatalogProblem {
             object: ObjectId::Provider(provider.clone()),
             field: format!("keys[{at}].credential"),
-            what: format!("key {key} has no credential yet; give it one (again, where `auth` or the origin of `base_url` changes)"),
+            message: format!("key {key} has no credential yet; give it one (again, where `auth` or the origin of `base_url` changes)"),
         })
     };
-    let replicas =
-        catalog.models.values().flat_map(|model| crate::credentials::unsealed_replicas(model, &sealed));
-    keys.filter_map(lacks).chain(replicas).collect()
+    let replicas = catalog
+        .models
+        .values()
+        .flat_map(|model| crate::credentials::replicas_without_credential(model, &sealed));
+    keys.filter_map(problem_for).chain(replicas).collect()
 }
 
-struct Report<'a> {
+struct Checker<'a> {
     catalog: &'a Catalog,
-    problems: Vec<Problem>,
+    problems: Vec<CatalogProblem>,
 }
 
-impl Report<'_> {
-    fn add(&mut self, object: &ObjectId, field: impl Into<String>, what: impl Into<String>) {
-        self.problems.push(Problem { object: object.clone(), field: field.into(), what: what.into() });
+impl Checker<'_> {
+    fn add(&mut self, object: &ObjectId, field: impl Into<String>, message: impl Into<String>) {
+        self.problems.push(CatalogProblem {
+            object: object.clone(),
+            field: field.into(),
+            message: message.into(),
+        });
     }
 
     fn tenant(&mut self, tenant: &Tenant) {
@@ -92,8 +98,8 @@ impl Report<'_> {
         if !(60..=86_400).contains(&tenant.max_stale_s) {
             self.add(&id, "max_stale_s", "must lie between 60 (a minute) and 86400 (a day)");
         }
-        if !(1..=HEAVIEST).contains(&tenant.weight) {
-            self.add(&id, "weight", format!("must lie between 1 and {HEAVIEST}"));
+        if !(1..=MAX_TENANT_WEIGHT).contains(&tenant.weight) {
+            self.add(&id, "weight", format!("must lie between 1 and {MAX_TENANT_WEIGHT}"));
         }
     }
 
@@ -106,7 +112,7 @@ impl Report<'_> {
     fn serving(&mut self) {
         let catalog = self.catalog;
         catalog.providers.values().for_each(|provider| self.provider(provider));
-        self.names();
+        self.unique_names();
         catalog.models.values().for_each(|model| self.model(model));
         catalog.groups.values().for_each(|group| self.group(group));
         catalog.routes.values().for_each(|route| self.route(route));
@@ -136,14 +142,14 @@ impl Report<'_> {
         let id = ObjectId::Key(key.name.clone());
         self.tenant_exists(&id, key.tenant.as_str());
         if !self.catalog.apps.contains_key(&(key.tenant.clone(), key.app.clone())) {
-            let what =
+            let message =
                 format!("tenant {} has no app {:?}; add it under `apps`", key.tenant, key.app.as_str());
-            self.add(&id, "app", what);
+            self.add(&id, "app", message);
         }
         self.limits(&id, &key.limits);
         for (at, name) in key.models.iter().flatten().enumerate() {
-            if !self.is_name(name) {
-                self.add(&id, format!("models[{at}]"), nothing_called(name));
+            if !self.is_callable_name(name) {
+                self.add(&id, format!("models[{at}]"), unknown_name_message(name));
             }
         }
         if key.models.as_ref().is_some_and(Vec::is_empty) {
@@ -151,26 +157,26 @@ impl Report<'_> {
         }
     }
 
-    fn hashes(&mut self) {
+    fn unique_secrets(&mut self) {
         let mut seen = BTreeMap::new();
         for key in self.catalog.keys.values() {
             if let Some(other) = seen.insert(key.hash, &key.name) {
-                let what = format!("key {other} has the same secret; give each key its own");
-                self.add(&ObjectId::Key(key.name.clone()), "secret", what);
+                let message = format!("key {other} has the same secret; give each key its own");
+                self.add(&ObjectId::Key(key.name.clone()), "secret", message);
             }
         }
     }
 
     fn provider(&mut self, provider: &Provider) {
         let id = ObjectId::Provider(provider.name.clone());
-        if let Err(fault) = url::check(&provider.base_url) {
-            self.add(&id, "base_url", fault.to_string());
+        if let Err(error) = url::check(&provider.base_url) {
+            self.add(&id, "base_url", error.to_string());
         }
         let mut seen = BTreeSet::new();
         for (at, key) in provider.keys.iter().enumerate() {
             if !seen.insert(&key.name) {
-                let what = format!("another key is called {} already; give each its own name", key.name);
-                self.add(&id, format!("keys[{at}].name"), what);
+                let message = format!("another key is called {} already; give each its own name", key.name);
+                self.add(&id, format!("keys[{at}].name"), message);
             }
             let limits = [
                 ("concurrency", key.concurrency.map(u64::from)),
@@ -178,8 +184,8 @@ impl Report<'_> {
                 ("tokens_per_min", key.tokens_per_min),
             ];
             for (field, _zero) in limits.into_iter().filter(|(_field, limit)| *limit == Some(0)) {
-                let what = "0 would let the key serve nothing; leave it out for no limit";
-                self.add(&id, format!("keys[{at}].{field}"), what);
+                let message = "0 would let the key serve nothing; leave it out for no limit";
+                self.add(&id, format!("keys[{at}].{field}"), message);
             }
             if key.weight == 0 {
                 self.add(
@@ -192,7 +198,7 @@ impl Report<'_> {
     }
 
     /// No two things that callers may ask for share a name.
-    fn names(&mut self) {
+    fn unique_names(&mut self) {
         let catalog = self.catalog;
         let models =
             catalog.models.keys().map(|name| (name, ObjectId::Model(name.clone()), "name".to_owned()));
@@ -211,15 +217,15 @@ impl Report<'_> {
         let mut seen: BTreeMap<&ModelName, ObjectId> = BTreeMap::new();
         for (name, id, field) in models.chain(groups).chain(routes).chain(aliases) {
             if let Some(first) = seen.get(name) {
-                let what = format!("{name:?} already names {first}; callers could not tell them apart");
-                self.add(&id, field, what);
+                let message = format!("{name:?} already names {first}; callers could not tell them apart");
+                self.add(&id, field, message);
             } else {
                 seen.insert(name, id);
             }
         }
     }
 
-    fn is_name(&self, name: &ModelName) -> bool {
+    fn is_callable_name(&self, name: &ModelName) -> bool {
         let catalog = self.catalog;
         catalog.models.contains_key(name)
             || catalog.groups.contains_key(name)
@@ -239,10 +245,10 @@ impl Report<'_> {
                 }
                 Some(found) if found.dialect != model.dialect => {
                     let (theirs, ours) = (found.dialect.as_str(), model.dialect.as_str());
-                    let what = format!(
+                    let message = format!(
                         "provider {provider} speaks {theirs}, and the model's `dialect` is {ours}; give both the same"
                     );
-                    self.add(&id, "provider", what);
+                    self.add(&id, "provider", message);
                 }
                 Some(_same) => {}
             }
@@ -264,8 +270,8 @@ impl Report<'_> {
             self.add(&id, "output_cap", format!("exceeds the context of {} tokens", context.0));
         }
         let provider = model.provider.as_ref().and_then(|name| self.catalog.providers.get(name));
-        for (field, what) in speaks::faults(model, provider) {
-            self.add(&id, field, what);
+        for (field, message) in compatibility::problems(model, provider) {
+            self.add(&id, field, message);
         }
         self.limits(&id, &model.limits);
         self.replicas(&id, &model.replicas);
@@ -276,11 +282,11 @@ impl Report<'_> {
         let mut seen = BTreeMap::new();
         for (at, replica) in replicas.iter().enumerate() {
             if let Some(first) = seen.insert(&replica.name, at) {
-                let what = format!("replicas[{first}] has this name already; names are unique in a model");
-                self.add(id, format!("replicas[{at}].name"), what);
+                let message = format!("replicas[{first}] has this name already; names are unique in a model");
+                self.add(id, format!("replicas[{at}].name"), message);
             }
-            if let Err(fault) = url::check(&replica.url) {
-                self.add(id, format!("replicas[{at}].url"), fault.to_string());
+            if let Err(error) = url::check(&replica.url) {
+                self.add(id, format!("replicas[{at}].url"), error.to_string());
             }
             let fields = [
                 ("concurrency", replica.concurrency.map(u64::from)),
@@ -289,8 +295,8 @@ impl Report<'_> {
                 ("tokens_per_min", replica.tokens_per_min),
             ];
             for (field, _zero) in fields.into_iter().filter(|(_field, value)| *value == Some(0)) {
-                let what = "0 would refuse every call; leave it out for no limit, or remove the replica";
-                self.add(id, format!("replicas[{at}].{field}"), what);
+                let message = "0 would refuse every call; leave it out for no limit, or remove the replica";
+                self.add(id, format!("replicas[{at}].{field}"), message);
             }
         }
     }
@@ -303,15 +309,15 @@ impl Report<'_> {
             ("timeouts.total_ms", timeouts.total_ms),
         ];
         for (field, value) in fields {
-            if value == 0 || value > LONGEST_MS {
-                self.add(id, field, format!("must lie between 1 and {LONGEST_MS} (a day)"));
+            if value == 0 || value > MAX_TIMEOUT_MS {
+                self.add(id, field, format!("must lie between 1 and {MAX_TIMEOUT_MS} (a day)"));
             } else if value > timeouts.total_ms {
                 self.add(id, field, format!("exceeds `total_ms`, which is {}", timeouts.total_ms));
             }
         }
     }
 
-    fn group(&mut self, group: &Group) {
+    fn group(&mut self, group: &ModelGroup) {
         let id = ObjectId::Group(group.name.clone());
         if group.models.is_empty() {
             self.add(&id, "models", "a group needs at least one model");
@@ -334,34 +340,34 @@ impl Report<'_> {
         for (at, target) in route.targets.iter().enumerate() {
             let name = &target.model;
             if !self.catalog.models.contains_key(name) && !self.catalog.groups.contains_key(name) {
-                let what = format!("no model or group {name:?}; a route leads to models and groups only");
-                self.add(&id, format!("targets[{at}].model"), what);
+                let message = format!("no model or group {name:?}; a route leads to models and groups only");
+                self.add(&id, format!("targets[{at}].model"), message);
             }
-            if route.strategy == Strategy::Weighted && target.weight == 0 {
-                let what = "must be at least 1; remove the target to send it nothing";
-                self.add(&id, format!("targets[{at}].weight"), what);
+            if route.strategy == RouteStrategy::Weighted && target.weight == 0 {
+                let message = "must be at least 1; remove the target to send it nothing";
+                self.add(&id, format!("targets[{at}].weight"), message);
             }
         }
-        if route.stale_if_error_s.is_some_and(|seconds| seconds > LONGEST_STALE_S) {
-            self.add(&id, "stale_if_error_s", format!("must be at most {LONGEST_STALE_S}, a week"));
+        if route.stale_if_error_s.is_some_and(|seconds| seconds > MAX_STALE_S) {
+            self.add(&id, "stale_if_error_s", format!("must be at most {MAX_STALE_S}, a week"));
         }
         let Some(name) = &route.last_resort else { return };
-        let has_it = |group: &Group| group.models.contains(name);
-        let leads_to_it = |target: &Target| {
+        let has_it = |group: &ModelGroup| group.models.contains(name);
+        let resolves_to_it = |target: &RouteTarget| {
             target.model == *name || self.catalog.groups.get(&target.model).is_some_and(has_it)
         };
         if !self.catalog.models.contains_key(name) {
             self.add(&id, "last_resort", format!("no model {name:?}; a last resort is one model"));
-        } else if route.targets.iter().any(leads_to_it) {
-            let what =
+        } else if route.targets.iter().any(resolves_to_it) {
+            let message =
                 format!("{name:?} is among the targets, which have all failed by then; name another model");
-            self.add(&id, "last_resort", what);
+            self.add(&id, "last_resort", message);
         }
     }
 
     /// An edge forgets users between their calls, and with them what central said is spent.
-    fn each_users(&mut self, id: &ObjectId, budget: &Budget) {
-        if budget.mode != Mode::Strict {
+    fn per_user_budget(&mut self, id: &ObjectId, budget: &Budget) {
+        if budget.mode != BudgetMode::Strict {
             self.add(id, "mode", "each user's account is strict".to_owned());
         }
         if !budget.thresholds.is_empty() {
@@ -372,36 +378,36 @@ impl Report<'_> {
     fn budget(&mut self, budget: &Budget) {
         let id = ObjectId::Budget(budget.name.clone());
         let catalog = self.catalog;
-        let (exists, field, what) = match &budget.scope {
-            Scope::Tenant(tenant) | Scope::EachUser(tenant, None) => {
+        let (exists, field, message) = match &budget.scope {
+            BudgetScope::Tenant(tenant) | BudgetScope::EachUser(tenant, None) => {
                 (catalog.tenants.contains_key(tenant), "tenant", format!("no tenant {tenant:?}"))
             }
-            Scope::App(tenant, app) | Scope::EachUser(tenant, Some(app)) => (
+            BudgetScope::App(tenant, app) | BudgetScope::EachUser(tenant, Some(app)) => (
                 catalog.apps.contains_key(&(tenant.clone(), app.clone())),
                 "app",
                 format!("tenant {tenant} has no app {app:?}"),
             ),
-            Scope::Key(key) => (catalog.keys.contains_key(key), "key", format!("no key {key:?}")),
-            Scope::Scenario(tenant, _scenario) => {
+            BudgetScope::Key(key) => (catalog.keys.contains_key(key), "key", format!("no key {key:?}")),
+            BudgetScope::Scenario(tenant, _scenario) => {
                 (catalog.tenants.contains_key(tenant), "tenant", format!("no tenant {tenant:?}"))
             }
-            Scope::Model(Some(tenant), _model) if !catalog.tenants.contains_key(tenant) => {
+            BudgetScope::Model(Some(tenant), _model) if !catalog.tenants.contains_key(tenant) => {
                 (false, "tenant", format!("no tenant {tenant:?}"))
             }
-            Scope::Model(_tenant, model) => (
+            BudgetScope::Model(_tenant, model) => (
                 catalog.models.contains_key(model) || catalog.groups.contains_key(model),
                 "model",
                 format!("no model or group {model:?}"),
             ),
-            Scope::Provider(provider) | Scope::Overhead(provider) => {
+            BudgetScope::Provider(provider) | BudgetScope::Overhead(provider) => {
                 (catalog.providers.contains_key(provider), "provider", format!("no provider {provider:?}"))
             }
         };
         if !exists {
-            self.add(&id, field, format!("{what}; a budget pays for calls of something that exists"));
+            self.add(&id, field, format!("{message}; a budget pays for calls of something that exists"));
         }
-        if budget.is_each_users() {
-            self.each_users(&id, budget);
+        if budget.is_per_user() {
+            self.per_user_budget(&id, budget);
         }
         for (at, threshold) in budget.thresholds.iter().enumerate() {
             for key in threshold.except_keys.iter().filter(|key| !catalog.keys.contains_key(*key)) {
@@ -412,12 +418,12 @@ impl Report<'_> {
                 self.add(&id, format!("thresholds[{at}].except_tenants"), format!("no tenant {tenant:?}"));
             }
         }
-        if !(1..=LONGEST_HORIZON_MS).contains(&budget.horizon_ms) {
-            self.add(&id, "horizon_ms", format!("must lie between 1 and {LONGEST_HORIZON_MS} (an hour)"));
+        if !(1..=MAX_HORIZON_MS).contains(&budget.horizon_ms) {
+            self.add(&id, "horizon_ms", format!("must lie between 1 and {MAX_HORIZON_MS} (an hour)"));
         }
     }
 }
 
-fn nothing_called(name: &ModelName) -> String {
+fn unknown_name_message(name: &ModelName) -> String {
     format!("no model, group, route or alias {name:?}")
 }

@@ -10,22 +10,22 @@ use wire::catalog::{Catalog, ObjectId};
 use wire::codec;
 
 use super::check::changed;
-use super::{Problem, check, references};
+use super::{CatalogProblem, check, references};
 
 /// Bytes that the decoder counts for the tag of an `Object`.
-const TAG: usize = 4;
+const TAG_BYTES: usize = 4;
 
 /// A configuration, its faults and its indexes. Cheap to clone.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct IndexedCatalog {
     catalog: Arc<Catalog>,
-    problems: Arc<Vec<Problem>>,
+    problems: Arc<Vec<CatalogProblem>>,
     /// How many keys have each secret.
-    secrets: Counts<KeyHash>,
+    secrets: Multiset<KeyHash>,
     /// How many revoked keys have each secret.
-    revoked: Counts<KeyHash>,
+    revoked: Multiset<KeyHash>,
     /// How many references apps, keys and budgets have to each object.
-    references: Counts<ObjectId>,
+    references: Multiset<ObjectId>,
     size: usize,
 }
 
@@ -55,7 +55,7 @@ impl IndexedCatalog {
 
     /// The result of [`check`] on the configuration.
     #[must_use]
-    pub fn problems(&self) -> &[Problem] {
+    pub fn problems(&self) -> &[CatalogProblem] {
         &self.problems
     }
 
@@ -67,14 +67,14 @@ impl IndexedCatalog {
 
     /// Whether a configured key with this secret is revoked.
     pub(crate) fn has_revoked(&self, hash: &KeyHash) -> bool {
-        self.revoked.of(hash) > 0
+        self.revoked.count(hash) > 0
     }
 
     /// Whether the change from the consistent `old` certainly added no fault. When in doubt, the full check decides.
     fn stays_consistent(&self, old: &Catalog) -> bool {
         let mut keys = old.keys.diff(&self.catalog.keys).filter_map(|difference| difference.new);
-        keys.all(|key| self.secrets.of(&key.hash) == 1)
-            && removed_names(old, &self.catalog).all(|id| self.references.of(&id) == 0)
+        keys.all(|key| self.secrets.count(&key.hash) == 1)
+            && removed_names(old, &self.catalog).all(|id| self.references.count(&id) == 0)
             && changed::are_valid(old, &self.catalog)
     }
 }
@@ -101,16 +101,16 @@ impl<'de> Deserialize<'de> for IndexedCatalog {
 
 /// A multiset. Items with a count of zero have no entry.
 #[derive(Clone, Debug, PartialEq, Eq)]
-struct Counts<T: Ord>(SharedMap<T, usize>);
+struct Multiset<T: Ord>(SharedMap<T, usize>);
 
-impl<T: Ord> Default for Counts<T> {
+impl<T: Ord> Default for Multiset<T> {
     fn default() -> Self {
         Self(SharedMap::new())
     }
 }
 
-impl<T: Ord + Clone> Counts<T> {
-    fn of(&self, item: &T) -> usize {
+impl<T: Ord + Clone> Multiset<T> {
+    fn count(&self, item: &T) -> usize {
         self.0.get(item).copied().unwrap_or(0)
     }
 
@@ -175,7 +175,8 @@ fn resized(mut size: usize, old: &Catalog, new: &Catalog) -> usize {
 }
 
 fn resize<K: Ord, V: PartialEq + Serialize>(size: &mut usize, old: &SharedMap<K, V>, new: &SharedMap<K, V>) {
-    let size_of = |object: Option<&V>| object.map_or(0, |one| codec::decoded_size(one).saturating_add(TAG));
+    let size_of =
+        |object: Option<&V>| object.map_or(0, |one| codec::decoded_size(one).saturating_add(TAG_BYTES));
     for difference in old.diff(new) {
         *size = size.saturating_add(size_of(difference.new)).saturating_sub(size_of(difference.old));
     }

@@ -20,7 +20,7 @@ pub const MAX_SIZE_AT_LEVEL_1: usize = MAX_MESSAGE - MAX_MESSAGE / 64;
 
 /// A configuration or a change is too large.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum TooLarge {
+pub enum CatalogSizeError {
     /// More than [`MAX_OBJECTS`].
     #[error(
         "the configuration would have {0} objects, and the limit is {MAX_OBJECTS}; remove unused objects"
@@ -48,16 +48,20 @@ pub enum TooLarge {
 ///
 /// # Errors
 /// The limit that `next` exceeds.
-pub fn check_size(current: &IndexedCatalog, next: &IndexedCatalog, level: u16) -> Result<(), TooLarge> {
+pub fn check_size(
+    current: &IndexedCatalog,
+    next: &IndexedCatalog,
+    level: u16,
+) -> Result<(), CatalogSizeError> {
     let (objects, size) = (next.object_count(), next.size());
     if level == FIRST_LEVEL && size > MAX_SIZE_AT_LEVEL_1.max(current.size()) {
-        return Err(TooLarge::SizeAtLevel1(size));
+        return Err(CatalogSizeError::SizeAtLevel1(size));
     }
     if objects > MAX_OBJECTS.max(current.object_count()) {
-        return Err(TooLarge::Objects(objects));
+        return Err(CatalogSizeError::Objects(objects));
     }
     if size > MAX_SIZE.max(current.size()) {
-        return Err(TooLarge::Size(size));
+        return Err(CatalogSizeError::Size(size));
     }
     Ok(())
 }
@@ -65,13 +69,13 @@ pub fn check_size(current: &IndexedCatalog, next: &IndexedCatalog, level: u16) -
 /// Checks that every central node of a mesh at `level` can read `change` from the log.
 ///
 /// # Errors
-/// [`TooLarge::ChangeAtLevel1`]. From level 2 on, a large change is written as several entries.
-pub fn check_change(change: &CatalogChange, level: u16) -> Result<(), TooLarge> {
+/// [`CatalogSizeError::ChangeAtLevel1`]. From level 2 on, a large change is written as several entries.
+pub fn check_change(change: &CatalogChange, level: u16) -> Result<(), CatalogSizeError> {
     if level > FIRST_LEVEL {
         return Ok(());
     }
     match codec::decoded_size(change) {
-        size if size > MAX_SIZE_AT_LEVEL_1 => Err(TooLarge::ChangeAtLevel1(size)),
+        size if size > MAX_SIZE_AT_LEVEL_1 => Err(CatalogSizeError::ChangeAtLevel1(size)),
         _fits => Ok(()),
     }
 }

@@ -4,7 +4,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use wire::catalog::{App, Budget, Catalog, Key, Object, ObjectId, Scope};
+use wire::catalog::{App, Budget, BudgetScope, Catalog, CatalogObject, Key, ObjectId};
 
 /// The form in which references name the object `id`.
 pub(crate) fn target(id: &ObjectId) -> ObjectId {
@@ -38,18 +38,18 @@ pub(crate) fn referrers(
     found
 }
 
-fn of_object(object: &Object) -> Vec<ObjectId> {
+fn of_object(object: &CatalogObject) -> Vec<ObjectId> {
     match object {
-        Object::Tenant(_) | Object::Provider(_) => Vec::new(),
-        Object::App(app) => of_app(app),
-        Object::Key(key) => of_key(key),
-        Object::Model(model) => model.provider.iter().cloned().map(ObjectId::Provider).collect(),
-        Object::Group(group) => group.models.iter().cloned().map(ObjectId::Model).collect(),
-        Object::Route(route) => {
+        CatalogObject::Tenant(_) | CatalogObject::Provider(_) => Vec::new(),
+        CatalogObject::App(app) => of_app(app),
+        CatalogObject::Key(key) => of_key(key),
+        CatalogObject::Model(model) => model.provider.iter().cloned().map(ObjectId::Provider).collect(),
+        CatalogObject::Group(group) => group.models.iter().cloned().map(ObjectId::Model).collect(),
+        CatalogObject::Route(route) => {
             let targets = route.targets.iter().map(|target| &target.model);
             targets.chain(&route.last_resort).cloned().map(ObjectId::Model).collect()
         }
-        Object::Budget(budget) => of_budget(budget),
+        CatalogObject::Budget(budget) => of_budget(budget),
     }
 }
 
@@ -64,15 +64,21 @@ pub(super) fn of_key(key: &Key) -> Vec<ObjectId> {
 
 pub(super) fn of_budget(budget: &Budget) -> Vec<ObjectId> {
     let mut ids = match budget.scope.clone() {
-        Scope::Tenant(tenant) | Scope::EachUser(tenant, None) | Scope::Scenario(tenant, _) => {
+        BudgetScope::Tenant(tenant)
+        | BudgetScope::EachUser(tenant, None)
+        | BudgetScope::Scenario(tenant, _) => {
             vec![ObjectId::Tenant(tenant)]
         }
-        Scope::App(tenant, app) | Scope::EachUser(tenant, Some(app)) => vec![ObjectId::App(tenant, app)],
-        Scope::Key(key) => vec![ObjectId::Key(key)],
-        Scope::Model(tenant, model) => {
+        BudgetScope::App(tenant, app) | BudgetScope::EachUser(tenant, Some(app)) => {
+            vec![ObjectId::App(tenant, app)]
+        }
+        BudgetScope::Key(key) => vec![ObjectId::Key(key)],
+        BudgetScope::Model(tenant, model) => {
             tenant.map(ObjectId::Tenant).into_iter().chain([ObjectId::Model(model)]).collect()
         }
-        Scope::Provider(provider) | Scope::Overhead(provider) => vec![ObjectId::Provider(provider)],
+        BudgetScope::Provider(provider) | BudgetScope::Overhead(provider) => {
+            vec![ObjectId::Provider(provider)]
+        }
     };
     for threshold in &budget.thresholds {
         ids.extend(threshold.except_keys.iter().cloned().map(ObjectId::Key));

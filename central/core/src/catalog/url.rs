@@ -15,7 +15,7 @@ pub(crate) enum UrlError {
     Transport,
     /// A transport without paths and usual ports.
     #[error("must have a port and no path with this scheme, as in tcp://host:9000")]
-    Bare,
+    PortOrPath,
     /// No host, or one that no name or address can have.
     #[error("has no well-formed host; write http://host:port or https://host/path")]
     Host,
@@ -48,7 +48,7 @@ pub(super) fn check(text: &str) -> Result<(), UrlError> {
         return Err(UrlError::Character);
     }
     let ((transport, _tls), (_scheme, rest)) =
-        Transport::of(text).zip(text.split_once("://")).ok_or(UrlError::Transport)?;
+        Transport::from_url(text).zip(text.split_once("://")).ok_or(UrlError::Transport)?;
     if rest.contains(['?', '#']) {
         return Err(UrlError::Query);
     }
@@ -60,7 +60,7 @@ pub(super) fn check(text: &str) -> Result<(), UrlError> {
         return Err(UrlError::Version);
     }
     if !transport.has_paths() && (!path.is_empty() || !authority.contains(':') || authority.ends_with(']')) {
-        return Err(UrlError::Bare);
+        return Err(UrlError::PortOrPath);
     }
     check_authority(authority)
 }
@@ -70,7 +70,9 @@ pub(super) fn check(text: &str) -> Result<(), UrlError> {
 /// # Errors
 /// The first [`UrlError`] found.
 pub(crate) fn check_endpoint(text: &str) -> Result<(), UrlError> {
-    Transport::of(text).filter(|(transport, _tls)| *transport == Transport::Http).ok_or(UrlError::Scheme)?;
+    Transport::from_url(text)
+        .filter(|(transport, _tls)| *transport == Transport::Http)
+        .ok_or(UrlError::Scheme)?;
     // It may have a query and end in a version, which only a root may not.
     check(&format!("{}/-", text.replace('?', "/")))
 }

@@ -1,5 +1,5 @@
 use proptest::prelude::*;
-use wire::idempotency::Digest;
+use wire::idempotency::ShortDigest;
 
 use super::*;
 
@@ -21,21 +21,21 @@ enum Step {
 struct Model {
     now: u64,
     /// With when it was granted, and how it ended.
-    taken: Vec<(Claim, u64, Option<Outcome>)>,
+    taken: Vec<(KeyClaim, u64, Option<Outcome>)>,
     released: Vec<(RequestId, u64)>,
 }
 
 proptest! {
     #[test]
     fn the_table_answers_as_a_plain_list_does_in_any_order_of_messages(steps in prop::collection::vec(step(), 0..120)) {
-        let (mut table, mut model, mut boot) = (Claims::<2, 3>::default(), Model::default(), 0);
+        let (mut table, mut model, mut boot) = (ClaimTable::<2, 3>::default(), Model::default(), 0);
         for step in steps {
             let mut ask = |now, ask| table.apply(LogMs(now), &edge(), &ask, |_| Some(boot));
             match step {
-                Step::Claim(n) => prop_assert_eq!(ask(model.now, Ask::Claim(claim(n, n % 7))), model.claim(&claim(n, n % 7))),
+                Step::Claim(n) => prop_assert_eq!(ask(model.now, ClaimRequest::Claim(claim(n, n % 7))), model.claim(&claim(n, n % 7))),
                 Step::Conclude(n) => {
-                    let conclusion = if n % 2 == 0 { Conclusion::Keep(Outcome::Cut) } else { Conclusion::Release };
-                    ask(model.now, Ask::Conclude(vec![(claim(n, n % 7), conclusion)]));
+                    let conclusion = if n % 2 == 0 { ClaimConclusion::Keep(Outcome::Cut) } else { ClaimConclusion::Release };
+                    ask(model.now, ClaimRequest::Conclude(vec![(claim(n, n % 7), conclusion)]));
                     model.conclude(&claim(n, n % 7), conclusion);
                 }
                 Step::Wait(ms) => model.wait(ms),
@@ -47,57 +47,57 @@ proptest! {
             }
         }
         table.sweep(LogMs(model.now + DAY));
-        prop_assert_eq!(&table, &Claims { clock: table.clock, ..Claims::default() });
+        prop_assert_eq!(&table, &ClaimTable { clock: table.clock, ..ClaimTable::default() });
     }
 }
 
 #[test]
 fn many_keys_expire_a_few_at_a_time_and_each_is_free_on_time() {
-    let mut table: Claims = Claims::default();
-    let mut ask = |now, claim| table.apply(LogMs(now), &edge(), &Ask::Claim(claim), |_| None);
+    let mut table: ClaimTable = ClaimTable::default();
+    let mut ask = |now, claim| table.apply(LogMs(now), &edge(), &ClaimRequest::Claim(claim), |_| None);
     for n in 0..1_000 {
-        assert_eq!(ask(0, claim(n, n)), Verdict::Granted);
+        assert_eq!(ask(0, claim(n, n)), ClaimResponse::Granted);
     }
-    assert!(matches!(ask(DAY - 1, claim(1_000, 999)), Verdict::Taken(_)));
-    assert_eq!(ask(DAY, claim(1_000, 999)), Verdict::Granted);
-    assert_eq!(table.taken.len(), 1_000 - SWEEP);
+    assert!(matches!(ask(DAY - 1, claim(1_000, 999)), ClaimResponse::Taken(_)));
+    assert_eq!(ask(DAY, claim(1_000, 999)), ClaimResponse::Granted);
+    assert_eq!(table.taken.len(), 1_000 - SWEEP_BATCH);
 }
 
 #[test]
 fn a_large_tenant_leaves_room_for_a_small_one() {
-    let mut table = Claims::<100, 10>::default();
-    let mut ask = |n| table.apply(LogMs(0), &edge(), &Ask::Claim(claim(n, n)), |_| None);
-    assert_eq!((0..20).filter(|n| ask(n * 2) == Verdict::Granted).count(), 8);
-    assert_eq!([ask(1), ask(3)], [Verdict::Granted, Verdict::Full]);
+    let mut table = ClaimTable::<100, 10>::default();
+    let mut ask = |n| table.apply(LogMs(0), &edge(), &ClaimRequest::Claim(claim(n, n)), |_| None);
+    assert_eq!((0..20).filter(|n| ask(n * 2) == ClaimResponse::Granted).count(), 8);
+    assert_eq!([ask(1), ask(3)], [ClaimResponse::Granted, ClaimResponse::Full]);
 }
 
 impl Model {
-    fn claim(&mut self, claim: &Claim) -> Verdict {
+    fn claim(&mut self, claim: &KeyClaim) -> ClaimResponse {
         if self.is_released(claim) {
-            return Verdict::Concluded;
+            return ClaimResponse::Concluded;
         }
         let of_tenant = self.taken.iter().filter(|(first, ..)| first.key.tenant == claim.key.tenant).count();
         match self.taken.iter().find(|(first, ..)| first.key == claim.key).cloned() {
-            Some((first, ..)) if first == *claim => Verdict::Granted,
-            Some((Claim { request, fingerprint, .. }, _, outcome)) => {
-                Verdict::Taken(Holder { request, fingerprint, edge: edge(), outcome })
+            Some((first, ..)) if first == *claim => ClaimResponse::Granted,
+            Some((KeyClaim { request, fingerprint, .. }, _, outcome)) => {
+                ClaimResponse::Taken(ClaimHolder { request, fingerprint, edge: edge(), outcome })
             }
-            None if of_tenant == 2 || self.taken.len() == 3 => Verdict::Full,
+            None if of_tenant == 2 || self.taken.len() == 3 => ClaimResponse::Full,
             None => {
                 self.taken.push((claim.clone(), self.now, None));
-                Verdict::Granted
+                ClaimResponse::Granted
             }
         }
     }
 
-    fn conclude(&mut self, claim: &Claim, conclusion: Conclusion) {
+    fn conclude(&mut self, claim: &KeyClaim, conclusion: ClaimConclusion) {
         match conclusion {
-            Conclusion::Release if self.is_released(claim) => {}
-            Conclusion::Release => {
+            ClaimConclusion::Release if self.is_released(claim) => {}
+            ClaimConclusion::Release => {
                 self.taken.retain(|(first, ..)| first != claim);
                 self.released.push((claim.request, self.now));
             }
-            Conclusion::Keep(outcome) => {
+            ClaimConclusion::Keep(outcome) => {
                 self.claim(claim);
                 self.taken
                     .iter_mut()
@@ -120,7 +120,7 @@ impl Model {
         }
     }
 
-    fn is_released(&self, claim: &Claim) -> bool {
+    fn is_released(&self, claim: &KeyClaim) -> bool {
         self.released.iter().any(|(request, _)| *request == claim.request)
     }
 }
@@ -136,10 +136,10 @@ fn step() -> impl Strategy<Value = Step> {
 }
 
 /// Two tenants use the same hashes.
-fn claim(request: u16, key: u16) -> Claim {
-    let digest = |n: u16| Digest(u128::from(n).to_be_bytes());
-    let key = Key { hash: digest(key / 2), tenant: format!("t{}", key % 2).parse().unwrap() };
-    Claim { key, fingerprint: digest(request), request: RequestId(request.into()) }
+fn claim(request: u16, key: u16) -> KeyClaim {
+    let digest = |n: u16| ShortDigest(u128::from(n).to_be_bytes());
+    let key = IdempotencyKey { hash: digest(key / 2), tenant: format!("t{}", key % 2).parse().unwrap() };
+    KeyClaim { key, fingerprint: digest(request), request: RequestId(request.into()) }
 }
 
 fn edge() -> Name {

@@ -6,27 +6,27 @@ use base::{Amount, BudgetId, Incarnation, Name, NanoUsd, WallMs, WindowId};
 use serde::{Deserialize, Serialize};
 use wire::ledger::Receipt;
 
-use super::{DecidedRow, Ledger, Undecided};
+use super::{DecisionEntry, DecisionError, Ledger};
 
 /// The latest crashes are kept: at most this many, with at most this many unrefunded accounts together. The very latest
 /// is kept whatever its size.
-const KEPT: usize = 1_000;
-const KEPT_ACCOUNTS: usize = 300_000;
+const MAX_CRASHES: usize = 1_000;
+const MAX_CRASH_ACCOUNTS: usize = 300_000;
 
 /// One incarnation of an edge.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct EdgeLife {
+pub struct IncarnationId {
     /// The edge.
     pub edge: Name,
     /// Its incarnation.
-    pub life: Incarnation,
+    pub incarnation: Incarnation,
 }
 
 /// The crash receipts of one incarnation, summed.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Crash {
+pub struct CrashRecord {
     /// The incarnation that crashed.
-    pub of: EdgeLife,
+    pub of: IncarnationId,
     /// When its first crash receipt was applied.
     pub at: WallMs,
     /// The number of crash receipts.
@@ -39,7 +39,7 @@ pub struct Crash {
     charges: BTreeMap<(BudgetId, WindowId), Amount>,
 }
 
-impl Crash {
+impl CrashRecord {
     /// The number of accounts with a charge that was not refunded.
     #[must_use]
     pub fn accounts(&self) -> usize {
@@ -49,16 +49,16 @@ impl Crash {
 
 impl Ledger {
     /// The crashes that are kept, the latest last.
-    pub fn crashes(&self) -> impl DoubleEndedIterator<Item = &Crash> {
+    pub fn crashes(&self) -> impl DoubleEndedIterator<Item = &CrashRecord> {
         self.crashes.0.iter()
     }
 
     /// Adds a crash receipt whose charges are already booked to its incarnation's crash.
-    pub(crate) fn note_crash(&mut self, at: WallMs, of: &EdgeLife, receipt: &Receipt) {
+    pub(crate) fn record_crash(&mut self, at: WallMs, of: &IncarnationId, receipt: &Receipt) {
         let crashes = &mut self.crashes.0;
         if !crashes.iter().rev().any(|crash| crash.of == *of) {
             let (of, charges) = (of.clone(), BTreeMap::new());
-            crashes.push_back(Crash { of, at, receipts: 0, cost: NanoUsd(0), refunded: None, charges });
+            crashes.push_back(CrashRecord { of, at, receipts: 0, cost: NanoUsd(0), refunded: None, charges });
         }
         let Some(crash) = crashes.iter_mut().rev().find(|crash| crash.of == *of) else { return };
         crash.receipts = crash.receipts.saturating_add(1);
@@ -71,9 +71,9 @@ impl Ledger {
 
     /// Forgets the oldest crashes beyond the limits.
     pub(crate) fn trim_crashes(&mut self) {
-        let crashes: &mut VecDeque<Crash> = &mut self.crashes.0;
-        let mut accounts: usize = crashes.iter().map(Crash::accounts).sum();
-        while crashes.len() > KEPT || (accounts > KEPT_ACCOUNTS && crashes.len() > 1) {
+        let crashes: &mut VecDeque<CrashRecord> = &mut self.crashes.0;
+        let mut accounts: usize = crashes.iter().map(CrashRecord::accounts).sum();
+        while crashes.len() > MAX_CRASHES || (accounts > MAX_CRASH_ACCOUNTS && crashes.len() > 1) {
             accounts -= crashes.pop_front().map_or(0, |oldest| oldest.accounts());
         }
     }
@@ -91,19 +91,24 @@ impl Ledger {
 
     /// Credits each account with what a crash charged it, at most what it has spent. A rolling budget, and a window that
     /// is no longer kept, get nothing. A second refund finds no charge left.
-    pub(super) fn refund_crash(&mut self, at: WallMs, of: &EdgeLife) -> Result<Vec<DecidedRow>, Undecided> {
+    pub(super) fn refund_crash(
+        &mut self,
+        at: WallMs,
+        of: &IncarnationId,
+    ) -> Result<Vec<DecisionEntry>, DecisionError> {
         let crash = self.crashes.0.iter_mut().find(|crash| crash.of == *of);
-        let crash = crash.ok_or_else(|| Undecided::NoLife(of.edge.clone(), of.life))?;
+        let crash = crash.ok_or_else(|| DecisionError::NoIncarnation(of.edge.clone(), of.incarnation))?;
         let (charges, charged_at, now) = (std::mem::take(&mut crash.charges), crash.at, self.now);
         if !charges.is_empty() {
             crash.refunded = Some(at);
         }
         let mut credited: BTreeMap<(BudgetId, WindowId), Amount> = BTreeMap::new();
         for ((account, window), charged) in charges {
-            let Some(book) = self.book_of(account) else { continue };
+            let Some(book) = self.accounts_of(account) else { continue };
             // A charge without credit went to the window that was open when its receipt arrived.
             let window = if window == WindowId::OPEN { book.budget.window_at(charged_at) } else { window };
-            let Some(spent) = book.accounts.get(&(account.user(), window)).map(super::Account::spent) else {
+            let Some(spent) = book.accounts.get(&(account.user(), window)).map(super::LedgerAccount::spent)
+            else {
                 continue;
             };
             let amount = charged.min(spent);
@@ -113,7 +118,12 @@ impl Ledger {
                 *sum = sum.saturating_add(amount);
             }
         }
-        let row = |((budget, window), amount)| DecidedRow { budget, window, life: Some(of.life), amount };
+        let row = |((budget, window), amount)| DecisionEntry {
+            budget,
+            window,
+            incarnation: Some(of.incarnation),
+            amount,
+        };
         Ok(credited.into_iter().map(row).collect())
     }
 }

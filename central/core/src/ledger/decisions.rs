@@ -14,11 +14,11 @@ use base::{Amount, BudgetId, Incarnation, Name, Only, UserHash, WallMs, WindowId
 use serde::{Deserialize, Serialize};
 use wire::catalog::{Budget, Window};
 
-use super::account::{Account, Holding};
-use super::{Book, EdgeLife, Ledger};
+use super::account::{HolderId, LedgerAccount};
+use super::{BudgetAccounts, IncarnationId, Ledger};
 
 /// Decisions that are remembered, the latest ones.
-const KEPT: usize = 10_000;
+const MAX_DECISIONS: usize = 10_000;
 
 /// What an operator decides.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -30,18 +30,18 @@ pub struct Decision {
     /// Why, in the operator's words.
     pub reason: String,
     /// What.
-    pub what: Verdict,
+    pub kind: DecisionKind,
 }
 
 /// Which account changes, and how.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Verdict {
+pub enum DecisionKind {
     /// An edge never spends again what it holds.
     Lost {
         /// Which edge.
         edge: Name,
         /// Which life of it; `None`: all.
-        life: Option<Incarnation>,
+        incarnation: Option<Incarnation>,
         /// Whether what it did not tell as spent is granted again, instead of counting as spent.
         refund: bool,
     },
@@ -70,36 +70,36 @@ pub enum Verdict {
         credit: bool,
     },
     /// Every account gets back what the crash of this incarnation charged it.
-    RefundCrash(Only<2, EdgeLife>),
+    RefundCrash(Only<2, IncarnationId>),
 }
 
 /// A decision, and what came of it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Decided {
+pub struct DecisionRecord {
     /// The ledger's time then.
     pub at: WallMs,
     /// What was decided.
     pub decision: Decision,
     /// The accounts that it changed.
-    pub rows: Vec<DecidedRow>,
+    pub rows: Vec<DecisionEntry>,
 }
 
 /// What a decision changed of one budget and window, the accounts of all its users together.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct DecidedRow {
+pub struct DecisionEntry {
     /// Which budget, or whose account of it when one end user's was corrected.
     pub budget: BudgetId,
     /// Which window.
     pub window: WindowId,
     /// Whose credit; `None` in a correction.
-    pub life: Option<Incarnation>,
+    pub incarnation: Option<Incarnation>,
     /// How much was written off, refunded, charged or credited, in the budget's unit.
     pub amount: Amount,
 }
 
 /// Why a decision changes nothing.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
-pub enum Undecided {
+pub enum DecisionError {
     /// No such edge ever registered.
     #[error("no edge {0} ever registered")]
     NoEdge(Name),
@@ -116,25 +116,25 @@ pub enum Undecided {
     #[error(
         "each user has an account of that budget; it is not corrected as a whole, but one user's at a time"
     )]
-    EachUsers,
+    UserRequired,
     /// The edge has no such life, or it has ended and all of it is settled.
     #[error("{0} has no life {1} that is not settled")]
-    NoLife(Name, Incarnation),
+    NoIncarnation(Name, Incarnation),
     /// More would be credited than was spent.
     #[error("only {} is spent in that window, in the budget's unit; no more can be credited", .0.0)]
-    TooMuch(Amount),
+    CreditExceedsSpend(Amount),
     /// An end user was named, and the budget has one account.
     #[error("that budget has one account, and none of each user")]
-    NotEachUsers,
+    NotPerUser,
     /// No more users can have an account.
     #[error("as many users as it can have an account of that budget already")]
-    Full,
+    TooManyUsers,
 }
 
 impl Ledger {
     /// The decisions that are remembered, the latest last.
-    pub fn decided(&self) -> impl DoubleEndedIterator<Item = &Decided> {
-        self.decided.iter()
+    pub fn decisions(&self) -> impl DoubleEndedIterator<Item = &DecisionRecord> {
+        self.decisions.iter()
     }
 
     /// A budget that is configured, or was.
@@ -147,62 +147,64 @@ impl Ledger {
     ///
     /// # Errors
     /// When it fits nothing; nothing is changed then.
-    pub fn decide(&mut self, at: WallMs, decision: &Decision) -> Result<Decided, Undecided> {
-        if let Some(known) = self.decided.iter().find(|decided| decided.decision.id == decision.id) {
+    pub fn decide(&mut self, at: WallMs, decision: &Decision) -> Result<DecisionRecord, DecisionError> {
+        if let Some(known) = self.decisions.iter().find(|decided| decided.decision.id == decision.id) {
             return Ok(known.clone());
         }
-        let rows = match &decision.what {
-            Verdict::Lost { edge, life, refund } => self.lose(edge, *life, *refund)?,
-            Verdict::Correct { budget, window, amount, credit } => {
+        let rows = match &decision.kind {
+            DecisionKind::Lost { edge, incarnation, refund } => {
+                self.mark_lost(edge, *incarnation, *refund)?
+            }
+            DecisionKind::Correct { budget, window, amount, credit } => {
                 vec![self.correct(budget, None, *window, *amount, *credit)?]
             }
-            Verdict::CorrectUser { budget, user, window, amount, credit } => {
+            DecisionKind::CorrectUser { budget, user, window, amount, credit } => {
                 vec![self.correct(budget, Some(*user), *window, *amount, *credit)?]
             }
-            Verdict::RefundCrash(Only(of)) => self.refund_crash(at, of)?,
+            DecisionKind::RefundCrash(Only(of)) => self.refund_crash(at, of)?,
         };
-        let decided = Decided { at: self.now.max(at), decision: decision.clone(), rows };
-        self.decided.push_back(decided.clone());
-        if self.decided.len() > KEPT {
-            self.decided.pop_front();
+        let decided = DecisionRecord { at: self.now.max(at), decision: decision.clone(), rows };
+        self.decisions.push_back(decided.clone());
+        if self.decisions.len() > MAX_DECISIONS {
+            self.decisions.pop_front();
         }
         Ok(decided)
     }
 
     /// The process that speaks for an edge, when its life is lost: it must register anew.
     #[must_use]
-    pub fn unseated(&self, edge: &Name) -> Option<u64> {
-        self.edges.get(edge).and_then(super::Edge::unseated)
+    pub fn lost_process(&self, edge: &Name) -> Option<u64> {
+        self.edges.get(edge).and_then(super::EdgeIncarnations::lost_process)
     }
 
-    fn lose(
+    fn mark_lost(
         &mut self,
         edge: &Name,
         life: Option<Incarnation>,
         refund: bool,
-    ) -> Result<Vec<DecidedRow>, Undecided> {
-        let of = self.edges.get_mut(edge).ok_or_else(|| Undecided::NoEdge(edge.clone()))?;
-        let lives = of.lose(life);
-        if let Some(none) = life.filter(|_named| lives.is_empty()) {
-            return Err(Undecided::NoLife(edge.clone(), none));
+    ) -> Result<Vec<DecisionEntry>, DecisionError> {
+        let of = self.edges.get_mut(edge).ok_or_else(|| DecisionError::NoEdge(edge.clone()))?;
+        let incarnations = of.mark_lost(life);
+        if let Some(none) = life.filter(|_named| incarnations.is_empty()) {
+            return Err(DecisionError::NoIncarnation(edge.clone(), none));
         }
         let mut rows = Vec::new();
-        for incarnation in lives {
-            let holding = Holding::new(edge, incarnation);
+        for incarnation in incarnations {
+            let holder_id = HolderId::new(edge, incarnation);
             for (id, book) in self.books.iter_mut() {
                 let mut windows: BTreeMap<WindowId, Amount> = BTreeMap::new();
                 for ((_user, window), account) in &mut book.accounts {
-                    let amount = account.lose(&holding, refund);
+                    let amount = account.write_off(&holder_id, refund);
                     if amount > Amount::ZERO {
                         let sum = windows.entry(*window).or_default();
                         *sum = sum.saturating_add(amount);
                     }
                 }
                 let life = Some(incarnation);
-                rows.extend(windows.into_iter().map(|(window, amount)| DecidedRow {
+                rows.extend(windows.into_iter().map(|(window, amount)| DecisionEntry {
                     budget: *id,
                     window,
-                    life,
+                    incarnation: life,
                     amount,
                 }));
             }
@@ -217,19 +219,19 @@ impl Ledger {
         window: Option<WindowId>,
         amount: Amount,
         credit: bool,
-    ) -> Result<DecidedRow, Undecided> {
+    ) -> Result<DecisionEntry, DecisionError> {
         let (id, book) = self
             .books
             .iter_mut()
             .find(|(_id, book)| !book.removed && book.budget.name == *budget)
-            .ok_or_else(|| Undecided::NoBudget(budget.clone()))?;
+            .ok_or_else(|| DecisionError::NoBudget(budget.clone()))?;
         let user = user.map_or(0, |user| user.0);
         let window = book.correct(self.now, user, window, amount, credit)?;
-        Ok(DecidedRow { budget: id.of_user(user), window, life: None, amount })
+        Ok(DecisionEntry { budget: id.of_user(user), window, incarnation: None, amount })
     }
 }
 
-impl Book {
+impl BudgetAccounts {
     pub(super) fn correct(
         &mut self,
         now: WallMs,
@@ -237,38 +239,38 @@ impl Book {
         window: Option<WindowId>,
         amount: Amount,
         credit: bool,
-    ) -> Result<WindowId, Undecided> {
+    ) -> Result<WindowId, DecisionError> {
         if matches!(self.budget.window, Window::Rolling { .. }) {
-            return Err(Undecided::Rolling);
+            return Err(DecisionError::Rolling);
         }
-        match (self.budget.is_each_users(), user) {
-            (true, 0) => return Err(Undecided::EachUsers),
-            (false, 1..) => return Err(Undecided::NotEachUsers),
+        match (self.budget.is_per_user(), user) {
+            (true, 0) => return Err(DecisionError::UserRequired),
+            (false, 1..) => return Err(DecisionError::NotPerUser),
             (true, 1..) | (false, 0) => {}
         }
         let open = self.budget.window_at(now);
         let window = window.unwrap_or(open);
-        let fresh = Account::default();
+        let fresh = LedgerAccount::default();
         let spent = self.accounts.get(&(user, window)).unwrap_or(&fresh).spent();
         if window != open && !self.accounts.contains_key(&(user, window)) {
-            return Err(Undecided::NoWindow);
+            return Err(DecisionError::NoWindow);
         }
         if credit && amount > spent {
-            return Err(Undecided::TooMuch(spent));
+            return Err(DecisionError::CreditExceedsSpend(spent));
         }
-        if !self.has_room((user, window)) {
-            return Err(Undecided::Full);
+        if !self.has_capacity((user, window)) {
+            return Err(DecisionError::TooManyUsers);
         }
         self.accounts.entry((user, window)).or_default().correct(amount, credit);
         Ok(window)
     }
 }
 
-impl Account {
+impl LedgerAccount {
     /// A holder never spends again; what it did not tell as spent counts so from now on, or comes back. How much that is,
     /// beyond what was decided before.
-    fn lose(&mut self, holding: &Holding, refund: bool) -> Amount {
-        let Some(holder) = self.holders.get_mut(holding) else { return Amount::ZERO };
+    fn write_off(&mut self, holder_id: &HolderId, refund: bool) -> Amount {
+        let Some(holder) = self.holders.get_mut(holder_id) else { return Amount::ZERO };
         let before = std::mem::replace(&mut holder.lost, true);
         let unspent = holder.unspent();
         if !refund {

@@ -2,9 +2,9 @@
 
 use base::{Amount, BudgetId, Incarnation, Name, Unit, WallMs, WindowId};
 
-use super::account::Account;
-use super::rows::Cursor;
-use super::{Book, Ledger};
+use super::account::LedgerAccount;
+use super::rows::ScanCursor;
+use super::{BudgetAccounts, Ledger};
 
 /// Credit of one budget's window at one life of an edge, in the budget's unit.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -24,7 +24,7 @@ pub struct LeaseRow {
     /// Which life of it.
     pub incarnation: Incarnation,
     /// Whether that life may still get credit; one that may not and holds some keeps it charged until the window ends.
-    pub lives: bool,
+    pub is_active: bool,
     /// Whether an operator said that it never spends again: what is unspent counts as spent.
     pub lost: bool,
     /// What came back by an operator's word; part of `returned`.
@@ -38,17 +38,17 @@ pub struct LeaseRow {
     /// Held by its calls, or available to them, as far as it said.
     pub unspent: Amount,
     /// What it would like to have unspent.
-    pub want: Amount,
+    pub demand: Amount,
     /// What its waiting call lacks.
-    pub waiting: Amount,
+    pub shortfall: Amount,
     /// When it last asked, by the ledger's time; the first instant: never.
-    pub heard: WallMs,
+    pub last_seen: WallMs,
 }
 
 /// A look at all credit that others may interrupt: each account is whole, and between two of them the ledger may change.
 #[derive(Clone, Debug, Default)]
-pub struct Listing {
-    after: Option<Cursor>,
+pub struct LeaseScan {
+    after: Option<ScanCursor>,
     /// What was found so far, by budget, user and window.
     pub rows: Vec<LeaseRow>,
 }
@@ -74,40 +74,43 @@ impl Ledger {
     }
 
     /// Looks at `most` accounts more; whether that were the last.
-    pub fn list_on(&self, listing: &mut Listing, most: usize) -> bool {
-        let (mut looked, mut after) = (0, listing.after);
-        for (cursor, book, account) in self.accounts_after(listing.after).take(most) {
+    pub fn scan_leases(&self, listing: &mut LeaseScan, max_accounts: usize) -> bool {
+        let (mut visited, mut after) = (0, listing.after);
+        for (cursor, book, account) in self.accounts_after(listing.after).take(max_accounts) {
             listing.rows.extend(self.holders(cursor, book, account));
-            (looked, after) = (looked + 1, Some(cursor));
+            (visited, after) = (visited + 1, Some(cursor));
         }
         listing.after = after;
-        looked < most
+        visited < max_accounts
     }
 
     fn holders<'a>(
         &'a self,
-        (_budget, (user, window)): Cursor,
-        book: &'a Book,
-        account: &'a Account,
+        (_budget, (user, window)): ScanCursor,
+        book: &'a BudgetAccounts,
+        account: &'a LedgerAccount,
     ) -> impl Iterator<Item = LeaseRow> + 'a {
-        account.holders.iter().map(move |(holding, holder)| LeaseRow {
+        account.holders.iter().map(move |(holder_id, holder)| LeaseRow {
             budget: book.budget.id,
             name: book.budget.name.clone(),
             unit: book.budget.unit,
             user,
             window,
-            edge: holding.edge.clone(),
-            incarnation: holding.incarnation,
-            lives: self.edges.get(&holding.edge).is_some_and(|edge| edge.may_spend(holding.incarnation)),
+            edge: holder_id.edge.clone(),
+            incarnation: holder_id.incarnation,
+            is_active: self
+                .edges
+                .get(&holder_id.edge)
+                .is_some_and(|edge| edge.may_spend(holder_id.incarnation)),
             lost: holder.lost,
             refunded: holder.refunded,
             granted: holder.granted,
             spent: holder.spent,
             returned: holder.returned,
             unspent: holder.unspent(),
-            want: holder.want,
-            waiting: holder.waiting,
-            heard: holder.heard,
+            demand: holder.demand,
+            shortfall: holder.shortfall,
+            last_seen: holder.last_seen,
         })
     }
 }

@@ -6,9 +6,9 @@ use std::ops::Bound;
 use base::{Amount, BudgetId, Name, Unit, WindowId};
 use serde::{Deserialize, Serialize};
 
-use super::account::{Account, narrow};
-use super::edges::Edge;
-use super::{Book, Ledger, Slot};
+use super::account::{LedgerAccount, saturating_amount};
+use super::edges::EdgeIncarnations;
+use super::{AccountSlot, BudgetAccounts, Ledger};
 
 /// One budget's window, in the budget's unit.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -56,17 +56,17 @@ pub struct LedgerRow {
 }
 
 /// Where a look at all accounts goes on.
-pub(super) type Cursor = (BudgetId, Slot);
+pub(super) type ScanCursor = (BudgetId, AccountSlot);
 
 /// A look at all accounts that others may interrupt: each account is whole, and between two of them the ledger may change.
 #[derive(Clone, Debug, Default)]
-pub struct Check {
-    after: Option<Cursor>,
+pub struct BalanceScan {
+    after: Option<ScanCursor>,
     /// By budget and window, the accounts of all users together.
     rows: BTreeMap<(BudgetId, WindowId), LedgerRow>,
 }
 
-impl Check {
+impl BalanceScan {
     /// Every budget's windows that are kept, oldest first.
     #[must_use]
     pub fn rows(self) -> Vec<LedgerRow> {
@@ -85,29 +85,29 @@ impl Ledger {
     /// Every budget's windows that are kept, oldest first.
     #[must_use]
     pub fn check(&self) -> Vec<LedgerRow> {
-        let mut check = Check::default();
-        self.check_on(&mut check, usize::MAX);
+        let mut check = BalanceScan::default();
+        self.scan_balances(&mut check, usize::MAX);
         check.rows()
     }
 
     /// Looks at `most` accounts more; whether that were the last.
-    pub fn check_on(&self, check: &mut Check, most: usize) -> bool {
-        let (mut looked, mut after) = (0, check.after);
-        for (cursor, book, account) in self.accounts_after(check.after).take(most) {
+    pub fn scan_balances(&self, check: &mut BalanceScan, max_accounts: usize) -> bool {
+        let (mut visited, mut after) = (0, check.after);
+        for (cursor, book, account) in self.accounts_after(check.after).take(max_accounts) {
             let (_budget, (_user, window)) = cursor;
-            let open = book.open(self.now) == Some(window);
+            let open = book.open_window(self.now) == Some(window);
             check.add(row(book, window, open, account, &self.edges));
-            (looked, after) = (looked + 1, Some(cursor));
+            (visited, after) = (visited + 1, Some(cursor));
         }
         check.after = after;
-        looked < most
+        visited < max_accounts
     }
 
     /// All accounts, or those after one.
     pub(super) fn accounts_after(
         &self,
-        after: Option<Cursor>,
-    ) -> impl Iterator<Item = (Cursor, &Book, &Account)> {
+        after: Option<ScanCursor>,
+    ) -> impl Iterator<Item = (ScanCursor, &BudgetAccounts, &LedgerAccount)> {
         let (first, slot) = after.unzip();
         let books = self.books.iter_from(&first.unwrap_or_default());
         books.flat_map(move |(id, book)| {
@@ -125,9 +125,9 @@ impl Ledger {
 impl Ledger {
     /// The open window of one account: a budget's own, or an end user's. `None`: nobody asked for credit in it yet.
     #[must_use]
-    pub fn standing(&self, account: BudgetId) -> Option<LedgerRow> {
+    pub fn current_row(&self, account: BudgetId) -> Option<LedgerRow> {
         let book = self.books.get(&account.budget())?;
-        let window = book.open(self.now)?;
+        let window = book.open_window(self.now)?;
         let standing = book.accounts.get(&(account.user(), window))?;
         Some(row(book, window, true, standing, &self.edges))
     }
@@ -159,25 +159,25 @@ impl LedgerRow {
 }
 
 fn row(
-    book: &Book,
+    book: &BudgetAccounts,
     window: WindowId,
     open: bool,
-    account: &Account,
-    edges: &BTreeMap<Name, Edge>,
+    account: &LedgerAccount,
+    edges: &BTreeMap<Name, EdgeIncarnations>,
 ) -> LedgerRow {
     let totals = account.totals;
     let (mut settling, mut outstanding, mut orphaned, mut written_off) =
         (0u128, 0u128, totals.unsettled, 0u128);
-    for (holding, holder) in &account.holders {
+    for (holder_id, holder) in &account.holders {
         settling += u128::from(holder.spent.0 - holder.receipts.0);
         let unspent = u128::from(holder.unspent().0);
-        let lives = edges.get(&holding.edge).is_some_and(|edge| edge.may_spend(holding.incarnation));
-        let place = match (lives, holder.lost) {
+        let is_active = edges.get(&holder_id.edge).is_some_and(|edge| edge.may_spend(holder_id.incarnation));
+        let category = match (is_active, holder.lost) {
             (true, _) => &mut outstanding,
             (false, true) => &mut written_off,
             (false, false) => &mut orphaned,
         };
-        *place += unspent;
+        *category += unspent;
     }
     let parts = totals.receipts + totals.crash + settling + outstanding + orphaned + written_off;
     LedgerRow {
@@ -190,13 +190,13 @@ fn row(
         limit: book.budget.limit,
         granted: totals.granted,
         returned: totals.returned,
-        receipts: narrow(totals.receipts),
-        crash: narrow(totals.crash),
-        settling: narrow(settling),
-        outstanding: narrow(outstanding),
-        orphaned: narrow(orphaned),
-        written_off: narrow(written_off),
-        overrun: narrow(totals.overrun),
+        receipts: saturating_amount(totals.receipts),
+        crash: saturating_amount(totals.crash),
+        settling: saturating_amount(settling),
+        outstanding: saturating_amount(outstanding),
+        orphaned: saturating_amount(orphaned),
+        written_off: saturating_amount(written_off),
+        overrun: saturating_amount(totals.overrun),
         corrected: totals.corrected,
         spent: account.spent(),
         left: if open { account.pool(account.limit(&book.budget)) } else { Amount::ZERO },

@@ -9,22 +9,22 @@ use base::Amount;
 
 /// What one holder has and asks for.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) struct Claim {
+pub(super) struct CreditClaim {
     /// Credit it neither settled nor returned.
     pub(super) unspent: Amount,
     /// Credit it would like to have unspent.
-    pub(super) want: Amount,
+    pub(super) demand: Amount,
     /// What its waiting call lacks.
-    pub(super) waiting: Amount,
+    pub(super) shortfall: Amount,
     /// What a waiting call of it last lacked.
-    pub(super) piece: Amount,
+    pub(super) last_shortfall: Amount,
     /// Whether it asked lately; a stale ask gets nothing, since nobody may be there to use it.
     pub(super) fresh: bool,
 }
 
 /// What one holder gets.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) struct Award {
+pub(super) struct CreditAward {
     /// More credit.
     pub(super) grant: Amount,
     /// Give back what exceeds this.
@@ -32,34 +32,34 @@ pub(super) struct Award {
 }
 
 /// Shares `pool`. `excess` is what grants exceed the limit by, after it was lowered.
-pub(super) fn share(pool: Amount, excess: Amount, claims: &[Claim]) -> Vec<Award> {
-    let mut awards = vec![Award::default(); claims.len()];
-    let mut left = pool;
-    let unmet = serve_waiting(&mut left, claims, &mut awards);
+pub(super) fn share(pool: Amount, excess: Amount, claims: &[CreditClaim]) -> Vec<CreditAward> {
+    let mut awards = vec![CreditAward::default(); claims.len()];
+    let mut remaining = pool;
+    let unmet = serve_waiting(&mut remaining, claims, &mut awards);
     if unmet.is_empty() {
-        prefetch(left, claims, &mut awards);
+        prefetch(remaining, claims, &mut awards);
     }
     if !unmet.is_empty() || excess > Amount::ZERO {
-        recall(left, excess, &unmet, claims, &mut awards);
+        recall(remaining, excess, &unmet, claims, &mut awards);
     }
     awards
 }
 
 /// Grants what waiting calls lack, the least first. Returns who got nothing, the one that lacks least first.
-fn serve_waiting(left: &mut Amount, claims: &[Claim], awards: &mut [Award]) -> Vec<usize> {
+fn serve_waiting(remaining: &mut Amount, claims: &[CreditClaim], awards: &mut [CreditAward]) -> Vec<usize> {
     let mut waiting: Vec<(Amount, usize)> = claims
         .iter()
         .enumerate()
-        .filter(|(_at, claim)| claim.fresh && claim.waiting > Amount::ZERO)
-        .map(|(at, claim)| (claim.waiting, at))
+        .filter(|(_at, claim)| claim.fresh && claim.shortfall > Amount::ZERO)
+        .map(|(at, claim)| (claim.shortfall, at))
         .collect();
     waiting.sort_unstable();
     let mut unmet = Vec::new();
-    for (lack, at) in waiting {
-        match (left.checked_sub(lack), awards.get_mut(at)) {
+    for (shortfall, at) in waiting {
+        match (remaining.checked_sub(shortfall), awards.get_mut(at)) {
             (Some(rest), Some(award)) => {
-                award.grant = lack;
-                *left = rest;
+                award.grant = shortfall;
+                *remaining = rest;
             }
             (Some(_), None) | (None, _) => unmet.push(at),
         }
@@ -67,52 +67,61 @@ fn serve_waiting(left: &mut Amount, claims: &[Claim], awards: &mut [Award]) -> V
     unmet
 }
 
-fn prefetch(left: Amount, claims: &[Claim], awards: &mut [Award]) {
-    let dearest = claims.iter().filter(|claim| claim.fresh).map(|claim| claim.waiting.0).max().unwrap_or(0);
+fn prefetch(remaining: Amount, claims: &[CreditClaim], awards: &mut [CreditAward]) {
+    let max_shortfall =
+        claims.iter().filter(|claim| claim.fresh).map(|claim| claim.shortfall.0).max().unwrap_or(0);
     let fresh = claims.iter().filter(|claim| claim.fresh).count() as u64;
-    if left.0 < dearest.saturating_mul(fresh).saturating_mul(2) {
+    if remaining.0 < max_shortfall.saturating_mul(fresh).saturating_mul(2) {
         return;
     }
-    let asks: Vec<Amount> = claims
+    let requests: Vec<Amount> = claims
         .iter()
         .zip(awards.iter())
         .map(|(claim, award)| match claim.fresh {
-            true => claim.want.saturating_sub(claim.unspent).saturating_sub(award.grant),
+            true => claim.demand.saturating_sub(claim.unspent).saturating_sub(award.grant),
             false => Amount::ZERO,
         })
         .collect();
-    let parts = fill(Amount(left.0 / 2), &asks);
+    let parts = water_fill(Amount(remaining.0 / 2), &requests);
     for ((award, claim), part) in awards.iter_mut().zip(claims).zip(parts) {
         // Whole calls, as far as their size is known: a fraction of one would be of no use to anybody.
-        let fraction = part.0.checked_rem(claim.piece.0).unwrap_or(0);
+        let fraction = part.0.checked_rem(claim.last_shortfall.0).unwrap_or(0);
         award.grant = award.grant.saturating_add(Amount(part.0 - fraction));
     }
 }
 
 /// Water filling: everyone gets the ask or the common level, whichever is less, and the levels sum to at most `water`.
-fn fill(water: Amount, asks: &[Amount]) -> Vec<Amount> {
-    let mut order: Vec<usize> = (0..asks.len()).collect();
-    order.sort_by_key(|at| asks.get(*at).copied());
-    let mut parts = vec![Amount::ZERO; asks.len()];
+fn water_fill(water: Amount, requests: &[Amount]) -> Vec<Amount> {
+    let mut order: Vec<usize> = (0..requests.len()).collect();
+    order.sort_by_key(|at| requests.get(*at).copied());
+    let mut parts = vec![Amount::ZERO; requests.len()];
     let mut water = water.0;
-    let mut thirsty = asks.len() as u64;
+    let mut unserved = requests.len() as u64;
     for at in order {
-        let (Some(ask), Some(part)) = (asks.get(at), parts.get_mut(at)) else { continue };
-        *part = Amount(ask.0.min(water / thirsty.max(1)));
+        let (Some(request), Some(part)) = (requests.get(at), parts.get_mut(at)) else { continue };
+        *part = Amount(request.0.min(water / unserved.max(1)));
         water -= part.0;
-        thirsty = thirsty.saturating_sub(1);
+        unserved = unserved.saturating_sub(1);
     }
     parts
 }
 
 /// Everyone but the one that lacks least keeps half of a fair share; nothing, when that is worth less than two calls.
-fn recall(left: Amount, excess: Amount, unmet: &[usize], claims: &[Claim], awards: &mut [Award]) {
-    let there = claims.iter().filter(|claim| claim.fresh || claim.unspent > Amount::ZERO).count() as u64;
+fn recall(
+    remaining: Amount,
+    excess: Amount,
+    unmet: &[usize],
+    claims: &[CreditClaim],
+    awards: &mut [CreditAward],
+) {
+    let participants =
+        claims.iter().filter(|claim| claim.fresh || claim.unspent > Amount::ZERO).count() as u64;
     let unspent: u128 = claims.iter().map(|claim| u128::from(claim.unspent.0)).sum();
-    let total = (unspent + u128::from(left.0)).saturating_sub(u128::from(excess.0));
-    let half_share = total / u128::from(there.max(1)) / 2;
-    let lack = unmet.iter().filter_map(|at| claims.get(*at)).map(|claim| claim.waiting.0).max().unwrap_or(0);
-    let level = if half_share < u128::from(lack) * 2 { 0 } else { half_share };
+    let total = (unspent + u128::from(remaining.0)).saturating_sub(u128::from(excess.0));
+    let half_share = total / u128::from(participants.max(1)) / 2;
+    let shortfall =
+        unmet.iter().filter_map(|at| claims.get(*at)).map(|claim| claim.shortfall.0).max().unwrap_or(0);
+    let level = if half_share < u128::from(shortfall) * 2 { 0 } else { half_share };
     let level = Amount(u64::try_from(level).unwrap_or(u64::MAX));
     let spared = if excess > Amount::ZERO { None } else { unmet.first() };
     for (at, (claim, award)) in claims.iter().zip(awards).enumerate() {
@@ -128,12 +137,12 @@ mod tests {
 
     use super::*;
 
-    fn claim(unspent: u64, want: u64, waiting: u64) -> Claim {
-        let (unspent, want, waiting) = (Amount(unspent), Amount(want), Amount(waiting));
-        Claim { unspent, want, waiting, piece: waiting, fresh: true }
+    fn claim(unspent: u64, demand: u64, shortfall: u64) -> CreditClaim {
+        let (unspent, demand, shortfall) = (Amount(unspent), Amount(demand), Amount(shortfall));
+        CreditClaim { unspent, demand, shortfall, last_shortfall: shortfall, fresh: true }
     }
 
-    fn grants(awards: &[Award]) -> Vec<u64> {
+    fn grants(awards: &[CreditAward]) -> Vec<u64> {
         awards.iter().map(|award| award.grant.0).collect()
     }
 
@@ -173,7 +182,7 @@ mod tests {
 
     #[test]
     fn a_stale_ask_gets_nothing() {
-        let stale = Claim { fresh: false, ..claim(0, 100, 100) };
+        let stale = CreditClaim { fresh: false, ..claim(0, 100, 100) };
         assert_eq!(grants(&share(Amount(1_000), Amount::ZERO, &[stale])), [0]);
     }
 
@@ -183,9 +192,9 @@ mod tests {
             pool in 0u64..2_000,
             claims in prop::collection::vec((0u64..500, 0u64..u64::MAX, 0u64..600, any::<bool>()), 0..6),
         ) {
-            let claims: Vec<Claim> = claims
+            let claims: Vec<CreditClaim> = claims
                 .into_iter()
-                .map(|(unspent, want, waiting, fresh)| Claim { fresh, ..claim(unspent, want, waiting) })
+                .map(|(unspent, want, waiting, fresh)| CreditClaim { fresh, ..claim(unspent, want, waiting) })
                 .collect();
             let granted: u128 = share(Amount(pool), Amount::ZERO, &claims).iter().map(|a| u128::from(a.grant.0)).sum();
             prop_assert!(granted <= u128::from(pool));

@@ -5,46 +5,49 @@ use std::collections::BTreeMap;
 
 use wire::catalog::{Auth, Catalog, DEFAULT_KEY, Provider};
 
-use crate::KeyOf;
-use crate::catalog::Problem;
+use crate::CredentialId;
+use crate::catalog::CatalogProblem;
 
 /// For each sealed credential, the newest form of its provider that had the key.
-pub type Bindings = BTreeMap<KeyOf, Provider>;
+pub type CredentialBindings = BTreeMap<CredentialId, Provider>;
 
 /// Whether a credential that was given for `given` may be used by `now`.
-pub(super) fn carries_over(given: &Provider, now: &Provider) -> bool {
+pub(super) fn is_reusable(given: &Provider, now: &Provider) -> bool {
     given.auth == now.auth && origin(&given.base_url) == origin(&now.base_url)
 }
 
 /// The sealed credentials that `catalog` would use at another origin or with another scheme.
-pub fn misdirected<'a>(bindings: &'a Bindings, catalog: &'a Catalog) -> impl Iterator<Item = &'a KeyOf> {
+pub fn misdirected<'a>(
+    bindings: &'a CredentialBindings,
+    catalog: &'a Catalog,
+) -> impl Iterator<Item = &'a CredentialId> {
     bindings.iter().filter_map(|(of, given)| {
         let now = catalog.providers.get(&of.provider).filter(|now| now.has_key(&of.key))?;
-        (!carries_over(given, now)).then_some(of)
+        (!is_reusable(given, now)).then_some(of)
     })
 }
 
 /// Providers with a single unnamed key that need a credential and have no usable one. `sealed` tells whether a key has a
 /// credential at all, `usable` whether that credential may be used in `next`.
-pub(super) fn lacking(
+pub(super) fn missing_default_keys(
     current: &Catalog,
     next: &Catalog,
-    sealed: impl Fn(&KeyOf) -> bool,
-    usable: impl Fn(&KeyOf) -> bool,
-) -> Vec<Problem> {
-    let lacks = |provider: &Provider| {
-        let of = KeyOf::of_provider(provider.name.clone(), DEFAULT_KEY.parse().ok()?);
-        let mut forms = current.providers.get(&provider.name).into_iter().chain([provider]);
-        let needs_one = sealed(&of) || forms.any(|form| form.auth != Auth::Dialect);
-        (provider.keys.is_empty() && needs_one && !usable(&of)).then(|| Problem {
+    sealed: impl Fn(&CredentialId) -> bool,
+    usable: impl Fn(&CredentialId) -> bool,
+) -> Vec<CatalogProblem> {
+    let problem_for = |provider: &Provider| {
+        let of = CredentialId::of_provider(provider.name.clone(), DEFAULT_KEY.parse().ok()?);
+        let mut versions = current.providers.get(&provider.name).into_iter().chain([provider]);
+        let needs_one = sealed(&of) || versions.any(|version| version.auth != Auth::Dialect);
+        (provider.keys.is_empty() && needs_one && !usable(&of)).then(|| CatalogProblem {
             object: wire::catalog::ObjectId::Provider(provider.name.clone()),
             field: "credential".to_owned(),
-            what: "is required where `auth` is new or changes, or where `base_url` has another scheme, host or port; \
+            message: "is required where `auth` is new or changes, or where `base_url` has another scheme, host or port; \
                    give it, or `keys`"
                 .to_owned(),
         })
     };
-    next.providers.values().filter_map(lacks).collect()
+    next.providers.values().filter_map(problem_for).collect()
 }
 
 /// The scheme, host and port of a URL (RFC 6454), in lower case and without a default port.

@@ -3,24 +3,24 @@
 use std::collections::BTreeMap;
 
 use base::{ModelName, Unit, Usage};
-use wire::catalog::{Budget, Catalog, Mode, Model, Scope, WhenShort, Window};
+use wire::catalog::{Budget, BudgetMode, BudgetScope, Catalog, Model, WhenShort, Window};
 
-use super::remarks::may_pay;
+use super::warnings::may_pay;
 
 /// A budget that holds fewer calls than this at once is remarked on.
-const FEW: u64 = 10;
+const MIN_CONCURRENT_CALLS: u64 = 10;
 
 /// Budgets of one unit that pay for the same models; `None` stands for all models.
-type Class = (Unit, Option<Scope>);
+type BudgetClass = (Unit, Option<BudgetScope>);
 
 /// The extremes of each class of budgets, so that a plan visits models and budgets once, not in pairs.
 #[derive(Debug, Default)]
-pub(super) struct Holds {
-    largest: BTreeMap<Class, Option<(u64, ModelName)>>,
+pub(super) struct HoldWarnings {
+    largest: BTreeMap<BudgetClass, Option<(u64, ModelName)>>,
     smallest: Option<Vec<Budget>>,
 }
 
-impl Holds {
+impl HoldWarnings {
     /// Names the model of which a budget holds the fewest calls at once, if those are few.
     pub(super) fn of_budget(&mut self, budget: &Budget, next: &Catalog) -> Option<String> {
         let capacity = capacity(budget)?;
@@ -29,7 +29,7 @@ impl Holds {
             models.filter_map(|model| Some((hold(model, budget.unit)?, model.name.clone()))).max()
         });
         let (hold, model) = largest.as_ref()?;
-        Some(format!("model {model}: {}", remark(capacity.checked_div(*hold)?, budget)?))
+        Some(format!("model {model}: {}", warning(capacity.checked_div(*hold)?, budget)?))
     }
 
     /// Names the budget that holds the fewest calls of a model at once, if those are few.
@@ -39,13 +39,13 @@ impl Holds {
         let calls = |budget: &Budget| capacity(budget)?.checked_div(hold(model, budget.unit)?);
         let counted = budgets.filter_map(|budget| Some((calls(budget)?, budget)));
         let (calls, budget) = counted.min_by_key(|(calls, _budget)| *calls)?;
-        Some(format!("under budget {}, {}", budget.name, remark(calls, budget)?))
+        Some(format!("under budget {}, {}", budget.name, warning(calls, budget)?))
     }
 }
 
 /// The budget of each class that has the least capacity.
 fn smallest(next: &Catalog) -> Vec<Budget> {
-    let mut found: BTreeMap<Class, &Budget> = BTreeMap::new();
+    let mut found: BTreeMap<BudgetClass, &Budget> = BTreeMap::new();
     for budget in next.budgets.values().filter(|budget| capacity(budget).is_some()) {
         let known = found.entry(class(budget)).or_insert(budget);
         if capacity(budget) < capacity(known) {
@@ -55,11 +55,15 @@ fn smallest(next: &Catalog) -> Vec<Budget> {
     found.into_values().cloned().collect()
 }
 
-fn class(budget: &Budget) -> Class {
+fn class(budget: &Budget) -> BudgetClass {
     let models = match &budget.scope {
-        Scope::Model(_tenant, name) => Some(Scope::Model(None, name.clone())),
-        Scope::Provider(_) | Scope::Overhead(_) => Some(budget.scope.clone()),
-        Scope::Tenant(_) | Scope::App(..) | Scope::Key(_) | Scope::Scenario(..) | Scope::EachUser(..) => None,
+        BudgetScope::Model(_tenant, name) => Some(BudgetScope::Model(None, name.clone())),
+        BudgetScope::Provider(_) | BudgetScope::Overhead(_) => Some(budget.scope.clone()),
+        BudgetScope::Tenant(_)
+        | BudgetScope::App(..)
+        | BudgetScope::Key(_)
+        | BudgetScope::Scenario(..)
+        | BudgetScope::EachUser(..) => None,
     };
     (budget.unit, models)
 }
@@ -67,7 +71,7 @@ fn class(budget: &Budget) -> Class {
 /// The most that calls can hold of a strict budget together: its limit, or the fifth of a rolling one that is free at once.
 fn capacity(budget: &Budget) -> Option<u64> {
     let parts = if matches!(budget.window, Window::Rolling { .. }) { 5 } else { 1 };
-    (budget.mode == Mode::Strict && budget.limit.0 > 0).then_some(budget.limit.0 / parts)
+    (budget.mode == BudgetMode::Strict && budget.limit.0 > 0).then_some(budget.limit.0 / parts)
 }
 
 /// The hold for the output of a call without `max_tokens`, at the model's newest price.
@@ -86,9 +90,9 @@ fn hold(model: &Model, unit: Unit) -> Option<u64> {
 }
 
 /// The consequence of holding only so many `calls` at once, and the remedy; `None` if they are enough.
-fn remark(calls: u64, budget: &Budget) -> Option<String> {
+fn warning(calls: u64, budget: &Budget) -> Option<String> {
     let what = match (calls, budget.credit.when_short == WhenShort::Queue) {
-        (FEW.., _) => return None,
+        (MIN_CONCURRENT_CALLS.., _) => return None,
         (0, true) => "cannot be held and are refused".to_owned(),
         (0, false) => "get a lower output cap".to_owned(),
         (_, true) => format!("are held {calls} at once, and more queue"),

@@ -5,172 +5,185 @@ use std::sync::Arc;
 
 use base::level::FIRST_LEVEL;
 use base::{Epoch, ModelName, RegionName};
-use wire::catalog::{Catalog, Change, Replica, Steering, Tenant};
+use wire::catalog::{Catalog, Change, Replica, Tenant, TenantSteering};
 
-use super::{BudgetNumbers, Moment, State};
-use crate::catalog::{IndexedCatalog, unsealed};
-use crate::plan::credentials::Bindings;
-use crate::{CatalogChange, Effect, EpochRecord, KeyOf, Refusal, Reply};
+use super::{ApplyTime, BudgetIds, ReplicatedState};
+use crate::catalog::{IndexedCatalog, missing_credentials};
+use crate::plan::credentials::CredentialBindings;
+use crate::{CatalogChange, CommandRejection, CommandReply, CredentialId, EpochRecord, StateEffect};
 
 /// The configuration that would follow, with its budgets numbered.
-struct Candidate {
+struct CandidateCatalog {
     catalog: IndexedCatalog,
-    numbers: BudgetNumbers,
+    budget_ids: BudgetIds,
 }
 
 /// Who asked for an epoch, and why.
-struct Cause {
+struct ChangeAuthor {
     by: String,
     note: String,
 }
 
-impl State {
+impl ReplicatedState {
     /// Applies the `staged` changes, then those of `change`.
     pub(super) fn change_catalog(
         &mut self,
-        now: Moment,
+        now: ApplyTime,
         staged: impl IntoIterator<Item = Change>,
         change: &CatalogChange,
-        effects: &mut Vec<Effect>,
-    ) -> Reply {
+        effects: &mut Vec<StateEffect>,
+    ) -> CommandReply {
         if change.base != self.catalog.epoch {
-            return Reply::Refused(Refusal::Conflict { base: change.base, now: self.catalog.epoch });
+            return CommandReply::Refused(CommandRejection::Conflict {
+                base: change.base,
+                now: self.catalog.epoch,
+            });
         }
         let mut next = Catalog::clone(&self.catalog);
         staged.into_iter().chain(change.changes.iter().cloned()).for_each(|one| next.apply(one));
         next.keep_placed(&self.catalog);
         let next = self.candidate(next);
-        let faults = self.faults(&next.catalog, &change.credentials);
+        let faults = self.validate(&next.catalog, &change.credentials);
         if !faults.is_empty() {
-            return Reply::Refused(Refusal::Invalid(faults));
+            return CommandReply::Refused(CommandRejection::Invalid(faults));
         }
         if !change.credentials.is_empty() {
             self.credentials.extend(change.credentials.iter().cloned());
-            effects.push(Effect::CredentialsChanged);
+            effects.push(StateEffect::CredentialsChanged);
         }
-        self.publish(now, next, Cause { by: change.by.clone(), note: change.note.clone() }, effects)
+        self.publish(now, next, ChangeAuthor { by: change.by.clone(), note: change.note.clone() }, effects)
     }
 
     /// A revoked key stays revoked: going back must not hand a leaked key its power again.
     pub(super) fn roll_back(
         &mut self,
-        now: Moment,
+        now: ApplyTime,
         base: Epoch,
         to: Epoch,
         by: &str,
-        effects: &mut Vec<Effect>,
-    ) -> Reply {
+        effects: &mut Vec<StateEffect>,
+    ) -> CommandReply {
         if base != self.catalog.epoch {
-            return Reply::Refused(Refusal::Conflict { base, now: self.catalog.epoch });
+            return CommandReply::Refused(CommandRejection::Conflict { base, now: self.catalog.epoch });
         }
         let Some(mut old) = self.history.content(&self.catalog, to) else {
-            return Reply::Refused(Refusal::NoSuchEpoch {
+            return CommandReply::Refused(CommandRejection::NoSuchEpoch {
                 asked: to,
                 oldest: self.history.oldest(),
                 newest: self.catalog.epoch,
             });
         };
         old.keep_placed(&self.catalog);
-        for name in self.reopened(&old) {
+        for name in self.reactivated_keys(&old) {
             if let Some(key) = old.keys.get_mut(&name) {
                 key.revoked = true;
             }
         }
-        let faults = self.revocation_faults(&old);
+        let faults = self.revocation_errors(&old);
         if !faults.is_empty() {
-            return Reply::Refused(Refusal::Invalid(faults));
+            return CommandReply::Refused(CommandRejection::Invalid(faults));
         }
-        let cause = Cause { by: by.to_owned(), note: format!("rollback to epoch {to}") };
-        self.publish(now, self.candidate(old), cause, effects)
+        let author = ChangeAuthor { by: by.to_owned(), note: format!("rollback to epoch {to}") };
+        self.publish(now, self.candidate(old), author, effects)
     }
 
     /// Makes `ready` the placed replicas of a region.
-    pub(super) fn list_placed(
+    pub(super) fn set_placed_replicas(
         &mut self,
-        now: Moment,
+        now: ApplyTime,
         region: &RegionName,
         ready: &[(ModelName, Replica)],
-        effects: &mut Vec<Effect>,
-    ) -> Reply {
+        effects: &mut Vec<StateEffect>,
+    ) -> CommandReply {
         let mut next = Catalog::clone(&self.catalog);
         for model in self.catalog.models.values().filter(|model| model.serving.placement.is_some()) {
             let Some(model) = next.models.get_mut(&model.name) else { continue };
-            let is_meant = |replica: &Replica| replica.is_placed() && replica.region == *region;
+            let is_affected = |replica: &Replica| replica.is_placed() && replica.region == *region;
             let mut ready: Vec<_> = ready
                 .iter()
-                .filter(|(of, replica)| *of == model.name && is_meant(replica))
+                .filter(|(of, replica)| *of == model.name && is_affected(replica))
                 .map(|(_, replica)| replica)
                 .collect();
-            model.replicas.retain(|replica| !is_meant(replica) || ready.contains(&replica));
+            model.replicas.retain(|replica| !is_affected(replica) || ready.contains(&replica));
             ready.retain(|replica| !model.replicas.contains(replica));
             model.replicas.extend(ready.into_iter().cloned());
         }
         let next = self.candidate(next);
-        let faults = self.faults(&next.catalog, &[]);
+        let faults = self.validate(&next.catalog, &[]);
         if !faults.is_empty() {
-            return Reply::Refused(Refusal::Invalid(faults));
+            return CommandReply::Refused(CommandRejection::Invalid(faults));
         }
         self.publish(
             now,
             next,
-            Cause { by: "placement".to_owned(), note: format!("replicas in {region}") },
+            ChangeAuthor { by: "placement".to_owned(), note: format!("replicas in {region}") },
             effects,
         )
     }
 
     /// For each sealed credential, the newest form of its provider that had the key.
     #[must_use]
-    pub fn credential_bindings(&self) -> Bindings {
-        let binding = |of: &KeyOf| {
+    pub fn credential_bindings(&self) -> CredentialBindings {
+        let binding = |of: &CredentialId| {
             let now = self.catalog.providers.get(&of.provider).filter(|provider| provider.has_key(&of.key));
             Some((of.clone(), now.or_else(|| self.history.provider_with(of))?.clone()))
         };
         self.credentials.keys().filter_map(binding).collect()
     }
 
-    fn candidate(&self, mut next: Catalog) -> Candidate {
-        let (mut numbers, unnumbered) = (self.budgets.clone(), next.budgets.clone());
+    fn candidate(&self, mut next: Catalog) -> CandidateCatalog {
+        let (mut budget_ids, unnumbered) = (self.budgets.clone(), next.budgets.clone());
         for changed in self.catalog.budgets.diff(&unnumbered) {
             if let Some(budget) = next.budgets.get_mut(changed.key) {
-                budget.id = numbers.number(budget);
+                budget.id = budget_ids.id_for(budget);
             }
         }
         next.epoch = Epoch(self.catalog.epoch.0.saturating_add(1));
-        Candidate { catalog: self.catalog.successor(next), numbers }
+        CandidateCatalog { catalog: self.catalog.successor(next), budget_ids }
     }
 
-    fn faults(&self, next: &IndexedCatalog, credentials: &[(KeyOf, crate::Sealed)]) -> Vec<String> {
+    fn validate(
+        &self,
+        next: &IndexedCatalog,
+        credentials: &[(CredentialId, crate::SealedSecret)],
+    ) -> Vec<String> {
         let unknown = credentials.iter().filter(|(of, _sealed)| !of.is_used_in(next));
         let unknown = unknown.map(|(of, _sealed)| format!("no {of} for a credential"));
-        let sealed = |of: &KeyOf| {
+        let sealed = |of: &CredentialId| {
             self.credentials.contains_key(of) || credentials.iter().any(|(given, _sealed)| given == of)
         };
-        let problems = next.problems().iter().cloned().chain(unsealed(next, sealed));
+        let problems = next.problems().iter().cloned().chain(missing_credentials(next, sealed));
         let faults = problems.map(|problem| problem.to_string()).chain(unknown);
-        faults.chain(self.revocation_faults(next)).collect()
+        faults.chain(self.revocation_errors(next)).collect()
     }
 
-    fn publish(&mut self, now: Moment, next: Candidate, cause: Cause, effects: &mut Vec<Effect>) -> Reply {
-        let Candidate { catalog: next, numbers } = next;
+    fn publish(
+        &mut self,
+        now: ApplyTime,
+        next: CandidateCatalog,
+        author: ChangeAuthor,
+        effects: &mut Vec<StateEffect>,
+    ) -> CommandReply {
+        let CandidateCatalog { catalog: next, budget_ids } = next;
         let (from, epoch) = (self.catalog.epoch, next.epoch);
         let forward = self.catalog.changes_to(&next);
         if forward.is_empty() {
-            return Reply::Unchanged(from);
+            return CommandReply::Unchanged(from);
         }
         self.history.push(EpochRecord {
             epoch,
             stamp: now.stamp,
             at: now.at,
-            by: cause.by,
-            note: cause.note,
+            by: author.by,
+            note: author.note,
             forward: Arc::new(forward.clone()),
             back: next.changes_to(&self.catalog),
         });
         self.revoked = self.remembered(&next);
-        self.budgets = numbers;
+        self.budgets = budget_ids;
         self.uploads.clear();
         let old = std::mem::replace(&mut self.catalog, next);
-        self.settle_budgets(&old);
+        self.sync_budgets(&old);
         self.catalog_stamp = now.stamp;
         // Nodes of the first release keep every record and always renumber; all members must reach the same state.
         let is_first_level = self.level() == FIRST_LEVEL;
@@ -180,17 +193,19 @@ impl State {
         if is_first_level || affects_regions(&old, &self.catalog) {
             self.renumber(now);
         }
-        self.forget_credentials(effects);
-        effects.push(Effect::Published { stamp: now.stamp, from, epoch, changes: forward });
-        Reply::Changed(epoch)
+        self.drop_unused_credentials(effects);
+        effects.push(StateEffect::Published { stamp: now.stamp, from, epoch, changes: forward });
+        CommandReply::Changed(epoch)
     }
 
     /// Tells the ledger which budgets are and which are no more.
-    fn settle_budgets(&mut self, old: &Catalog) {
+    fn sync_budgets(&mut self, old: &Catalog) {
         let changed = || old.budgets.diff(&self.catalog.budgets);
-        let kept: BTreeSet<_> = changed().filter_map(|budget| Some(budget.new?.id)).collect();
-        for gone in changed().filter_map(|budget| budget.old).filter(|budget| !kept.contains(&budget.id)) {
-            self.ledger.remove_budget(gone.id);
+        let retained: BTreeSet<_> = changed().filter_map(|budget| Some(budget.new?.id)).collect();
+        for removed in
+            changed().filter_map(|budget| budget.old).filter(|budget| !retained.contains(&budget.id))
+        {
+            self.ledger.remove_budget(removed.id);
         }
         for budget in changed().filter_map(|budget| budget.new) {
             self.ledger.set_budget(budget);
@@ -198,21 +213,21 @@ impl State {
     }
 
     /// Drops credentials of keys that neither the configuration nor an epoch to go back to mentions.
-    fn forget_credentials(&mut self, effects: &mut Vec<Effect>) {
+    fn drop_unused_credentials(&mut self, effects: &mut Vec<StateEffect>) {
         let before = self.credentials.len();
         let (catalog, history) = (&self.catalog, &self.history);
         self.credentials.retain(|of, _sealed| {
             of.is_used_in(catalog) || history.provider_with(of).is_some() || history.has_replica_with(of)
         });
         if self.credentials.len() != before {
-            effects.push(Effect::CredentialsChanged);
+            effects.push(StateEffect::CredentialsChanged);
         }
     }
 }
 
 /// Whether the numbers of sites, pools and residency classes may differ between two configurations.
 fn affects_regions(old: &Catalog, new: &Catalog) -> bool {
-    let steering = |tenant: Option<&Tenant>| -> Arc<Steering> {
+    let steering = |tenant: Option<&Tenant>| -> Arc<TenantSteering> {
         tenant.map(|tenant| Arc::clone(&tenant.steering)).unwrap_or_default()
     };
     !old.has_same_serving(new)

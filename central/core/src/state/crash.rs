@@ -8,17 +8,23 @@ mod costs;
 use std::sync::Arc;
 
 use base::{Incarnation, Name, RegionName, RequestId, UserHash};
-use wire::catalog::Scope;
+use wire::catalog::BudgetScope;
 use wire::ledger::{Charge, Receipt, ReceiptKind};
 
-use super::{Moment, State};
-use crate::Effect;
-use crate::ledger::{Closed, EdgeLife};
+use super::{ApplyTime, ReplicatedState};
+use crate::StateEffect;
+use crate::ledger::{ClosedIncarnation, IncarnationId};
 
-impl State {
+impl ReplicatedState {
     /// An incarnation is closed for ever. Its crash receipts share one request identifier, made of the entry's time and index.
-    pub(super) fn ended(&mut self, now: Moment, edge: &Name, closed: Closed, effects: &mut Vec<Effect>) {
-        let Closed { incarnation, crash } = closed;
+    pub(super) fn on_incarnation_closed(
+        &mut self,
+        now: ApplyTime,
+        edge: &Name,
+        closed: ClosedIncarnation,
+        effects: &mut Vec<StateEffect>,
+    ) {
+        let ClosedIncarnation { incarnation, crash } = closed;
         if !crash.is_empty() {
             let region =
                 self.registry.edges.get(edge).map_or_else(RegionName::mesh, |node| node.region.clone());
@@ -28,35 +34,35 @@ impl State {
                 crash.iter().map(|charge| self.attributed(blank.clone(), *charge)).collect();
             if self.level() >= 2 {
                 costs::assign(&mut receipts, |account| self.ledger.budget(account));
-                let of = EdgeLife { edge: edge.clone(), life: incarnation };
+                let of = IncarnationId { edge: edge.clone(), incarnation: incarnation };
                 for receipt in &receipts {
                     self.usage.add(receipt);
-                    self.ledger.note_crash(now.at, &of, receipt);
+                    self.ledger.record_crash(now.at, &of, receipt);
                 }
                 self.ledger.trim_crashes();
             }
             let receipts = receipts.into_iter().map(|receipt| (edge.clone(), receipt));
-            effects.push(Effect::Receipts(Arc::new(receipts.collect())));
+            effects.push(StateEffect::Receipts(Arc::new(receipts.collect())));
         }
-        effects.push(Effect::Closed { edge: edge.clone(), incarnation, crash });
+        effects.push(StateEffect::Closed { edge: edge.clone(), incarnation, crash });
     }
 
     /// Books the crash receipts among those of an edge that were just applied.
-    pub(super) fn note_crash_receipts(
+    pub(super) fn record_crash_receipts(
         &mut self,
-        now: Moment,
+        now: ApplyTime,
         edge: &Name,
-        life: Incarnation,
-        fresh: &[Receipt],
+        incarnation: Incarnation,
+        new_receipts: &[Receipt],
     ) {
-        let mut crashed = fresh.iter().filter(|receipt| receipt.kind == ReceiptKind::Crash).peekable();
+        let mut crashed = new_receipts.iter().filter(|receipt| receipt.kind == ReceiptKind::Crash).peekable();
         if self.level() < 2 || crashed.peek().is_none() {
             return;
         }
-        let of = EdgeLife { edge: edge.clone(), life };
+        let of = IncarnationId { edge: edge.clone(), incarnation };
         for receipt in crashed {
             self.ledger.book_as_crash(receipt);
-            self.ledger.note_crash(now.at, &of, receipt);
+            self.ledger.record_crash(now.at, &of, receipt);
         }
         self.ledger.trim_crashes();
     }
@@ -66,20 +72,20 @@ impl State {
         let blank = Receipt { charges: vec![charge], ..blank };
         let Some(scope) = self.ledger.scope(charge.budget) else { return blank };
         match scope.clone() {
-            Scope::Tenant(tenant) => Receipt { tenant, ..blank },
-            Scope::App(tenant, app) => Receipt { tenant, app, ..blank },
-            Scope::Key(key) => match self.catalog.keys.get(&key) {
+            BudgetScope::Tenant(tenant) => Receipt { tenant, ..blank },
+            BudgetScope::App(tenant, app) => Receipt { tenant, app, ..blank },
+            BudgetScope::Key(key) => match self.catalog.keys.get(&key) {
                 Some(of) => Receipt { tenant: of.tenant.clone(), app: of.app.clone(), key, ..blank },
                 None => Receipt { key, ..blank },
             },
-            Scope::Scenario(tenant, scenario) => Receipt { tenant, scenario: Some(scenario), ..blank },
-            Scope::Model(tenant, model) => {
+            BudgetScope::Scenario(tenant, scenario) => Receipt { tenant, scenario: Some(scenario), ..blank },
+            BudgetScope::Model(tenant, model) => {
                 Receipt { tenant: tenant.unwrap_or(blank.tenant), model: Some(model), ..blank }
             }
-            Scope::Provider(provider) | Scope::Overhead(provider) => {
+            BudgetScope::Provider(provider) | BudgetScope::Overhead(provider) => {
                 Receipt { provider: Some(provider), ..blank }
             }
-            Scope::EachUser(tenant, app) => {
+            BudgetScope::EachUser(tenant, app) => {
                 let user = Some(UserHash(charge.budget.user()));
                 Receipt { tenant, app: app.unwrap_or(blank.app), user, ..blank }
             }

@@ -5,126 +5,142 @@ use std::sync::Arc;
 
 use base::{Name, NodeId};
 use wire::control::{NodeAddr, Welcome};
-use wire::ledger::{FinalReport, ReceiptBatch, Report};
+use wire::ledger::{CreditReport, FinalReport, ReceiptBatch};
 
-use super::{Moment, State};
-use crate::ledger::{Decision, Registered, Verdict};
-use crate::{Effect, Refusal, Registration, Reply};
+use super::{ApplyTime, ReplicatedState};
+use crate::ledger::{Decision, DecisionKind, RegisterOutcome};
+use crate::{CommandRejection, CommandReply, Registration, StateEffect};
 
-impl State {
+impl ReplicatedState {
     /// The newest process of an identity wins; the one before hears that it must stop.
-    pub(super) fn register(&mut self, now: Moment, who: &Registration, effects: &mut Vec<Effect>) -> Reply {
-        let (edge, hello) = (&who.edge, &who.hello);
+    pub(super) fn register(
+        &mut self,
+        now: ApplyTime,
+        registration: &Registration,
+        effects: &mut Vec<StateEffect>,
+    ) -> CommandReply {
+        let (edge, hello) = (&registration.edge, &registration.hello);
         match self.ledger.register(edge, hello.boot, hello.resume, hello.last) {
-            Registered::Superseded => {
-                effects.push(Effect::Superseded { edge: edge.clone(), boot: hello.boot });
-                Reply::Superseded
+            RegisterOutcome::Superseded => {
+                effects.push(StateEffect::Superseded { edge: edge.clone(), boot: hello.boot });
+                CommandReply::Superseded
             }
-            Registered::Welcome { incarnation, superseded } => {
+            RegisterOutcome::Welcome { incarnation, superseded } => {
                 if let Some(boot) = superseded {
-                    effects.push(Effect::Superseded { edge: edge.clone(), boot });
+                    effects.push(StateEffect::Superseded { edge: edge.clone(), boot });
                 }
                 let level = hello.level.min(self.level());
                 let welcome = Welcome { level, era: self.era, incarnation };
-                effects.push(Effect::Welcome { edge: edge.clone(), boot: hello.boot, welcome });
-                if self.registry.register(now.at, who, level, incarnation) {
+                effects.push(StateEffect::Welcome { edge: edge.clone(), boot: hello.boot, welcome });
+                if self.registry.register(now.at, registration, level, incarnation) {
                     self.nodes_changed(now, effects);
                 }
-                Reply::Registered(incarnation)
+                CommandReply::Registered(incarnation)
             }
         }
     }
 
     pub(super) fn reports(
         &mut self,
-        now: Moment,
-        reports: &[(Name, Report)],
-        effects: &mut Vec<Effect>,
-    ) -> Reply {
+        now: ApplyTime,
+        reports: &[(Name, CreditReport)],
+        effects: &mut Vec<StateEffect>,
+    ) -> CommandReply {
         let grants = self.ledger.report((now.at, now.clock), reports);
-        effects.extend(grants.into_iter().map(|(edge, grants)| Effect::Grants { edge, grants }));
-        Reply::Done
+        effects.extend(grants.into_iter().map(|(edge, grants)| StateEffect::Grants { edge, grants }));
+        CommandReply::Done
     }
 
     pub(super) fn receipts(
         &mut self,
-        now: Moment,
+        now: ApplyTime,
         edge: &Name,
         batch: &ReceiptBatch,
-        effects: &mut Vec<Effect>,
-    ) -> Reply {
-        let taken = self.ledger.receipts(edge, batch);
-        taken.fresh.iter().for_each(|receipt| self.usage.add(receipt));
-        self.note_crash_receipts(now, edge, batch.incarnation, taken.fresh);
-        if !taken.fresh.is_empty() {
-            let fresh = taken.fresh.iter().map(|receipt| (edge.clone(), receipt.clone()));
-            effects.push(Effect::Receipts(Arc::new(fresh.collect())));
+        effects: &mut Vec<StateEffect>,
+    ) -> CommandReply {
+        let applied = self.ledger.receipts(edge, batch);
+        applied.new_receipts.iter().for_each(|receipt| self.usage.add(receipt));
+        self.record_crash_receipts(now, edge, batch.incarnation, applied.new_receipts);
+        if !applied.new_receipts.is_empty() {
+            let fresh = applied.new_receipts.iter().map(|receipt| (edge.clone(), receipt.clone()));
+            effects.push(StateEffect::Receipts(Arc::new(fresh.collect())));
         }
         let incarnation = batch.incarnation;
-        effects.push(Effect::ReceiptsApplied { edge: edge.clone(), incarnation, next: taken.next });
-        if let Some(closed) = taken.closed {
-            self.ended(now, edge, closed, effects);
+        effects.push(StateEffect::ReceiptsApplied { edge: edge.clone(), incarnation, next: applied.next });
+        if let Some(closed) = applied.closed {
+            self.on_incarnation_closed(now, edge, closed, effects);
         }
-        Reply::Done
+        CommandReply::Done
     }
 
     pub(super) fn close(
         &mut self,
-        now: Moment,
+        now: ApplyTime,
         edge: &Name,
         report: &FinalReport,
-        effects: &mut Vec<Effect>,
-    ) -> Reply {
+        effects: &mut Vec<StateEffect>,
+    ) -> CommandReply {
         if let Some(closed) = self.ledger.close(edge, report) {
-            self.ended(now, edge, closed, effects);
+            self.on_incarnation_closed(now, edge, closed, effects);
         }
-        Reply::Done
+        CommandReply::Done
     }
 
-    pub(super) fn bye(&mut self, now: Moment, edge: &Name, boot: u64, effects: &mut Vec<Effect>) -> Reply {
+    pub(super) fn leave(
+        &mut self,
+        now: ApplyTime,
+        edge: &Name,
+        boot: u64,
+        effects: &mut Vec<StateEffect>,
+    ) -> CommandReply {
         if self.registry.leave(edge, boot) {
             self.nodes_changed(now, effects);
         }
-        Reply::Done
+        CommandReply::Done
     }
 
     pub(super) fn set_members(
         &mut self,
-        now: Moment,
+        now: ApplyTime,
         members: &BTreeMap<NodeId, NodeAddr>,
-        effects: &mut Vec<Effect>,
-    ) -> Reply {
+        effects: &mut Vec<StateEffect>,
+    ) -> CommandReply {
         if self.registry.members != *members {
             self.registry.members.clone_from(members);
             self.nodes_changed(now, effects);
         }
-        Reply::Done
+        CommandReply::Done
     }
 
-    pub(super) fn joined(&mut self, members: &BTreeSet<NodeId>) -> Reply {
+    pub(super) fn joined(&mut self, members: &BTreeSet<NodeId>) -> CommandReply {
         self.registry.joined.extend(members);
-        Reply::Done
+        CommandReply::Done
     }
 
     /// A lost edge is no longer listed, and a process of it that is attached all the same registers anew.
-    pub(super) fn decide(&mut self, now: Moment, decision: &Decision, effects: &mut Vec<Effect>) -> Reply {
+    pub(super) fn decide(
+        &mut self,
+        now: ApplyTime,
+        decision: &Decision,
+        effects: &mut Vec<StateEffect>,
+    ) -> CommandReply {
         let decided = match self.ledger.decide(now.at, decision) {
             Ok(decided) => decided,
-            Err(why) => return Reply::Refused(Refusal::Undecided(why)),
+            Err(why) => return CommandReply::Refused(CommandRejection::InvalidDecision(why)),
         };
-        if let Verdict::Lost { edge, .. } = &decision.what
-            && let Some(boot) = self.ledger.unseated(edge)
+        if let DecisionKind::Lost { edge, .. } = &decision.kind
+            && let Some(boot) = self.ledger.lost_process(edge)
         {
-            effects.push(Effect::Lost { edge: edge.clone(), boot });
+            effects.push(StateEffect::Lost { edge: edge.clone(), boot });
             if self.registry.leave(edge, boot) {
                 self.nodes_changed(now, effects);
             }
         }
-        Reply::Decided(decided)
+        CommandReply::Decided(decided)
     }
 
-    fn nodes_changed(&mut self, now: Moment, effects: &mut Vec<Effect>) {
+    fn nodes_changed(&mut self, now: ApplyTime, effects: &mut Vec<StateEffect>) {
         self.nodes_stamp = now.stamp;
-        effects.push(Effect::NodesChanged(now.stamp));
+        effects.push(StateEffect::NodesChanged(now.stamp));
     }
 }

@@ -4,38 +4,38 @@
 use base::{KeyHash, SharedMap};
 use wire::catalog::Catalog;
 
-use super::State;
+use super::ReplicatedState;
 use crate::catalog::IndexedCatalog;
 use crate::yaml::RevokedSecrets;
 
 /// Most hashes of gone keys remembered: 2 MiB of state. Beyond, revoked keys must stay configured.
-const MOST_REMEMBERED: usize = 65_536;
+const MAX_REMEMBERED: usize = 65_536;
 
 /// A set of hashes, with the bytes of a `BTreeSet`.
-pub(super) type Hashes = SharedMap<KeyHash, ()>;
+pub(super) type RevokedHashes = SharedMap<KeyHash, ()>;
 
 /// The hashes of every secret that was ever revoked. Cheap to clone.
 #[derive(Clone, Debug)]
-pub struct Revoked {
+pub struct RevocationList {
     catalog: IndexedCatalog,
-    remembered: Hashes,
+    remembered: RevokedHashes,
 }
 
-impl RevokedSecrets for Revoked {
+impl RevokedSecrets for RevocationList {
     fn is_revoked(&self, hash: &KeyHash) -> bool {
         self.remembered.contains_key(hash) || self.catalog.has_revoked(hash)
     }
 }
 
-impl State {
+impl ReplicatedState {
     /// Hashes of every secret that was ever revoked.
     #[must_use]
-    pub fn revoked(&self) -> Revoked {
-        Revoked { catalog: self.catalog.clone(), remembered: self.revoked.clone() }
+    pub fn revoked(&self) -> RevocationList {
+        RevocationList { catalog: self.catalog.clone(), remembered: self.revoked.clone() }
     }
 
     /// The keys of `next` that would make a revoked secret valid again.
-    pub(super) fn reopened(&self, next: &Catalog) -> Vec<base::Name> {
+    pub(super) fn reactivated_keys(&self, next: &Catalog) -> Vec<base::Name> {
         let revoked = self.revoked();
         let changed = self.catalog.keys.diff(&next.keys).filter_map(|key| key.new);
         changed
@@ -45,19 +45,19 @@ impl State {
     }
 
     /// Why `next` may not follow, as far as revocation goes.
-    pub(super) fn revocation_faults(&self, next: &Catalog) -> Vec<String> {
+    pub(super) fn revocation_errors(&self, next: &Catalog) -> Vec<String> {
         let fault = |key| format!("key {key}: its secret was revoked, which is for good; give it another");
-        let mut faults: Vec<_> = self.reopened(next).into_iter().map(fault).collect();
-        if self.remembered(next).len() > MOST_REMEMBERED {
+        let mut faults: Vec<_> = self.reactivated_keys(next).into_iter().map(fault).collect();
+        if self.remembered(next).len() > MAX_REMEMBERED {
             faults.push(format!(
-                "revoked keys may not go: {MOST_REMEMBERED} secrets of gone keys are remembered already; keep the key, revoked"
+                "revoked keys may not go: {MAX_REMEMBERED} secrets of gone keys are remembered already; keep the key, revoked"
             ));
         }
         faults
     }
 
     /// The revoked hashes that no key of `next` has. Secrets are unique, so unchanged keys do not matter.
-    pub(super) fn remembered(&self, next: &Catalog) -> Hashes {
+    pub(super) fn remembered(&self, next: &Catalog) -> RevokedHashes {
         let changed = || self.catalog.keys.diff(&next.keys);
         let mut remembered = self.revoked.clone();
         remembered

@@ -8,8 +8,8 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 use wire::catalog::Change;
 
-use super::{Moment, State};
-use crate::{Effect, Refusal, Reply, StagedChange};
+use super::{ApplyTime, ReplicatedState};
+use crate::{CommandRejection, CommandReply, StagedChange, StateEffect};
 
 /// Most uploads collected at once. One more evicts the oldest, whose commit is then refused as a conflict. Every new epoch
 /// drops all uploads.
@@ -17,20 +17,25 @@ const MAX_UPLOADS: usize = 2;
 
 /// The parts of one change that have arrived, by index.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Upload {
+pub(super) struct StagedUpload {
     id: u64,
     parts: BTreeMap<u32, Arc<Vec<Change>>>,
 }
 
-impl State {
-    pub(super) fn stage(&mut self, now: Moment, staged: &StagedChange, effects: &mut Vec<Effect>) -> Reply {
+impl ReplicatedState {
+    pub(super) fn stage(
+        &mut self,
+        now: ApplyTime,
+        staged: &StagedChange,
+        effects: &mut Vec<StateEffect>,
+    ) -> CommandReply {
         let epoch = self.epoch();
-        let conflict = |base| Reply::Refused(Refusal::Conflict { base, now: epoch });
+        let conflict = |base| CommandReply::Refused(CommandRejection::Conflict { base, now: epoch });
         match staged {
             StagedChange::Part { base, .. } if *base != epoch => conflict(*base),
             StagedChange::Part { upload, index, changes, .. } => {
                 self.add_part(*upload, *index, changes);
-                Reply::Done
+                CommandReply::Done
             }
             StagedChange::Commit { upload, parts, change } => {
                 let at = self.uploads.iter().position(|known| known.id == *upload);
@@ -53,6 +58,6 @@ impl State {
         if self.uploads.len() >= MAX_UPLOADS {
             self.uploads.remove(0);
         }
-        self.uploads.push(Upload { id, parts: BTreeMap::from([(index, Arc::clone(changes))]) });
+        self.uploads.push(StagedUpload { id, parts: BTreeMap::from([(index, Arc::clone(changes))]) });
     }
 }

@@ -3,9 +3,9 @@
 
 use base::{Amount, BudgetId, Name, Unit};
 use serde_json::{Map, Value, json};
-use settings::{Fields, whole};
-use wire::calendar::Zone;
-use wire::catalog::{Budget, Catalog, Mode, Object, ObjectId, Provider, Scope, Window};
+use settings::{FieldReader, whole};
+use wire::calendar::BudgetTimeZone;
+use wire::catalog::{Budget, BudgetMode, BudgetScope, Catalog, CatalogObject, ObjectId, Provider, Window};
 
 /// The rates of an account, by the field that says them.
 const RATES: [(&str, Unit); 2] = [("requests_per_min", Unit::Requests), ("tokens_per_min", Unit::Tokens)];
@@ -17,7 +17,7 @@ const WINDOW: Window = Window::Rolling { seconds: 60 };
 const HORIZON_MS: u32 = 5_000;
 
 /// Reads `limits` of a provider: its budgets.
-pub(super) fn read(fields: &mut Fields<'_, '_>, provider: Option<&Name>) -> Option<Vec<Budget>> {
+pub(super) fn read(fields: &mut FieldReader<'_, '_>, provider: Option<&Name>) -> Option<Vec<Budget>> {
     let rates = fields.mapping("limits", |limits| {
         let rates: Vec<_> =
             RATES.into_iter().map(|(field, unit)| (limits.optional(field, whole), unit)).collect();
@@ -29,7 +29,7 @@ pub(super) fn read(fields: &mut Fields<'_, '_>, provider: Option<&Name>) -> Opti
     let budgets: Option<Vec<Budget>> =
         given.map(|(rate, unit)| budget(provider, unit, Amount(rate))).collect();
     if budgets.is_none() {
-        fields.at_fault(
+        fields.invalid(
             "limits",
             "a provider whose name has more than 46 characters has no limits of its own".to_owned(),
         );
@@ -51,9 +51,9 @@ pub(super) fn is_reserved(name: &Name) -> bool {
 }
 
 /// Whether it is a limit of its provider, and no budget of its own.
-pub(super) fn is_limit(object: &Object) -> bool {
+pub(super) fn is_limit(object: &CatalogObject) -> bool {
     match object {
-        Object::Budget(Budget { scope: Scope::Provider(provider), name: given, .. }) => {
+        CatalogObject::Budget(Budget { scope: BudgetScope::Provider(provider), name: given, .. }) => {
             RATES.into_iter().any(|(field, _unit)| name(provider, field).as_ref() == Some(given))
         }
         _other => false,
@@ -61,7 +61,7 @@ pub(super) fn is_limit(object: &Object) -> bool {
 }
 
 /// A provider's limits in the form of the files.
-pub(super) fn form(catalog: &Catalog, provider: &Provider) -> Value {
+pub(super) fn to_json(catalog: &Catalog, provider: &Provider) -> Value {
     let rate = |(field, _unit): (&str, Unit)| {
         let budget = catalog.budgets.get(&name(&provider.name, field)?)?;
         Some((field.to_owned(), json!(budget.limit)))
@@ -80,12 +80,12 @@ fn budget(provider: &Name, unit: Unit, limit: Amount) -> Option<Budget> {
         // The number is given when the change is applied.
         id: BudgetId(0),
         name: name(provider, field)?,
-        scope: Scope::Provider(provider.clone()),
+        scope: BudgetScope::Provider(provider.clone()),
         unit,
         window: WINDOW,
-        zone: Zone::default(),
+        zone: BudgetTimeZone::default(),
         limit,
-        mode: Mode::Strict,
+        mode: BudgetMode::Strict,
         thresholds: Vec::new(),
         horizon_ms: HORIZON_MS,
         credit: base::Since::default(),

@@ -3,16 +3,16 @@
 use base::template;
 use serde::Deserialize;
 use serde_json::{Value as Json, json};
-use settings::{Fields, Value, text, whole};
+use settings::{FieldReader, SettingValue, text, whole};
 use signing::hmac::PLACEHOLDERS;
-use wire::catalog::{Auth, ClientAuth, Encoding, Hmac, Jwt, Oauth2, Sigv4};
+use wire::catalog::{Auth, ClientAuth, Hmac, Jwt, Oauth2, SignatureEncoding, Sigv4};
 
 use super::values::{header_name, header_value, text_template, token, variant};
 use crate::catalog::url;
 
 #[derive(Deserialize)]
 #[serde(rename_all = "snake_case")]
-enum Scheme {
+enum AuthSchemeName {
     Bearer,
     Header,
     Query,
@@ -22,41 +22,44 @@ enum Scheme {
     Jwt,
 }
 
-pub(super) fn read(fields: &mut Fields<'_, '_>) -> Option<Auth> {
+pub(super) fn read(fields: &mut FieldReader<'_, '_>) -> Option<Auth> {
     fields.mapping("auth", auth).map(Option::unwrap_or_default)
 }
 
-fn auth(fields: &mut Fields<'_, '_>) -> Option<Auth> {
+fn auth(fields: &mut FieldReader<'_, '_>) -> Option<Auth> {
     Some(match fields.required("scheme", variant)? {
-        Scheme::Bearer => Auth::Bearer,
-        Scheme::Header => {
+        AuthSchemeName::Bearer => Auth::Bearer,
+        AuthSchemeName::Header => {
             let (name, prefix) =
                 (fields.required("name", header_name), fields.or("prefix", header_value, String::new()));
             Auth::Header { name: name?, prefix: prefix? }
         }
-        Scheme::Query => Auth::Query { name: fields.required("name", token)? },
-        Scheme::Oauth2 => Auth::Oauth2(oauth2(fields)?),
-        Scheme::Hmac => Auth::Hmac(hmac(fields)?),
-        Scheme::Sigv4 => {
+        AuthSchemeName::Query => Auth::Query { name: fields.required("name", token)? },
+        AuthSchemeName::Oauth2 => Auth::Oauth2(oauth2(fields)?),
+        AuthSchemeName::Hmac => Auth::Hmac(hmac(fields)?),
+        AuthSchemeName::Sigv4 => {
             let [region, service] = ["region", "service"].map(|name| fields.required(name, token));
             Auth::Sigv4(Sigv4 { region: region?, service: service? })
         }
-        Scheme::Jwt => Auth::Jwt(jwt(fields)?),
+        AuthSchemeName::Jwt => Auth::Jwt(jwt(fields)?),
     })
 }
 
-fn oauth2(fields: &mut Fields<'_, '_>) -> Option<Oauth2> {
+fn oauth2(fields: &mut FieldReader<'_, '_>) -> Option<Oauth2> {
     let token_url = fields.required("token_url", endpoint);
-    let params =
-        fields.entries("params", |name| none_of(name, &["grant_type", "client_id", "client_secret"]), text);
+    let params = fields.entries(
+        "params",
+        |name| unreserved_name(name, &["grant_type", "client_id", "client_secret"]),
+        text,
+    );
     let client_auth = fields.or("client_auth", variant, ClientAuth::Basic);
     Some(Oauth2 { token_url: token_url?, params: params?, client_auth: client_auth? })
 }
 
-fn hmac(fields: &mut Fields<'_, '_>) -> Option<Hmac> {
+fn hmac(fields: &mut FieldReader<'_, '_>) -> Option<Hmac> {
     let sign =
         fields.required("sign", |value| text_template(value, &[&PLACEHOLDERS[..], &["body"]].concat()));
-    let encoding = fields.or("encoding", variant, Encoding::Hex);
+    let encoding = fields.or("encoding", variant, SignatureEncoding::Hex);
     let headers = fields.entries("headers", header_name, |value| {
         header_value(value)?;
         text_template(value, &[&PLACEHOLDERS[..], &["signature"]].concat())
@@ -68,12 +71,12 @@ fn hmac(fields: &mut Fields<'_, '_>) -> Option<Hmac> {
     Some(Hmac { sign: sign?, headers, encoding: encoding? })
 }
 
-fn jwt(fields: &mut Fields<'_, '_>) -> Option<Jwt> {
+fn jwt(fields: &mut FieldReader<'_, '_>) -> Option<Jwt> {
     let algorithm = fields.required("algorithm", variant);
     let key_id = fields.optional("key_id", text);
     let lifetime_s = fields.or("lifetime_s", lifetime, 600);
     let token_url = fields.optional("token_url", endpoint);
-    let claims = fields.entries("claims", |name| none_of(name, &["iat", "exp", "jti"]), text)?;
+    let claims = fields.entries("claims", |name| unreserved_name(name, &["iat", "exp", "jti"]), text)?;
     if matches!(token_url, Some(Some(_))) && !claims.contains_key("iss") {
         fields
             .missing("claims.iss", "is required with `token_url`; give the account that the key belongs to");
@@ -87,8 +90,8 @@ fn jwt(fields: &mut Fields<'_, '_>) -> Option<Jwt> {
     })
 }
 
-pub(super) fn form(auth: &Auth) -> Json {
-    let (scheme, mut form) = match auth {
+pub(super) fn to_json(auth: &Auth) -> Json {
+    let (scheme, mut exported) = match auth {
         Auth::Dialect => return Json::Null,
         Auth::Bearer => ("bearer", json!({})),
         Auth::Header { name, prefix } => ("header", json!({"name": name, "prefix": prefix})),
@@ -98,26 +101,26 @@ pub(super) fn form(auth: &Auth) -> Json {
         Auth::Sigv4(scheme) => ("sigv4", json!(scheme)),
         Auth::Jwt(scheme) => ("jwt", json!(scheme)),
     };
-    if let Some(fields) = form.as_object_mut() {
+    if let Some(fields) = exported.as_object_mut() {
         fields.insert("scheme".to_owned(), scheme.into());
     }
-    form
+    exported
 }
 
-fn lifetime(value: &Value) -> Result<u32, String> {
+fn lifetime(value: &SettingValue) -> Result<u32, String> {
     Some(whole(value)?)
         .filter(|seconds| (30..=86_400).contains(seconds))
         .ok_or_else(|| "must be from 30 to 86400".to_owned())
 }
 
-fn endpoint(value: &Value) -> Result<String, String> {
+fn endpoint(value: &SettingValue) -> Result<String, String> {
     let given = text(value)?;
     url::check_endpoint(&given).map_err(|fault| fault.to_string())?;
     Ok(given)
 }
 
-fn none_of(name: &Value, ours: &[&str]) -> Result<String, String> {
+fn unreserved_name(name: &SettingValue, reserved: &[&str]) -> Result<String, String> {
     Some(text(name)?)
-        .filter(|name| !ours.contains(&name.as_str()))
+        .filter(|name| !reserved.contains(&name.as_str()))
         .ok_or_else(|| "is written by the gateway; leave it out".to_owned())
 }

@@ -1,34 +1,37 @@
 //! Budgets. A limit is read in the budget's own unit: dollars with decimals, whole tokens, whole requests.
 
 use base::{Amount, BudgetId, ModelName, Name, Since, TenantName, Tokens, Unit};
-use settings::{Fields, Value, decimal, flag, number, text, whole, word};
-use wire::calendar::Zone;
+use settings::{FieldReader, SettingValue, decimal, flag, number, text, whole, word};
+use wire::calendar::BudgetTimeZone;
 use wire::catalog::{
-    Action, Budget, CreditPolicy, Feature, LONGEST_STANDING_MS, Mode, Object, Scope, Threshold, WhenShort,
-    Window,
+    Budget, BudgetMode, BudgetScope, CallFeature, CatalogObject, CreditPolicy, MAX_STANDING_MS, Threshold,
+    ThresholdAction, WhenShort, Window,
 };
 
-use super::{Extra, accounts, zones};
+use super::{ReadContext, accounts, zones};
 
 /// Horizon when a budget names none: a minute without central, at little stranding (`docs/decisions`).
-const HORIZON_MS: u32 = 60_000;
+const DEFAULT_HORIZON_MS: u32 = 60_000;
 /// Longest span that moves with time: a year and a day.
-const LONGEST_ROLL_S: u32 = 366 * 86_400;
+const MAX_ROLLING_WINDOW_S: u32 = 366 * 86_400;
 
-pub(super) fn budget(fields: &mut Fields<'_, '_>, _extra: &mut Extra<'_>) -> Option<Object> {
+pub(super) fn budget(
+    fields: &mut FieldReader<'_, '_>,
+    _context: &mut ReadContext<'_>,
+) -> Option<CatalogObject> {
     let name = fields.required("name", unreserved);
     let scope = scope(fields);
     let unit = fields.required("unit", unit);
     let window = fields.required("window", window);
-    let zone = fields.or("time_zone", zone, Zone::default());
+    let zone = fields.or("time_zone", zone, BudgetTimeZone::default());
     let limit = fields.required("limit", number);
-    let horizon_ms = fields.or("horizon_ms", whole, HORIZON_MS);
+    let horizon_ms = fields.or("horizon_ms", whole, DEFAULT_HORIZON_MS);
     let credit = credit(fields);
     let unit = unit?;
     let limit = match amount(unit, &limit?) {
         Ok(limit) => limit,
-        Err(what) => {
-            fields.at_fault("limit", what);
+        Err(message) => {
+            fields.invalid("limit", message);
             return None;
         }
     };
@@ -38,16 +41,16 @@ pub(super) fn budget(fields: &mut Fields<'_, '_>, _extra: &mut Extra<'_>) -> Opt
     let id = BudgetId(0);
     let (name, scope, window, zone, horizon_ms) = (name?, scope?, window?, zone?, horizon_ms?);
     let (mode, thresholds, credit) = (mode?, thresholds?, Since(credit?));
-    if zone != Zone::default() && !matches!(window, Window::Day | Window::Month) {
-        fields.at_fault("time_zone", "only days and months begin at some place's midnight".to_owned());
+    if zone != BudgetTimeZone::default() && !matches!(window, Window::Day | Window::Month) {
+        fields.invalid("time_zone", "only days and months begin at some place's midnight".to_owned());
         return None;
     }
     if matches!(window, Window::Rolling { .. }) && !thresholds.is_empty() {
-        let what = "a rolling budget has no share that is spent; put them on a budget of a minute, hour, day or month";
-        fields.at_fault("thresholds", what);
+        let message = "a rolling budget has no share that is spent; put them on a budget of a minute, hour, day or month";
+        fields.invalid("thresholds", message);
         return None;
     }
-    Some(Object::Budget(Budget {
+    Some(CatalogObject::Budget(Budget {
         id,
         name,
         scope,
@@ -62,41 +65,39 @@ pub(super) fn budget(fields: &mut Fields<'_, '_>, _extra: &mut Extra<'_>) -> Opt
     }))
 }
 
-fn credit(fields: &mut Fields<'_, '_>) -> Option<CreditPolicy> {
+fn credit(fields: &mut FieldReader<'_, '_>) -> Option<CreditPolicy> {
     let when_short = fields.or("when_short", when_short, WhenShort::Auto);
     let standing_ms = fields.optional("standing_ms", standing_ms);
     Some(CreditPolicy { when_short: when_short?, standing_ms: standing_ms? })
 }
 
-fn when_short(value: &Value) -> Result<WhenShort, String> {
+fn when_short(value: &SettingValue) -> Result<WhenShort, String> {
     let given = text(value)?;
     let known = WhenShort::ALL.into_iter().find(|policy| policy.as_str() == given);
     known.ok_or_else(|| format!("{given:?} is not a policy; known are auto, queue and lower_cap"))
 }
 
-fn standing_ms(value: &Value) -> Result<u32, String> {
+fn standing_ms(value: &SettingValue) -> Result<u32, String> {
     match whole(value)? {
-        ms if ms <= LONGEST_STANDING_MS => Ok(ms),
-        _longer => {
-            Err(format!("must lie between 0 (no standing credit) and {LONGEST_STANDING_MS} (an hour)"))
-        }
+        ms if ms <= MAX_STANDING_MS => Ok(ms),
+        _longer => Err(format!("must lie between 0 (no standing credit) and {MAX_STANDING_MS} (an hour)")),
     }
 }
 
-fn scope(fields: &mut Fields<'_, '_>) -> Option<Scope> {
+fn scope(fields: &mut FieldReader<'_, '_>) -> Option<BudgetScope> {
     let overhead = fields.or("overhead", flag, false);
-    match (calls(fields)?, overhead?) {
+    match (call_scope(fields)?, overhead?) {
         (scope, false) => Some(scope),
-        (Scope::Provider(provider), true) => Some(Scope::Overhead(provider)),
+        (BudgetScope::Provider(provider), true) => Some(BudgetScope::Overhead(provider)),
         (_other, true) => {
-            let what = "only providers bill failed attempts; say `provider` and no other scope";
-            fields.at_fault("overhead", what.to_owned());
+            let message = "only providers bill failed attempts; say `provider` and no other scope";
+            fields.invalid("overhead", message.to_owned());
             None
         }
     }
 }
 
-fn calls(fields: &mut Fields<'_, '_>) -> Option<Scope> {
+fn call_scope(fields: &mut FieldReader<'_, '_>) -> Option<BudgetScope> {
     let tenant = fields.optional("tenant", word::<TenantName>);
     let app = fields.optional("app", word::<Name>);
     let key = fields.optional("key", word::<Name>);
@@ -106,7 +107,7 @@ fn calls(fields: &mut Fields<'_, '_>) -> Option<Scope> {
     let each = fields.or("each", is_user, false)?;
     if each {
         return match (tenant?, app?, key?, scenario?, model?, provider?) {
-            (Some(tenant), app, None, None, None, None) => Some(Scope::EachUser(tenant, app)),
+            (Some(tenant), app, None, None, None, None) => Some(BudgetScope::EachUser(tenant, app)),
             _other => {
                 fields.missing(
                     "tenant",
@@ -117,22 +118,24 @@ fn calls(fields: &mut Fields<'_, '_>) -> Option<Scope> {
         };
     }
     match (tenant?, app?, key?, scenario?, model?, provider?) {
-        (Some(tenant), None, None, None, None, None) => Some(Scope::Tenant(tenant)),
-        (Some(tenant), Some(app), None, None, None, None) => Some(Scope::App(tenant, app)),
-        (None, None, Some(key), None, None, None) => Some(Scope::Key(key)),
-        (Some(tenant), None, None, Some(scenario), None, None) => Some(Scope::Scenario(tenant, scenario)),
-        (tenant, None, None, None, Some(model), None) => Some(Scope::Model(tenant, model)),
-        (None, None, None, None, None, Some(provider)) => Some(Scope::Provider(provider)),
+        (Some(tenant), None, None, None, None, None) => Some(BudgetScope::Tenant(tenant)),
+        (Some(tenant), Some(app), None, None, None, None) => Some(BudgetScope::App(tenant, app)),
+        (None, None, Some(key), None, None, None) => Some(BudgetScope::Key(key)),
+        (Some(tenant), None, None, Some(scenario), None, None) => {
+            Some(BudgetScope::Scenario(tenant, scenario))
+        }
+        (tenant, None, None, None, Some(model), None) => Some(BudgetScope::Model(tenant, model)),
+        (None, None, None, None, None, Some(provider)) => Some(BudgetScope::Provider(provider)),
         _other => {
-            let what = "say which calls it pays for: `tenant`; or `tenant` and `app`; or `tenant` and `scenario`; or `key` \
+            let message = "say which calls it pays for: `tenant`; or `tenant` and `app`; or `tenant` and `scenario`; or `key` \
                         alone; or `model`, with or without `tenant`; or `provider` alone";
-            fields.missing("tenant", what);
+            fields.missing("tenant", message);
             None
         }
     }
 }
 
-fn unreserved(value: &Value) -> Result<Name, String> {
+fn unreserved(value: &SettingValue) -> Result<Name, String> {
     let name = word(value)?;
     if accounts::is_reserved(&name) {
         return Err(format!(
@@ -142,7 +145,7 @@ fn unreserved(value: &Value) -> Result<Name, String> {
     Ok(name)
 }
 
-fn is_user(value: &Value) -> Result<bool, String> {
+fn is_user(value: &SettingValue) -> Result<bool, String> {
     match text(value)?.as_str() {
         "user" => Ok(true),
         other => Err(format!("{other:?} has no accounts of its own; known is user")),
@@ -150,25 +153,25 @@ fn is_user(value: &Value) -> Result<bool, String> {
 }
 
 /// `strict`, or `soft` with what one edge may add while central is silent.
-fn mode(fields: &mut Fields<'_, '_>, unit: Unit) -> Option<Mode> {
+fn mode(fields: &mut FieldReader<'_, '_>, unit: Unit) -> Option<BudgetMode> {
     let soft = fields.or("mode", is_soft, false)?;
     let given = fields.optional("overdraft", number)?;
     let overdraft = match given.as_deref().map(|digits| amount(unit, digits)) {
         None => Amount::ZERO,
         Some(Ok(overdraft)) => overdraft,
-        Some(Err(what)) => {
-            fields.at_fault("overdraft", what);
+        Some(Err(message)) => {
+            fields.invalid("overdraft", message);
             return None;
         }
     };
     if given.is_some() && !soft {
-        fields.at_fault("overdraft", "a strict budget is never overdrawn; say `mode: soft`, or leave it out");
+        fields.invalid("overdraft", "a strict budget is never overdrawn; say `mode: soft`, or leave it out");
         return None;
     }
-    Some(if soft { Mode::Soft { overdraft } } else { Mode::Strict })
+    Some(if soft { BudgetMode::Soft { overdraft } } else { BudgetMode::Strict })
 }
 
-fn is_soft(value: &Value) -> Result<bool, String> {
+fn is_soft(value: &SettingValue) -> Result<bool, String> {
     match text(value)?.as_str() {
         "strict" => Ok(false),
         "soft" => Ok(true),
@@ -176,9 +179,9 @@ fn is_soft(value: &Value) -> Result<bool, String> {
     }
 }
 
-fn threshold(fields: &mut Fields<'_, '_>) -> Option<Threshold> {
+fn threshold(fields: &mut FieldReader<'_, '_>) -> Option<Threshold> {
     let at_per_mille = fields.required("at", share);
-    let action = fields.required("do", act);
+    let action = fields.required("do", action_name);
     let output_cap = fields.optional("output_cap", whole);
     let cheapest = fields.or("cheapest", flag, false);
     let off = fields.list("features_off", feature);
@@ -187,26 +190,31 @@ fn threshold(fields: &mut Fields<'_, '_>) -> Option<Threshold> {
     let (output_cap, cheapest, off) = (output_cap?, cheapest?, off?.unwrap_or_default());
     let is_cheaper = output_cap.is_some() || cheapest || !off.is_empty();
     let action = match action? {
-        Act::Warn => Action::Warn,
-        Act::Refuse => Action::Refuse,
-        Act::Downgrade if off.is_empty() => {
-            Action::Downgrade { output_cap: output_cap.map(Tokens), cheapest }
+        ActionName::Warn => ThresholdAction::Warn,
+        ActionName::Refuse => ThresholdAction::Refuse,
+        ActionName::Downgrade if off.is_empty() => {
+            ThresholdAction::Downgrade { output_cap: output_cap.map(Tokens), cheapest }
         }
-        Act::Downgrade => Action::Restrict { output_cap: output_cap.map(Tokens), cheapest, off },
+        ActionName::Downgrade => {
+            ThresholdAction::Restrict { output_cap: output_cap.map(Tokens), cheapest, off }
+        }
     };
     match action {
-        Action::Downgrade { .. } if !is_cheaper => {
+        ThresholdAction::Downgrade { .. } if !is_cheaper => {
             fields.missing(
                 "cheapest",
                 "say how calls get cheaper: `cheapest: true`, `output_cap`, `features_off`, or several of them",
             );
             return None;
         }
-        Action::Warn | Action::Refuse if is_cheaper => {
-            fields.at_fault("do", "`output_cap`, `cheapest` and `features_off` belong to `downgrade`");
+        ThresholdAction::Warn | ThresholdAction::Refuse if is_cheaper => {
+            fields.invalid("do", "`output_cap`, `cheapest` and `features_off` belong to `downgrade`");
             return None;
         }
-        Action::Downgrade { .. } | Action::Restrict { .. } | Action::Warn | Action::Refuse => {}
+        ThresholdAction::Downgrade { .. }
+        | ThresholdAction::Restrict { .. }
+        | ThresholdAction::Warn
+        | ThresholdAction::Refuse => {}
     }
     Some(Threshold {
         at_per_mille: at_per_mille?,
@@ -216,15 +224,15 @@ fn threshold(fields: &mut Fields<'_, '_>) -> Option<Threshold> {
     })
 }
 
-fn feature(value: &Value) -> Result<Feature, String> {
+fn feature(value: &SettingValue) -> Result<CallFeature, String> {
     let given = text(value)?;
-    Feature::ALL.into_iter().find(|feature| feature.as_str() == given).ok_or_else(|| {
+    CallFeature::ALL.into_iter().find(|feature| feature.as_str() == given).ok_or_else(|| {
         format!("{given:?} is no feature that can be off; known are tools, n, reasoning, images and audio")
     })
 }
 
 /// A share of the limit, in thousandths.
-fn share(value: &Value) -> Result<u16, String> {
+fn share(value: &SettingValue) -> Result<u16, String> {
     let wrong = || "must be a share of the limit above 0 and at most 10, such as 0.8".to_owned();
     let nano = decimal::dollars(&number(value)?).map_err(|_no_number| wrong())?;
     match u16::try_from(nano.0 / 1_000_000) {
@@ -233,17 +241,17 @@ fn share(value: &Value) -> Result<u16, String> {
     }
 }
 
-enum Act {
+enum ActionName {
     Warn,
     Downgrade,
     Refuse,
 }
 
-fn act(value: &Value) -> Result<Act, String> {
+fn action_name(value: &SettingValue) -> Result<ActionName, String> {
     match text(value)?.as_str() {
-        "warn" => Ok(Act::Warn),
-        "downgrade" => Ok(Act::Downgrade),
-        "refuse" => Ok(Act::Refuse),
+        "warn" => Ok(ActionName::Warn),
+        "downgrade" => Ok(ActionName::Downgrade),
+        "refuse" => Ok(ActionName::Refuse),
         other => {
             Err(format!("{other:?} is nothing that a threshold does; known are warn, downgrade and refuse"))
         }
@@ -260,7 +268,7 @@ fn amount(unit: Unit, digits: &str) -> Result<Amount, String> {
     }
 }
 
-fn unit(value: &Value) -> Result<Unit, String> {
+fn unit(value: &SettingValue) -> Result<Unit, String> {
     match text(value)?.as_str() {
         "usd" => Ok(Unit::NanoUsd),
         "tokens" => Ok(Unit::Tokens),
@@ -273,7 +281,7 @@ fn unit(value: &Value) -> Result<Unit, String> {
     }
 }
 
-fn window(value: &Value) -> Result<Window, String> {
+fn window(value: &SettingValue) -> Result<Window, String> {
     match text(value)?.as_str() {
         "minute" => Ok(Window::Minute),
         "hour" => Ok(Window::Hour),
@@ -301,11 +309,11 @@ fn rolling(text: &str) -> Option<Window> {
         _other => return None,
     };
     let seconds = digits.parse::<u32>().ok()?.checked_mul(each)?;
-    (1..=LONGEST_ROLL_S).contains(&seconds).then_some(Window::Rolling { seconds })
+    (1..=MAX_ROLLING_WINDOW_S).contains(&seconds).then_some(Window::Rolling { seconds })
 }
 
 /// A time zone by its name in the time zone database, with its offsets.
-fn zone(value: &Value) -> Result<Zone, String> {
+fn zone(value: &SettingValue) -> Result<BudgetTimeZone, String> {
     let name = text(value)?;
     zones::zone(&name).ok_or_else(|| {
         format!("{name:?} is no time zone; say a name of the time zone database, such as Europe/Berlin")

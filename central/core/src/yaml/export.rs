@@ -7,8 +7,8 @@ use base::{Amount, KeyHash, Unit};
 use serde_json::{Map, Value, json};
 use settings::decimal;
 use wire::catalog::{
-    Action, Budget, Catalog, Key, Limits, Mode, Model, Object, Operation, Provider, ProviderKey, Replica,
-    Route, Scope, Strategy, Tenant, Threshold, Window,
+    Budget, BudgetMode, BudgetScope, Catalog, CatalogObject, Key, Limits, Model, Operation, Provider,
+    ProviderKey, Replica, Route, RouteStrategy, Tenant, Threshold, ThresholdAction, Window,
 };
 
 use super::{accounts, auth, groups, mapping, overrides, prices, serving};
@@ -21,7 +21,7 @@ pub fn export(catalog: &Catalog) -> Value {
         let list = file.entry(list_of(&one)).or_insert_with(|| Value::Array(Vec::new()));
         if let Value::Array(items) = list {
             items.push(match &one {
-                Object::Provider(provider) => with_limits(catalog, provider, object(&one)),
+                CatalogObject::Provider(provider) => with_limits(catalog, provider, object(&one)),
                 _other => object(&one),
             });
         }
@@ -31,50 +31,50 @@ pub fn export(catalog: &Catalog) -> Value {
 
 /// One object, as an item of its list.
 #[must_use]
-pub fn object(object: &Object) -> Value {
+pub fn object(object: &CatalogObject) -> Value {
     without_nulls(match object {
-        Object::Tenant(tenant) => tenant_form(tenant),
-        Object::App(app) => {
-            json!({ "tenant": app.tenant, "name": app.name, "limits": limits_form(&app.limits) })
+        CatalogObject::Tenant(tenant) => tenant_json(tenant),
+        CatalogObject::App(app) => {
+            json!({ "tenant": app.tenant, "name": app.name, "limits": limits_json(&app.limits) })
         }
-        Object::Key(key) => key_form(key),
-        Object::Provider(provider) => provider_form(provider),
-        Object::Model(model) => model_form(model),
-        Object::Group(group) => groups::form(group),
-        Object::Route(route) => route_form(route),
-        Object::Budget(budget) => budget_form(budget),
+        CatalogObject::Key(key) => key_json(key),
+        CatalogObject::Provider(provider) => provider_json(provider),
+        CatalogObject::Model(model) => model_json(model),
+        CatalogObject::Group(group) => groups::to_json(group),
+        CatalogObject::Route(route) => route_json(route),
+        CatalogObject::Budget(budget) => budget_json(budget),
     })
 }
 
-const fn list_of(object: &Object) -> &'static str {
+const fn list_of(object: &CatalogObject) -> &'static str {
     match object {
-        Object::Tenant(_) => "tenants",
-        Object::App(_) => "apps",
-        Object::Key(_) => "keys",
-        Object::Provider(_) => "providers",
-        Object::Model(_) => "models",
-        Object::Group(_) => "groups",
-        Object::Route(_) => "routes",
-        Object::Budget(_) => "budgets",
+        CatalogObject::Tenant(_) => "tenants",
+        CatalogObject::App(_) => "apps",
+        CatalogObject::Key(_) => "keys",
+        CatalogObject::Provider(_) => "providers",
+        CatalogObject::Model(_) => "models",
+        CatalogObject::Group(_) => "groups",
+        CatalogObject::Route(_) => "routes",
+        CatalogObject::Budget(_) => "budgets",
     }
 }
 
-fn tenant_form(tenant: &Tenant) -> Value {
+fn tenant_json(tenant: &Tenant) -> Value {
     json!({
         "name": tenant.name,
-        "limits": limits_form(&tenant.limits),
+        "limits": limits_json(&tenant.limits),
         "max_stale_s": tenant.max_stale_s,
         "weight": tenant.weight,
         "priority": tenant.priority.as_str(),
         "idempotency_fallback": tenant.idempotency_fallback.as_str(),
         "residency": tenant.steering.residency,
-        "callers": serving::callers_form(&tenant.steering),
+        "callers": serving::callers_json(&tenant.steering),
         "second_worth": tenant.steering.second_worth.map(decimal::text),
-        "score": tenant.steering.emphasis.as_ref().map(groups::emphasis_form),
+        "score": tenant.steering.score_weights.as_ref().map(groups::score_weights_json),
     })
 }
 
-fn limits_form(limits: &Limits) -> Value {
+fn limits_json(limits: &Limits) -> Value {
     if *limits == Limits::default() {
         return Value::Null;
     }
@@ -88,13 +88,13 @@ fn limits_form(limits: &Limits) -> Value {
     })
 }
 
-fn key_form(key: &Key) -> Value {
+fn key_json(key: &Key) -> Value {
     json!({
         "name": key.name,
         "tenant": key.tenant,
         "app": key.app,
-        "hash": hash_form(key.hash),
-        "limits": limits_form(&key.limits),
+        "hash": hash_text(key.hash),
+        "limits": limits_json(&key.limits),
         "models": key.models,
         "debug": key.debug,
         "revoked": key.revoked,
@@ -102,7 +102,7 @@ fn key_form(key: &Key) -> Value {
     })
 }
 
-fn hash_form(hash: KeyHash) -> String {
+fn hash_text(hash: KeyHash) -> String {
     let mut text = "sha256:".to_owned();
     for byte in hash.0 {
         // Writing to a string does not fail.
@@ -111,29 +111,30 @@ fn hash_form(hash: KeyHash) -> String {
     text
 }
 
-fn provider_form(provider: &Provider) -> Value {
+fn provider_json(provider: &Provider) -> Value {
     json!({
         "name": provider.name,
         "dialect": provider.dialect.as_str(),
         "base_url": provider.base_url,
         "region": provider.region,
         "direct": (!provider.direct.is_empty()).then_some(&provider.direct),
-        "auth": auth::form(&provider.auth),
-        "request": overrides::form(&provider.request),
-        "default_prices": prices::defaults_form(&provider.default_prices),
-        "keys": (!provider.keys.is_empty()).then(|| provider.keys.iter().map(provider_key_form).collect::<Vec<_>>()),
+        "auth": auth::to_json(&provider.auth),
+        "request": overrides::to_json(&provider.request),
+        "default_prices": prices::defaults_json(&provider.default_prices),
+        "keys": (!provider.keys.is_empty()).then(|| provider.keys.iter().map(provider_key_json).collect::<Vec<_>>()),
     })
 }
 
 fn with_limits(catalog: &Catalog, provider: &Provider, mut form: Value) -> Value {
-    if let (Value::Object(fields), limits @ Value::Object(_)) = (&mut form, accounts::form(catalog, provider))
+    if let (Value::Object(fields), limits @ Value::Object(_)) =
+        (&mut form, accounts::to_json(catalog, provider))
     {
         fields.insert("limits".to_owned(), limits);
     }
     form
 }
 
-fn provider_key_form(key: &ProviderKey) -> Value {
+fn provider_key_json(key: &ProviderKey) -> Value {
     json!({
         "name": key.name,
         "weight": key.weight,
@@ -143,16 +144,16 @@ fn provider_key_form(key: &ProviderKey) -> Value {
     })
 }
 
-fn model_form(model: &Model) -> Value {
+fn model_json(model: &Model) -> Value {
     json!({
         "name": model.name,
         "upstream_model": model.upstream_model,
         "dialect": model.dialect.as_str(),
-        "request": overrides::form(&model.request),
-        "schema": super::schemas::form(&model.schema),
-        "mapping": model.mapping.as_deref().map(mapping::form),
+        "request": overrides::to_json(&model.request),
+        "schema": super::schemas::to_json(&model.schema),
+        "mapping": model.mapping.as_deref().map(mapping::to_json),
         "operations": model.operations.iter().copied().map(Operation::as_str).collect::<Vec<_>>(),
-        "price": model.price.as_ref().map(prices::form),
+        "price": model.price.as_ref().map(prices::to_json),
         "context": model.context,
         "output_cap": model.output_cap,
         "tokenizer": model.tokenizer,
@@ -163,8 +164,8 @@ fn model_form(model: &Model) -> Value {
             "most_tokens": audio.most_tokens,
         })),
         "file_tokens": model.file_tokens,
-        "serving": serving::form(&model.serving),
-        "replicas": model.replicas.iter().filter(|replica| !replica.is_placed()).map(replica_form).collect::<Vec<_>>(),
+        "serving": serving::to_json(&model.serving),
+        "replicas": model.replicas.iter().filter(|replica| !replica.is_placed()).map(replica_json).collect::<Vec<_>>(),
         "provider": model.provider,
         "timeouts": {
             "connect_ms": model.timeouts.connect_ms,
@@ -172,11 +173,11 @@ fn model_form(model: &Model) -> Value {
             "idle_ms": model.timeouts.idle_ms,
             "total_ms": model.timeouts.total_ms,
         },
-        "limits": limits_form(&model.limits),
+        "limits": limits_json(&model.limits),
     })
 }
 
-fn replica_form(replica: &Replica) -> Value {
+fn replica_json(replica: &Replica) -> Value {
     json!({
         "name": replica.name,
         "region": replica.region,
@@ -189,12 +190,13 @@ fn replica_form(replica: &Replica) -> Value {
     })
 }
 
-fn route_form(route: &Route) -> Value {
+fn route_json(route: &Route) -> Value {
     let strategy = match route.strategy {
-        Strategy::Ordered => "ordered",
-        Strategy::Weighted => "weighted",
+        RouteStrategy::Ordered => "ordered",
+        RouteStrategy::Weighted => "weighted",
     };
-    let target = |target: &wire::catalog::Target| json!({ "model": target.model, "weight": target.weight });
+    let target =
+        |target: &wire::catalog::RouteTarget| json!({ "model": target.model, "weight": target.weight });
     json!({
         "name": route.name,
         "aliases": route.aliases,
@@ -205,17 +207,17 @@ fn route_form(route: &Route) -> Value {
     })
 }
 
-fn budget_form(budget: &Budget) -> Value {
+fn budget_json(budget: &Budget) -> Value {
     let mut form = match &budget.scope {
-        Scope::Tenant(tenant) => json!({ "tenant": tenant }),
-        Scope::App(tenant, app) => json!({ "tenant": tenant, "app": app }),
-        Scope::Key(key) => json!({ "key": key }),
-        Scope::Scenario(tenant, scenario) => json!({ "tenant": tenant, "scenario": scenario }),
-        Scope::Model(tenant, model) => json!({ "tenant": tenant, "model": model }),
-        Scope::Provider(provider) => json!({ "provider": provider }),
-        Scope::Overhead(provider) => json!({ "provider": provider, "overhead": true }),
-        Scope::EachUser(tenant, None) => json!({ "tenant": tenant, "each": "user" }),
-        Scope::EachUser(tenant, Some(app)) => json!({ "tenant": tenant, "app": app, "each": "user" }),
+        BudgetScope::Tenant(tenant) => json!({ "tenant": tenant }),
+        BudgetScope::App(tenant, app) => json!({ "tenant": tenant, "app": app }),
+        BudgetScope::Key(key) => json!({ "key": key }),
+        BudgetScope::Scenario(tenant, scenario) => json!({ "tenant": tenant, "scenario": scenario }),
+        BudgetScope::Model(tenant, model) => json!({ "tenant": tenant, "model": model }),
+        BudgetScope::Provider(provider) => json!({ "provider": provider }),
+        BudgetScope::Overhead(provider) => json!({ "provider": provider, "overhead": true }),
+        BudgetScope::EachUser(tenant, None) => json!({ "tenant": tenant, "each": "user" }),
+        BudgetScope::EachUser(tenant, Some(app)) => json!({ "tenant": tenant, "app": app, "each": "user" }),
     };
     let window = match budget.window {
         Window::Minute => "minute".to_owned(),
@@ -227,8 +229,8 @@ fn budget_form(budget: &Budget) -> Value {
     };
     let (zone, when_short) = (&budget.zone.name, budget.credit.when_short);
     let (mode, overdraft) = match budget.mode {
-        Mode::Strict => (None, None),
-        Mode::Soft { overdraft } => (Some("soft"), Some(amount(budget.unit, overdraft))),
+        BudgetMode::Strict => (None, None),
+        BudgetMode::Soft { overdraft } => (Some("soft"), Some(amount(budget.unit, overdraft))),
     };
     let rest = json!({
         "name": budget.name,
@@ -238,7 +240,7 @@ fn budget_form(budget: &Budget) -> Value {
         "limit": amount(budget.unit, budget.limit),
         "mode": mode,
         "overdraft": overdraft,
-        "thresholds": budget.thresholds.iter().map(threshold_form).collect::<Vec<_>>(),
+        "thresholds": budget.thresholds.iter().map(threshold_json).collect::<Vec<_>>(),
         "horizon_ms": budget.horizon_ms,
         "standing_ms": budget.credit.standing_ms,
         "when_short": (when_short != wire::catalog::WhenShort::Auto).then(|| when_short.as_str()),
@@ -256,15 +258,17 @@ fn amount(unit: Unit, amount: Amount) -> Value {
     }
 }
 
-fn threshold_form(threshold: &Threshold) -> Value {
+fn threshold_json(threshold: &Threshold) -> Value {
     let (action, output_cap, cheapest, off) = match &threshold.action {
-        Action::Warn => ("warn", None, None, None),
-        Action::Downgrade { output_cap, cheapest } => ("downgrade", *output_cap, Some(cheapest), None),
-        Action::Restrict { output_cap, cheapest, off } => {
+        ThresholdAction::Warn => ("warn", None, None, None),
+        ThresholdAction::Downgrade { output_cap, cheapest } => {
+            ("downgrade", *output_cap, Some(cheapest), None)
+        }
+        ThresholdAction::Restrict { output_cap, cheapest, off } => {
             let off: Vec<_> = off.iter().map(|feature| feature.as_str()).collect();
             ("downgrade", *output_cap, Some(cheapest), Some(off))
         }
-        Action::Refuse => ("refuse", None, None, None),
+        ThresholdAction::Refuse => ("refuse", None, None, None),
     };
     json!({
         "at": decimal::text(base::NanoUsd(u64::from(threshold.at_per_mille) * 1_000_000)),

@@ -5,68 +5,73 @@ use std::sync::Arc;
 
 use base::ModelName;
 use serde_json::json;
-use settings::{Fields, Value, positive, whole, word};
-use wire::catalog::{Emphasis, Group, Object, Rating, Scoring, Term};
+use settings::{FieldReader, SettingValue, positive, whole, word};
+use wire::catalog::{CatalogObject, GroupScoring, ModelGroup, ModelRating, ScoreTerm, ScoreWeights};
 
-use super::{Extra, models};
+use super::{ReadContext, models};
 
-pub(super) fn read(fields: &mut Fields<'_, '_>, _extra: &mut Extra<'_>) -> Option<Object> {
-    let (name, emphasis) = (fields.required("name", word), emphasis(fields));
-    let members = models::named(fields, "models", Rating::default(), rating)?;
+pub(super) fn read(
+    fields: &mut FieldReader<'_, '_>,
+    _context: &mut ReadContext<'_>,
+) -> Option<CatalogObject> {
+    let (name, emphasis) = (fields.required("name", word), score_weights(fields));
+    let members = models::named_items(fields, "models", ModelRating::default(), rating)?;
     let ratings: BTreeMap<_, _> =
-        members.iter().filter(|(_, rating)| *rating != Rating::default()).cloned().collect();
+        members.iter().filter(|(_, rating)| *rating != ModelRating::default()).cloned().collect();
     if emphasis == Some(None) && !ratings.is_empty() {
         fields.missing(
             "score",
             "is required with `quality` and `weight`: without it models are tried in their order",
         );
     }
-    Some(Object::Group(Group {
+    Some(CatalogObject::Group(ModelGroup {
         name: name?,
         models: members.into_iter().map(|(model, _)| model).collect(),
-        scoring: emphasis?.map(|emphasis| Arc::new(Scoring { emphasis, ratings })),
+        scoring: emphasis?.map(|emphasis| Arc::new(GroupScoring { score_weights: emphasis, ratings })),
     }))
 }
 
 /// The field `score` of a group or a tenant.
-pub(super) fn emphasis(fields: &mut Fields<'_, '_>) -> Option<Option<Emphasis>> {
-    let emphasis = fields.mapping("score", |terms| {
-        let given = Term::ALL.map(|term| Some((term, terms.or(term.as_str(), whole, 0)?)));
-        given.into_iter().filter(|term| !matches!(term, Some((_, 0)))).collect::<Option<Emphasis>>()
+pub(super) fn score_weights(fields: &mut FieldReader<'_, '_>) -> Option<Option<ScoreWeights>> {
+    let score_weights = fields.mapping("score", |terms| {
+        let given = ScoreTerm::ALL.map(|term| Some((term, terms.or(term.as_str(), whole, 0)?)));
+        given.into_iter().filter(|term| !matches!(term, Some((_, 0)))).collect::<Option<ScoreWeights>>()
     })?;
-    if emphasis.as_ref().is_some_and(Emphasis::is_empty) {
-        let terms = Term::ALL.map(Term::as_str).join(", ");
-        fields.at_fault("score", format!("nothing counts; give a weight above 0 to one of {terms}"));
+    if score_weights.as_ref().is_some_and(ScoreWeights::is_empty) {
+        let terms = ScoreTerm::ALL.map(ScoreTerm::as_str).join(", ");
+        fields.invalid("score", format!("nothing counts; give a weight above 0 to one of {terms}"));
     }
-    Some(emphasis)
+    Some(score_weights)
 }
 
-fn rating(fields: &mut Fields<'_, '_>) -> Option<Rating> {
-    let usual = Rating::default();
+fn rating(fields: &mut FieldReader<'_, '_>) -> Option<ModelRating> {
+    let default = ModelRating::default();
     let (quality, weight) =
-        (fields.or("quality", quality, usual.quality), fields.or("weight", positive, usual.weight));
-    Some(Rating { quality: quality?, weight: weight? })
+        (fields.or("quality", quality, default.quality), fields.or("weight", positive, default.weight));
+    Some(ModelRating { quality: quality?, weight: weight? })
 }
 
-fn quality(value: &Value) -> Result<u8, String> {
+fn quality(value: &SettingValue) -> Result<u8, String> {
     whole(value)
         .ok()
         .filter(|quality| *quality <= 100)
         .ok_or_else(|| "must be a whole number from 0 to 100".to_owned())
 }
 
-pub(super) fn form(Group { name, models, scoring }: &Group) -> serde_json::Value {
+pub(super) fn to_json(ModelGroup { name, models, scoring }: &ModelGroup) -> serde_json::Value {
     let member = |model: &ModelName| match scoring.as_ref().and_then(|scoring| scoring.ratings.get(model)) {
-        Some(Rating { quality, weight }) => json!({ "model": model, "quality": quality, "weight": weight }),
+        Some(ModelRating { quality, weight }) => {
+            json!({ "model": model, "quality": quality, "weight": weight })
+        }
         None => json!(model),
     };
     json!({
         "name": name,
         "models": models.iter().map(member).collect::<Vec<_>>(),
-        "score": scoring.as_ref().map(|scoring| emphasis_form(&scoring.emphasis)),
+        "score": scoring.as_ref().map(|scoring| score_weights_json(&scoring.score_weights)),
     })
 }
 
-pub(super) fn emphasis_form(emphasis: &Emphasis) -> serde_json::Value {
-    emphasis.iter().map(|(term, weight)| (term.as_str(), *weight)).collect()
+pub(super) fn score_weights_json(score_weights: &ScoreWeights) -> serde_json::Value {
+    score_weights.iter().map(|(term, weight)| (term.as_str(), *weight)).collect()
 }

@@ -2,27 +2,32 @@
 
 use base::template;
 use serde_json::{Value as Json, json};
-use settings::{Fields, Value, flag, text, whole};
+use settings::{FieldReader, SettingValue, flag, text, whole};
 use wire::catalog::Operation;
-use wire::catalog::mapping::{Encoding, Errors, Mapping, Pointers, Stream, TURN_PLACEHOLDERS, placeholders};
+use wire::catalog::mapping::{
+    ErrorMapping, Mapping, PayloadEncoding, ResponsePointers, StreamMapping, TURN_PLACEHOLDERS, placeholders,
+};
 
-use super::values::{json_form, json_template, text_template, variant};
+use super::values::{json_template, template_json, text_template, variant};
 
-const MESSAGE: &str = r#"{"content":"{{text}}","role":"{{role}}"}"#;
-const TURN: &str = "{{role}}: {{text}}\n";
+const DEFAULT_MESSAGE: &str = r#"{"content":"{{text}}","role":"{{role}}"}"#;
+const DEFAULT_TURN: &str = "{{role}}: {{text}}\n";
 
-pub(super) fn read(fields: &mut Fields<'_, '_>, operation: Operation) -> Option<Mapping> {
+pub(super) fn read(fields: &mut FieldReader<'_, '_>, operation: Operation) -> Option<Mapping> {
     let call = fields
         .required("call", |value| Ok(value.clone()))
-        .and_then(|value| call(&value, operation).map_err(|what| fields.at_fault("call", what)).ok());
-    let encoding = fields.or("encoding", variant, Encoding::Json);
+        .and_then(|value| call(&value, operation).map_err(|message| fields.invalid("call", message)).ok());
+    let encoding = fields.or("encoding", variant, PayloadEncoding::Json);
     let message = fields.or(
         "message",
         |value| with_text(json_template(value, &TURN_PLACEHOLDERS)?),
-        MESSAGE.to_owned(),
+        DEFAULT_MESSAGE.to_owned(),
     );
-    let turn =
-        fields.or("turn", |value| with_text(text_template(value, &TURN_PLACEHOLDERS)?), TURN.to_owned());
+    let turn = fields.or(
+        "turn",
+        |value| with_text(text_template(value, &TURN_PLACEHOLDERS)?),
+        DEFAULT_TURN.to_owned(),
+    );
     let roles = fields.entries("roles", role, text);
     let answer = fields.mapping("answer", |answer| pointers(answer, operation));
     let stream = fields.mapping("stream", stream);
@@ -53,7 +58,7 @@ pub(super) fn read(fields: &mut Fields<'_, '_>, operation: Operation) -> Option<
     })
 }
 
-pub(super) fn form(of: &Mapping) -> Json {
+pub(super) fn to_json(of: &Mapping) -> Json {
     let mut stream = json!(of.stream);
     if let Some(fields) = stream.as_object_mut()
         && let Some(Json::Object(pointers)) = fields.remove("event")
@@ -61,8 +66,8 @@ pub(super) fn form(of: &Mapping) -> Json {
         fields.extend(pointers);
     }
     json!({
-        "call": json_form(&of.call),
-        "message": json_form(&of.message),
+        "call": template_json(&of.call),
+        "message": template_json(&of.message),
         "turn": of.turn,
         "roles": of.roles,
         "answer": of.answer,
@@ -73,43 +78,48 @@ pub(super) fn form(of: &Mapping) -> Json {
     })
 }
 
-fn call(value: &Value, operation: Operation) -> Result<String, String> {
+fn call(value: &SettingValue, operation: Operation) -> Result<String, String> {
     let known = placeholders(operation);
     let call = json_template(value, known)?;
     // The names that are looked for when a call is written are those of the whole text.
     template::check(&call, known)?;
     if let Some(first) = known.first().filter(|_first| operation != Operation::Chat) {
-        return if times(&call, first) == 1 {
+        return if occurrences(&call, first) == 1 {
             Ok(call)
         } else {
             Err(format!("must hold \"{{{{{first}}}}}\" once"))
         };
     }
-    if times(&call, "messages") + times(&call, "prompt") != 1 || times(&call, "system") > 1 {
+    if occurrences(&call, "messages") + occurrences(&call, "prompt") != 1 || occurrences(&call, "system") > 1
+    {
         return Err("must hold the conversation once, as \"{{messages}}\" or \"{{prompt}}\"".to_owned());
     }
-    if times(&call, "max_tokens") == 0 {
+    if occurrences(&call, "max_tokens") == 0 {
         return Err("must hold \"{{max_tokens}}\": budgets rely on the cap reaching the model".to_owned());
     }
     Ok(call)
 }
 
 fn with_text(template: String) -> Result<String, String> {
-    if times(&template, "text") == 1 { Ok(template) } else { Err("must hold \"{{text}}\" once".to_owned()) }
+    if occurrences(&template, "text") == 1 {
+        Ok(template)
+    } else {
+        Err("must hold \"{{text}}\" once".to_owned())
+    }
 }
 
-fn times(text: &str, placeholder: &str) -> usize {
+fn occurrences(text: &str, placeholder: &str) -> usize {
     template::names(text).filter(|name| *name == placeholder).count()
 }
 
-fn role(value: &Value) -> Result<String, String> {
+fn role(value: &SettingValue) -> Result<String, String> {
     let known = |role: &String| matches!(role.as_str(), "system" | "user" | "assistant");
     Some(text(value)?)
         .filter(known)
         .ok_or_else(|| "is not a role; known are system, user and assistant".to_owned())
 }
 
-fn pointers(fields: &mut Fields<'_, '_>, operation: Operation) -> Option<Pointers> {
+fn pointers(fields: &mut FieldReader<'_, '_>, operation: Operation) -> Option<ResponsePointers> {
     let text = fields.required("text", pointer);
     let [thought, finish, input, cached, output] =
         ["thought", "finish", "input_tokens", "cached_tokens", "output_tokens"]
@@ -123,9 +133,9 @@ fn pointers(fields: &mut Fields<'_, '_>, operation: Operation) -> Option<Pointer
     if cached_tokens.is_some() && input_tokens.is_none() {
         fields.missing("input_tokens", "is required with `cached_tokens`, which are a part of it");
     }
-    Some(Pointers {
+    Some(ResponsePointers {
         text: text?,
-        thought: thought?,
+        reasoning: thought?,
         finish: finish?,
         input_tokens,
         cached_tokens,
@@ -133,7 +143,7 @@ fn pointers(fields: &mut Fields<'_, '_>, operation: Operation) -> Option<Pointer
     })
 }
 
-fn stream(fields: &mut Fields<'_, '_>) -> Option<Stream> {
+fn stream(fields: &mut FieldReader<'_, '_>) -> Option<StreamMapping> {
     let framing = fields.required("framing", variant);
     let event = pointers(fields, Operation::Chat);
     let skip = fields.optional("skip", pointer);
@@ -147,7 +157,7 @@ fn stream(fields: &mut Fields<'_, '_>) -> Option<Stream> {
             "nothing tells a whole stream from a cut one; give `finish`, `end_mark` or `ends_with_body`",
         );
     }
-    Some(Stream {
+    Some(StreamMapping {
         framing: framing?,
         event,
         skip: skip?,
@@ -158,23 +168,23 @@ fn stream(fields: &mut Fields<'_, '_>) -> Option<Stream> {
     })
 }
 
-fn errors(fields: &mut Fields<'_, '_>) -> Option<Errors> {
+fn errors(fields: &mut FieldReader<'_, '_>) -> Option<ErrorMapping> {
     let message = fields.required("message", pointer);
     let code = fields.optional("code", pointer);
     let status = fields.entries("status", text, status)?;
     if code == Some(None) && !status.is_empty() {
         fields.missing("code", "is required with `status`; say where an error has its code");
     }
-    Some(Errors { message: message?, code: code?, status })
+    Some(ErrorMapping { message: message?, code: code?, status })
 }
 
-fn status(value: &Value) -> Result<u16, String> {
+fn status(value: &SettingValue) -> Result<u16, String> {
     Some(whole(value)?)
         .filter(|status| matches!(status, 200 | 400..600))
         .ok_or_else(|| "must be an HTTP status from 400 to 599, or 200 for no error".to_owned())
 }
 
-fn pointer(value: &Value) -> Result<String, String> {
+fn pointer(value: &SettingValue) -> Result<String, String> {
     let fits = |pointer: &String| pointer.is_empty() || pointer.starts_with('/');
     Some(text(value)?).filter(fits).ok_or_else(|| "must be a JSON Pointer, such as /result/0/text".to_owned())
 }

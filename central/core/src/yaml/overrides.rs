@@ -2,13 +2,13 @@
 
 use base::{Since, template};
 use serde_json::{Value as Json, json};
-use settings::{Fields, Value, text};
-use wire::catalog::{GUARDED_FIELDS, Operation, Overrides, Unpriced, UnpricedPolicy};
+use settings::{FieldReader, SettingValue, text};
+use wire::catalog::{GUARDED_FIELDS, Operation, RequestOverrides, UnpricedAction, UnpricedPolicy};
 
-use super::values::{header_name, header_value, json_form, json_template, text_template, token};
+use super::values::{header_name, header_value, json_template, template_json, text_template, token};
 
 /// Members by which calls are bounded and metered.
-const BOUNDS: [&str; 8] = [
+const PROTECTED_FIELDS: [&str; 8] = [
     "max_tokens",
     "max_completion_tokens",
     "max_output_tokens",
@@ -19,23 +19,23 @@ const BOUNDS: [&str; 8] = [
     "messages",
 ];
 
-const SECRET: [&str; 5] = ["authorization", "api-key", "x-api-key", "x-goog-api-key", "cookie"];
+const SECRET_HEADERS: [&str; 5] = ["authorization", "api-key", "x-api-key", "x-goog-api-key", "cookie"];
 
-pub(super) fn read(fields: &mut Fields<'_, '_>) -> Option<Overrides> {
+pub(super) fn read(fields: &mut FieldReader<'_, '_>) -> Option<RequestOverrides> {
     fields.mapping("request", overrides).map(Option::unwrap_or_default)
 }
 
-fn overrides(fields: &mut Fields<'_, '_>) -> Option<Overrides> {
+fn overrides(fields: &mut FieldReader<'_, '_>) -> Option<RequestOverrides> {
     let [chat, stream, embeddings] =
         ["chat_path", "stream_path", "embeddings_path"].map(|name| fields.optional(name, path));
     let paths = fields.entries("paths", other_operation, path);
     let headers = fields.entries("headers", public_header, header_value);
-    let rename = fields.entries("rename", free_member, free_member);
-    let remove = fields.list("remove", free_member);
-    let set = fields.entries("set", free_member, |value| json_template(value, &[]));
+    let rename = fields.entries("rename", unprotected_field, unprotected_field);
+    let remove = fields.list("remove", unprotected_field);
+    let set = fields.entries("set", unprotected_field, |value| json_template(value, &[]));
     let cap_field = fields.optional("cap_field", token);
     let (action, allowed) = (fields.optional("unpriced", unpriced), fields.list("allow", guarded_field));
-    Some(Overrides {
+    Some(RequestOverrides {
         unpriced: Since(UnpricedPolicy {
             action: action?,
             allowed: allowed?.into_iter().flatten().collect(),
@@ -52,9 +52,9 @@ fn overrides(fields: &mut Fields<'_, '_>) -> Option<Overrides> {
     })
 }
 
-pub(super) fn form(of: &Overrides) -> Option<Json> {
-    let set: Json = of.set.iter().map(|(name, value)| (name, json_form(value))).collect();
-    (*of != Overrides::default()).then(|| {
+pub(super) fn to_json(of: &RequestOverrides) -> Option<Json> {
+    let set: Json = of.set.iter().map(|(name, value)| (name, template_json(value))).collect();
+    (*of != RequestOverrides::default()).then(|| {
         json!({
             "chat_path": of.chat_path,
             "stream_path": of.stream_path,
@@ -71,16 +71,16 @@ pub(super) fn form(of: &Overrides) -> Option<Json> {
     })
 }
 
-fn unpriced(value: &Value) -> Result<Unpriced, String> {
+fn unpriced(value: &SettingValue) -> Result<UnpricedAction, String> {
     match text(value)?.as_str() {
-        "drop" => Ok(Unpriced::Drop),
-        "refuse" => Ok(Unpriced::Refuse),
-        "allow" => Ok(Unpriced::Allow),
+        "drop" => Ok(UnpricedAction::Drop),
+        "refuse" => Ok(UnpricedAction::Refuse),
+        "allow" => Ok(UnpricedAction::Allow),
         other => Err(format!("{other:?} is not a policy; known are drop, refuse and allow")),
     }
 }
 
-fn guarded_field(value: &Value) -> Result<String, String> {
+fn guarded_field(value: &SettingValue) -> Result<String, String> {
     match text(value)? {
         name if GUARDED_FIELDS.contains(&name.as_str()) => Ok(name),
         other => {
@@ -89,7 +89,7 @@ fn guarded_field(value: &Value) -> Result<String, String> {
     }
 }
 
-fn other_operation(value: &Value) -> Result<String, String> {
+fn other_operation(value: &SettingValue) -> Result<String, String> {
     match super::models::operation(value)? {
         own @ (Operation::Chat | Operation::Embeddings) => {
             Err(format!("has a field of its own; give `{}_path`", own.as_str()))
@@ -98,7 +98,7 @@ fn other_operation(value: &Value) -> Result<String, String> {
     }
 }
 
-fn path(value: &Value) -> Result<String, String> {
+fn path(value: &SettingValue) -> Result<String, String> {
     let path = text_template(value, &["model"])?;
     let fits = |byte: u8| byte.is_ascii_alphanumeric() || b"-._~!$&'()*+,;=:@/?%".contains(&byte);
     if path.starts_with('/') && template::fill(&path, |_model| "").bytes().all(fits) {
@@ -109,9 +109,9 @@ fn path(value: &Value) -> Result<String, String> {
     }
 }
 
-fn public_header(value: &Value) -> Result<String, String> {
+fn public_header(value: &SettingValue) -> Result<String, String> {
     match header_name(value)? {
-        name if SECRET.contains(&name.as_str()) => {
+        name if SECRET_HEADERS.contains(&name.as_str()) => {
             Err("carries a secret, and these headers are not sealed; give a provider `credential` and `auth`"
                 .to_owned())
         }
@@ -119,9 +119,9 @@ fn public_header(value: &Value) -> Result<String, String> {
     }
 }
 
-fn free_member(value: &Value) -> Result<String, String> {
+fn unprotected_field(value: &SettingValue) -> Result<String, String> {
     match text(value)? {
-        name if BOUNDS.contains(&name.as_str()) => {
+        name if PROTECTED_FIELDS.contains(&name.as_str()) => {
             Err("is a member on which budgets rely; leave it out (`cap_field` renames the cap)".to_owned())
         }
         name => Ok(name),

@@ -4,50 +4,58 @@
 use std::borrow::Cow;
 use std::sync::LazyLock;
 
-use settings::{Fault, Key, Kind, Node, Place, Value, text};
+use settings::{FieldKey, SettingError, SettingNode, SettingValue, SourcePosition, ValueKind, text};
 
 /// Every preset, as YAML.
 pub const PRESETS: &str = include_str!("presets.yaml");
 
-static KNOWN: LazyLock<Vec<(Key, Value)>> =
+static PARSED_PRESETS: LazyLock<Vec<(FieldKey, SettingValue)>> =
     LazyLock::new(|| settings::yaml(PRESETS).map(|all| fields(&all).to_vec()).unwrap_or_default());
 
 /// An item of `list` with the fields of its preset, where it gives none of its own. Fields that a mesh at format `level`
 /// cannot store are left out, so that a file which names a preset applies at every level.
-pub(super) fn expand<'a>(list: &str, item: &Node<'a>, level: u16) -> Result<Cow<'a, Value>, Fault> {
-    let (taken, named): (&[&str], _) = match (list, field(fields(item.value), "preset")) {
+pub(super) fn expand<'a>(
+    list: &str,
+    item: &SettingNode<'a>,
+    level: u16,
+) -> Result<Cow<'a, SettingValue>, SettingError> {
+    let (inherited, named): (&[&str], _) = match (list, field(fields(item.value), "preset")) {
         ("providers", Some(named)) if level < 2 => (&["dialect", "base_url", "auth", "request"], named),
         ("providers", Some(named)) => (&["dialect", "base_url", "auth", "request", "default_prices"], named),
         ("models", Some(named)) => (&["dialect", "request", "mapping"], named),
         _without => return Ok(Cow::Borrowed(item.value)),
     };
-    let preset = text(named).ok().and_then(|name| field(&KNOWN, &name)).ok_or_else(|| {
-        let known: Vec<_> = KNOWN.iter().map(|(key, _preset)| key.name.as_str()).collect();
-        let node = Node { file: item.file, path: format!("{}.preset", item.path), value: named };
-        node.fault(format!("no such preset; known are {}", known.join(", ")))
+    let preset = text(named).ok().and_then(|name| field(&PARSED_PRESETS, &name)).ok_or_else(|| {
+        let known: Vec<_> = PARSED_PRESETS.iter().map(|(key, _preset)| key.name.as_str()).collect();
+        let node = SettingNode { file: item.file, path: format!("{}.preset", item.path), value: named };
+        node.error(format!("no such preset; known are {}", known.join(", ")))
     })?;
     let mut own = fields(item.value).to_vec();
     own.retain(|(key, _value)| key.name != "preset");
     // The fields of one scheme mean nothing to another.
-    let scheme = |of: &Value| text(field(fields(field(fields(of), "auth")?), "scheme")?).ok();
+    let scheme = |of: &SettingValue| text(field(fields(field(fields(of), "auth")?), "scheme")?).ok();
     let other_scheme = scheme(item.value).is_some_and(|own| Some(own) != scheme(preset));
     let mut preset = fields(preset).to_vec();
-    preset
-        .retain(|(key, _value)| taken.contains(&key.name.as_str()) && !(other_scheme && key.name == "auth"));
+    preset.retain(|(key, _value)| {
+        inherited.contains(&key.name.as_str()) && !(other_scheme && key.name == "auth")
+    });
     fill(&mut own, &preset, named.at);
-    Ok(Cow::Owned(Value { at: item.value.at, kind: Kind::Map(own) }))
+    Ok(Cow::Owned(SettingValue { at: item.value.at, kind: ValueKind::Map(own) }))
 }
 
 /// Adds what `own` lacks, as if written `at` that place. A field that `own` gives as null is gone.
-fn fill(own: &mut Vec<(Key, Value)>, preset: &[(Key, Value)], at: Place) {
+fn fill(own: &mut Vec<(FieldKey, SettingValue)>, preset: &[(FieldKey, SettingValue)], at: SourcePosition) {
     for (key, value) in preset {
         if field(own, &key.name).is_none() {
-            let kind =
-                if matches!(value.kind, Kind::Map(_)) { Kind::Map(Vec::new()) } else { value.kind.clone() };
-            own.push((Key { at, name: key.name.clone() }, Value { at, kind }));
+            let kind = if matches!(value.kind, ValueKind::Map(_)) {
+                ValueKind::Map(Vec::new())
+            } else {
+                value.kind.clone()
+            };
+            own.push((FieldKey { at, name: key.name.clone() }, SettingValue { at, kind }));
         }
         own.retain(|(given, value)| given.name != key.name || !value.is_null());
-        if let Some((_key, Value { kind: Kind::Map(inner), .. })) =
+        if let Some((_key, SettingValue { kind: ValueKind::Map(inner), .. })) =
             own.iter_mut().find(|(given, _value)| given.name == key.name)
         {
             fill(inner, fields(value), at);
@@ -55,10 +63,10 @@ fn fill(own: &mut Vec<(Key, Value)>, preset: &[(Key, Value)], at: Place) {
     }
 }
 
-fn fields(value: &Value) -> &[(Key, Value)] {
-    if let Kind::Map(fields) = &value.kind { fields } else { &[] }
+fn fields(value: &SettingValue) -> &[(FieldKey, SettingValue)] {
+    if let ValueKind::Map(fields) = &value.kind { fields } else { &[] }
 }
 
-fn field<'a>(fields: &'a [(Key, Value)], name: &str) -> Option<&'a Value> {
+fn field<'a>(fields: &'a [(FieldKey, SettingValue)], name: &str) -> Option<&'a SettingValue> {
     fields.iter().find(|(key, _value)| key.name == name).map(|(_key, value)| value)
 }

@@ -4,20 +4,22 @@
 //! below it. What a chat writes is never free by omission. A service tier is a multiple of the standard token rates, or has
 //! token rates of its own.
 
-use base::{NanoUsd, Price, PriceVersion, Rates, ServicePrice, ServiceTier, Since, Tier, Tokens, WallMs};
+use base::{
+    LongInputTier, NanoUsd, Price, PriceVersion, Rates, ServicePrice, ServiceTier, Since, Tokens, WallMs,
+};
 use jiff::Timestamp;
 use serde_json::{Map, Value as Json, json};
-use settings::{Fields, Value, decimal, dollars, number, text, whole};
+use settings::{FieldReader, SettingValue, decimal, dollars, number, text, whole};
 use wire::catalog::DefaultPrices;
 
 /// The largest multiple of the standard rates, in thousandths. It catches a percentage written for a factor.
-const MOST_PER_MILLE: u64 = 20_000;
+const MAX_FACTOR_PER_MILLE: u64 = 20_000;
 
 /// Reads a model's `price`; inner `None` when it is absent, outer when it is at fault.
-pub(super) fn read(fields: &mut Fields<'_, '_>, chats: bool) -> Option<Option<Price>> {
-    let versions = fields.one_or_more("price", |price| version(price, chats))?;
+pub(super) fn read(fields: &mut FieldReader<'_, '_>, generates_text: bool) -> Option<Option<Price>> {
+    let versions = fields.one_or_more("price", |price| version(price, generates_text))?;
     if !versions.is_sorted_by(|one, next| one.from < next.from) {
-        fields.at_fault(
+        fields.invalid(
             "price",
             "lists its versions in another order than they come into force; sort them by `from`, each at another instant",
         );
@@ -26,14 +28,14 @@ pub(super) fn read(fields: &mut Fields<'_, '_>, chats: bool) -> Option<Option<Pr
     Some((!versions.is_empty()).then_some(Price { versions }))
 }
 
-fn version(fields: &mut Fields<'_, '_>, chats: bool) -> Option<PriceVersion> {
+fn version(fields: &mut FieldReader<'_, '_>, generates_text: bool) -> Option<PriceVersion> {
     let from = fields.or("from", instant, WallMs::default());
-    let own = own_rates(fields, chats, &Rates::default());
+    let own = own_rates(fields, generates_text, &Rates::default());
     let (rates, tiers) = own.clone().unwrap_or_default();
     let standard = PriceVersion { rates, tiers, ..PriceVersion::default() };
     let services = fields.mapping("service_tiers", |fields| {
         each_service_tier(|tier| {
-            fields.mapping(tier.as_str(), |of| service_price(of, tier, &standard, chats))
+            fields.mapping(tier.as_str(), |of| service_price(of, tier, &standard, generates_text))
         })
     });
     own?;
@@ -48,15 +50,15 @@ fn each_service_tier<T>(read: impl FnMut(ServiceTier) -> Option<Option<T>>) -> O
 }
 
 fn service_price(
-    fields: &mut Fields<'_, '_>,
+    fields: &mut FieldReader<'_, '_>,
     tier: ServiceTier,
     standard: &PriceVersion,
-    chats: bool,
+    generates_text: bool,
 ) -> Option<ServicePrice> {
     if let Some(per_mille) = fields.optional("times", factor)? {
         return Some(standard.scaled(tier, per_mille));
     }
-    let (rates, tiers) = own_rates(fields, chats, &fees(&standard.rates))?;
+    let (rates, tiers) = own_rates(fields, generates_text, &fees(&standard.rates))?;
     Some(ServicePrice { tier, rates, tiers })
 }
 
@@ -66,8 +68,8 @@ fn fees(of: &Rates) -> Rates {
 }
 
 /// Reads a provider's `default_prices`.
-pub(super) fn read_defaults(fields: &mut Fields<'_, '_>) -> Option<DefaultPrices> {
-    let read = |fields: &mut Fields<'_, '_>| {
+pub(super) fn read_defaults(fields: &mut FieldReader<'_, '_>) -> Option<DefaultPrices> {
+    let read = |fields: &mut FieldReader<'_, '_>| {
         let web_search = fields.optional("web_search", dollars);
         let tiers = fields.mapping("service_tiers", |fields| {
             each_service_tier(|tier| {
@@ -80,41 +82,48 @@ pub(super) fn read_defaults(fields: &mut Fields<'_, '_>) -> Option<DefaultPrices
 }
 
 /// A factor, in thousandths.
-fn factor(value: &Value) -> Result<u32, String> {
+fn factor(value: &SettingValue) -> Result<u32, String> {
     let billionths = decimal::dollars(&number(value)?).ok().map(|read| read.0);
     let per_mille = billionths.filter(|read| read % 1_000_000 == 0).map(|read| read / 1_000_000);
-    let valid = per_mille.filter(|per_mille| (1..=MOST_PER_MILLE).contains(per_mille));
+    let valid = per_mille.filter(|per_mille| (1..=MAX_FACTOR_PER_MILLE).contains(per_mille));
     valid.and_then(|per_mille| u32::try_from(per_mille).ok()).ok_or_else(|| {
         "must be a factor from 0.001 to 20 with at most three decimals, such as 1.8".to_owned()
     })
 }
 
 /// Rates with their long-input tiers; those that are left out are as `inherited`.
-fn own_rates(fields: &mut Fields<'_, '_>, chats: bool, inherited: &Rates) -> Option<(Rates, Vec<Tier>)> {
+fn own_rates(
+    fields: &mut FieldReader<'_, '_>,
+    generates_text: bool,
+    inherited: &Rates,
+) -> Option<(Rates, Vec<LongInputTier>)> {
     let input = fields.required("input", dollars);
-    let output =
-        if chats { fields.required("output", dollars) } else { fields.or("output", dollars, NanoUsd(0)) };
+    let output = if generates_text {
+        fields.required("output", dollars)
+    } else {
+        fields.or("output", dollars, NanoUsd(0))
+    };
     let rates = rates(fields, input, output, inherited);
     let below = rates.unwrap_or_default();
     let tiers = fields.mappings("tiers", |fields| tier(fields, &below))?;
     if !tiers.is_sorted_by(|one, next| one.above < next.above) {
-        fields.at_fault("tiers", "must rise; sort them by `above`, each with another number");
+        fields.invalid("tiers", "must rise; sort them by `above`, each with another number");
         return None;
     }
     Some((rates?, tiers))
 }
 
-fn tier(fields: &mut Fields<'_, '_>, below: &Rates) -> Option<Tier> {
+fn tier(fields: &mut FieldReader<'_, '_>, below: &Rates) -> Option<LongInputTier> {
     let above = fields.required("above", whole);
     let input = fields.or("input", dollars, below.input);
     let output = fields.or("output", dollars, below.output);
     let rates = rates(fields, input, output, below);
-    Some(Tier { above: Tokens(above?), rates: rates? })
+    Some(LongInputTier { above: Tokens(above?), rates: rates? })
 }
 
 /// Rates whose plain ones were read; others are as `below` where they are left out.
 fn rates(
-    fields: &mut Fields<'_, '_>,
+    fields: &mut FieldReader<'_, '_>,
     input: Option<NanoUsd>,
     output: Option<NanoUsd>,
     below: &Rates,
@@ -152,7 +161,7 @@ fn rates(
 }
 
 /// An instant with its offset, not before 1970.
-fn instant(value: &Value) -> Result<WallMs, String> {
+fn instant(value: &SettingValue) -> Result<WallMs, String> {
     let given = text(value)?;
     let read: Option<Timestamp> = given.parse().ok();
     let ms = read.and_then(|instant| u64::try_from(instant.as_millisecond()).ok());
@@ -161,28 +170,28 @@ fn instant(value: &Value) -> Result<WallMs, String> {
 }
 
 /// A price as files have it: one that was always in force, or a list.
-pub(super) fn form(price: &Price) -> Json {
+pub(super) fn to_json(price: &Price) -> Json {
     match price.versions.as_slice() {
-        [only] => version_form(only),
-        several => several.iter().map(version_form).collect(),
+        [only] => version_json(only),
+        several => several.iter().map(version_json).collect(),
     }
 }
 
-fn version_form(version: &PriceVersion) -> Json {
-    let mut form = own_rates_form(&version.rates, &version.tiers, &Rates::default());
+fn version_json(version: &PriceVersion) -> Json {
+    let mut exported = own_rates_json(&version.rates, &version.tiers, &Rates::default());
     if version.from > WallMs::default() {
-        form.insert("from".to_owned(), instant_form(version.from));
+        exported.insert("from".to_owned(), instant_json(version.from));
     }
     if !version.service_tiers.is_empty() {
         let entry =
-            |of: &ServicePrice| (of.tier.as_str(), own_rates_form(&of.rates, &of.tiers, &version.rates));
-        form.insert("service_tiers".to_owned(), version.service_tiers.iter().map(entry).collect());
+            |of: &ServicePrice| (of.tier.as_str(), own_rates_json(&of.rates, &of.tiers, &version.rates));
+        exported.insert("service_tiers".to_owned(), version.service_tiers.iter().map(entry).collect());
     }
-    Json::Object(form)
+    Json::Object(exported)
 }
 
 /// A provider's `default_prices` as files have them.
-pub(super) fn defaults_form(of: &DefaultPrices) -> Option<Json> {
+pub(super) fn defaults_json(of: &DefaultPrices) -> Option<Json> {
     let entry = |(tier, per_mille): (&ServiceTier, &u32)| {
         (tier.as_str(), json!({"times": decimal::text(NanoUsd(u64::from(*per_mille) * 1_000_000))}))
     };
@@ -191,22 +200,22 @@ pub(super) fn defaults_form(of: &DefaultPrices) -> Option<Json> {
         .then(|| json!({"service_tiers": tiers, "web_search": of.web_search.map(decimal::text)}))
 }
 
-fn own_rates_form(rates: &Rates, tiers: &[Tier], inherited: &Rates) -> Map<String, Json> {
-    let mut form = rates_form(rates, inherited);
+fn own_rates_json(rates: &Rates, tiers: &[LongInputTier], inherited: &Rates) -> Map<String, Json> {
+    let mut exported = rates_json(rates, inherited);
     if !tiers.is_empty() {
-        form.insert("tiers".to_owned(), tiers.iter().map(|tier| tier_form(tier, rates)).collect());
+        exported.insert("tiers".to_owned(), tiers.iter().map(|tier| tier_json(tier, rates)).collect());
     }
-    form
+    exported
 }
 
-fn tier_form(tier: &Tier, below: &Rates) -> Json {
-    let mut form = rates_form(&tier.rates, below);
-    form.insert("above".to_owned(), json!(tier.above));
-    Json::Object(form)
+fn tier_json(tier: &LongInputTier, below: &Rates) -> Json {
+    let mut exported = rates_json(&tier.rates, below);
+    exported.insert("above".to_owned(), json!(tier.above));
+    Json::Object(exported)
 }
 
 /// A piece that is free is written only where it would otherwise inherit a rate.
-fn rates_form(rates: &Rates, inherited: &Rates) -> Map<String, Json> {
+fn rates_json(rates: &Rates, inherited: &Rates) -> Map<String, Json> {
     let piece = |rate: NanoUsd, inherited: NanoUsd| (rate.0 > 0 || inherited.0 > 0).then_some(rate);
     let given = [
         ("input", Some(rates.input)),
@@ -228,7 +237,7 @@ fn rates_form(rates: &Rates, inherited: &Rates) -> Map<String, Json> {
 }
 
 /// In RFC 3339. Instants that have no such form come from no file.
-fn instant_form(at: WallMs) -> Json {
+fn instant_json(at: WallMs) -> Json {
     let ms = i64::try_from(at.as_millis()).ok();
     ms.and_then(|ms| Timestamp::from_millisecond(ms).ok())
         .map_or_else(|| json!(at), |at| json!(at.to_string()))

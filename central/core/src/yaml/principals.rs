@@ -1,27 +1,30 @@
 //! Tenants, apps and keys.
 
 use base::{KeyHash, Name, Priority, TenantName};
-use settings::{Fields, Value, flag, text, whole, word};
-use wire::catalog::{App, Key, Limits, Object, Tenant};
-use wire::idempotency::Fallback;
+use settings::{FieldReader, SettingValue, flag, text, whole, word};
+use wire::catalog::{App, CatalogObject, Key, Limits, Tenant};
+use wire::idempotency::IdempotencyFallback;
 
-use super::Extra;
+use super::ReadContext;
 
 /// Longest staleness when a tenant names none: a day.
-const STALE_S: u32 = 86_400;
+const DEFAULT_MAX_STALE_S: u32 = 86_400;
 
 /// Shortest secret of a key, in characters: the hash is fast, so that the secret alone must resist guessing.
-const SHORTEST_SECRET: usize = 20;
+const MIN_SECRET_CHARS: usize = 20;
 
-pub(super) fn tenant(fields: &mut Fields<'_, '_>, _extra: &mut Extra<'_>) -> Option<Object> {
+pub(super) fn tenant(
+    fields: &mut FieldReader<'_, '_>,
+    _context: &mut ReadContext<'_>,
+) -> Option<CatalogObject> {
     let name = fields.required("name", unreserved);
     let limits = limits(fields);
-    let max_stale_s = fields.or("max_stale_s", whole, STALE_S);
+    let max_stale_s = fields.or("max_stale_s", whole, DEFAULT_MAX_STALE_S);
     let weight = fields.or("weight", whole, 1);
     let priority = fields.or("priority", priority, Priority::Interactive);
-    let idempotency_fallback = fields.or("idempotency_fallback", fallback, Fallback::Refuse);
+    let idempotency_fallback = fields.or("idempotency_fallback", fallback, IdempotencyFallback::Refuse);
     let steering = super::serving::steering(fields);
-    Some(Object::Tenant(Tenant {
+    Some(CatalogObject::Tenant(Tenant {
         name: name?,
         limits: limits?,
         max_stale_s: max_stale_s?,
@@ -32,7 +35,7 @@ pub(super) fn tenant(fields: &mut Fields<'_, '_>, _extra: &mut Extra<'_>) -> Opt
     }))
 }
 
-fn unreserved(value: &Value) -> Result<TenantName, String> {
+fn unreserved(value: &SettingValue) -> Result<TenantName, String> {
     match word(value)? {
         name if name == TenantName::mesh() => {
             Err(format!("{name:?} stands on receipts that no tenant pays; take another name"))
@@ -41,25 +44,25 @@ fn unreserved(value: &Value) -> Result<TenantName, String> {
     }
 }
 
-pub(super) fn app(fields: &mut Fields<'_, '_>, _extra: &mut Extra<'_>) -> Option<Object> {
+pub(super) fn app(fields: &mut FieldReader<'_, '_>, _context: &mut ReadContext<'_>) -> Option<CatalogObject> {
     let tenant = fields.required("tenant", word);
     let name = fields.required("name", word);
     let limits = limits(fields);
-    Some(Object::App(App { tenant: tenant?, name: name?, limits: limits? }))
+    Some(CatalogObject::App(App { tenant: tenant?, name: name?, limits: limits? }))
 }
 
-pub(super) fn key(fields: &mut Fields<'_, '_>, extra: &mut Extra<'_>) -> Option<Object> {
+pub(super) fn key(fields: &mut FieldReader<'_, '_>, context: &mut ReadContext<'_>) -> Option<CatalogObject> {
     let name: Option<Name> = fields.required("name", word);
     let tenant: Option<TenantName> = fields.required("tenant", word);
     let app = fields.required("app", word);
-    let known = name.as_ref().and_then(|name| extra.current.keys.get(name));
-    let hash = secret(fields, extra, known.map(|key| key.hash));
+    let known = name.as_ref().and_then(|name| context.current.keys.get(name));
+    let hash = secret(fields, context, known.map(|key| key.hash));
     let limits = limits(fields);
     let models = fields.list("models", word);
     let debug = fields.or("debug", flag, false);
-    let revoked = revoked(fields, extra, known, hash);
+    let revoked = revoked(fields, context, known, hash);
     let priority = fields.or("priority", priority, Priority::Interactive);
-    Some(Object::Key(Key {
+    Some(CatalogObject::Key(Key {
         name: name?,
         tenant: tenant?,
         app: app?,
@@ -75,33 +78,37 @@ pub(super) fn key(fields: &mut Fields<'_, '_>, extra: &mut Extra<'_>) -> Option<
 /// Whether the key is revoked. A secret that was revoked once stays so: a file that leaves the word out keeps its key
 /// revoked, and one that would open the secret again is at fault.
 fn revoked(
-    fields: &mut Fields<'_, '_>,
-    extra: &Extra<'_>,
+    fields: &mut FieldReader<'_, '_>,
+    context: &ReadContext<'_>,
     known: Option<&Key>,
     hash: Option<KeyHash>,
 ) -> Option<bool> {
     let given = fields.optional("revoked", flag)?;
-    let Some(hash) = hash.filter(|hash| extra.revoked.is_revoked(hash)) else {
+    let Some(hash) = hash.filter(|hash| context.revoked.is_revoked(hash)) else {
         return Some(given.unwrap_or(false));
     };
-    let kept = known.is_some_and(|key| key.hash == hash).then_some(true);
-    if given.or(kept) == Some(true) {
+    let unchanged = known.is_some_and(|key| key.hash == hash).then_some(true);
+    if given.or(unchanged) == Some(true) {
         return Some(true);
     }
-    const WHY: &str = "this secret was revoked, and revocation is for good; give the key another secret";
+    const MESSAGE: &str = "this secret was revoked, and revocation is for good; give the key another secret";
     match given {
-        Some(_reopened) => fields.at_fault("revoked", WHY),
-        None => fields.missing("revoked", WHY),
+        Some(_reopened) => fields.invalid("revoked", MESSAGE),
+        None => fields.missing("revoked", MESSAGE),
     }
     None
 }
 
 /// The key's hash: of the secret given, as given, or as it is now.
-fn secret(fields: &mut Fields<'_, '_>, extra: &Extra<'_>, known: Option<KeyHash>) -> Option<KeyHash> {
+fn secret(
+    fields: &mut FieldReader<'_, '_>,
+    context: &ReadContext<'_>,
+    known: Option<KeyHash>,
+) -> Option<KeyHash> {
     let secret = fields.optional("secret", secret_text);
     let hash = fields.optional("hash", hash_text);
     match (secret?, hash?) {
-        (Some(secret), None) => Some((extra.hash)(secret.as_bytes())),
+        (Some(secret), None) => Some((context.hash)(secret.as_bytes())),
         (None, Some(hash)) => Some(hash),
         (Some(_secret), Some(_hash)) => {
             fields.missing("hash", "give `secret` or `hash`, not both");
@@ -119,17 +126,17 @@ fn secret(fields: &mut Fields<'_, '_>, extra: &Extra<'_>, known: Option<KeyHash>
     }
 }
 
-fn secret_text(value: &Value) -> Result<String, String> {
+fn secret_text(value: &SettingValue) -> Result<String, String> {
     let secret = text(value)?;
-    if secret.chars().count() < SHORTEST_SECRET || !secret.bytes().all(|byte| byte.is_ascii_graphic()) {
+    if secret.chars().count() < MIN_SECRET_CHARS || !secret.bytes().all(|byte| byte.is_ascii_graphic()) {
         return Err(format!(
-            "must have at least {SHORTEST_SECRET} visible ASCII characters, drawn at random"
+            "must have at least {MIN_SECRET_CHARS} visible ASCII characters, drawn at random"
         ));
     }
     Ok(secret)
 }
 
-fn hash_text(value: &Value) -> Result<KeyHash, String> {
+fn hash_text(value: &SettingValue) -> Result<KeyHash, String> {
     const EXPECTED: &str = "must be `sha256:` and 64 hexadecimal digits";
     let text = text(value)?;
     let digits = text.strip_prefix("sha256:").filter(|digits| digits.len() == 64 && digits.is_ascii());
@@ -142,7 +149,7 @@ fn hash_text(value: &Value) -> Result<KeyHash, String> {
     Ok(KeyHash(hash))
 }
 
-fn priority(value: &Value) -> Result<Priority, String> {
+fn priority(value: &SettingValue) -> Result<Priority, String> {
     match text(value)?.as_str() {
         "interactive" => Ok(Priority::Interactive),
         "batch" => Ok(Priority::Batch),
@@ -150,15 +157,15 @@ fn priority(value: &Value) -> Result<Priority, String> {
     }
 }
 
-fn fallback(value: &Value) -> Result<Fallback, String> {
+fn fallback(value: &SettingValue) -> Result<IdempotencyFallback, String> {
     match text(value)?.as_str() {
-        "refuse" => Ok(Fallback::Refuse),
-        "local" => Ok(Fallback::Local),
+        "refuse" => Ok(IdempotencyFallback::Refuse),
+        "local" => Ok(IdempotencyFallback::Local),
         other => Err(format!("{other:?} is not a fallback; known are refuse and local")),
     }
 }
 
-pub(super) fn limits(fields: &mut Fields<'_, '_>) -> Option<Limits> {
+pub(super) fn limits(fields: &mut FieldReader<'_, '_>) -> Option<Limits> {
     let limits = fields.mapping("limits", |limits| {
         let requests_per_s = limits.optional("requests_per_s", whole);
         let concurrency = limits.optional("concurrency", whole);

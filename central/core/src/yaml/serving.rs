@@ -4,15 +4,16 @@ use std::collections::BTreeMap;
 
 use base::Name;
 use serde_json::json;
-use settings::{Fields, Value, dollars, flag, positive, text, whole, word};
+use settings::{FieldReader, SettingValue, dollars, flag, positive, text, whole, word};
 use wire::catalog::{
-    Alarm, Balance, Measured, PLACED, Residency, Resources, Serving, Steering, UNKNOWN_COUNTRY,
+    BalancePolicy, LatchAlarm, PLACED_PREFIX, Residency, ResourceProfile, ServingPolicy, SpeedProfile,
+    TenantSteering, UNKNOWN_COUNTRY,
 };
 
-pub(super) fn steering(fields: &mut Fields<'_, '_>) -> Option<Steering> {
+pub(super) fn steering(fields: &mut FieldReader<'_, '_>) -> Option<TenantSteering> {
     let residency = regions(fields, "residency");
     let (second_worth, emphasis) =
-        (fields.optional("second_worth", dollars), super::groups::emphasis(fields));
+        (fields.optional("second_worth", dollars), super::groups::score_weights(fields));
     let rules = fields.mappings("callers", |rule| {
         let (from, residency) = (rule.list("from", country), rule.list("residency", word));
         let both = from?.zip(residency?);
@@ -30,21 +31,26 @@ pub(super) fn steering(fields: &mut Fields<'_, '_>) -> Option<Steering> {
         if let Some(twice) =
             from.iter().find(|country| countries.insert((*country).clone(), residency.clone()).is_some())
         {
-            fields.at_fault("callers", format!("{twice} is named twice; keep one"));
+            fields.invalid("callers", format!("{twice} is named twice; keep one"));
         }
     }
-    Some(Steering { residency: residency?, countries, second_worth: second_worth?, emphasis: emphasis? })
+    Some(TenantSteering {
+        residency: residency?,
+        countries,
+        second_worth: second_worth?,
+        score_weights: emphasis?,
+    })
 }
 
-fn regions(fields: &mut Fields<'_, '_>, name: &'static str) -> Option<Residency> {
+fn regions(fields: &mut FieldReader<'_, '_>, name: &'static str) -> Option<Residency> {
     let regions = fields.list(name, word)?;
     if regions.as_ref().is_some_and(Vec::is_empty) {
-        fields.at_fault(name, "an empty list allows no region; leave it out to allow all");
+        fields.invalid(name, "an empty list allows no region; leave it out to allow all");
     }
     Some(regions.map(Residency::from_iter).unwrap_or_default())
 }
 
-fn country(value: &Value) -> Result<String, String> {
+fn country(value: &SettingValue) -> Result<String, String> {
     match text(value)? {
         code if code == UNKNOWN_COUNTRY
             || (code.len() == 2 && code.bytes().all(|byte| byte.is_ascii_uppercase())) =>
@@ -57,7 +63,7 @@ fn country(value: &Value) -> Result<String, String> {
     }
 }
 
-pub(super) fn callers_form(steering: &Steering) -> Option<Vec<serde_json::Value>> {
+pub(super) fn callers_json(steering: &TenantSteering) -> Option<Vec<serde_json::Value>> {
     let mut rules: BTreeMap<_, Vec<_>> = BTreeMap::new();
     steering
         .countries
@@ -68,12 +74,12 @@ pub(super) fn callers_form(steering: &Steering) -> Option<Vec<serde_json::Value>
     })
 }
 
-pub(super) fn read(fields: &mut Fields<'_, '_>) -> Option<Serving> {
-    let usual = Serving::default();
+pub(super) fn read(fields: &mut FieldReader<'_, '_>) -> Option<ServingPolicy> {
+    let default = ServingPolicy::default();
     let (speed, placement) = (fields.mapping("speed", speed), fields.mapping("placement", resources));
-    let balance = fields.or("balance", balance, usual.balance);
-    let slow_ms = fields.or("slow_ms", positive, usual.slow_ms);
-    let (hedge, probe) = (fields.or("hedge", flag, usual.hedge), fields.or("probe", flag, usual.probe));
+    let balance = fields.or("balance", balance, default.balance);
+    let slow_ms = fields.or("slow_ms", positive, default.slow_ms);
+    let (hedge, probe) = (fields.or("hedge", flag, default.hedge), fields.or("probe", flag, default.probe));
     let (latch_after_s, latch_on) =
         (fields.optional("latch_after_s", positive), fields.list("latch_on", alarm));
     let (metrics_path, metrics_port) =
@@ -84,7 +90,7 @@ pub(super) fn read(fields: &mut Fields<'_, '_>) -> Option<Serving> {
     if matches!((&metrics_path, metrics_port), (Some(None), Some(Some(_)))) {
         fields.missing("metrics_path", "is required with `metrics_port`");
     }
-    Some(Serving {
+    Some(ServingPolicy {
         speed: speed?,
         balance: balance?,
         slow_ms: slow_ms?,
@@ -98,20 +104,20 @@ pub(super) fn read(fields: &mut Fields<'_, '_>) -> Option<Serving> {
     })
 }
 
-pub(super) fn form(serving: &Serving) -> Option<serde_json::Value> {
-    let mut form = (*serving != Serving::default()).then(|| json!(serving))?;
-    *form.get_mut("balance")? = serving.balance.as_str().into();
-    *form.get_mut("latch_on")? = serving.latch_on.iter().map(|alarm| alarm.as_str()).collect();
-    Some(form)
+pub(super) fn to_json(serving: &ServingPolicy) -> Option<serde_json::Value> {
+    let mut exported = (*serving != ServingPolicy::default()).then(|| json!(serving))?;
+    *exported.get_mut("balance")? = serving.balance.as_str().into();
+    *exported.get_mut("latch_on")? = serving.latch_on.iter().map(|alarm| alarm.as_str()).collect();
+    Some(exported)
 }
 
-fn speed(fields: &mut Fields<'_, '_>) -> Option<Measured> {
+fn speed(fields: &mut FieldReader<'_, '_>) -> Option<SpeedProfile> {
     let [first_token, prefill, decode, slots] =
         ["first_token_ms", "prefill_tokens_per_s", "decode_tokens_per_s", "slots"]
             .map(|name| fields.required(name, positive));
     let (input, output) =
         (fields.or("input_tokens", positive, 1_000), fields.or("output_tokens", whole, 200));
-    Some(Measured {
+    Some(SpeedProfile {
         first_token_ms: first_token?,
         prefill_tokens_per_s: prefill?,
         decode_tokens_per_s: decode?,
@@ -121,14 +127,14 @@ fn speed(fields: &mut Fields<'_, '_>) -> Option<Measured> {
     })
 }
 
-fn resources(fields: &mut Fields<'_, '_>) -> Option<Resources> {
+fn resources(fields: &mut FieldReader<'_, '_>) -> Option<ResourceProfile> {
     let (weights_gb, cache_gb) = (fields.required("weights_gb", positive), fields.or("cache_gb", whole, 0));
     let (load_s, critical) = (fields.or("load_s", positive, 60), fields.or("critical", flag, false));
     let (regions, version) = (regions(fields, "regions"), fields.or("version", word, "v1".parse().ok()?));
     if load_s.is_some_and(|seconds| seconds > 1_800) {
-        fields.at_fault("load_s", "must be at most 1800: replicas are placed for an hour");
+        fields.invalid("load_s", "must be at most 1800: replicas are placed for an hour");
     }
-    Some(Resources {
+    Some(ResourceProfile {
         weights_gb: weights_gb?,
         cache_gb: cache_gb?,
         load_s: load_s?,
@@ -138,28 +144,33 @@ fn resources(fields: &mut Fields<'_, '_>) -> Option<Resources> {
     })
 }
 
-fn balance(value: &Value) -> Result<Balance, String> {
+fn balance(value: &SettingValue) -> Result<BalancePolicy, String> {
     let given = text(value)?;
-    let known = Balance::ALL.into_iter().find(|balance| balance.as_str() == given);
+    let known = BalancePolicy::ALL.into_iter().find(|balance| balance.as_str() == given);
     known.ok_or_else(|| {
-        format!("{given:?} is no way to balance; known are {}", Balance::ALL.map(Balance::as_str).join(", "))
+        format!(
+            "{given:?} is no way to balance; known are {}",
+            BalancePolicy::ALL.map(BalancePolicy::as_str).join(", ")
+        )
     })
 }
 
-fn alarm(value: &Value) -> Result<Alarm, String> {
+fn alarm(value: &SettingValue) -> Result<LatchAlarm, String> {
     let given = text(value)?;
-    let known = Alarm::ALL.into_iter().find(|alarm| alarm.as_str() == given);
+    let known = LatchAlarm::ALL.into_iter().find(|alarm| alarm.as_str() == given);
     known.ok_or_else(|| {
-        format!("{given:?} is no alarm; known are {}", Alarm::ALL.map(Alarm::as_str).join(", "))
+        format!("{given:?} is no alarm; known are {}", LatchAlarm::ALL.map(LatchAlarm::as_str).join(", "))
     })
 }
 
-fn path(value: &Value) -> Result<String, String> {
+fn path(value: &SettingValue) -> Result<String, String> {
     let is_path = |path: &String| path.starts_with('/') && path.bytes().all(|byte| byte.is_ascii_graphic());
     Some(text(value)?).filter(is_path).ok_or_else(|| "must be a path, such as /metrics".to_owned())
 }
 
-pub(super) fn replica_name(value: &Value) -> Result<Name, String> {
-    let name = Some(word::<Name>(value)?).filter(|name| !name.as_str().starts_with(PLACED));
-    name.ok_or_else(|| format!("only replicas that placement starts are called {PLACED}…; take another name"))
+pub(super) fn replica_name(value: &SettingValue) -> Result<Name, String> {
+    let name = Some(word::<Name>(value)?).filter(|name| !name.as_str().starts_with(PLACED_PREFIX));
+    name.ok_or_else(|| {
+        format!("only replicas that placement starts are called {PLACED_PREFIX}…; take another name")
+    })
 }

@@ -3,10 +3,10 @@
 use base::template;
 use serde::de::{DeserializeOwned, IntoDeserializer as _};
 use serde_json::Value as Json;
-use settings::{Kind, Value, text};
+use settings::{SettingValue, ValueKind, text};
 
 /// Headers that frame a request, which are the gateway's to write.
-const FRAMING: [&str; 10] = [
+const FRAMING_HEADERS: [&str; 10] = [
     "host",
     "connection",
     "content-length",
@@ -23,23 +23,23 @@ const FRAMING: [&str; 10] = [
 ///
 /// # Errors
 /// What is wrong and the mend, in words.
-pub fn json(value: &Value) -> Result<Json, String> {
+pub fn json(value: &SettingValue) -> Result<Json, String> {
     match &value.kind {
-        Kind::Null => Ok(Json::Null),
-        Kind::Bool(flag) => Ok((*flag).into()),
-        Kind::Number(digits) => digits
+        ValueKind::Null => Ok(Json::Null),
+        ValueKind::Bool(flag) => Ok((*flag).into()),
+        ValueKind::Number(digits) => digits
             .parse()
             .map_err(|_bad| format!("{digits} is no number of JSON; write it as 12 or 0.5, or in quotes")),
-        Kind::Text(text) => Ok(text.as_str().into()),
-        Kind::List(items) => items.iter().map(json).collect(),
-        Kind::Map(fields) => {
+        ValueKind::Text(text) => Ok(text.as_str().into()),
+        ValueKind::List(items) => items.iter().map(json).collect(),
+        ValueKind::Map(fields) => {
             fields.iter().map(|(key, value)| Ok((key.name.as_str(), json(value)?))).collect()
         }
     }
 }
 
 /// The text of JSON whose strings have `known` placeholders only.
-pub(super) fn json_template(value: &Value, known: &[&str]) -> Result<String, String> {
+pub(super) fn json_template(value: &SettingValue, known: &[&str]) -> Result<String, String> {
     let json = json(value)?;
     check_json(&json, known)?;
     Ok(json.to_string())
@@ -58,24 +58,24 @@ fn check_json(json: &Json, known: &[&str]) -> Result<(), String> {
 }
 
 /// What [`json_template`] made, as files have it.
-pub(super) fn json_form(text: &str) -> Json {
+pub(super) fn template_json(text: &str) -> Json {
     text.parse().unwrap_or_default()
 }
 
 /// A text with `known` placeholders only.
-pub(super) fn text_template(value: &Value, known: &[&str]) -> Result<String, String> {
+pub(super) fn text_template(value: &SettingValue, known: &[&str]) -> Result<String, String> {
     let text = text(value)?;
     template::check(&text, known).map(|()| text)
 }
 
 /// A variant of `T` by its name.
-pub(super) fn variant<T: DeserializeOwned>(value: &Value) -> Result<T, String> {
+pub(super) fn variant<T: DeserializeOwned>(value: &SettingValue) -> Result<T, String> {
     T::deserialize(text(value)?.into_deserializer())
         .map_err(|error: serde::de::value::Error| error.to_string().replace("variant", "value"))
 }
 
 /// Letters, digits, `-`, `_` and `.`.
-pub(super) fn token(value: &Value) -> Result<String, String> {
+pub(super) fn token(value: &SettingValue) -> Result<String, String> {
     let name = text(value)?;
     let fits = (1..=128).contains(&name.len())
         && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte));
@@ -83,16 +83,16 @@ pub(super) fn token(value: &Value) -> Result<String, String> {
 }
 
 /// In lower case.
-pub(super) fn header_name(value: &Value) -> Result<String, String> {
+pub(super) fn header_name(value: &SettingValue) -> Result<String, String> {
     let name = token(value)?.to_ascii_lowercase();
-    if FRAMING.contains(&name.as_str()) {
+    if FRAMING_HEADERS.contains(&name.as_str()) {
         Err("is a header that the gateway writes itself; leave it out".to_owned())
     } else {
         Ok(name)
     }
 }
 
-pub(super) fn header_value(value: &Value) -> Result<String, String> {
+pub(super) fn header_value(value: &SettingValue) -> Result<String, String> {
     let text = text(value)?;
     let fits = text.bytes().all(|byte| byte == b' ' || byte.is_ascii_graphic());
     if fits { Ok(text) } else { Err("must be one line of ASCII, as a header can carry".to_owned()) }

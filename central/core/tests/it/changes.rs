@@ -6,13 +6,16 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use base::{Epoch, KeyHash, Only, Revision, WallMs};
-use central_core::catalog::limits::{MAX_SIZE_AT_LEVEL_1, TooLarge, check_change, check_size};
+use central_core::catalog::limits::{CatalogSizeError, MAX_SIZE_AT_LEVEL_1, check_change, check_size};
 use central_core::catalog::{IndexedCatalog, check};
-use central_core::yaml::{self, Source};
-use central_core::{CatalogChange, Command, Entry, LogMs, Refusal, Reply, StagedChange, State};
+use central_core::yaml::{self, SourceFile};
+use central_core::{
+    CatalogChange, Command, CommandEntry, CommandRejection, CommandReply, LogMs, ReplicatedState,
+    StagedChange,
+};
 use proptest::prelude::*;
 use proptest::test_runner::RngSeed;
-use wire::catalog::{Catalog, Change, Object};
+use wire::catalog::{Catalog, CatalogObject, Change};
 use wire::codec;
 
 /// A consistent configuration with every kind of reference.
@@ -60,10 +63,10 @@ proptest! {
     fn the_incremental_check_accepts_and_refuses_what_the_full_check_does(
         rounds in prop::collection::vec(prop::collection::vec((any::<prop::sample::Index>(), 0u8..3), 1..4), 1..40),
     ) {
-        static POOL: std::sync::LazyLock<Vec<Object>> =
+        static POOL: std::sync::LazyLock<Vec<CatalogObject>> =
             std::sync::LazyLock::new(|| VARIANTS.into_iter().chain([BASE]).flat_map(objects).collect());
-        let (mut state, mut revoked) = (State::default(), BTreeSet::new());
-        prop_assert_eq!(change(&mut state, puts(BASE)), Reply::Changed(Epoch(1)));
+        let (mut state, mut revoked) = (ReplicatedState::default(), BTreeSet::new());
+        prop_assert_eq!(change(&mut state, puts(BASE)), CommandReply::Changed(Epoch(1)));
         for round in rounds {
             let changes: Vec<_> = round.iter().map(|(at, kind)| match (at.get(&POOL), kind) {
                 (object, 0) => Change::Remove(object.id()),
@@ -77,23 +80,23 @@ proptest! {
 
             let reopens = next.keys.values().any(|key| !key.revoked && revoked.contains(&key.hash));
             let reply = change(&mut state, changes);
-            prop_assert_eq!(matches!(reply, Reply::Refused(_)), reopens || !problems.is_empty(), "{:?}", reply);
+            prop_assert_eq!(matches!(reply, CommandReply::Refused(_)), reopens || !problems.is_empty(), "{:?}", reply);
             revoked.extend(state.catalog().keys.values().filter(|key| key.revoked).map(|key| key.hash));
         }
-        prop_assert_eq!(codec::decode_state::<State>(&codec::encode_state(&state).unwrap()).unwrap(), state);
+        prop_assert_eq!(codec::decode_state::<ReplicatedState>(&codec::encode_state(&state).unwrap()).unwrap(), state);
     }
 }
 
 #[test]
 fn parts_take_effect_together_at_their_commit_and_survive_a_snapshot() {
-    let (mut state, mut whole) = (State::default(), State::default());
+    let (mut state, mut whole) = (ReplicatedState::default(), ReplicatedState::default());
     let all = puts(BASE);
     let (first, second) = all.split_at(4);
     for (index, changes) in [(1, second), (0, first), (1, second)] {
-        assert_eq!(apply(&mut state, part(1, index, changes)), Reply::Done);
+        assert_eq!(apply(&mut state, part(1, index, changes)), CommandReply::Done);
     }
     assert_eq!(state.catalog(), &Catalog::default());
-    let mut state: State = codec::decode_state(&codec::encode_state(&state).unwrap()).unwrap();
+    let mut state: ReplicatedState = codec::decode_state(&codec::encode_state(&state).unwrap()).unwrap();
     assert_eq!(apply(&mut state, commit(1, 2)), change(&mut whole, all.clone()));
     assert_eq!((state.epoch(), &state), (Epoch(1), &whole));
     assert!(is_conflict(&apply(&mut state, part(1, 0, first))));
@@ -101,13 +104,13 @@ fn parts_take_effect_together_at_their_commit_and_survive_a_snapshot() {
 
 #[test]
 fn a_commit_that_lacks_a_part_changes_nothing() {
-    let (mut state, tenant) = (State::default(), puts("tenants: [{name: t}]"));
+    let (mut state, tenant) = (ReplicatedState::default(), puts("tenants: [{name: t}]"));
     for upload in 1..=3 {
         apply(&mut state, part(upload, 0, &tenant));
     }
     assert!(is_conflict(&apply(&mut state, commit(1, 1))), "the third upload evicted it");
     assert!(is_conflict(&apply(&mut state, commit(2, 2))));
-    assert_eq!(apply(&mut state, commit(3, 1)), Reply::Changed(Epoch(1)));
+    assert_eq!(apply(&mut state, commit(3, 1)), CommandReply::Changed(Epoch(1)));
 }
 
 #[test]
@@ -126,12 +129,12 @@ fn level_1_refuses_what_the_first_release_cannot_decode_and_lets_it_shrink() {
     assert_eq!(check_size(&small, &large, 2), Ok(()));
     assert_eq!(check_size(&large, &with_url(MAX_SIZE_AT_LEVEL_1 - 1), 1), Ok(()));
     let change = described(Epoch(0), objects.into_iter().map(Change::Put).collect());
-    assert!(matches!(check_change(&change, 1), Err(TooLarge::ChangeAtLevel1(_))));
+    assert!(matches!(check_change(&change, 1), Err(CatalogSizeError::ChangeAtLevel1(_))));
     assert_eq!(check_change(&change, 2), Ok(()));
 }
 
-fn objects(text: &str) -> Vec<Object> {
-    let source = Source { name: "test".into(), text: text.into() };
+fn objects(text: &str) -> Vec<CatalogObject> {
+    let source = SourceFile { name: "test".into(), text: text.into() };
     let hash = |secret: &[u8]| KeyHash([secret.first().copied().unwrap(); 32]);
     yaml::read(&[source], &Catalog::default(), &BTreeSet::new(), &hash).unwrap().objects
 }
@@ -144,11 +147,11 @@ fn described(base: Epoch, changes: Vec<Change>) -> CatalogChange {
     CatalogChange { base, changes, credentials: Vec::new(), by: "ops".into(), note: String::new() }
 }
 
-fn apply(state: &mut State, command: Command) -> Reply {
-    state.apply(Revision(1), &Entry { at: WallMs::default(), clock: LogMs::default(), command }).reply
+fn apply(state: &mut ReplicatedState, command: Command) -> CommandReply {
+    state.apply(Revision(1), &CommandEntry { at: WallMs::default(), clock: LogMs::default(), command }).reply
 }
 
-fn change(state: &mut State, changes: Vec<Change>) -> Reply {
+fn change(state: &mut ReplicatedState, changes: Vec<Change>) -> CommandReply {
     apply(state, Command::ChangeCatalog(described(state.epoch(), changes)))
 }
 
@@ -161,6 +164,6 @@ fn commit(upload: u64, parts: u32) -> Command {
     Command::Staged(Only(StagedChange::Commit { upload, parts, change: described(Epoch(0), Vec::new()) }))
 }
 
-const fn is_conflict(reply: &Reply) -> bool {
-    matches!(reply, Reply::Refused(Refusal::Conflict { .. }))
+const fn is_conflict(reply: &CommandReply) -> bool {
+    matches!(reply, CommandReply::Refused(CommandRejection::Conflict { .. }))
 }

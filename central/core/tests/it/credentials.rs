@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 
 use base::KeyHash;
-use central_core::plan::{Known, resolve};
-use central_core::yaml::{self, Source};
+use central_core::plan::{PlanContext, resolve};
+use central_core::yaml::{self, SourceFile};
 use wire::catalog::Catalog;
 use wire::codec::required_level;
 
@@ -60,16 +60,20 @@ fn replica(url: &str, more: &str) -> String {
 #[derive(Default)]
 struct Mesh {
     catalog: Catalog,
-    sealed: BTreeSet<central_core::KeyOf>,
+    sealed: BTreeSet<central_core::CredentialId>,
 }
 
 impl Mesh {
     fn apply(&mut self, text: &str) -> Result<(), String> {
-        let source = Source { name: "mesh.yaml".into(), text: text.into() };
+        let source = SourceFile { name: "mesh.yaml".into(), text: text.into() };
         let parsed = yaml::read(&[source], &self.catalog, &BTreeSet::new(), &|_| KeyHash([0; 32]));
         let parsed = parsed.map_err(|faults| settings::list_faults(&faults))?;
-        let resolved =
-            resolve(&self.catalog, parsed, false, &Known { sealed: self.sealed.clone(), ..Known::default() });
+        let resolved = resolve(
+            &self.catalog,
+            parsed,
+            false,
+            &PlanContext { sealed: self.sealed.clone(), ..PlanContext::default() },
+        );
         if !resolved.faults.is_empty() {
             return Err(settings::list_faults(&resolved.faults));
         }

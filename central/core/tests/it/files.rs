@@ -4,13 +4,13 @@
 
 use std::collections::BTreeSet;
 
-use base::{KeyHash, NanoUsd, Price, PriceVersion, Rates, Tier, Tokens, Unit, WallMs};
-use central_core::KeyOf;
-use central_core::plan::{Known, Resolved, resolve};
-use central_core::yaml::{self, Parsed, Source};
+use base::{KeyHash, LongInputTier, NanoUsd, Price, PriceVersion, Rates, Tokens, Unit, WallMs};
+use central_core::CredentialId;
+use central_core::plan::{PlanContext, ResolvedChange, resolve};
+use central_core::yaml::{self, ParsedConfig, SourceFile};
 use proptest::prelude::*;
-use settings::Fault;
-use wire::catalog::{Catalog, Change, Object, ObjectId, Scope, Window};
+use settings::SettingError;
+use wire::catalog::{BudgetScope, Catalog, CatalogObject, Change, ObjectId, Window};
 
 const GOOD: &str = include_str!("../files/good.yaml");
 
@@ -20,17 +20,17 @@ fn hash(secret: &[u8]) -> KeyHash {
     KeyHash(out)
 }
 
-fn source(text: &str) -> Source {
-    Source { name: "mesh.yaml".into(), text: text.into() }
+fn source(text: &str) -> SourceFile {
+    SourceFile { name: "mesh.yaml".into(), text: text.into() }
 }
 
-fn read(current: &Catalog, sources: &[Source]) -> Result<Parsed, Vec<Fault>> {
+fn read(current: &Catalog, sources: &[SourceFile]) -> Result<ParsedConfig, Vec<SettingError>> {
     let revoked: BTreeSet<_> = current.keys.values().filter(|key| key.revoked).map(|key| key.hash).collect();
     yaml::read(sources, current, &revoked, &hash)
 }
 
 pub(super) fn faults(current: &Catalog, text: &str) -> Vec<String> {
-    let faults: Vec<Fault> = match read(current, &[source(text)]) {
+    let faults: Vec<SettingError> = match read(current, &[source(text)]) {
         Err(faults) => faults,
         Ok(parsed) => resolve(current, parsed, false, &sealed()).faults,
     };
@@ -38,12 +38,12 @@ pub(super) fn faults(current: &Catalog, text: &str) -> Vec<String> {
 }
 
 /// What is known once the good file was applied.
-fn sealed() -> Known {
-    let of = |key: &str| KeyOf::of_provider("vendor".parse().unwrap(), key.parse().unwrap());
-    Known { sealed: BTreeSet::from(["team-a", "team-b"].map(of)), ..Known::default() }
+fn sealed() -> PlanContext {
+    let of = |key: &str| CredentialId::of_provider("vendor".parse().unwrap(), key.parse().unwrap());
+    PlanContext { sealed: BTreeSet::from(["team-a", "team-b"].map(of)), ..PlanContext::default() }
 }
 
-pub(super) fn resolved(current: &Catalog, text: &str, prune: bool) -> Resolved {
+pub(super) fn resolved(current: &Catalog, text: &str, prune: bool) -> ResolvedChange {
     resolve(current, read(current, &[source(text)]).unwrap(), prune, &sealed())
 }
 
@@ -61,7 +61,7 @@ fn a_whole_file_reads_into_a_consistent_catalog() {
     let model = &catalog.models["llama-3:8b"];
     assert_eq!(model.price.as_ref().unwrap().versions[0].rates.input.0, 150_000_000);
     assert_eq!(catalog.budgets["acme-month"].limit.0, 12_500_000_000);
-    let app = Scope::App("acme".parse().unwrap(), "chat".parse().unwrap());
+    let app = BudgetScope::App("acme".parse().unwrap(), "chat".parse().unwrap());
     assert_eq!(catalog.budgets["chat-day"].scope, app);
     assert_eq!(catalog.routes["smart"].targets.len(), 2);
     let keys = &catalog.providers["vendor"].keys;
@@ -101,7 +101,7 @@ fn a_providers_limits_are_budgets_that_come_and_go_with_them() {
     let catalog = applied(&Catalog::default(), GOOD);
     let budget = &catalog.budgets["vendor.tokens_per_min"];
     let of = (&budget.scope, budget.unit, budget.window, budget.limit.0);
-    let vendor = Scope::Provider("vendor".parse().unwrap());
+    let vendor = BudgetScope::Provider("vendor".parse().unwrap());
     assert_eq!(of, (&vendor, Unit::Tokens, Window::Rolling { seconds: 60 }, 90_000));
     let shown = yaml::export(&catalog);
     let providers = shown["providers"].as_array().unwrap();
@@ -173,7 +173,7 @@ fn a_short_total_shortens_the_timeouts_that_are_not_given() {
 
 #[test]
 fn text_that_is_not_yaml_says_where_and_spares_the_other_files() {
-    let broken = Source { name: "broken.yaml".into(), text: "models: [\n".into() };
+    let broken = SourceFile { name: "broken.yaml".into(), text: "models: [\n".into() };
     let wrong = source("tenants:\n  - nam: acme\n");
     let faults = read(&Catalog::default(), &[broken, wrong]).unwrap_err();
     let files: Vec<_> = faults.iter().map(|fault| fault.file.as_str()).collect();
@@ -187,7 +187,7 @@ fn applying_again_changes_nothing_and_a_revoked_key_stays_revoked() {
     assert!(resolved(&catalog, GOOD, true).changes.is_empty());
     let mut key = catalog.keys["acme-chat"].clone();
     key.revoked = true;
-    catalog.apply(Change::Put(Object::Key(key)));
+    catalog.apply(Change::Put(CatalogObject::Key(key)));
     assert!(resolved(&catalog, GOOD, true).changes.is_empty());
     let without_secret = "keys:\n  - {name: acme-chat, tenant: acme, app: chat, debug: true}\n";
     let kept = applied_upsert(&catalog, without_secret);
@@ -201,7 +201,7 @@ fn no_file_reopens_a_secret_that_was_revoked() {
     let mut key = catalog.keys["acme-chat"].clone();
     key.revoked = true;
     let shown = yaml::export(&catalog).to_string();
-    catalog.apply(Change::Put(Object::Key(key.clone())));
+    catalog.apply(Change::Put(CatalogObject::Key(key.clone())));
     let got = faults(&catalog, &shown);
     assert!(got.len() == 1 && got[0].contains("].revoked: this secret was revoked, and"), "{got:?}");
     // Neither under another name, nor once its key has gone.
@@ -249,7 +249,7 @@ fn a_plan_remarks_on_what_no_call_reaches_and_what_no_budget_pays() {
     let text = "models:\n  - {name: far, replicas: [{name: a, region: moon, url: 'http://m:1'}]}\n\
                 \x20 - {name: open, price: {input: 1, output: 1}, provider: openai}\nbudgets:\n\
                 \x20 - {name: b, tenant: acme, unit: usd, window: day, limit: 1}\n";
-    let known = Known { regions: BTreeSet::from(["eu".parse().unwrap()]), ..sealed() };
+    let known = PlanContext { regions: BTreeSet::from(["eu".parse().unwrap()]), ..sealed() };
     let plan = resolve(&catalog, read(&catalog, &[source(text)]).unwrap(), false, &known).plan.to_string();
     for remark in [
         "! replica a: region moon has no edge, so that no call reaches it",
@@ -339,7 +339,7 @@ fn a_price(amount: u64, number: u32, flag: bool) -> Price {
         web_search: kind(9).into(),
     };
     let longer = Rates { cached_input: Some(NanoUsd(7)), call: NanoUsd(9), ..rates };
-    let tiers = vec![Tier { above: Tokens(number.into()), rates: longer }];
+    let tiers = vec![LongInputTier { above: Tokens(number.into()), rates: longer }];
     let mut first = PriceVersion { rates, tiers, ..PriceVersion::default() };
     let own = Rates { input: NanoUsd(3), web_search: rates.web_search, ..Rates::default() };
     let priority = base::ServicePrice { tier: base::ServiceTier::Priority, rates: own, tiers: Vec::new() };
@@ -445,7 +445,7 @@ fn a_preset_gives_default_prices_only_at_a_level_that_can_store_them() {
 #[test]
 fn a_model_inherits_default_prices_and_the_policy_that_it_does_not_give() {
     use base::ServiceTier::{Flex, Priority};
-    use wire::catalog::Unpriced;
+    use wire::catalog::UnpricedAction;
 
     let inherited = |own: &str| {
         let text = format!(
@@ -461,13 +461,13 @@ fn a_model_inherits_default_prices_and_the_policy_that_it_does_not_give() {
         assert_eq!(price.rates.web_search.0, Some(NanoUsd(14_000_000)));
         let outputs =
             [Flex, Priority].map(|tier| Some(price.service_price(tier)?.rates.output.0 / 1_000_000_000));
-        (outputs, ["models", "web_search"].map(|field| model.request.unpriced.of(field)))
+        (outputs, ["models", "web_search"].map(|field| model.request.unpriced.action_for(field)))
     };
-    let (plain, policy) = ("price: {input: 1, output: 10}", [Unpriced::Refuse, Unpriced::Allow]);
+    let (plain, policy) = ("price: {input: 1, output: 10}", [UnpricedAction::Refuse, UnpricedAction::Allow]);
     assert_eq!(inherited(plain), ([Some(5), Some(18)], policy));
     let own =
         "price: {input: 1, output: 10, service_tiers: {priority: {times: 2.5}}}, request: {unpriced: drop}";
-    assert_eq!(inherited(own), ([Some(5), Some(25)], [Unpriced::Drop; 2]));
+    assert_eq!(inherited(own), ([Some(5), Some(25)], [UnpricedAction::Drop; 2]));
     assert_eq!(
         inherited(&format!("{plain}, request: {{set: {{serviceTier: priority}}}}")),
         ([None; 2], policy)

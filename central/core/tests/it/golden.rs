@@ -6,19 +6,21 @@
 use std::collections::BTreeMap;
 
 use base::{Amount, Epoch, Era, Incarnation, NodeId, Role, WallMs, WindowId};
-use central_core::ledger::{Decision, Verdict};
-use central_core::regions::Steer;
-use central_core::{CatalogChange, Command, Entry, KeyOf, LogMs, Registration, Sealed, Shipment};
+use central_core::ledger::{Decision, DecisionKind};
+use central_core::regions::SteerCommand;
+use central_core::{
+    CatalogChange, Command, CommandEntry, CredentialId, LogMs, Registration, SealedSecret, Shipment,
+};
 use wire::catalog::{Change, ObjectId};
 use wire::control::{Hello, NodeAddr};
-use wire::idempotency::Ask;
-use wire::ledger::{FinalReport, ReceiptBatch, Report};
+use wire::idempotency::ClaimRequest;
+use wire::ledger::{CreditReport, FinalReport, ReceiptBatch};
 
 const EXPECTED: &str = include_str!("../golden/entry.hex");
 
 #[test]
 fn the_encoding_of_entries_does_not_change() {
-    let entry = Entry {
+    let entry = CommandEntry {
         at: WallMs::from_millis(1_700_000_000_000),
         clock: LogMs(12_345),
         command: Command::Batch(commands()),
@@ -26,7 +28,7 @@ fn the_encoding_of_entries_does_not_change() {
     let bytes = wire::codec::encode(&entry).unwrap();
     let hex: String = bytes.iter().map(|byte| format!("{byte:02x}")).collect();
     assert_eq!(hex, EXPECTED.trim());
-    assert_eq!(wire::codec::decode::<Entry>(&bytes).unwrap(), entry);
+    assert_eq!(wire::codec::decode::<CommandEntry>(&bytes).unwrap(), entry);
 }
 
 #[test]
@@ -35,22 +37,22 @@ fn the_encoding_of_decisions_claims_orders_and_placements_does_not_change() {
     let hex: String = bytes.iter().map(|byte| format!("{byte:02x}")).collect();
     assert_eq!(hex, include_str!("../golden/commands.hex").trim());
     assert_eq!(wire::codec::decode::<Vec<Command>>(&bytes).unwrap(), more_commands());
-    assert!(wire::codec::can_carry_level::<Entry>());
+    assert!(wire::codec::can_carry_level::<CommandEntry>());
 }
 
 fn more_commands() -> Vec<Command> {
     let name = |text: &str| text.parse::<base::Name>().unwrap();
     let decide =
-        |what| Command::Decide(Decision { id: "d".into(), by: "op".into(), reason: "why".into(), what });
+        |kind| Command::Decide(Decision { id: "d".into(), by: "op".into(), reason: "why".into(), kind });
     let (window, amount) = (Some(WindowId(5)), Amount(700));
     vec![
         Command::Joined([NodeId(1), NodeId(2)].into()),
-        decide(Verdict::Lost { edge: name("e1"), life: Some(Incarnation(3)), refund: true }),
-        decide(Verdict::Correct { budget: name("b"), window, amount, credit: true }),
-        Command::Claims { edge: name("e1"), ask: Ask::Conclude(Vec::new()) },
-        Command::Steer(Steer::NextWave(4)),
-        Command::Steer(Steer::Auto(true)),
-        Command::Placed("eu".parse().unwrap(), Vec::new()),
+        decide(DecisionKind::Lost { edge: name("e1"), incarnation: Some(Incarnation(3)), refund: true }),
+        decide(DecisionKind::Correct { budget: name("b"), window, amount, credit: true }),
+        Command::Claims { edge: name("e1"), request: ClaimRequest::Conclude(Vec::new()) },
+        Command::Steer(SteerCommand::NextWave(4)),
+        Command::Steer(SteerCommand::Auto(true)),
+        Command::SetPlacedReplicas("eu".parse().unwrap(), Vec::new()),
     ]
 }
 
@@ -69,20 +71,26 @@ fn commands() -> Vec<Command> {
     let region = "eu".parse().unwrap();
     let node = NodeAddr { name: "c1".parse().unwrap(), role: Role::Central, region, mesh };
     let incarnation = Incarnation(3);
-    let sealed = Sealed { key: 1, nonce: [9; 12], ciphertext: vec![1, 2] };
+    let sealed = SealedSecret { key: 1, nonce: [9; 12], ciphertext: vec![1, 2] };
     vec![
         Command::Register(Registration { edge: edge.clone(), region: "eu".parse().unwrap(), hello }),
-        Command::Reports(vec![(edge.clone(), Report { era: Era(0), incarnation, rows: vec![] })]),
+        Command::Reports(vec![(edge.clone(), CreditReport { era: Era(0), incarnation, rows: vec![] })]),
         Command::Receipts {
             edge: edge.clone(),
             batch: ReceiptBatch { incarnation, first: 7, receipts: vec![] },
         },
-        Command::Final { edge: edge.clone(), report: FinalReport { incarnation, rows: vec![], receipts: 7 } },
-        Command::Bye { edge, boot: 2 },
+        Command::FinalReport {
+            edge: edge.clone(),
+            report: FinalReport { incarnation, rows: vec![], receipts: 7 },
+        },
+        Command::Leave { edge, boot: 2 },
         Command::ChangeCatalog(CatalogChange {
             base: Epoch(4),
             changes: vec![Change::Remove(ObjectId::Tenant("acme".parse().unwrap()))],
-            credentials: vec![(KeyOf::of_provider("p".parse().unwrap(), "team-a".parse().unwrap()), sealed)],
+            credentials: vec![(
+                CredentialId::of_provider("p".parse().unwrap(), "team-a".parse().unwrap()),
+                sealed,
+            )],
             by: "op".into(),
             note: "why".into(),
         }),

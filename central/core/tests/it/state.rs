@@ -8,34 +8,34 @@ use std::net::SocketAddr;
 
 use base::{Epoch, KeyHash, Name, Priority, Revision, Stamp, WallMs};
 use central_core::{
-    Applied, CatalogChange, Command, Effect, Entry, KEPT_EPOCHS, KeyOf, LogMs, Refusal, Registration, Reply,
-    Sealed, State,
+    ApplyOutcome, CatalogChange, Command, CommandEntry, CommandRejection, CommandReply, CredentialId, LogMs,
+    MAX_RETAINED_EPOCHS, Registration, ReplicatedState, SealedSecret, StateEffect,
 };
 use proptest::prelude::*;
-use wire::calendar::Zone;
+use wire::calendar::BudgetTimeZone;
 use wire::catalog::{
-    App, Auth, Budget, Catalog, Change, Dialect, Key, Limits, Mode, Object, ObjectId, Overrides, Provider,
-    ProviderKey, Scope, Tenant, Window,
+    App, Auth, Budget, BudgetMode, BudgetScope, Catalog, CatalogObject, Change, Dialect, Key, Limits,
+    ObjectId, Provider, ProviderKey, RequestOverrides, Tenant, Window,
 };
 use wire::control::Hello;
 
 struct Log {
-    state: State,
+    state: ReplicatedState,
     revision: u64,
 }
 
 impl Log {
     fn new() -> Self {
-        Self { state: State::default(), revision: 0 }
+        Self { state: ReplicatedState::default(), revision: 0 }
     }
 
-    fn apply(&mut self, command: Command) -> Applied {
+    fn apply(&mut self, command: Command) -> ApplyOutcome {
         self.revision += 1;
         let at = WallMs::from_millis(1_000 * self.revision);
-        self.state.apply(Revision(self.revision), &Entry { at, clock: LogMs(at.as_millis()), command })
+        self.state.apply(Revision(self.revision), &CommandEntry { at, clock: LogMs(at.as_millis()), command })
     }
 
-    fn change(&mut self, changes: Vec<Change>) -> Applied {
+    fn change(&mut self, changes: Vec<Change>) -> ApplyOutcome {
         let base = self.state.epoch();
         self.apply(change(base, changes))
     }
@@ -51,20 +51,20 @@ fn change(base: Epoch, changes: Vec<Change>) -> Command {
     })
 }
 
-fn tenant(name: &str) -> Object {
-    Object::Tenant(Tenant {
+fn tenant(name: &str) -> CatalogObject {
+    CatalogObject::Tenant(Tenant {
         name: name.parse().unwrap(),
         limits: Limits::default(),
         max_stale_s: 3_600,
-        idempotency_fallback: wire::idempotency::Fallback::Refuse,
+        idempotency_fallback: wire::idempotency::IdempotencyFallback::Refuse,
         weight: 1,
         priority: Priority::Interactive,
         steering: std::sync::Arc::default(),
     })
 }
 
-fn key(revoked: bool) -> Object {
-    Object::Key(Key {
+fn key(revoked: bool) -> CatalogObject {
+    CatalogObject::Key(Key {
         name: "k".parse().unwrap(),
         tenant: "acme".parse().unwrap(),
         app: "chat".parse().unwrap(),
@@ -77,16 +77,16 @@ fn key(revoked: bool) -> Object {
     })
 }
 
-fn budget(unit: base::Unit, limit: u64) -> Object {
-    Object::Budget(Budget {
+fn budget(unit: base::Unit, limit: u64) -> CatalogObject {
+    CatalogObject::Budget(Budget {
         id: base::BudgetId(99),
         name: "b".parse().unwrap(),
-        scope: Scope::Tenant("acme".parse().unwrap()),
+        scope: BudgetScope::Tenant("acme".parse().unwrap()),
         unit,
         window: Window::Total,
-        zone: Zone::default(),
+        zone: BudgetTimeZone::default(),
         limit: base::Amount(limit),
-        mode: Mode::Strict,
+        mode: BudgetMode::Strict,
         thresholds: Vec::new(),
         horizon_ms: 1_000,
         credit: base::Since::default(),
@@ -96,7 +96,7 @@ fn budget(unit: base::Unit, limit: u64) -> Object {
 fn base_objects() -> Vec<Change> {
     let app =
         App { tenant: "acme".parse().unwrap(), name: "chat".parse().unwrap(), limits: Limits::default() };
-    vec![Change::Put(tenant("acme")), Change::Put(Object::App(app)), Change::Put(key(false))]
+    vec![Change::Put(tenant("acme")), Change::Put(CatalogObject::App(app)), Change::Put(key(false))]
 }
 
 fn registration(boot: u64) -> Command {
@@ -109,8 +109,8 @@ fn registration(boot: u64) -> Command {
 fn a_change_is_one_epoch_whole_or_not_at_all() {
     let mut log = Log::new();
     let first = log.change(base_objects());
-    assert_eq!(first.reply, Reply::Changed(Epoch(1)));
-    let Some(Effect::Published { stamp, from, epoch, changes }) = first.effects.last() else { panic!() };
+    assert_eq!(first.reply, CommandReply::Changed(Epoch(1)));
+    let Some(StateEffect::Published { stamp, from, epoch, changes }) = first.effects.last() else { panic!() };
     assert_eq!((*stamp, *from, *epoch), (log.state.catalog_stamp(), Epoch(0), Epoch(1)));
     assert_eq!(changes.len(), 3);
 
@@ -118,15 +118,18 @@ fn a_change_is_one_epoch_whole_or_not_at_all() {
         Change::Put(tenant("other")),
         Change::Remove(ObjectId::Tenant("acme".parse().unwrap())),
     ]);
-    let Reply::Refused(Refusal::Invalid(why)) = dangling.reply else { panic!() };
+    let CommandReply::Refused(CommandRejection::Invalid(why)) = dangling.reply else { panic!() };
     assert_eq!(why.len(), 2, "{why:?}");
     assert_eq!((log.state.epoch(), dangling.effects), (Epoch(1), vec![]));
     assert!(!log.state.catalog().tenants.contains_key("other"));
 
     let same = log.change(base_objects());
-    assert_eq!((same.reply, same.effects), (Reply::Unchanged(Epoch(1)), vec![]));
+    assert_eq!((same.reply, same.effects), (CommandReply::Unchanged(Epoch(1)), vec![]));
     let late = log.apply(change(Epoch(0), vec![Change::Put(tenant("late"))]));
-    assert_eq!(late.reply, Reply::Refused(Refusal::Conflict { base: Epoch(0), now: Epoch(1) }));
+    assert_eq!(
+        late.reply,
+        CommandReply::Refused(CommandRejection::Conflict { base: Epoch(0), now: Epoch(1) })
+    );
 }
 
 #[test]
@@ -136,13 +139,13 @@ fn a_rollback_is_a_new_epoch_that_revives_no_revoked_key() {
     log.change(vec![Change::Put(tenant("beta"))]);
     log.change(vec![Change::Put(key(true))]);
     let late = log.apply(Command::Rollback { base: Epoch(2), to: Epoch(1), by: "ops".into() });
-    assert!(matches!(late.reply, Reply::Refused(Refusal::Conflict { .. })));
+    assert!(matches!(late.reply, CommandReply::Refused(CommandRejection::Conflict { .. })));
     let back = log.apply(Command::Rollback { base: Epoch(3), to: Epoch(1), by: "ops".into() });
-    assert_eq!(back.reply, Reply::Changed(Epoch(4)));
+    assert_eq!(back.reply, CommandReply::Changed(Epoch(4)));
     assert!(!log.state.catalog().tenants.contains_key("beta"));
     assert!(log.state.catalog().keys["k"].revoked);
     let never = log.apply(Command::Rollback { base: Epoch(4), to: Epoch(9), by: "ops".into() });
-    assert!(matches!(never.reply, Reply::Refused(Refusal::NoSuchEpoch { .. })));
+    assert!(matches!(never.reply, CommandReply::Refused(CommandRejection::NoSuchEpoch { .. })));
 }
 
 #[test]
@@ -152,7 +155,7 @@ fn revocation_outlives_its_key_and_every_epoch_before() {
     log.change(vec![Change::Put(key(true))]);
     let reopened = |log: &mut Log| {
         let reply = log.change(vec![Change::Put(key(false))]).reply;
-        let Reply::Refused(Refusal::Invalid(why)) = reply else { panic!("{reply:?}") };
+        let CommandReply::Refused(CommandRejection::Invalid(why)) = reply else { panic!("{reply:?}") };
         assert!(why[0].contains("for good"), "{why:?}");
     };
     reopened(&mut log);
@@ -191,28 +194,28 @@ fn an_edge_is_brought_forward_by_a_delta_or_gets_the_whole() {
     steps.iter().flat_map(|step| step.iter().cloned()).for_each(|change| edge.apply(change));
     edge.epoch = log.state.epoch();
     assert_eq!(&edge, log.state.catalog());
-    for round in 0..KEPT_EPOCHS {
+    for round in 0..MAX_RETAINED_EPOCHS {
         log.change(vec![Change::Put(tenant(if round % 2 == 0 { "gamma" } else { "delta" }))]);
         log.change(vec![Change::Remove(ObjectId::Tenant("gamma".parse().unwrap()))]);
     }
     assert_eq!(log.state.delta(stamp, Epoch(1)), None);
     let future = Stamp { era: base::Era(1), ..stamp };
     assert_eq!(log.state.delta(future, Epoch(1)), None);
-    assert_eq!(log.state.history().records().count(), KEPT_EPOCHS);
+    assert_eq!(log.state.history().records().count(), MAX_RETAINED_EPOCHS);
 }
 
 #[test]
 fn the_newest_process_of_an_identity_wins() {
     let mut log = Log::new();
     let first = log.apply(registration(1));
-    assert!(matches!(first.effects[0], Effect::Welcome { boot: 1, .. }), "{first:?}");
+    assert!(matches!(first.effects[0], StateEffect::Welcome { boot: 1, .. }), "{first:?}");
     let second = log.apply(registration(2));
-    assert!(matches!(second.effects[0], Effect::Superseded { boot: 1, .. }), "{second:?}");
+    assert!(matches!(second.effects[0], StateEffect::Superseded { boot: 1, .. }), "{second:?}");
     let edge: Name = "e1".parse().unwrap();
-    log.apply(Command::Bye { edge: edge.clone(), boot: 1 });
+    log.apply(Command::Leave { edge: edge.clone(), boot: 1 });
     assert_eq!(log.state.nodes().len(), 1);
-    let bye = log.apply(Command::Bye { edge, boot: 2 });
-    assert!(matches!(bye.effects[..], [Effect::NodesChanged(_)]));
+    let bye = log.apply(Command::Leave { edge, boot: 2 });
+    assert!(matches!(bye.effects[..], [StateEffect::NodesChanged(_)]));
     assert_eq!(log.state.nodes(), []);
 }
 
@@ -225,15 +228,15 @@ fn a_batch_answers_each_and_holds_no_batch() {
         Command::RaiseLevel { to: 7 },
         Command::RaiseLevel { to: 6 },
     ]));
-    assert_eq!(reply.effects.last(), Some(&Effect::LevelRaised(7)));
-    let Reply::Batch(replies) = reply.reply else { panic!() };
+    assert_eq!(reply.effects.last(), Some(&StateEffect::LevelRaised(7)));
+    let CommandReply::Batch(replies) = reply.reply else { panic!() };
     assert!(matches!(
         replies[..],
         [
-            Reply::Registered(_),
-            Reply::Refused(Refusal::Nested),
-            Reply::Done,
-            Reply::Refused(Refusal::Level { .. })
+            CommandReply::Registered(_),
+            CommandReply::Refused(CommandRejection::NestedBatch),
+            CommandReply::Done,
+            CommandReply::Refused(CommandRejection::Level { .. })
         ]
     ));
 }
@@ -246,15 +249,15 @@ fn a_credential_lives_as_long_as_an_epoch_mentions_its_provider() {
         name: name.clone(),
         dialect: Dialect::Openai,
         auth: Auth::Dialect,
-        request: Overrides::default(),
+        request: RequestOverrides::default(),
         base_url: "https://p.example".into(),
         keys: Vec::new(),
         region: None,
         default_prices: base::Since::default(),
         direct: Vec::new().into(),
     };
-    let of = KeyOf::of_provider(name.clone(), "default".parse().unwrap());
-    let sealed = Sealed { key: 1, nonce: [0; 12], ciphertext: vec![1, 2, 3] };
+    let of = CredentialId::of_provider(name.clone(), "default".parse().unwrap());
+    let sealed = SealedSecret { key: 1, nonce: [0; 12], ciphertext: vec![1, 2, 3] };
     let stray = log.apply(Command::ChangeCatalog(CatalogChange {
         base: Epoch(0),
         changes: vec![],
@@ -262,17 +265,17 @@ fn a_credential_lives_as_long_as_an_epoch_mentions_its_provider() {
         by: "ops".into(),
         note: String::new(),
     }));
-    assert!(matches!(stray.reply, Reply::Refused(Refusal::Invalid(_))));
+    assert!(matches!(stray.reply, CommandReply::Refused(CommandRejection::Invalid(_))));
     log.apply(Command::ChangeCatalog(CatalogChange {
         base: Epoch(0),
-        changes: vec![Change::Put(Object::Provider(provider))],
+        changes: vec![Change::Put(CatalogObject::Provider(provider))],
         credentials: vec![(of.clone(), sealed)],
         by: "ops".into(),
         note: String::new(),
     }));
     log.change(vec![Change::Remove(ObjectId::Provider(name))]);
     assert!(log.state.credentials().contains_key(&of));
-    for round in 0..KEPT_EPOCHS {
+    for round in 0..MAX_RETAINED_EPOCHS {
         log.change(vec![Change::Put(tenant(&format!("t{round}")))]);
     }
     assert!(!log.state.credentials().contains_key(&of));
@@ -291,11 +294,11 @@ fn a_key_that_goes_takes_its_credential_along_and_none_comes_without() {
         tokens_per_min: None,
     };
     let provider = |keys: &[&str]| {
-        Change::Put(Object::Provider(Provider {
+        Change::Put(CatalogObject::Provider(Provider {
             name: name.clone(),
             dialect: Dialect::Openai,
             auth: Auth::Dialect,
-            request: Overrides::default(),
+            request: RequestOverrides::default(),
             base_url: "https://p.example".into(),
             keys: keys.iter().map(|one| key(one)).collect(),
             region: None,
@@ -303,26 +306,31 @@ fn a_key_that_goes_takes_its_credential_along_and_none_comes_without() {
             direct: Vec::new().into(),
         }))
     };
-    let of = |key: &str| KeyOf::of_provider(name.clone(), key.parse().unwrap());
-    let sealed = Sealed { key: 1, nonce: [0; 12], ciphertext: vec![1] };
+    let of = |key: &str| CredentialId::of_provider(name.clone(), key.parse().unwrap());
+    let sealed = SealedSecret { key: 1, nonce: [0; 12], ciphertext: vec![1] };
     let put = |log: &mut Log, keys: &[&str], given: &[&str]| {
         let credentials = given.iter().map(|key| (of(key), sealed.clone())).collect();
         let (base, changes) = (log.state.epoch(), vec![provider(keys)]);
         let change = CatalogChange { base, changes, credentials, by: "ops".into(), note: String::new() };
         log.apply(Command::ChangeCatalog(change)).reply
     };
-    let Reply::Refused(Refusal::Invalid(why)) = put(&mut log, &["a", "b"], &["a"]) else { panic!() };
+    let CommandReply::Refused(CommandRejection::Invalid(why)) = put(&mut log, &["a", "b"], &["a"]) else {
+        panic!()
+    };
     assert_eq!(
         why,
         [
             "provider p: keys[1].credential: key b has no credential yet; give it one (again, where `auth` or the origin of `base_url` changes)"
         ]
     );
-    assert!(matches!(put(&mut log, &["a"], &["a", "b"]), Reply::Refused(Refusal::Invalid(_))));
-    assert!(matches!(put(&mut log, &["a", "b"], &["a", "b"]), Reply::Changed(_)));
-    assert!(matches!(put(&mut log, &["a"], &[]), Reply::Changed(_)));
+    assert!(matches!(
+        put(&mut log, &["a"], &["a", "b"]),
+        CommandReply::Refused(CommandRejection::Invalid(_))
+    ));
+    assert!(matches!(put(&mut log, &["a", "b"], &["a", "b"]), CommandReply::Changed(_)));
+    assert!(matches!(put(&mut log, &["a"], &[]), CommandReply::Changed(_)));
     assert!(log.state.credentials().contains_key(&of("b")), "an epoch to go back to has it");
-    for round in 0..KEPT_EPOCHS {
+    for round in 0..MAX_RETAINED_EPOCHS {
         log.change(vec![Change::Put(tenant(&format!("t{round}")))]);
     }
     assert_eq!(log.state.credentials().keys().collect::<Vec<_>>(), [&of("a")]);
@@ -354,7 +362,7 @@ proptest! {
         }
         prop_assert_eq!(one.state.fingerprint(), two.state.fingerprint());
         let bytes = wire::codec::encode(&one.state).unwrap();
-        prop_assert_eq!(&wire::codec::decode::<State>(&bytes).unwrap(), &one.state);
+        prop_assert_eq!(&wire::codec::decode::<ReplicatedState>(&bytes).unwrap(), &one.state);
         for content in &contents {
             let made = one.state.history().content(one.state.catalog(), content.epoch);
             prop_assert_eq!(made.as_ref(), Some(content));

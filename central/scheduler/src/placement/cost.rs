@@ -2,44 +2,50 @@
 
 use std::collections::BTreeMap;
 
-use super::{Effect, HORIZON, Model, Problem, Region, UNSERVED};
+use super::{HORIZON, ModelProfile, PlacementCost, PlacementProblem, RegionResources, UNSERVED_COST};
 use crate::flow;
-use crate::transport::Transport;
+use crate::transport::TransportProblem;
 
 /// Answers remembered over all models: some tens of megabytes.
-const REMEMBERED: usize = 400_000;
+const MAX_CACHE_ENTRIES: usize = 400_000;
 
 #[derive(Debug)]
-pub(super) struct Costs<'a> {
-    model: &'a Model,
-    regions: &'a [Region],
-    transport: Transport,
-    known: BTreeMap<Vec<u16>, f64>,
-    most: usize,
+pub(super) struct ModelCosts<'a> {
+    model: &'a ModelProfile,
+    regions: &'a [RegionResources],
+    transport: TransportProblem,
+    cache: BTreeMap<Vec<u16>, f64>,
+    max_entries: usize,
 }
 
-impl<'a> Costs<'a> {
-    pub(super) fn new(problem: &'a Problem, model: &'a Model) -> Self {
+impl<'a> ModelCosts<'a> {
+    pub(super) fn new(problem: &'a PlacementProblem, model: &'a ModelProfile) -> Self {
         let regions = &problem.regions;
-        let mut transport = Transport::new(regions.iter().map(|_| Vec::new()), UNSERVED);
+        let mut transport = TransportProblem::new(regions.iter().map(|_| Vec::new()), UNSERVED_COST);
         for demand in &model.demands {
             transport.push(
                 demand.rate.into(),
                 regions.iter().map(|region| flow::distance(demand, region.site, &problem.rtts)),
             );
         }
-        Self { model, regions, transport, known: BTreeMap::new(), most: REMEMBERED / problem.models.len() }
+        Self {
+            model,
+            regions,
+            transport,
+            cache: BTreeMap::new(),
+            max_entries: MAX_CACHE_ENTRIES / problem.models.len(),
+        }
     }
 
-    pub(super) fn of(&mut self, row: &[u16]) -> f64 {
-        if let Some(cost) = self.known.get(row) {
+    pub(super) fn cost(&mut self, row: &[u16]) -> f64 {
+        if let Some(cost) = self.cache.get(row) {
             return *cost;
         }
-        if self.known.len() >= self.most {
-            self.known.clear();
+        if self.cache.len() >= self.max_entries {
+            self.cache.clear();
         }
         let cost = self.effect(row).cost;
-        self.known.insert(row.to_vec(), cost);
+        self.cache.insert(row.to_vec(), cost);
         cost
     }
 
@@ -47,18 +53,18 @@ impl<'a> Costs<'a> {
     pub(super) fn gain(&mut self, row: &[u16], region: usize, by: i16) -> f64 {
         let mut changed = row.to_vec();
         changed[region] = changed[region].saturating_add_signed(by);
-        self.of(row) - self.of(&changed)
+        self.cost(row) - self.cost(&changed)
     }
 
-    pub(super) fn effect(&mut self, row: &[u16]) -> Effect {
+    pub(super) fn effect(&mut self, row: &[u16]) -> PlacementCost {
         for (sink, count) in self.transport.sinks.iter_mut().zip(row) {
             *sink = flow::segments(i64::from(*count) * i64::from(self.model.peak));
         }
         let solution = self.transport.solve(&mut { u64::MAX });
-        let mut effect = Effect {
+        let mut effect = PlacementCost {
             cost: self.transport.cost(&solution),
             unserved: solution.unserved(),
-            ..Effect::default()
+            ..PlacementCost::default()
         };
         if self.model.critical {
             let losses = (0..row.len()).filter(|region| row[*region] > 0);
@@ -72,16 +78,16 @@ impl<'a> Costs<'a> {
                 usize::from(*count).saturating_sub(self.model.running.get(&region.site).map_or(0, Vec::len));
             effect.gpus += gpus;
             effect.cost += gpus as f64 * region.gpu_cost as f64;
-            effect.move_cost += new as f64 * self.start(region);
+            effect.move_cost += new as f64 * self.start_cost(region);
         }
-        effect.cost += effect.move_cost + effect.at_risk as f64 * UNSERVED as f64;
+        effect.cost += effect.move_cost + effect.at_risk as f64 * UNSERVED_COST as f64;
         effect
     }
 
     /// A new replica's weights are fetched, and its work waits while it loads.
-    fn start(&self, region: &Region) -> f64 {
+    fn start_cost(&self, region: &RegionResources) -> f64 {
         let demand: f64 = self.model.demands.iter().map(|demand| f64::from(demand.rate)).sum();
         let missed = demand.min(self.model.peak.into()) * self.model.load_time.div_duration_f64(HORIZON);
-        missed * UNSERVED as f64 + f64::from(self.model.weights_gb) * region.fetch_cost as f64
+        missed * UNSERVED_COST as f64 + f64::from(self.model.weights_gb) * region.fetch_cost as f64
     }
 }

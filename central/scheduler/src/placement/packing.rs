@@ -5,7 +5,7 @@
 
 use std::cmp::Reverse;
 
-use super::{Counts, Problem};
+use super::{PlacementProblem, ReplicaCounts};
 
 /// The node of each replica, given the `free` GPUs of each node and the replicas' `sizes`; `None` if they do not fit.
 #[must_use]
@@ -22,19 +22,19 @@ pub fn pack(free: &[u8], sizes: &[u8]) -> Option<Vec<usize>> {
 
 /// A placement, and the room it leaves.
 #[derive(Clone, Debug)]
-pub(super) struct Packing {
-    pub(super) counts: Counts,
+pub(super) struct GpuPacking {
+    pub(super) counts: ReplicaCounts,
     /// By model, then by region.
     sizes: Vec<Vec<Option<u8>>>,
     /// By region, for each power of two: GPUs left for replicas of that size or more.
-    room: Vec<[i64; 8]>,
+    free_gpus: Vec<[i64; 8]>,
 }
 
-impl Packing {
+impl GpuPacking {
     /// As much of `counts` as fits.
-    pub(super) fn new(problem: &Problem, counts: &Counts) -> Self {
+    pub(super) fn new(problem: &PlacementProblem, counts: &ReplicaCounts) -> Self {
         let regions = || problem.regions.iter();
-        let room = |nodes: &[u8]| {
+        let free_gpus = |nodes: &[u8]| {
             std::array::from_fn(|power| nodes.iter().map(|node| i64::from(node >> power << power)).sum())
         };
         let mut packing = Self {
@@ -44,7 +44,7 @@ impl Packing {
                 .iter()
                 .map(|model| regions().map(|region| model.gpus(region)).collect())
                 .collect(),
-            room: regions().map(|region| room(&region.nodes)).collect(),
+            free_gpus: regions().map(|region| free_gpus(&region.nodes)).collect(),
         };
         for (model, region) in packing.cells() {
             while packing.counts[model][region] < counts[model][region] && packing.fits(model, region) {
@@ -56,7 +56,7 @@ impl Packing {
 
     /// Every model with every region.
     pub(super) fn cells(&self) -> impl Iterator<Item = (usize, usize)> + use<> {
-        let regions = self.room.len();
+        let regions = self.free_gpus.len();
         (0..self.counts.len()).flat_map(move |model| (0..regions).map(move |region| (model, region)))
     }
 
@@ -65,17 +65,18 @@ impl Packing {
     }
 
     pub(super) fn fits(&self, model: usize, region: usize) -> bool {
-        let has_room =
-            |size: u8| self.room[region][..=size.ilog2() as usize].iter().all(|room| *room >= size.into());
-        self.counts[model][region] < u16::MAX && self.size(model, region).is_some_and(has_room)
+        let has_capacity = |size: u8| {
+            self.free_gpus[region][..=size.ilog2() as usize].iter().all(|free_gpus| *free_gpus >= size.into())
+        };
+        self.counts[model][region] < u16::MAX && self.size(model, region).is_some_and(has_capacity)
     }
 
     /// Adds a replica that fits (1), or removes one that is there (−1).
     pub(super) fn change(&mut self, model: usize, region: usize, by: i16) {
         let Some(size) = self.size(model, region) else { return };
         self.counts[model][region] = self.counts[model][region].saturating_add_signed(by);
-        for room in &mut self.room[region][..=size.ilog2() as usize] {
-            *room -= i64::from(by) * i64::from(size);
+        for free_gpus in &mut self.free_gpus[region][..=size.ilog2() as usize] {
+            *free_gpus -= i64::from(by) * i64::from(size);
         }
     }
 }

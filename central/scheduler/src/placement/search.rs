@@ -1,36 +1,36 @@
 //! Large-neighbourhood search: take some replicas away, fill up with noisy greed, and accept as in simulated annealing
 //! (Ropke and Pisinger, "An adaptive large neighborhood search heuristic", 2006). Every placement on the way fits.
 
-use super::cost::Costs;
-use super::packing::Packing;
-use super::{Counts, Problem, Proposal, RESIDENCE};
+use super::cost::ModelCosts;
+use super::packing::GpuPacking;
+use super::{MIN_REPLICA_AGE, PlacementProblem, PlacementProposal, ReplicaCounts};
 
 /// By how much greed misjudges a gain, either way.
 const NOISE: f64 = 0.3;
 
 /// The first temperature, as a share of a model's mean cost.
-const HEAT: f64 = 0.05;
+const INITIAL_TEMPERATURE: f64 = 0.05;
 
 /// A search under way.
 #[derive(Debug)]
-pub struct Search<'a> {
-    problem: &'a Problem,
-    costs: Vec<Costs<'a>>,
+pub struct PlacementSearch<'a> {
+    problem: &'a PlacementProblem,
+    costs: Vec<ModelCosts<'a>>,
     /// Replicas too young to be stopped.
-    pinned: Counts,
-    current: (f64, Packing),
-    best: (f64, Packing),
+    pinned: ReplicaCounts,
+    current: (f64, GpuPacking),
+    best: (f64, GpuPacking),
 }
 
-impl<'a> Search<'a> {
+impl<'a> PlacementSearch<'a> {
     /// Starts from what runs, with greedy additions.
     #[must_use]
-    pub fn new(problem: &'a Problem) -> Self {
-        let running = Packing::new(problem, &problem.running(|_| true));
+    pub fn new(problem: &'a PlacementProblem) -> Self {
+        let running = GpuPacking::new(problem, &problem.running(|_| true));
         let mut search = Self {
             problem,
-            costs: problem.models.iter().map(|model| Costs::new(problem, model)).collect(),
-            pinned: problem.running(|age| age < RESIDENCE),
+            costs: problem.models.iter().map(|model| ModelCosts::new(problem, model)).collect(),
+            pinned: problem.running(|age| age < MIN_REPLICA_AGE),
             current: (0.0, running.clone()),
             best: (0.0, running.clone()),
         };
@@ -41,31 +41,32 @@ impl<'a> Search<'a> {
 
     /// Tries one neighbour. `progress` is the share of the caller's time that is used, 0 to 1; two seconds are plenty
     /// for a hundred pairs of model and region. `draw` gives random numbers.
-    pub fn step(&mut self, progress: f64, draw: &mut impl FnMut() -> u64) {
+    pub fn step(&mut self, progress: f64, rng: &mut impl FnMut() -> u64) {
         if self.problem.models.is_empty() || self.problem.regions.is_empty() {
             return;
         }
-        let next = self.repair(self.destroy(draw), draw);
-        let temperature = HEAT * (1.0 - progress).max(0.0) * self.best.0 / self.costs.len() as f64;
+        let next = self.repair(self.destroy(rng), rng);
+        let temperature =
+            INITIAL_TEMPERATURE * (1.0 - progress).max(0.0) * self.best.0 / self.costs.len() as f64;
         if next.0 < self.best.0 {
             self.best = next.clone();
         }
-        if next.0 <= self.current.0 || fraction(draw()) < ((self.current.0 - next.0) / temperature).exp() {
+        if next.0 <= self.current.0 || fraction(rng()) < ((self.current.0 - next.0) / temperature).exp() {
             self.current = next;
         }
     }
 
     /// The best placement found, and the way there.
     #[must_use]
-    pub fn finish(mut self) -> Proposal {
-        Proposal::new(self.problem, &mut self.costs, &self.best.1.counts)
+    pub fn finish(mut self) -> PlacementProposal {
+        PlacementProposal::new(self.problem, &mut self.costs, &self.best.1.counts)
     }
 
-    fn destroy(&self, draw: &mut impl FnMut() -> u64) -> Packing {
+    fn destroy(&self, rng: &mut impl FnMut() -> u64) -> GpuPacking {
         let mut packing = self.current.1.clone();
-        let models = [(); 3].map(|()| index(draw(), self.problem.models.len()));
-        let regions = [(); 2].map(|()| index(draw(), self.problem.regions.len()));
-        let kind = draw() % 4;
+        let models = [(); 3].map(|()| index(rng(), self.problem.models.len()));
+        let regions = [(); 2].map(|()| index(rng(), self.problem.regions.len()));
+        let kind = rng() % 4;
         for (model, region) in packing.cells() {
             let chance = match kind {
                 0 if models.contains(&model) => 0.75,
@@ -75,7 +76,7 @@ impl<'a> Search<'a> {
                 _ => continue,
             };
             for _ in self.pinned[model][region]..packing.counts[model][region] {
-                if fraction(draw()) < chance {
+                if fraction(rng()) < chance {
                     packing.change(model, region, -1);
                 }
             }
@@ -88,15 +89,17 @@ impl<'a> Search<'a> {
     }
 
     /// Adds the replicas that gain most for each GPU, then drops those that gain nothing.
-    fn repair(&mut self, mut packing: Packing, draw: &mut impl FnMut() -> u64) -> (f64, Packing) {
-        let mut offers: Vec<_> =
-            (0..self.costs.len()).filter_map(|model| self.offer(&packing, model, draw)).collect();
-        while let Some(best) = (0..offers.len()).max_by(|a, b| offers[*a].0.total_cmp(&offers[*b].0)) {
-            let (_, model, region) = offers.swap_remove(best);
+    fn repair(&mut self, mut packing: GpuPacking, rng: &mut impl FnMut() -> u64) -> (f64, GpuPacking) {
+        let mut candidates: Vec<_> =
+            (0..self.costs.len()).filter_map(|model| self.best_addition(&packing, model, rng)).collect();
+        while let Some(best) =
+            (0..candidates.len()).max_by(|a, b| candidates[*a].0.total_cmp(&candidates[*b].0))
+        {
+            let (_, model, region) = candidates.swap_remove(best);
             if packing.fits(model, region) {
                 packing.change(model, region, 1);
             }
-            offers.extend(self.offer(&packing, model, draw));
+            candidates.extend(self.best_addition(&packing, model, rng));
         }
         for (model, region) in packing.cells() {
             while packing.counts[model][region] > self.pinned[model][region]
@@ -105,15 +108,15 @@ impl<'a> Search<'a> {
                 packing.change(model, region, -1);
             }
         }
-        (self.costs.iter_mut().zip(&packing.counts).map(|(costs, row)| costs.of(row)).sum(), packing)
+        (self.costs.iter_mut().zip(&packing.counts).map(|(costs, row)| costs.cost(row)).sum(), packing)
     }
 
     /// A model's best next replica: its gain for each GPU, the model, the region.
-    fn offer(
+    fn best_addition(
         &mut self,
-        packing: &Packing,
+        packing: &GpuPacking,
         model: usize,
-        draw: &mut impl FnMut() -> u64,
+        rng: &mut impl FnMut() -> u64,
     ) -> Option<(f64, usize, usize)> {
         let regions = (0..self.problem.regions.len()).filter(|region| packing.fits(model, *region));
         let gains = regions.filter_map(|region| {
@@ -121,14 +124,14 @@ impl<'a> Search<'a> {
             (gain > 0.0).then_some((gain / f64::from(packing.size(model, region)?), region))
         });
         let (gain, region) = gains.max_by(|a, b| a.0.total_cmp(&b.0))?;
-        Some((gain * (1.0 + NOISE * (2.0 * fraction(draw()) - 1.0)), model, region))
+        Some((gain * (1.0 + NOISE * (2.0 * fraction(rng()) - 1.0)), model, region))
     }
 }
 
-fn fraction(drawn: u64) -> f64 {
-    drawn as f64 / u64::MAX as f64
+fn fraction(random: u64) -> f64 {
+    random as f64 / u64::MAX as f64
 }
 
-fn index(drawn: u64, count: usize) -> usize {
-    usize::try_from(drawn % count as u64).unwrap_or_default()
+fn index(random: u64, count: usize) -> usize {
+    usize::try_from(random % count as u64).unwrap_or_default()
 }

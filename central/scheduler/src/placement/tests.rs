@@ -1,7 +1,7 @@
 use fastrand::Rng;
 use proptest::collection::vec;
 use proptest::prelude::*;
-use wire::regions::{ClassId, Sites};
+use wire::regions::{ClassId, SiteSet};
 
 use super::*;
 use crate::tests::{rtts, site};
@@ -14,14 +14,14 @@ fn the_search_finds_what_trying_every_placement_finds() {
         let models = (0..3).map(|pool| model(pool, 2 << rng.u8(..3), [rng.u32(..1_500), rng.u32(..1_500)]));
         let problem = problem(&[8], models.collect());
         let mut costs: Vec<_> =
-            problem.models.iter().map(|model| cost::Costs::new(&problem, model)).collect();
+            problem.models.iter().map(|model| cost::ModelCosts::new(&problem, model)).collect();
         let all = (0..5u16.pow(6)).filter_map(|code| {
             let rows = [0, 2, 4].map(|digit| [digit, digit + 1].map(|digit| code / 5u16.pow(digit) % 5));
             let gpus = |region: usize| {
                 (0..3).map(|at| u32::from(rows[at][region]) * problem.models[at].weights_gb).sum::<u32>()
             };
             (gpus(0) <= 8 && gpus(1) <= 8)
-                .then(|| costs.iter_mut().zip(rows).map(|(costs, row)| costs.of(&row)).sum())
+                .then(|| costs.iter_mut().zip(rows).map(|(costs, row)| costs.cost(&row)).sum())
         });
         assert!(solve(&problem, 300).after.cost <= all.fold(f64::MAX, f64::min), "{seed}");
     }
@@ -30,18 +30,19 @@ fn the_search_finds_what_trying_every_placement_finds() {
 #[test]
 fn a_replica_follows_demand_once_it_is_old_enough_and_its_successor_starts_first() {
     let moves = |age| {
-        let model = Model { running: [(site(1), vec![age])].into(), ..model(0, 1, [500, 0]) };
+        let model = ModelProfile { running: [(site(1), vec![age])].into(), ..model(0, 1, [500, 0]) };
         let proposal = solve(&problem(&[8], vec![model]), 20);
         assert!(proposal.is_worthwhile());
         proposal.waves.iter().map(|wave| (wave[0].change, wave[0].site)).collect::<Vec<_>>()
     };
-    assert_eq!(moves(RESIDENCE), [(Change::Start, site(0)), (Change::Stop, site(1))]);
-    assert_eq!(moves(RESIDENCE / 2), [(Change::Start, site(0))]);
+    assert_eq!(moves(MIN_REPLICA_AGE), [(ReplicaAction::Start, site(0)), (ReplicaAction::Stop, site(1))]);
+    assert_eq!(moves(MIN_REPLICA_AGE / 2), [(ReplicaAction::Start, site(0))]);
 }
 
 #[test]
 fn a_critical_model_survives_the_loss_of_either_region() {
-    let proposal = solve(&problem(&[8], vec![Model { critical: true, ..model(0, 1, [1_300, 0]) }]), 20);
+    let proposal =
+        solve(&problem(&[8], vec![ModelProfile { critical: true, ..model(0, 1, [1_300, 0]) }]), 20);
     assert_eq!((proposal.replicas.into_values().collect(), proposal.after.at_risk), (vec![2, 2], 0));
 }
 
@@ -58,8 +59,8 @@ proptest! {
             for (wave, step) in proposal.waves.iter().flat_map(|wave| wave.iter().map(move |step| (wave, step))) {
                 prop_assert!(wave.iter().filter(|other| other.site == step.site).count() <= 2);
                 let ages = problem.models[usize::from(step.pool.0)].running.entry(step.site).or_default();
-                ages.resize(if step.change == Change::Start { ages.len() + 1 } else { ages.len() - 1 }, RESIDENCE);
-                let sizes = |model: &Model| vec![model.gpus(&problem.regions[0]).unwrap_or(u8::MAX); model.running.get(&step.site).map_or(0, Vec::len)];
+                ages.resize(if step.change == ReplicaAction::Start { ages.len() + 1 } else { ages.len() - 1 }, MIN_REPLICA_AGE);
+                let sizes = |model: &ModelProfile| vec![model.gpus(&problem.regions[0]).unwrap_or(u8::MAX); model.running.get(&step.site).map_or(0, Vec::len)];
                 prop_assert!(pack(&nodes, &problem.models.iter().flat_map(sizes).collect::<Vec<_>>()).is_some());
             }
             let reached = problem.running(|_| true).concat().into_iter().filter(|count| *count > 0);
@@ -69,32 +70,36 @@ proptest! {
     }
 }
 
-fn solve(problem: &Problem, steps: u32) -> Proposal {
-    let (mut search, mut rng) = (Search::new(problem), Rng::with_seed(1));
+fn solve(problem: &PlacementProblem, steps: u32) -> PlacementProposal {
+    let (mut search, mut rng) = (PlacementSearch::new(problem), Rng::with_seed(1));
     (0..steps).for_each(|step| search.step(f64::from(step) / f64::from(steps), &mut || rng.u64(..)));
     search.finish()
 }
 
-fn model(pool: u16, weights_gb: u32, rates: [u32; 2]) -> Model {
-    let demand =
-        |index| Demand { origin: site(index), class: ClassId(pool), allowed: Sites::ALL, rate: rates[index] };
-    Model {
+fn model(pool: u16, weights_gb: u32, rates: [u32; 2]) -> ModelProfile {
+    let demand = |index| ClassDemand {
+        origin: site(index),
+        class: ClassId(pool),
+        allowed: SiteSet::ALL,
+        rate: rates[index],
+    };
+    ModelProfile {
         pool: PoolId(pool),
         weights_gb,
         peak: 1_000,
         demands: vec![demand(0), demand(1)],
-        ..Model::default()
+        ..ModelProfile::default()
     }
 }
 
 /// Two regions whose GPUs have one GB.
-fn problem(nodes: &[u8], models: Vec<Model>) -> Problem {
-    let region = |index| Region {
+fn problem(nodes: &[u8], models: Vec<ModelProfile>) -> PlacementProblem {
+    let region = |index| RegionResources {
         site: site(index),
         nodes: nodes.into(),
         gpu_gb: 1,
         gpu_cost: 2_000_000,
         fetch_cost: 1_000,
     };
-    Problem { regions: vec![region(0), region(1)], models, rtts: rtts() }
+    PlacementProblem { regions: vec![region(0), region(1)], models, rtts: rtts() }
 }

@@ -6,51 +6,58 @@ use std::time::Duration;
 use base::Mono;
 use futures_util::stream::{self, BoxStream};
 use futures_util::{Stream, StreamExt as _};
-use mesh::{MeshError, Receiver, Sender};
+use mesh::{FrameReceiver, FrameSender, MeshError};
 use openraft::RPCTypes;
 use openraft::raft::{AppendEntriesRequest, StreamAppendResult};
-use runtime::Late;
-use wire::frame::Kind;
+use runtime::Elapsed;
+use wire::frame::FrameKind;
 
-use super::{Failed, Peer, remote, unreachable};
-use crate::consensus::protocol::{Answer, RaftQuestion};
+use super::{RaftClient, RaftRpcError, remote_error, unreachable};
+use crate::consensus::protocol::{RaftRequest, RaftResponse};
 use crate::consensus::types::Types;
 
 /// Requests that may be unanswered.
-const WINDOW: usize = 64;
+const MAX_IN_FLIGHT: usize = 64;
 
-type Reply = StreamAppendResult<Types>;
+type AppendReply = StreamAppendResult<Types>;
 
-struct Session<'s, S> {
-    peer: &'s Peer,
-    open_within: Duration,
+struct AppendSession<'s, S> {
+    peer: &'s RaftClient,
+    open_timeout: Duration,
     /// Opened for the first request: openraft pauses after a failure while it makes the next request, so that a stream
     /// which fails before it asks for one would be tried again without end.
-    stream: Option<(Sender, Receiver)>,
+    stream: Option<(FrameSender, FrameReceiver)>,
     input: S,
     input_ended: bool,
-    unanswered: usize,
+    in_flight: usize,
     /// Since when the first unanswered request waits, or the last answer came.
     waiting_since: Mono,
 }
 
-enum Step {
+enum AppendStep {
     Send(Option<AppendEntriesRequest<Types>>),
-    Answer(Result<Answer<Reply>, MeshError>),
+    Response(Result<RaftResponse<AppendReply>, MeshError>),
 }
 
 /// Answers to the requests of `input`. Ends after the last answer, or with the first error.
 pub(super) fn stream<'s, S>(
-    peer: &'s Peer,
-    open_within: Duration,
+    peer: &'s RaftClient,
+    open_timeout: Duration,
     input: S,
-) -> BoxStream<'s, Result<Reply, Failed>>
+) -> BoxStream<'s, Result<AppendReply, RaftRpcError>>
 where
     S: Stream<Item = AppendEntriesRequest<Types>> + Send + Unpin + 'static,
 {
     let waiting_since = peer.network.host.now();
-    let session =
-        Session { peer, open_within, stream: None, input, input_ended: false, unanswered: 0, waiting_since };
+    let session = AppendSession {
+        peer,
+        open_timeout,
+        stream: None,
+        input,
+        input_ended: false,
+        in_flight: 0,
+        waiting_since,
+    };
     Box::pin(stream::unfold(Some(session), |session| async {
         let mut session = session?;
         match session.next().await {
@@ -65,72 +72,73 @@ where
     }))
 }
 
-impl<S> Session<'_, S>
+impl<S> AppendSession<'_, S>
 where
     S: Stream<Item = AppendEntriesRequest<Types>> + Send + Unpin + 'static,
 {
-    async fn next(&mut self) -> Result<Option<Reply>, Failed> {
+    async fn next(&mut self) -> Result<Option<AppendReply>, RaftRpcError> {
         loop {
-            if self.input_ended && self.unanswered == 0 {
+            if self.input_ended && self.in_flight == 0 {
                 return Ok(None);
             }
             match self.step().await? {
-                Step::Send(Some(request)) => self.send(&request).await?,
-                Step::Send(None) => {
+                AppendStep::Send(Some(request)) => self.send(&request).await?,
+                AppendStep::Send(None) => {
                     self.input_ended = true;
                     if let Some((sender, _)) = &mut self.stream {
                         sender.finish().map_err(|error| unreachable(&error))?;
                     }
                 }
-                Step::Answer(answer) => {
-                    self.unanswered = self.unanswered.saturating_sub(1);
+                AppendStep::Response(response) => {
+                    self.in_flight = self.in_flight.saturating_sub(1);
                     self.waiting_since = self.peer.network.host.now();
-                    let reply = answer.map_err(|error| unreachable(&error))?;
-                    return reply.map(Some).map_err(remote);
+                    let reply = response.map_err(|error| unreachable(&error))?;
+                    return reply.map(Some).map_err(remote_error);
                 }
             }
         }
     }
 
     /// What happens next. An answer is also looked for while none is due: that is how a dead stream shows.
-    async fn step(&mut self) -> Result<Step, Failed> {
+    async fn step(&mut self) -> Result<AppendStep, RaftRpcError> {
         let deadline = self.deadline();
-        let may_send = !self.input_ended && self.unanswered < WINDOW;
+        let may_send = !self.input_ended && self.in_flight < MAX_IN_FLIGHT;
         let input = &mut self.input;
         let Some((_, receiver)) = &mut self.stream else {
-            return Ok(Step::Send(input.next().await));
+            return Ok(AppendStep::Send(input.next().await));
         };
         let either = async {
             tokio::select! {
                 biased;
-                answer = receiver.expect::<Answer<Reply>>(Kind::RPC_REPLY) => Step::Answer(answer),
-                request = input.next(), if may_send => Step::Send(request),
+                response = receiver.expect::<RaftResponse<AppendReply>>(FrameKind::RPC_REPLY) => AppendStep::Response(response),
+                request = input.next(), if may_send => AppendStep::Send(request),
             }
         };
-        if self.unanswered == 0 {
+        if self.in_flight == 0 {
             return Ok(either.await);
         }
-        let left = (self.waiting_since + deadline).since(self.peer.network.host.now());
-        let step = self.peer.network.host.timeout(left, either).await;
-        step.map_err(|Late| self.peer.late(RPCTypes::AppendEntries, deadline))
+        let remaining = (self.waiting_since + deadline).since(self.peer.network.host.now());
+        let step = self.peer.network.host.timeout(remaining, either).await;
+        step.map_err(|Elapsed| self.peer.timeout_error(RPCTypes::AppendEntries, deadline))
     }
 
-    async fn send(&mut self, request: &AppendEntriesRequest<Types>) -> Result<(), Failed> {
-        if self.unanswered == 0 {
+    async fn send(&mut self, request: &AppendEntriesRequest<Types>) -> Result<(), RaftRpcError> {
+        if self.in_flight == 0 {
             self.waiting_since = self.peer.network.host.now();
         }
-        self.unanswered += 1;
+        self.in_flight += 1;
         let deadline = self.deadline();
         let stream = match &mut self.stream {
             Some(stream) => stream,
             None => {
-                let opening = self.peer.open(RaftQuestion::Appends);
-                let opened = self.peer.within(self.open_within, RPCTypes::AppendEntries, opening).await?;
+                let opening = self.peer.open(RaftRequest::Appends);
+                let opened =
+                    self.peer.with_timeout(self.open_timeout, RPCTypes::AppendEntries, opening).await?;
                 self.stream.insert(opened)
             }
         };
-        let sending = stream.0.send(Kind::RPC_REQUEST, request);
-        self.peer.within(deadline, RPCTypes::AppendEntries, sending).await
+        let sending = stream.0.send(FrameKind::RPC_REQUEST, request);
+        self.peer.with_timeout(deadline, RPCTypes::AppendEntries, sending).await
     }
 
     /// A follower syncs before it answers. A heartbeat waits for no disk, and openraft bounds it more tightly.

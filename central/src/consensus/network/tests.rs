@@ -1,17 +1,17 @@
 //! Orders to lead against a member that is deaf to some of them.
 
 use base::{NodeId, Role};
-use mesh::{Credentials, Endpoint, Purpose, pki};
+use mesh::{ConnectionPurpose, MeshEndpoint, NodeCredentials, pki};
 use wire::control::NodeAddr;
 
 use super::*;
 
 #[tokio::test]
 async fn a_member_that_the_first_order_never_reached_hears_the_next() {
-    let members = Members::new();
-    let (network, heard) = (members.network(), members.deaf_to(1));
+    let members = MemberPair::new();
+    let (network, heard) = (members.network(), members.ignore_requests(1));
     let request = TransferLeaderRequest::new(Vote::new(3, 1), 2, None);
-    let mut peer = network.peer(2, &Place(members.second.clone()), Lane::Log);
+    let mut peer = network.peer(2, &MemberAddr(members.second.clone()), StreamClass::Log);
     let agreed = peer.transfer_leader(request.clone(), RPCOption::new(Duration::from_secs(1))).await;
     assert!(matches!(agreed, Ok(Ok(()))), "{agreed:?}");
     let (orders, last) = heard.await.unwrap();
@@ -19,14 +19,14 @@ async fn a_member_that_the_first_order_never_reached_hears_the_next() {
 }
 
 /// Two members, the second played by the test.
-struct Members {
+struct MemberPair {
     host: Host,
-    first: Endpoint,
-    listening: Endpoint,
+    first: MeshEndpoint,
+    listening: MeshEndpoint,
     second: NodeAddr,
 }
 
-impl Members {
+impl MemberPair {
     fn new() -> Self {
         let (host, day) = (Host::real(), Duration::from_secs(24 * 3_600));
         let authority = pki::create_authority(&host, &"test".parse().unwrap(), day).unwrap();
@@ -34,8 +34,8 @@ impl Members {
             let who = format!("portolan://test/central/eu/{node}").parse().unwrap();
             let issued = pki::issue(&host, &authority, &who, day).unwrap();
             let credentials =
-                Credentials::from_pem(&host, &issued.certificate, &issued.key, &authority.certificate);
-            Endpoint::bind(&host, "127.0.0.1:0".parse().unwrap(), credentials.unwrap()).unwrap()
+                NodeCredentials::from_pem(&host, &issued.certificate, &issued.key, &authority.certificate);
+            MeshEndpoint::bind(&host, "127.0.0.1:0".parse().unwrap(), credentials.unwrap()).unwrap()
         };
         let (first, listening) = (endpoint("c1"), endpoint("c2"));
         let second = NodeAddr {
@@ -47,27 +47,27 @@ impl Members {
         Self { host, first, listening, second }
     }
 
-    fn network(&self) -> Network {
-        let links = Links::for_purpose(self.first.clone(), Purpose::Consensus);
-        Network::new(self.host.clone(), NodeId(1), links, Arc::default(), Duration::from_secs(1))
+    fn network(&self) -> MeshRaftNetwork {
+        let links = PeerLinks::for_purpose(self.first.clone(), ConnectionPurpose::Consensus);
+        MeshRaftNetwork::new(self.host.clone(), NodeId(1), links, Arc::default(), Duration::from_secs(1))
     }
 
     /// The second member never answers the first `lost` orders; how many it heard by the one that it takes, and that one.
-    fn deaf_to(&self, lost: usize) -> runtime::Task<(usize, String)> {
+    fn ignore_requests(&self, lost: usize) -> runtime::Task<(usize, String)> {
         let listening = self.listening.clone();
         self.host.spawn("member", async move {
             let connection = listening.accept().await.unwrap();
             let mut unanswered = Vec::new();
             loop {
                 let (_opening, mut sender, mut receiver) = connection.accept_stream().await.unwrap();
-                let asked: RaftAsked = receiver.expect(Kind::RPC_REQUEST).await.unwrap();
-                let RaftQuestion::Transfer(request) = asked.question else { panic!("{asked:?}") };
+                let asked: RaftEnvelope = receiver.expect(FrameKind::RPC_REQUEST).await.unwrap();
+                let RaftRequest::Transfer(request) = asked.request else { panic!("{asked:?}") };
                 if unanswered.len() < lost {
                     unanswered.push((sender, receiver));
                     continue;
                 }
-                let agreed: Answer<TransferLeaderResponse<Types>> = Ok(Ok(()));
-                answer(&mut sender, &agreed).await;
+                let agreed: RaftResponse<TransferLeaderResponse<Types>> = Ok(Ok(()));
+                respond(&mut sender, &agreed).await;
                 sender.stopped().await;
                 return (unanswered.len() + 1, format!("{request:?}"));
             }

@@ -2,7 +2,7 @@
 //! rewrite tens of megabytes every few seconds, on the disk that the log syncs to.
 
 /// A snapshot up to this size, in bytes, is written whenever openraft asks.
-const SMALL: usize = 4 * 1024 * 1024;
+const SMALL_SNAPSHOT_BYTES: usize = 4 * 1024 * 1024;
 
 /// A larger snapshot is replaced once the log since it has this fraction of its size. This also bounds the log in memory.
 const LOG_FRACTION: usize = 4;
@@ -12,12 +12,12 @@ const ENTRY_OVERHEAD: usize = 256;
 
 /// The size of the last snapshot and of the log applied since, in bytes.
 #[derive(Debug, Default)]
-pub(crate) struct Pacing {
+pub(crate) struct SnapshotPacing {
     snapshot: usize,
     log: usize,
 }
 
-impl Pacing {
+impl SnapshotPacing {
     /// Counts an entry with a payload of `bytes`.
     pub(crate) const fn applied(&mut self, bytes: usize) {
         self.log = self.log.saturating_add(bytes).saturating_add(ENTRY_OVERHEAD);
@@ -30,7 +30,7 @@ impl Pacing {
 
     /// Whether another snapshot is worth its cost.
     pub(crate) const fn is_due(&self) -> bool {
-        self.snapshot <= SMALL || self.log >= self.snapshot / LOG_FRACTION
+        self.snapshot <= SMALL_SNAPSHOT_BYTES || self.log >= self.snapshot / LOG_FRACTION
     }
 }
 
@@ -40,15 +40,15 @@ mod tests {
 
     #[test]
     fn a_large_snapshot_waits_for_a_log_in_proportion_and_a_small_one_does_not() {
-        let mut pacing = Pacing::default();
-        pacing.saved(SMALL);
+        let mut pacing = SnapshotPacing::default();
+        pacing.saved(SMALL_SNAPSHOT_BYTES);
         assert!(pacing.is_due());
-        pacing.saved(8 * SMALL);
-        pacing.applied(SMALL);
+        pacing.saved(8 * SMALL_SNAPSHOT_BYTES);
+        pacing.applied(SMALL_SNAPSHOT_BYTES);
         assert!(!pacing.is_due());
-        pacing.applied(SMALL);
+        pacing.applied(SMALL_SNAPSHOT_BYTES);
         assert!(pacing.is_due());
-        pacing.saved(8 * SMALL);
+        pacing.saved(8 * SMALL_SNAPSHOT_BYTES);
         assert!(!pacing.is_due());
     }
 }

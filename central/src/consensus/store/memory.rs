@@ -6,42 +6,42 @@ use std::ops::RangeBounds;
 use base::NodeId;
 use openraft::EntryPayload;
 
-use super::records::Change;
+use super::records::LogChange;
 use crate::consensus::types::{LogEntry, LogId, Vote};
 
 /// A Raft log. Entries are gapless from the first after the purged one.
 #[derive(Debug, Default)]
-pub(super) struct Memory {
+pub(super) struct InMemoryLog {
     owner: Option<NodeId>,
     vote: Option<Vote>,
     committed: Option<LogId>,
     purged: Option<LogId>,
     entries: BTreeMap<u64, LogEntry>,
     /// Where the write-ahead log holds each entry that is durable.
-    places: BTreeMap<u64, u64>,
+    wal_seqs: BTreeMap<u64, u64>,
 }
 
-impl Memory {
+impl InMemoryLog {
     /// Takes a change from the write-ahead log, whose number there is `seq`.
-    pub(super) fn replay(&mut self, change: Change, seq: u64) {
+    pub(super) fn replay(&mut self, change: LogChange, seq: u64) {
         let index = match &change {
-            Change::Entry(entry) => Some(entry.log_id.index),
+            LogChange::Entry(entry) => Some(entry.log_id.index),
             _other => None,
         };
         self.apply(change);
         if let Some(index) = index {
-            self.placed(index, seq);
+            self.mark_durable(index, seq);
         }
     }
 
-    pub(super) fn apply(&mut self, change: Change) {
+    pub(super) fn apply(&mut self, change: LogChange) {
         match change {
-            Change::Owner(id) => self.owner = Some(id),
-            Change::Vote(vote) => self.vote = Some(vote),
-            Change::Entry(entry) => self.append(entry),
-            Change::Truncate(last) => self.truncate(last),
-            Change::Purge(last) => self.purge(last),
-            Change::Committed(last) => self.committed = last,
+            LogChange::Owner(id) => self.owner = Some(id),
+            LogChange::Vote(vote) => self.vote = Some(vote),
+            LogChange::Entry(entry) => self.append(entry),
+            LogChange::Truncate(last) => self.truncate(last),
+            LogChange::Purge(last) => self.purge(last),
+            LogChange::Committed(last) => self.committed = last,
         }
     }
 
@@ -53,14 +53,14 @@ impl Memory {
             return;
         }
         drop(self.entries.split_off(&index));
-        drop(self.places.split_off(&index));
+        drop(self.wal_seqs.split_off(&index));
         self.entries.insert(index, entry);
     }
 
     fn truncate(&mut self, last: Option<LogId>) {
-        let first_gone = last.map_or(0, |last| last.index + 1);
-        drop(self.entries.split_off(&first_gone));
-        drop(self.places.split_off(&first_gone));
+        let first_removed = last.map_or(0, |last| last.index + 1);
+        drop(self.entries.split_off(&first_removed));
+        drop(self.wal_seqs.split_off(&first_removed));
     }
 
     fn purge(&mut self, last: LogId) {
@@ -68,32 +68,32 @@ impl Memory {
             return;
         }
         self.entries = self.entries.split_off(&(last.index + 1));
-        self.places = self.places.split_off(&(last.index + 1));
+        self.wal_seqs = self.wal_seqs.split_off(&(last.index + 1));
         self.purged = Some(last);
     }
 
     /// The entry at `index` is durable at `place`.
-    pub(super) fn placed(&mut self, index: u64, place: u64) {
+    pub(super) fn mark_durable(&mut self, index: u64, seq: u64) {
         if self.entries.contains_key(&index) {
-            self.places.insert(index, place);
+            self.wal_seqs.insert(index, seq);
         }
     }
 
     /// The place of the first entry that is durable.
-    pub(super) fn first_place(&self) -> Option<u64> {
-        self.places.first_key_value().map(|(_, place)| *place)
+    pub(super) fn first_wal_seq(&self) -> Option<u64> {
+        self.wal_seqs.first_key_value().map(|(_, seq)| *seq)
     }
 
     /// Entries in `range`, at most about `bytes` of them but at least one.
     pub(super) fn read(&self, range: impl RangeBounds<u64>, bytes: usize) -> Vec<LogEntry> {
         let mut entries = Vec::new();
-        let mut left = bytes;
+        let mut remaining = bytes;
         for entry in self.entries.range(range).map(|(_, entry)| entry) {
             let size = size(entry);
-            if !entries.is_empty() && size > left {
+            if !entries.is_empty() && size > remaining {
                 break;
             }
-            left = left.saturating_sub(size);
+            remaining = remaining.saturating_sub(size);
             entries.push(entry.clone());
         }
         entries

@@ -4,7 +4,7 @@ use base::NodeId;
 use bytes::Bytes;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-use wal::Record;
+use wal::WalRecord;
 use wire::codec;
 
 use crate::consensus::types::{LogEntry, LogId, Vote};
@@ -18,7 +18,7 @@ const COMMITTED: u8 = 6;
 
 /// One change of a Raft log.
 #[derive(Clone, Debug)]
-pub(super) enum Change {
+pub(super) enum LogChange {
     /// Whose log it is.
     Owner(NodeId),
     /// The newest vote.
@@ -33,10 +33,10 @@ pub(super) enum Change {
     Committed(Option<LogId>),
 }
 
-impl Change {
+impl LogChange {
     pub(super) fn encode(&self) -> Result<(u8, Bytes), codec::CodecError> {
-        fn record<T: Serialize>(kind: u8, what: &T) -> Result<(u8, Bytes), codec::CodecError> {
-            Ok((kind, codec::encode(what)?.into()))
+        fn record<T: Serialize>(kind: u8, value: &T) -> Result<(u8, Bytes), codec::CodecError> {
+            Ok((kind, codec::encode(value)?.into()))
         }
         match self {
             Self::Owner(id) => record(OWNER, id),
@@ -48,8 +48,8 @@ impl Change {
         }
     }
 
-    pub(super) fn decode(record: &Record) -> Result<Self, String> {
-        fn what<T: DeserializeOwned>(record: &Record) -> Result<T, String> {
+    pub(super) fn decode(record: &WalRecord) -> Result<Self, String> {
+        fn what<T: DeserializeOwned>(record: &WalRecord) -> Result<T, String> {
             codec::decode(&record.payload).map_err(|error| error.to_string())
         }
         match record.kind {

@@ -12,21 +12,21 @@ use tokio::sync::{mpsc, oneshot, watch};
 use wal::{Wal, WalError};
 
 use super::StorageState;
-use super::memory::Memory;
-use super::records::Change;
+use super::memory::InMemoryLog;
+use super::records::LogChange;
 use crate::consensus::types::{LogId, Types};
 
 /// How often a full disk is tried again.
-const RETRY: Duration = Duration::from_millis(500);
+const DISK_FULL_RETRY_DELAY: Duration = Duration::from_millis(500);
 /// Longest time that a commit index waits for another change to share its sync.
 const LINGER: Duration = Duration::from_millis(200);
 /// Most changes written together.
-const MAX_TOGETHER: usize = 4_096;
+const MAX_BATCH: usize = 4_096;
 /// What a record costs beside its payload, generously.
-const OVERHEAD: usize = 64;
+const RECORD_OVERHEAD: usize = 64;
 
 /// Who waits for a change to be durable.
-pub(super) enum Done {
+pub(super) enum WriteCompletion {
     /// Somebody who asked for it.
     Change(oneshot::Sender<io::Result<()>>),
     /// openraft, for the entries up to this one.
@@ -34,25 +34,25 @@ pub(super) enum Done {
     /// Whoever waits for the next change.
     WithNext,
     /// Nobody: written with the next change, or alone after [`LINGER`].
-    Soon,
+    Delayed,
     /// Nobody: written with whatever comes next.
-    Whenever,
+    Lazy,
 }
 
 /// A change to be written.
-pub(super) struct Write {
+pub(super) struct QueuedWrite {
     record: (u8, Bytes),
     /// The entry's index, when it is one.
     index: Option<u64>,
     purge: Option<LogId>,
-    done: Done,
+    done: WriteCompletion,
 }
 
-impl Write {
-    pub(super) fn new(change: &Change, done: Done) -> io::Result<Self> {
+impl QueuedWrite {
+    pub(super) fn new(change: &LogChange, done: WriteCompletion) -> io::Result<Self> {
         let (index, purge) = match change {
-            Change::Entry(entry) => (Some(entry.log_id.index), None),
-            Change::Purge(last) => (None, Some(*last)),
+            LogChange::Entry(entry) => (Some(entry.log_id.index), None),
+            LogChange::Purge(last) => (None, Some(*last)),
             _other => (None, None),
         };
         let record = change.encode().map_err(io::Error::other)?;
@@ -60,33 +60,33 @@ impl Write {
     }
 
     fn size(&self) -> usize {
-        self.record.1.len() + OVERHEAD
+        self.record.1.len() + RECORD_OVERHEAD
     }
 }
 
-pub(super) struct Writer {
+pub(super) struct LogWriter {
     host: Host,
     wal: Wal,
-    memory: Arc<Lock<Memory>>,
+    memory: Arc<Lock<InMemoryLog>>,
     report: watch::Sender<StorageState>,
 }
 
-impl Writer {
+impl LogWriter {
     pub(super) const fn new(
         host: Host,
         wal: Wal,
-        memory: Arc<Lock<Memory>>,
+        memory: Arc<Lock<InMemoryLog>>,
         report: watch::Sender<StorageState>,
     ) -> Self {
         Self { host, wal, memory, report }
     }
 
     /// Works until the log is closed or fails; then its queue is closed, and every later change fails.
-    pub(super) async fn run(self, mut queue: mpsc::UnboundedReceiver<Write>) {
-        let mut waiting = Vec::new();
-        while self.gather(&mut queue, &mut waiting).await {
-            let result = self.write_all(&waiting).await;
-            answer(waiting.drain(..), &result);
+    pub(super) async fn run(self, mut queue: mpsc::UnboundedReceiver<QueuedWrite>) {
+        let mut pending = Vec::new();
+        while self.collect_batch(&mut queue, &mut pending).await {
+            let result = self.write_all(&pending).await;
+            notify_all(pending.drain(..), &result);
             if result.is_err() {
                 return;
             }
@@ -94,10 +94,14 @@ impl Writer {
     }
 
     /// Collects changes until they are due to be written. False when the log is closed and none is due.
-    async fn gather(&self, queue: &mut mpsc::UnboundedReceiver<Write>, waiting: &mut Vec<Write>) -> bool {
+    async fn collect_batch(
+        &self,
+        queue: &mut mpsc::UnboundedReceiver<QueuedWrite>,
+        pending: &mut Vec<QueuedWrite>,
+    ) -> bool {
         let mut due = None;
         loop {
-            let receiving = queue.recv_many(waiting, MAX_TOGETHER);
+            let receiving = queue.recv_many(pending, MAX_BATCH);
             let taken = match due {
                 None => receiving.await,
                 Some(due) => {
@@ -107,18 +111,21 @@ impl Writer {
             if taken == 0 {
                 return due.is_some();
             }
-            if !waiting.iter().all(|write| matches!(write.done, Done::Soon | Done::Whenever)) {
+            if !pending
+                .iter()
+                .all(|write| matches!(write.done, WriteCompletion::Delayed | WriteCompletion::Lazy))
+            {
                 return true;
             }
-            if waiting.iter().any(|write| matches!(write.done, Done::Soon)) {
+            if pending.iter().any(|write| matches!(write.done, WriteCompletion::Delayed)) {
                 due.get_or_insert_with(|| self.host.now() + LINGER);
             }
         }
     }
 
-    async fn write_all(&self, mut writes: &[Write]) -> Result<(), WalError> {
+    async fn write_all(&self, mut writes: &[QueuedWrite]) -> Result<(), WalError> {
         while !writes.is_empty() {
-            let (now, later) = writes.split_at(self.together(writes));
+            let (now, later) = writes.split_at(self.batch_len(writes));
             self.write(now).await.inspect_err(|error| self.fail(error))?;
             writes = later;
         }
@@ -126,7 +133,7 @@ impl Writer {
     }
 
     /// How many of the changes fit in one append; a purge ends it.
-    fn together(&self, writes: &[Write]) -> usize {
+    fn batch_len(&self, writes: &[QueuedWrite]) -> usize {
         let (mut count, mut bytes) = (0, 0);
         for write in writes {
             bytes += write.size();
@@ -141,11 +148,11 @@ impl Writer {
         count
     }
 
-    async fn write(&self, writes: &[Write]) -> Result<(), WalError> {
+    async fn write(&self, writes: &[QueuedWrite]) -> Result<(), WalError> {
         let last = loop {
             let records = writes.iter().map(|write| write.record.clone()).collect();
             match self.wal.append_all(records)?.await {
-                Err(WalError::Full) => self.wait_for_room().await,
+                Err(WalError::Full) => self.wait_for_space().await,
                 Ok(last) => break last,
                 Err(error) => return Err(error),
             }
@@ -154,28 +161,28 @@ impl Writer {
             tracing::info!("the disk under the Raft log has room again");
             self.report.send_replace(StorageState::Good);
         }
-        self.place(writes, last);
+        self.mark_durable(writes, last);
         match writes.iter().find_map(|write| write.purge) {
-            Some(purged) => self.forget(purged, last).await,
+            Some(purged) => self.purge_wal(purged, last).await,
             None => Ok(()),
         }
     }
 
-    async fn wait_for_room(&self) {
+    async fn wait_for_space(&self) {
         if *self.report.borrow() != StorageState::Full {
             tracing::error!("no space left for the Raft log; nothing is acknowledged until there is");
             self.report.send_replace(StorageState::Full);
         }
-        self.host.sleep(RETRY).await;
+        self.host.sleep(DISK_FULL_RETRY_DELAY).await;
     }
 
     /// Remembers where entries are.
-    fn place(&self, writes: &[Write], last: u64) {
+    fn mark_durable(&self, writes: &[QueuedWrite], last: u64) {
         let mut memory = self.memory.lock();
         let first = last + 1 - writes.len() as u64;
         for (write, place) in writes.iter().zip(first..) {
             if let Some(index) = write.index {
-                memory.placed(index, place);
+                memory.mark_durable(index, place);
             }
         }
     }
@@ -185,14 +192,14 @@ impl Writer {
     ///
     /// What memory holds may be ahead of what is written: of it only the vote is said again, for an early vote does no
     /// harm. An entry that is not written yet comes after `last`.
-    async fn forget(&self, purged: LogId, last: u64) -> Result<(), WalError> {
+    async fn purge_wal(&self, purged: LogId, last: u64) -> Result<(), WalError> {
         let (owner, vote, first) = {
             let memory = self.memory.lock();
-            (memory.owner(), memory.vote(), memory.first_place())
+            (memory.owner(), memory.vote(), memory.first_wal_seq())
         };
         let before = first.unwrap_or(last + 1);
-        let carry = [owner.map(Change::Owner), vote.map(Change::Vote), Some(Change::Purge(purged))];
-        let encoded: Result<Vec<_>, _> = carry.iter().flatten().map(Change::encode).collect();
+        let carry = [owner.map(LogChange::Owner), vote.map(LogChange::Vote), Some(LogChange::Purge(purged))];
+        let encoded: Result<Vec<_>, _> = carry.iter().flatten().map(LogChange::encode).collect();
         let records = encoded.map_err(|error| WalError::Failed(error.to_string()))?;
         match self.wal.purge_before(before, records)?.await {
             Ok(_) | Err(WalError::Full) => Ok(()),
@@ -206,14 +213,14 @@ impl Writer {
     }
 }
 
-fn answer(writes: impl Iterator<Item = Write>, result: &Result<(), WalError>) {
+fn notify_all(writes: impl Iterator<Item = QueuedWrite>, result: &Result<(), WalError>) {
     for write in writes {
         let result = result.clone().map_err(io::Error::other);
         match write.done {
             // Who asked may be gone.
-            Done::Change(done) => drop(done.send(result)),
-            Done::Append(done) => done.io_completed(result),
-            Done::WithNext | Done::Soon | Done::Whenever => {}
+            WriteCompletion::Change(done) => drop(done.send(result)),
+            WriteCompletion::Append(done) => done.io_completed(result),
+            WriteCompletion::WithNext | WriteCompletion::Delayed | WriteCompletion::Lazy => {}
         }
     }
 }

@@ -3,11 +3,11 @@
 use base::{Era, ServiceTier, WallMs};
 use serde::Serialize;
 use time::OffsetDateTime;
-use usage_store::{Dimension, Dimensions, Placed};
+use usage_store::{Dimension, Dimensions, PositionedReceipt};
 use wire::ledger::Charge;
 
 #[derive(Serialize)]
-struct Row<'a> {
+struct ClickHouseRow<'a> {
     day: String,
     at: u64,
     at_ms: u64,
@@ -54,7 +54,7 @@ struct Row<'a> {
 
 /// What a budget paid, within `charges`.
 #[derive(Serialize)]
-struct Paid {
+struct ChargeColumn {
     budget: String,
     user: String,
     window: u64,
@@ -67,13 +67,13 @@ pub(super) fn write(
     out: &mut Vec<u8>,
     era: Era,
     batch: &str,
-    placed: &Placed,
+    placed: &PositionedReceipt,
 ) -> Result<(), serde_json::Error> {
     let (receipt, usage) = (&placed.receipt, &placed.receipt.usage);
     let dimensions = Dimensions::of(receipt);
     let of = |dimension| dimensions.text(dimension);
-    let charges: Vec<Paid> = receipt.charges.iter().map(paid).collect();
-    let row = Row {
+    let charges: Vec<ChargeColumn> = receipt.charges.iter().map(charge_column).collect();
+    let row = ClickHouseRow {
         day: day(receipt.at),
         at: receipt.at.as_millis() / 1_000,
         at_ms: receipt.at.as_millis(),
@@ -122,9 +122,9 @@ pub(super) fn write(
     Ok(())
 }
 
-fn paid(charge: &Charge) -> Paid {
+fn charge_column(charge: &Charge) -> ChargeColumn {
     let user = charge.budget.user();
-    Paid {
+    ChargeColumn {
         budget: charge.budget.budget().to_string(),
         user: if user == 0 { String::new() } else { format!("{user:016x}") },
         window: charge.window.0,

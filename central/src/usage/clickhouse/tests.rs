@@ -10,14 +10,14 @@ use hyper::body::Incoming;
 use hyper::service::service_fn;
 use hyper_util::rt::TokioIo;
 use mesh::pki;
-use runtime::{Bound, ByteStream, Lock};
+use runtime::{AbortOnDrop, ByteStream, Lock};
 use rustls_pki_types::pem::PemObject as _;
 use rustls_pki_types::{CertificateDer, PrivateKeyDer};
 use serde_json::Value;
 use tokio::sync::Notify;
 use tokio_rustls::TlsAcceptor;
 
-use super::super::tests::{LOOPBACK, One, bill};
+use super::super::tests::{LOOPBACK, SingleNode, bill};
 use super::*;
 use bytes::Bytes;
 use http::{HeaderMap, Request, Response, StatusCode};
@@ -55,11 +55,11 @@ struct Server {
 }
 
 impl Server {
-    async fn start(host: &Host) -> (Self, SocketAddr, Bound<()>) {
+    async fn start(host: &Host) -> (Self, SocketAddr, AbortOnDrop<()>) {
         Self::start_behind(host, None).await
     }
 
-    async fn start_behind(host: &Host, tls: Option<TlsAcceptor>) -> (Self, SocketAddr, Bound<()>) {
+    async fn start_behind(host: &Host, tls: Option<TlsAcceptor>) -> (Self, SocketAddr, AbortOnDrop<()>) {
         let server = Self::default();
         let listener = host.listen(LOOPBACK).await.unwrap();
         let at = listener.local_addr().unwrap();
@@ -82,7 +82,7 @@ impl Server {
                 }));
             }
         });
-        (server, at, accepting.bound())
+        (server, at, accepting.abort_on_drop())
     }
 
     async fn answer(self, request: Request<Incoming>) -> Result<Response<Full<Bytes>>, std::io::Error> {
@@ -160,10 +160,10 @@ fn said(status: StatusCode, text: String) -> Response<Full<Bytes>> {
     Response::builder().status(status).body(Full::new(text.into())).unwrap()
 }
 
-async fn options(one: &One, at: SocketAddr) -> ClickHouse {
+async fn options(one: &SingleNode, at: SocketAddr) -> ClickHouseConfig {
     let password_file = one.dir.path().join("password");
     runtime::write_atomic(one.host.disk().as_ref(), &password_file, "canary-secret\n".into()).await.unwrap();
-    ClickHouse {
+    ClickHouseConfig {
         url: format!("http://{at}").parse().unwrap(),
         database: "default".to_owned(),
         table: "receipts".to_owned(),
@@ -175,12 +175,12 @@ async fn options(one: &One, at: SocketAddr) -> ClickHouse {
 }
 
 /// Steps until nothing waits; gives what failures said.
-async fn all(shipper: &mut Shipper) -> Vec<String> {
+async fn all(shipper: &mut ClickHouseExporter) -> Vec<String> {
     let mut failures = Vec::new();
     loop {
         match shipper.step().await {
-            Ok(Step::Nothing) => return failures,
-            Ok(Step::Taken { .. }) => {}
+            Ok(ExportStep::Idle) => return failures,
+            Ok(ExportStep::Exported { .. }) => {}
             Err(why) => failures.push(why.to_string()),
         }
     }
@@ -188,11 +188,11 @@ async fn all(shipper: &mut Shipper) -> Vec<String> {
 
 #[tokio::test]
 async fn each_receipt_is_there_once_whatever_becomes_of_inserts() {
-    let one = One::new().await;
+    let one = SingleNode::new().await;
     let (consensus, usage, _writing) = one.start().await;
     let (server, at, _accepting) = Server::start(&one.host).await;
     let sink = (options(&one, at).await, None);
-    let (mut shipper, told) = Shipper::new(&one.host, &consensus, &usage, sink);
+    let (mut shipper, told) = ClickHouseExporter::new(&one.host, &consensus, &usage, sink);
     let faults = [Fault::Dropped, Fault::Refused, Fault::Half, Fault::AnswerLost, Fault::Half];
     for (n, fault) in faults.into_iter().enumerate() {
         let edge = format!("edge-{n}").parse().unwrap();
@@ -214,12 +214,15 @@ async fn each_receipt_is_there_once_whatever_becomes_of_inserts() {
     let table = server.table.lock();
     // Of half a batch the half came twice; of a lost answer nothing did: it was looked for first.
     assert_eq!((table.rows.len(), table.inserts), (250 + 2 * 25, 5 + 4));
-    assert_eq!((&table.headers["x-clickhouse-user"], told.borrow().taken), (&"writer".parse().unwrap(), 250));
+    assert_eq!(
+        (&table.headers["x-clickhouse-user"], told.borrow().exported),
+        (&"writer".parse().unwrap(), 250)
+    );
 }
 
 #[tokio::test]
 async fn over_tls_a_server_of_the_named_authority_gets_receipts_and_no_other_hears_a_word() {
-    let one = One::new().await;
+    let one = SingleNode::new().await;
     let (consensus, usage, _writing) = one.start().await;
     bill(consensus.clone(), "edge".parse().unwrap(), 2, 10).await;
     let authority =
@@ -236,9 +239,9 @@ async fn over_tls_a_server_of_the_named_authority_gets_receipts_and_no_other_hea
         let tls = acceptor(&pki::issue_listener(&one.host, by, &[name.to_owned()], DAY).unwrap());
         let (server, at, _accepting) = Server::start_behind(&one.host, Some(tls)).await;
         let url = format!("https://{at}").parse().unwrap();
-        let sink = ClickHouse { url, authorities: Some(trusted.clone()), ..options(&one, at).await };
+        let sink = ClickHouseConfig { url, authorities: Some(trusted.clone()), ..options(&one, at).await };
         let sink = crate::node::sink(&one.host, Some(&sink)).await.unwrap().unwrap();
-        let (mut shipper, _told) = Shipper::new(&one.host, &consensus, &usage, sink);
+        let (mut shipper, _told) = ClickHouseExporter::new(&one.host, &consensus, &usage, sink);
         if let Some(refused) = refused {
             let why = shipper.step().await.map(drop).unwrap_err().to_string();
             assert!(why.contains(refused) && why.contains("`authorities`"), "{why}");
@@ -251,7 +254,7 @@ async fn over_tls_a_server_of_the_named_authority_gets_receipts_and_no_other_hea
 }
 
 /// The end of TLS of a server with this certificate.
-fn acceptor(issued: &pki::Issued) -> TlsAcceptor {
+fn acceptor(issued: &pki::IssuedCertificate) -> TlsAcceptor {
     let chain = vec![CertificateDer::from_pem_slice(issued.certificate.as_bytes()).unwrap()];
     let key = PrivateKeyDer::from_pem_slice(issued.key.as_bytes()).unwrap();
     let config =
@@ -265,14 +268,14 @@ fn acceptor(issued: &pki::Issued) -> TlsAcceptor {
 
 #[tokio::test]
 async fn the_next_leader_goes_on_with_the_same_batch() {
-    let one = One::new().await;
+    let one = SingleNode::new().await;
     let (consensus, usage, _writing) = one.start().await;
     let (server, at, _accepting) = Server::start(&one.host).await;
     let sink = (options(&one, at).await, None);
     for (n, fault) in [Fault::Silent, Fault::Dropped].into_iter().enumerate() {
         bill(consensus.clone(), format!("edge-{n}").parse().unwrap(), 3, 10).await;
         server.table.lock().faults.push_back(fault);
-        let (mut first, _told) = Shipper::new(&one.host, &consensus, &usage, sink.clone());
+        let (mut first, _told) = ClickHouseExporter::new(&one.host, &consensus, &usage, sink.clone());
         tokio::select! {
             biased;
             () = server.silent.notified() => {}
@@ -281,33 +284,41 @@ async fn the_next_leader_goes_on_with_the_same_batch() {
         drop(first);
         // What comes meanwhile is no part of the batch under way.
         bill(consensus.clone(), format!("late-{n}").parse().unwrap(), 1, 10).await;
-        let under_way = consensus.read(State::shipment);
-        let (mut second, _told) = Shipper::new(&one.host, &consensus, &usage, sink.clone());
-        assert!(matches!(second.step().await, Ok(Step::Taken { full: false })));
-        assert_eq!(consensus.read(State::shipment).after, under_way.upto);
+        let under_way = consensus.read(ReplicatedState::shipment);
+        let (mut second, _told) = ClickHouseExporter::new(&one.host, &consensus, &usage, sink.clone());
+        assert!(matches!(second.step().await, Ok(ExportStep::Exported { full: false })));
+        assert_eq!(consensus.read(ReplicatedState::shipment).after, under_way.upto);
         assert_eq!(server.once().len(), 40 * n + 30);
         assert_eq!(all(&mut second).await, [""; 0]);
     }
     assert_eq!((server.once().len(), server.table.lock().rows.len()), (80, 80));
     // One that still thinks that it leads does no harm.
     let stale = Shipment { after: 0, upto: 1 << 40 };
-    assert!(matches!(consensus.propose(Command::Ship(stale)).await, Ok(Reply::Refused(_))));
+    assert!(matches!(consensus.propose(Command::Ship(stale)).await, Ok(CommandReply::Refused(_))));
 }
 
 #[tokio::test]
 async fn what_was_forgotten_first_is_told_and_passed_over() {
-    let one = One::new().await;
+    let one = SingleNode::new().await;
     let (consensus, usage, _writing) = one.start().await;
     let (server, at, _accepting) = Server::start(&one.host).await;
-    let (mut shipper, told) = Shipper::new(&one.host, &consensus, &usage, (options(&one, at).await, None));
+    let (mut shipper, told) =
+        ClickHouseExporter::new(&one.host, &consensus, &usage, (options(&one, at).await, None));
     let forget = async || {
         let far = base::WallMs::from_millis(u64::MAX >> 1);
-        let keep =
-            usage_store::Keep { receipts_from: far, hours_from: base::WallMs::from_millis(0), held: None };
-        while usage.order(|done| crate::receipt_feed::Fed::Prune { keep, done }).await.unwrap() {}
+        let policy = usage_store::PrunePolicy {
+            receipts_from: far,
+            hours_from: base::WallMs::from_millis(0),
+            unexported: None,
+        };
+        while usage
+            .send_command(|done| crate::receipt_feed::WriterCommand::Prune { policy, done })
+            .await
+            .unwrap()
+        {}
     };
     bill(consensus.clone(), "early".parse().unwrap(), 2, 10).await;
-    usage.reach(None).await.unwrap();
+    usage.flush(None).await.unwrap();
     forget().await;
     bill(consensus.clone(), "first".parse().unwrap(), 2, 10).await;
     assert_eq!(all(&mut shipper).await, [""; 0]);
@@ -318,7 +329,7 @@ async fn what_was_forgotten_first_is_told_and_passed_over() {
     );
 
     bill(consensus.clone(), "lost".parse().unwrap(), 3, 10).await;
-    usage.reach(None).await.unwrap();
+    usage.flush(None).await.unwrap();
     forget().await;
     bill(consensus.clone(), "last".parse().unwrap(), 2, 10).await;
     assert_eq!(all(&mut shipper).await, [""; 0]);

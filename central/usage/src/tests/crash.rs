@@ -16,7 +16,7 @@ fn crashed(path: &std::path::Path, to: &std::path::Path) {
 fn a_crash_at_any_byte_of_the_last_transaction_leaves_all_of_it_or_nothing() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("usage.db");
-    let mut store = Store::open(&Place::File(path.clone())).unwrap();
+    let mut store = UsageStore::open(&StoreLocation::File(path.clone())).unwrap();
     store.append(span(0, 30), &batches(span(0, 30))).unwrap();
     let before = (Revision(30), all_totals(&store));
     let wal = dir.path().join("usage.db-wal");
@@ -30,7 +30,7 @@ fn a_crash_at_any_byte_of_the_last_transaction_leaves_all_of_it_or_nothing() {
         crashed(&path, &torn);
         let tail = dir.path().join(format!("torn-{cut}-wal"));
         std::fs::OpenOptions::new().write(true).open(tail).unwrap().set_len(cut).unwrap();
-        let mut store = Store::open(&Place::File(torn)).unwrap();
+        let mut store = UsageStore::open(&StoreLocation::File(torn)).unwrap();
         let found = (store.head(), all_totals(&store));
         assert_eq!(found, if cut == upto { after.clone() } else { before.clone() }, "cut at {cut}");
         store.append(span(20, 50), &batches(span(20, 50))).unwrap();
@@ -43,29 +43,29 @@ fn a_file_that_is_no_store_or_a_newer_builds_is_refused() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("usage.db");
     std::fs::write(&path, vec![7; 8_192]).unwrap();
-    let refused = Store::open(&Place::File(path)).unwrap_err();
-    assert!(matches!(refused, StoreError::Damaged(_)), "{refused}");
+    let refused = UsageStore::open(&StoreLocation::File(path)).unwrap_err();
+    assert!(matches!(refused, UsageStoreError::Damaged(_)), "{refused}");
 
     let path = dir.path().join("newer.db");
-    let store = Store::open(&Place::File(path.clone())).unwrap();
+    let store = UsageStore::open(&StoreLocation::File(path.clone())).unwrap();
     store.view().0.pragma_update(None, "user_version", 99).unwrap();
     drop(store);
-    let refused = Store::open(&Place::File(path)).unwrap_err();
-    assert_eq!(refused, StoreError::Newer { found: 99, known: 5 });
+    let refused = UsageStore::open(&StoreLocation::File(path)).unwrap_err();
+    assert_eq!(refused, UsageStoreError::Newer { found: 99, known: 5 });
 }
 
 #[test]
 fn without_room_nothing_is_written_and_later_all_is() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("usage.db");
-    let mut store = Store::open(&Place::File(path)).unwrap();
+    let mut store = UsageStore::open(&StoreLocation::File(path)).unwrap();
     let pages: i64 = store.view().0.query_row("PRAGMA page_count", (), |row| row.get(0)).unwrap();
-    let room = |store: &Store, pages: i64| {
+    let room = |store: &UsageStore, pages: i64| {
         store.view().0.pragma_update(None, "max_page_count", pages).unwrap();
     };
     room(&store, pages + 2);
     let all = span(0, 600);
-    assert_eq!(store.append(all, &batches(all)), Err(StoreError::Full));
+    assert_eq!(store.append(all, &batches(all)), Err(UsageStoreError::Full));
     assert_eq!((store.head(), all_totals(&store)), (Revision(0), Vec::new()));
     room(&store, 1 << 20);
     store.append(all, &batches(all)).unwrap();

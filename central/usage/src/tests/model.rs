@@ -10,7 +10,7 @@ use crate::dimensions::Dimensions;
 const ENTRIES: u64 = 60;
 
 #[derive(Clone, Debug)]
-enum Step {
+enum StoreOperation {
     /// The log feeds a store the entries behind its place in the log.
     Feed { store: usize, count: u64 },
     /// The log's place moves on, as behind a snapshot: the store never sees what lies between.
@@ -27,32 +27,32 @@ enum Step {
     Prune { store: usize, before: u64 },
 }
 
-fn step() -> impl Strategy<Value = Step> {
+fn step() -> impl Strategy<Value = StoreOperation> {
     let store = || 0usize..2;
     prop_oneof![
-        6 => (store(), 0u64..9).prop_map(|(store, count)| Step::Feed { store, count }),
-        1 => (store(), 1u64..6).prop_map(|(store, count)| Step::Skip { store, count }),
-        2 => (store(), 1u64..12).prop_map(|(store, count)| Step::Rewind { store, count }),
-        1 => store().prop_map(|store| Step::Reopen { store }),
-        1 => store().prop_map(|store| Step::Lose { store }),
-        3 => (store(), 1usize..4).prop_map(|(store, pages)| Step::Fetch { store, pages }),
-        2 => (store(), 0u64..ENTRIES).prop_map(|(store, before)| Step::Prune { store, before }),
+        6 => (store(), 0u64..9).prop_map(|(store, count)| StoreOperation::Feed { store, count }),
+        1 => (store(), 1u64..6).prop_map(|(store, count)| StoreOperation::Skip { store, count }),
+        2 => (store(), 1u64..12).prop_map(|(store, count)| StoreOperation::Rewind { store, count }),
+        1 => store().prop_map(|store| StoreOperation::Reopen { store }),
+        1 => store().prop_map(|store| StoreOperation::Lose { store }),
+        3 => (store(), 1usize..4).prop_map(|(store, pages)| StoreOperation::Fetch { store, pages }),
+        2 => (store(), 0u64..ENTRIES).prop_map(|(store, before)| StoreOperation::Prune { store, before }),
     ]
 }
 
 /// A store, where the log stands with it, and what it must hold.
-struct Node {
+struct ModelNode {
     path: std::path::PathBuf,
-    store: Store,
+    store: UsageStore,
     log: u64,
     /// Entries whose receipts count here, and whether they are still there one by one.
     counted: BTreeMap<u64, bool>,
     head: u64,
 }
 
-impl Node {
+impl ModelNode {
     fn new(path: std::path::PathBuf) -> Self {
-        let store = Store::open(&Place::File(path.clone())).unwrap();
+        let store = UsageStore::open(&StoreLocation::File(path.clone())).unwrap();
         Self { path, store, log: 0, counted: BTreeMap::new(), head: 0 }
     }
 
@@ -69,25 +69,25 @@ impl Node {
 
     /// Another process opens the file; the connection that dies with the first is dropped.
     fn reopen(&mut self) {
-        self.store = Store::open(&Place::Memory).unwrap();
-        self.store = Store::open(&Place::File(self.path.clone())).unwrap();
+        self.store = UsageStore::open(&StoreLocation::Memory).unwrap();
+        self.store = UsageStore::open(&StoreLocation::File(self.path.clone())).unwrap();
     }
 
     fn lose(&mut self) {
-        self.store = Store::open(&Place::Memory).unwrap();
+        self.store = UsageStore::open(&StoreLocation::Memory).unwrap();
         for end in ["", "-wal", "-shm"] {
             let mut path = self.path.clone().into_os_string();
             path.push(end);
             drop(std::fs::remove_file(path));
         }
-        self.store = Store::open(&Place::File(self.path.clone())).unwrap();
+        self.store = UsageStore::open(&StoreLocation::File(self.path.clone())).unwrap();
         self.counted.clear();
         self.head = 0;
     }
 
     fn prune(&mut self, before: u64) {
         let (receipts_from, earlier) = (batch(before).taken, self.store.pruned().0);
-        let keep = Keep { receipts_from, hours_from: WallMs::from_millis(0), held: None };
+        let keep = PrunePolicy { receipts_from, hours_from: WallMs::from_millis(0), unexported: None };
         while self.store.prune(&keep).unwrap() {}
         let pruned = self.store.pruned().0;
         let may_go = |entry: u64| entry < before || batch(entry).receipts.is_empty();
@@ -104,7 +104,7 @@ impl Node {
         assert_eq!(missing, expected);
         assert_eq!(self.store.head().0, self.head);
         assert_eq!(all_totals(&self.store), expected_totals(self.counted.keys().copied()));
-        let listing = Listing { filter: Filter::default(), after: None, limit: 10_000 };
+        let listing = ReceiptQuery { filter: UsageFilter::default(), after: None, limit: 10_000 };
         let mut there: Vec<_> = self.store.view().list(&listing).unwrap().receipts;
         there.sort_by_key(|(_edge, receipt)| receipt.request);
         let whole = self.counted.iter().filter(|(_entry, whole)| **whole);
@@ -114,35 +114,35 @@ impl Node {
     }
 }
 
-fn fetch(node: &mut Node, other: &Node, pages: usize) {
+fn fetch(node: &mut ModelNode, other: &ModelNode, pages: usize) {
     let mut after = None;
     for _page in 0..pages {
         let Some(gap) = node.store.missing().first().copied() else { return };
         let page = match other.store.view().export(gap, after) {
             Ok(page) => page,
-            Err(StoreError::Lacks(_)) => return,
+            Err(UsageStoreError::Missing(_)) => return,
             Err(other) => panic!("{other}"),
         };
         after = node.store.import(&page).unwrap();
         match &page {
-            Page::Receipts { span, .. } => {
+            BackfillPage::Receipts { span, .. } => {
                 for entry in span.after.0 + 1..=span.upto.0 {
                     node.counted.entry(entry).or_insert(true);
                 }
             }
-            Page::Hours { pruned, next: None, .. } => {
+            BackfillPage::Hours { pruned, next: None, .. } => {
                 for entry in 1..=pruned.0 {
                     node.counted.insert(entry, false);
                 }
                 node.head = node.head.max(pruned.0);
             }
-            Page::Hours { .. } => {}
+            BackfillPage::Hours { .. } => {}
         }
     }
 }
 
-fn expected_totals(entries: impl Iterator<Item = u64>) -> Vec<Group> {
-    let mut groups: BTreeMap<Vec<String>, Total> = BTreeMap::new();
+fn expected_totals(entries: impl Iterator<Item = u64>) -> Vec<GroupTotal> {
+    let mut groups: BTreeMap<Vec<String>, ReceiptTotal> = BTreeMap::new();
     for entry in entries {
         for (_edge, receipt) in batch(entry).receipts.iter() {
             let dims = Dimensions::of(receipt);
@@ -153,10 +153,10 @@ fn expected_totals(entries: impl Iterator<Item = u64>) -> Vec<Group> {
                 other => dims.text(*other).to_owned(),
             };
             let values = Dimension::ALL.iter().map(value).collect();
-            groups.entry(values).or_default().add(&Total::of(receipt));
+            groups.entry(values).or_default().add(&ReceiptTotal::of(receipt));
         }
     }
-    groups.into_iter().map(|(values, total)| Group { values, total }).collect()
+    groups.into_iter().map(|(values, total)| GroupTotal { values, total }).collect()
 }
 
 proptest! {
@@ -167,26 +167,26 @@ proptest! {
         steps in proptest::collection::vec(step(), 1..40)
     ) {
         let dir = tempfile::tempdir().unwrap();
-        let mut nodes = [Node::new(dir.path().join("a")), Node::new(dir.path().join("b"))];
+        let mut nodes = [ModelNode::new(dir.path().join("a")), ModelNode::new(dir.path().join("b"))];
         for step in steps {
             match step {
-                Step::Feed { store, count } => nodes[store].feed(count),
-                Step::Skip { store, count } => {
+                StoreOperation::Feed { store, count } => nodes[store].feed(count),
+                StoreOperation::Skip { store, count } => {
                     nodes[store].log = (nodes[store].log + count).min(ENTRIES);
                     nodes[store].feed(0);
                     nodes[store].head = nodes[store].head.max(nodes[store].log);
                 }
-                Step::Rewind { store, count } => nodes[store].log = nodes[store].log.saturating_sub(count),
-                Step::Reopen { store } => nodes[store].reopen(),
-                Step::Lose { store } => nodes[store].lose(),
-                Step::Fetch { store, pages } => {
+                StoreOperation::Rewind { store, count } => nodes[store].log = nodes[store].log.saturating_sub(count),
+                StoreOperation::Reopen { store } => nodes[store].reopen(),
+                StoreOperation::Lose { store } => nodes[store].lose(),
+                StoreOperation::Fetch { store, pages } => {
                     let [one, two] = &mut nodes;
                     let (node, other) = if store == 0 { (one, two) } else { (two, one) };
                     fetch(node, other, pages);
                 }
-                Step::Prune { store, before } => nodes[store].prune(before),
+                StoreOperation::Prune { store, before } => nodes[store].prune(before),
             }
-            nodes.iter().for_each(Node::check);
+            nodes.iter().for_each(ModelNode::check);
         }
     }
 }

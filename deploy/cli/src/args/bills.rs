@@ -5,17 +5,17 @@ use std::path::PathBuf;
 use base::Name;
 use clap::{Args, Subcommand};
 
-use super::{Format, Report};
+use super::{OutputFormat, ReportArgs};
 use crate::bills::Tolerance;
 
 #[derive(Debug, Subcommand)]
-pub(crate) enum Bills {
+pub(crate) enum BillsCommand {
     /// Compare a provider's bill with what was counted, line by line; exit with 6 when some line does not agree
-    Check(BillsCheck),
+    Check(BillsCheckArgs),
 }
 
 #[derive(Debug, Args)]
-pub(crate) struct BillsCheck {
+pub(crate) struct BillsCheckArgs {
     /// The bill, as comma-separated values with a heading: day or hour, model, key, requests, `input_tokens`,
     /// `uncached_input_tokens`, `cached_tokens`, `output_tokens`, cost in dollars
     pub(crate) file: PathBuf,
@@ -42,14 +42,14 @@ pub(crate) struct BillsCheck {
     pub(crate) model: Vec<String>,
     /// How to write the result
     #[arg(long, value_enum, default_value_t)]
-    pub(crate) format: Format,
+    pub(crate) format: OutputFormat,
     #[command(flatten)]
-    pub(crate) report: Report,
+    pub(crate) report: ReportArgs,
 }
 
-impl BillsCheck {
+impl BillsCheckArgs {
     /// As asked for by `--format` or `--json`.
-    pub(crate) const fn format(&self) -> Format {
-        if self.report.json { Format::Json } else { self.format }
+    pub(crate) const fn format(&self) -> OutputFormat {
+        if self.report.json { OutputFormat::Json } else { self.format }
     }
 }

@@ -3,22 +3,22 @@
 use base::Name;
 use clap::{Args, Subcommand};
 
-use super::{Reach, Report};
+use super::{AdminArgs, ReportArgs};
 
 #[derive(Debug, Subcommand)]
-pub(crate) enum Ledger {
+pub(crate) enum LedgerCommand {
     /// Check that every budget's grants, returns and receipts balance
-    Check(Report),
+    Check(ReportArgs),
     /// List what operators decided about credit: who, when, why, how much
-    Decisions(Report),
+    Decisions(ReportArgs),
     /// List the crashes of edges that were charged, and their cost
-    Crashes(Report),
+    Crashes(ReportArgs),
     /// Refund one crash to all the budgets that it charged
-    Refund(RefundCrash),
+    Refund(RefundCrashArgs),
 }
 
 #[derive(Debug, Args)]
-pub(crate) struct RefundCrash {
+pub(crate) struct RefundCrashArgs {
     /// The edge that crashed
     pub(crate) edge: Name,
     /// The incarnation that crashed, as `portolan ledger crashes` shows
@@ -31,5 +31,5 @@ pub(crate) struct RefundCrash {
     #[arg(long)]
     pub(crate) id: Option<String>,
     #[command(flatten)]
-    pub(crate) reach: Reach,
+    pub(crate) reach: AdminArgs,
 }

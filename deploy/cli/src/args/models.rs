@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use clap::Subcommand;
 
 #[derive(Debug, Subcommand)]
-pub(crate) enum Models {
+pub(crate) enum ModelsCommand {
     /// Print what each `preset` stands for
     Presets,
     /// Hold mappings against recorded requests and answers; exit with 6 when a fixture fails

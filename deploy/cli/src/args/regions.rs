@@ -6,16 +6,16 @@ use base::{ModelName, Name};
 use clap::{Args, Subcommand};
 use wire::regions::SiteName;
 
-use super::Report;
+use super::ReportArgs;
 
 #[derive(Debug, Subcommand)]
-pub(crate) enum Command {
+pub(crate) enum RegionsCommand {
     /// Show regions: health, round trips, load, and what each model has to spare should one be lost
-    Regions(Report),
+    Regions(ReportArgs),
     /// Move new calls away from a region over 30 seconds, until the order expires
-    Drain(Order),
+    Drain(EvacuateArgs),
     /// Move new calls away from a region at once, until the order expires
-    Shift(Order),
+    Shift(EvacuateArgs),
     /// Keep calls from a model in a region, or from one replica, until it is returned
     Latch {
         /// A region, or provider:NAME
@@ -27,7 +27,7 @@ pub(crate) enum Command {
         #[arg(long)]
         replica: Option<Name>,
         #[command(flatten)]
-        report: Report,
+        report: ReportArgs,
     },
     /// End a region's drain, shift, latches and flap guard; its calls come back over a minute
     Return {
@@ -37,15 +37,15 @@ pub(crate) enum Command {
         #[arg(long)]
         model: Option<ModelName>,
         #[command(flatten)]
-        report: Report,
+        report: ReportArgs,
     },
     /// Where replicas of models run
     #[command(subcommand)]
-    Placement(Placement),
+    Placement(PlacementCommand),
 }
 
 #[derive(Debug, Args)]
-pub(crate) struct Order {
+pub(crate) struct EvacuateArgs {
     /// A region, or provider:NAME
     pub(crate) region: SiteName,
     /// For how long, such as 90s, 30m or 2h; 72h at most
@@ -55,15 +55,15 @@ pub(crate) struct Order {
     #[arg(long)]
     pub(crate) force: bool,
     #[command(flatten)]
-    pub(crate) report: Report,
+    pub(crate) report: ReportArgs,
 }
 
 #[derive(Debug, Subcommand)]
-pub(crate) enum Placement {
+pub(crate) enum PlacementCommand {
     /// Show each region's GPUs and replicas, and how far a rollout is
-    Status(Report),
+    Status(ReportArgs),
     /// Show which replicas would start and stop, what that gains, and what it costs
-    Plan(Report),
+    Plan(ReportArgs),
     /// Carry a placement out, and wait for it
     Apply {
         /// What `placement plan --json` wrote; without, a new one is made
@@ -73,14 +73,14 @@ pub(crate) enum Placement {
         #[arg(long)]
         no_wait: bool,
         #[command(flatten)]
-        report: Report,
+        report: ReportArgs,
     },
     /// Let central place by itself, ahead of the demand that it has learned
     Auto {
         #[arg(value_parser = ["on", "off"], default_value = "on")]
         state: String,
         #[command(flatten)]
-        report: Report,
+        report: ReportArgs,
     },
 }
 

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use settings::Fault;
+use settings::SettingError;
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
 
@@ -19,14 +19,14 @@ const DAY_S: i64 = 24 * HOUR_S;
 
 /// The parts of time that a bill has lines of, in UTC.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Grain {
+pub(crate) enum Granularity {
     /// Hours.
     Hour,
     /// Days.
     Day,
 }
 
-impl Grain {
+impl Granularity {
     /// As the usage API calls it.
     pub(crate) const fn as_str(self) -> &'static str {
         match self {
@@ -46,7 +46,7 @@ impl Grain {
     ///
     /// # Errors
     /// What is wrong, and the mend.
-    pub(crate) fn read(self, text: &str) -> Result<i64, String> {
+    pub(crate) fn parse(self, text: &str) -> Result<i64, String> {
         const EXPECTED: &str =
             "is no time; write a day such as 2026-01-31 or an hour such as 2026-01-31T13:00:00Z";
         let whole = if text.contains('T') { text.to_owned() } else { format!("{text}T00:00:00Z") };
@@ -59,7 +59,7 @@ impl Grain {
     }
 
     /// The start of one, as [`Self::read`] reads it.
-    pub(crate) fn text(self, number: i64) -> String {
+    pub(crate) fn format(self, number: i64) -> String {
         let start = OffsetDateTime::from_unix_timestamp(number.saturating_mul(self.seconds())).ok();
         let text = start.and_then(|start| start.format(&Rfc3339).ok()).unwrap_or_else(|| number.to_string());
         match self {
@@ -71,7 +71,7 @@ impl Grain {
 
 /// What a bill counts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Figure {
+pub(crate) enum Quantity {
     /// Calls.
     Requests,
     /// Input tokens, cached ones included.
@@ -86,7 +86,7 @@ pub(crate) enum Figure {
     Cost,
 }
 
-impl Figure {
+impl Quantity {
     const ALL: [Self; 6] =
         [Self::Requests, Self::Input, Self::Uncached, Self::Cached, Self::Output, Self::Cost];
 
@@ -105,25 +105,25 @@ impl Figure {
 
 /// A figure of a bill.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Value {
+pub(crate) struct BilledAmount {
     /// How much, in the figure's unit.
     pub(crate) amount: u64,
     /// How far the true amount may be from it: costs are written with few digits.
-    pub(crate) slack: u64,
+    pub(crate) rounding_error: u64,
 }
 
-impl Value {
+impl BilledAmount {
     pub(super) fn add(&mut self, more: Self) {
         self.amount = self.amount.saturating_add(more.amount);
-        self.slack = self.slack.saturating_add(more.slack);
+        self.rounding_error = self.rounding_error.saturating_add(more.rounding_error);
     }
 }
 
 /// What a line is about.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct Subject {
+pub(crate) struct LineKey {
     /// The day or hour, counted from 1970.
-    pub(crate) at: i64,
+    pub(crate) period: i64,
     /// The model.
     pub(crate) model: String,
     /// The provider's key, where the bill tells it.
@@ -132,29 +132,29 @@ pub(crate) struct Subject {
 
 /// What a bill says of one subject.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Billed {
+pub(crate) struct BilledLine {
     /// The file's lines that say it.
     pub(crate) lines: Vec<u32>,
     /// What it says; what it leaves empty is not here.
-    pub(crate) figures: BTreeMap<Figure, Value>,
+    pub(crate) quantities: BTreeMap<Quantity, BilledAmount>,
 }
 
 /// A bill.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Bill {
     /// What its lines are of.
-    pub(crate) grain: Grain,
+    pub(crate) granularity: Granularity,
     /// Whether it tells keys.
-    pub(crate) keyed: bool,
+    pub(crate) has_keys: bool,
     /// What it counts.
-    pub(crate) figures: Vec<Figure>,
+    pub(crate) quantities: Vec<Quantity>,
     /// Its lines.
-    pub(crate) lines: BTreeMap<Subject, Billed>,
+    pub(crate) lines: BTreeMap<LineKey, BilledLine>,
 }
 
 /// What the heading of the file calls our columns, and which of its columns are passed over.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Columns {
+pub(crate) struct ColumnMapping {
     /// Our names by the file's.
     pub(crate) renamed: BTreeMap<String, String>,
     /// Passed over.
@@ -166,7 +166,7 @@ enum Column {
     Time,
     Model,
     Key,
-    Figure(Figure),
+    Quantity(Quantity),
 }
 
 impl Bill {
@@ -174,127 +174,129 @@ impl Bill {
     ///
     /// # Errors
     /// Every mistake, the first twenty of them.
-    pub(crate) fn read(file: &str, text: &str, columns: &Columns) -> Result<Self, Vec<Fault>> {
-        let mut reading = Reading { file, found: Vec::new(), decimals: 0 };
+    pub(crate) fn parse(file: &str, text: &str, columns: &ColumnMapping) -> Result<Self, Vec<SettingError>> {
+        let mut state = ParseState { file, faults: Vec::new(), decimals: 0 };
         let rows = match sheet::rows(text) {
             Ok(rows) => rows,
             Err(broken) => {
-                reading.add((broken.line, broken.column), "", broken.what);
-                return Err(reading.found);
+                state.add((broken.line, broken.column), "", broken.what);
+                return Err(state.faults);
             }
         };
         let Some((heading, rows)) = rows.split_first() else {
-            reading.add((1, 1), "", "is empty; the first line names the columns");
-            return Err(reading.found);
+            state.add((1, 1), "", "is empty; the first line names the columns");
+            return Err(state.faults);
         };
-        let Some(heading) = Heading::read(heading, columns, &mut reading) else { return Err(reading.found) };
+        let Some(heading) = HeaderRow::read(heading, columns, &mut state) else { return Err(state.faults) };
         if rows.len() > MAX_LINES {
-            reading.add((1, 1), "", format!("has more than {MAX_LINES} lines; split it"));
-            return Err(reading.found);
+            state.add((1, 1), "", format!("has more than {MAX_LINES} lines; split it"));
+            return Err(state.faults);
         }
-        let bill = heading.lines(rows, &mut reading);
-        if reading.found.is_empty() { Ok(bill) } else { Err(reading.found) }
+        let bill = heading.lines(rows, &mut state);
+        if state.faults.is_empty() { Ok(bill) } else { Err(state.faults) }
     }
 }
 
 /// What the first line says.
-struct Heading {
-    grain: Grain,
+struct HeaderRow {
+    granularity: Granularity,
     /// `None`: passed over.
     columns: Vec<(String, Option<Column>)>,
 }
 
-impl Heading {
-    fn read(cells: &[Cell], given: &Columns, reading: &mut Reading<'_>) -> Option<Self> {
-        let (mut columns, mut seen, mut grain) = (Vec::new(), BTreeSet::new(), None);
+impl HeaderRow {
+    fn read(cells: &[Cell], given: &ColumnMapping, state: &mut ParseState<'_>) -> Option<Self> {
+        let (mut columns, mut seen, mut granularity) = (Vec::new(), BTreeSet::new(), None);
         for cell in cells {
             if given.ignored.contains(&cell.text) {
                 columns.push((cell.text.clone(), None));
                 continue;
             }
             let name = given.renamed.get(&cell.text).unwrap_or(&cell.text);
-            let figure = Figure::ALL.into_iter().find(|figure| figure.as_str() == name);
+            let quantity = Quantity::ALL.into_iter().find(|quantity| quantity.as_str() == name);
             let column = match name.as_str() {
                 "day" | "hour" => {
-                    grain = Some(if name == "day" { Grain::Day } else { Grain::Hour });
+                    granularity = Some(if name == "day" { Granularity::Day } else { Granularity::Hour });
                     Some(Column::Time)
                 }
                 "model" => Some(Column::Model),
                 "key" => Some(Column::Key),
-                _other => figure.map(Column::Figure),
+                _other => quantity.map(Column::Quantity),
             };
             match column {
                 None => {
-                    let figures: Vec<_> = Figure::ALL.iter().map(|figure| figure.as_str()).collect();
+                    let quantities: Vec<_> = Quantity::ALL.iter().map(|quantity| quantity.as_str()).collect();
                     let what = format!(
                         "no such column; there are day or hour, model, key, {}; say what it is with --column NAME={}, or --ignore {}",
-                        figures.join(", "),
+                        quantities.join(", "),
                         cell.text,
                         cell.text
                     );
-                    reading.of(cell, &cell.text, what);
+                    state.add_at_cell(cell, &cell.text, what);
                 }
-                Some(column) if !seen.insert(column) => reading.of(cell, name, "stands here twice"),
+                Some(column) if !seen.insert(column) => state.add_at_cell(cell, name, "stands here twice"),
                 Some(_first) => {}
             }
             columns.push((name.clone(), column));
         }
         for (column, what) in [(Column::Time, "day, or hour,"), (Column::Model, "model")] {
             if !seen.contains(&column) {
-                reading.add((1, 1), "", format!("a column {what} is required"));
+                state.add((1, 1), "", format!("a column {what} is required"));
             }
         }
-        if !seen.iter().any(|column| matches!(column, Column::Figure(_))) {
-            reading.add((1, 1), "", "no column counts anything: requests, tokens or cost");
+        if !seen.iter().any(|column| matches!(column, Column::Quantity(_))) {
+            state.add((1, 1), "", "no column counts anything: requests, tokens or cost");
         }
-        grain.filter(|_| reading.found.is_empty()).map(|grain| Self { grain, columns })
+        granularity.filter(|_| state.faults.is_empty()).map(|granularity| Self { granularity, columns })
     }
 
-    fn lines(&self, rows: &[Vec<Cell>], reading: &mut Reading<'_>) -> Bill {
-        let mut figures: Vec<Figure> = self
+    fn lines(&self, rows: &[Vec<Cell>], state: &mut ParseState<'_>) -> Bill {
+        let mut quantities: Vec<Quantity> = self
             .columns
             .iter()
             .filter_map(|(_name, column)| match column {
-                Some(Column::Figure(figure)) => Some(*figure),
+                Some(Column::Quantity(quantity)) => Some(*quantity),
                 Some(Column::Time | Column::Model | Column::Key) | None => None,
             })
             .collect();
-        figures.sort_unstable();
-        let keyed = self.columns.iter().any(|(_name, column)| *column == Some(Column::Key));
-        let mut bill = Bill { grain: self.grain, keyed, figures, lines: BTreeMap::new() };
+        quantities.sort_unstable();
+        let has_keys = self.columns.iter().any(|(_name, column)| *column == Some(Column::Key));
+        let mut bill = Bill { granularity: self.granularity, has_keys, quantities, lines: BTreeMap::new() };
         for row in rows {
             let Some(first) = row.first() else { continue };
             if row.len() != self.columns.len() {
                 let what = format!("has {} cells, but the heading has {}", row.len(), self.columns.len());
-                reading.of(first, "", what);
+                state.add_at_cell(first, "", what);
                 continue;
             }
-            let Some((subject, billed)) = self.line(row, keyed, reading) else { continue };
+            let Some((subject, billed)) = self.line(row, has_keys, state) else { continue };
             if let Some(earlier) = bill.lines.get(&subject).and_then(|billed| billed.lines.first()) {
                 let what = format!(
                     "says the same time, model and key as line {earlier}; sum them up, or leave one out"
                 );
-                reading.of(first, "", what);
+                state.add_at_cell(first, "", what);
                 continue;
             }
             bill.lines.insert(subject, billed);
         }
-        let slack = slack(reading.decimals);
-        for cost in bill.lines.values_mut().filter_map(|billed| billed.figures.get_mut(&Figure::Cost)) {
-            cost.slack = slack;
+        let slack = slack(state.decimals);
+        for cost in bill.lines.values_mut().filter_map(|billed| billed.quantities.get_mut(&Quantity::Cost)) {
+            cost.rounding_error = slack;
         }
         bill
     }
 
-    fn line(&self, row: &[Cell], keyed: bool, reading: &mut Reading<'_>) -> Option<(Subject, Billed)> {
-        let before = reading.found.len();
-        let mut subject = Subject { at: 0, model: String::new(), key: keyed.then(String::new) };
-        let mut billed =
-            Billed { lines: row.first().map(|cell| cell.line).into_iter().collect(), ..Billed::default() };
+    fn line(&self, row: &[Cell], keyed: bool, state: &mut ParseState<'_>) -> Option<(LineKey, BilledLine)> {
+        let before = state.faults.len();
+        let mut subject = LineKey { period: 0, model: String::new(), key: keyed.then(String::new) };
+        let mut billed = BilledLine {
+            lines: row.first().map(|cell| cell.line).into_iter().collect(),
+            ..BilledLine::default()
+        };
         for ((name, column), cell) in self.columns.iter().zip(row) {
             let read = match column {
                 None => Ok(()),
-                Some(Column::Time) => self.grain.read(&cell.text).map(|at| subject.at = at),
+                Some(Column::Time) => self.granularity.parse(&cell.text).map(|at| subject.period = at),
                 Some(Column::Model) if cell.text.is_empty() => Err("is empty".to_owned()),
                 Some(Column::Model) => {
                     subject.model.clone_from(&cell.text);
@@ -304,45 +306,45 @@ impl Heading {
                     subject.key = Some(cell.text.clone());
                     Ok(())
                 }
-                Some(Column::Figure(_)) if cell.text.is_empty() => Ok(()),
-                Some(Column::Figure(figure)) => {
-                    let amount = match figure {
-                        Figure::Cost => dollars(&cell.text).map(|(amount, decimals)| {
-                            reading.decimals = reading.decimals.max(decimals);
+                Some(Column::Quantity(_)) if cell.text.is_empty() => Ok(()),
+                Some(Column::Quantity(quantity)) => {
+                    let amount = match quantity {
+                        Quantity::Cost => parse_dollars(&cell.text).map(|(amount, decimals)| {
+                            state.decimals = state.decimals.max(decimals);
                             amount
                         }),
-                        _count => count(&cell.text),
+                        _count => parse_count(&cell.text),
                     };
                     amount.map(|amount| {
-                        billed.figures.insert(*figure, Value { amount, slack: 0 });
+                        billed.quantities.insert(*quantity, BilledAmount { amount, rounding_error: 0 });
                     })
                 }
             };
             if let Err(what) = read {
-                reading.of(cell, name, what);
+                state.add_at_cell(cell, name, what);
             }
         }
-        (reading.found.len() == before).then_some((subject, billed))
+        (state.faults.len() == before).then_some((subject, billed))
     }
 }
 
 /// A count of calls or tokens.
-fn count(text: &str) -> Result<u64, String> {
+fn parse_count(text: &str) -> Result<u64, String> {
     let amount = text.bytes().all(|byte| byte.is_ascii_digit()).then(|| text.parse().ok()).flatten();
     amount.ok_or_else(|| format!("{text:?} is not a whole number; write digits only"))
 }
 
 /// An amount of dollars in nano-dollars, what is smaller rounded, and its decimals.
-fn dollars(text: &str) -> Result<(u64, usize), String> {
-    let wrong = || format!("{text:?} is not an amount of dollars; write digits such as 12 or 0.15");
+fn parse_dollars(text: &str) -> Result<(u64, usize), String> {
+    let invalid = || format!("{text:?} is not an amount of dollars; write digits such as 12 or 0.15");
     let digits = |part: &str| !part.is_empty() && part.bytes().all(|byte| byte.is_ascii_digit());
     let (whole, fraction) = text.split_once('.').unwrap_or((text, "0"));
     if !digits(whole) || !digits(fraction) {
-        return Err(wrong());
+        return Err(invalid());
     }
     let kept: String = fraction.chars().chain(std::iter::repeat('0')).take(DECIMALS).collect();
-    let whole: u128 = whole.parse().map_err(|_large| wrong())?;
-    let nano: u128 = kept.parse().map_err(|_large| wrong())?;
+    let whole: u128 = whole.parse().map_err(|_large| invalid())?;
+    let nano: u128 = kept.parse().map_err(|_large| invalid())?;
     let up = u128::from(fraction.as_bytes().get(DECIMALS).is_some_and(|digit| *digit >= b'5'));
     let total = whole.saturating_mul(1_000_000_000).saturating_add(nano).saturating_add(up);
     let largest = |_large| format!("{text} exceeds the largest amount, $18446744073.70");
@@ -357,23 +359,23 @@ fn slack(decimals: usize) -> u64 {
 }
 
 /// What is found in a file besides its lines.
-struct Reading<'a> {
+struct ParseState<'a> {
     file: &'a str,
     /// Mistakes.
-    found: Vec<Fault>,
+    faults: Vec<SettingError>,
     /// Most decimals of a cost.
     decimals: usize,
 }
 
-impl Reading<'_> {
-    fn of(&mut self, cell: &Cell, field: &str, what: impl Into<String>) {
+impl ParseState<'_> {
+    fn add_at_cell(&mut self, cell: &Cell, field: &str, what: impl Into<String>) {
         self.add((cell.line, cell.column), field, what);
     }
 
     fn add(&mut self, (line, column): (u32, u32), field: &str, what: impl Into<String>) {
-        if self.found.len() < MAX_FAULTS {
+        if self.faults.len() < MAX_FAULTS {
             let (file, field) = (self.file.to_owned(), field.to_owned());
-            self.found.push(Fault { file, line, column, field, what: what.into() });
+            self.faults.push(SettingError { file, line, column, field, what: what.into() });
         }
     }
 }

@@ -4,9 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::str::FromStr;
 
 use serde::Serialize;
-use usage_store::Total;
+use usage_store::ReceiptTotal;
 
-use super::bill::{Bill, Billed, Figure, Subject, Value};
+use super::bill::{Bill, BilledAmount, BilledLine, LineKey, Quantity};
 
 /// Millionths in one percent.
 const PERCENT: u64 = 10_000;
@@ -21,24 +21,25 @@ impl FromStr for Tolerance {
 
     /// Reads percent, such as `0.5`.
     fn from_str(text: &str) -> Result<Self, String> {
-        let wrong = || "must be percent between 0 and 100 with at most four decimals, such as 0.5".to_owned();
+        let invalid =
+            || "must be percent between 0 and 100 with at most four decimals, such as 0.5".to_owned();
         let (whole, fraction) = text.split_once('.').unwrap_or((text, "0"));
         let digits = |part: &str| !part.is_empty() && part.bytes().all(|byte| byte.is_ascii_digit());
         if !digits(whole) || !digits(fraction) || fraction.len() > 4 {
-            return Err(wrong());
+            return Err(invalid());
         }
-        let millionths = format!("{whole}{fraction:0<4}").parse().map_err(|_large| wrong())?;
-        if millionths > 100 * PERCENT { Err(wrong()) } else { Ok(Self(millionths)) }
+        let millionths = format!("{whole}{fraction:0<4}").parse().map_err(|_large| invalid())?;
+        if millionths > 100 * PERCENT { Err(invalid()) } else { Ok(Self(millionths)) }
     }
 }
 
 /// What was counted of one subject.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Counted(pub(crate) Total);
+pub(crate) struct RecordedUsage(pub(crate) ReceiptTotal);
 
-impl Counted {
-    pub(crate) fn add(&mut self, more: &Total) {
-        let Total { calls, attempts, estimated, input, cached_input, output, cost } = more;
+impl RecordedUsage {
+    pub(crate) fn add(&mut self, more: &ReceiptTotal) {
+        let ReceiptTotal { calls, attempts, estimated, input, cached_input, output, cost } = more;
         let sum = &mut self.0;
         sum.calls = sum.calls.saturating_add(*calls);
         sum.attempts = sum.attempts.saturating_add(*attempts);
@@ -50,14 +51,14 @@ impl Counted {
     }
 
     /// How much of a figure.
-    pub(crate) const fn of(&self, figure: Figure) -> u64 {
-        match figure {
-            Figure::Requests => self.0.calls,
-            Figure::Input => self.0.input,
-            Figure::Uncached => self.0.input.saturating_sub(self.0.cached_input),
-            Figure::Cached => self.0.cached_input,
-            Figure::Output => self.0.output,
-            Figure::Cost => self.0.cost,
+    pub(crate) const fn amount(&self, quantity: Quantity) -> u64 {
+        match quantity {
+            Quantity::Requests => self.0.calls,
+            Quantity::Input => self.0.input,
+            Quantity::Uncached => self.0.input.saturating_sub(self.0.cached_input),
+            Quantity::Cached => self.0.cached_input,
+            Quantity::Output => self.0.output,
+            Quantity::Cost => self.0.cost,
         }
     }
 }
@@ -65,7 +66,7 @@ impl Counted {
 /// What came of a line.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "snake_case")]
-pub(crate) enum State {
+pub(crate) enum MatchState {
     /// Every figure that the bill tells agrees.
     Agrees,
     /// Some figure does not.
@@ -76,7 +77,7 @@ pub(crate) enum State {
     NotOurs,
 }
 
-impl State {
+impl MatchState {
     pub(crate) const ALL: [Self; 4] = [Self::Agrees, Self::Differs, Self::NotBilled, Self::NotOurs];
 
     /// For people.
@@ -92,7 +93,7 @@ impl State {
 
 /// A figure of a bill, and ours.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Difference {
+pub(crate) struct AmountComparison {
     /// What the bill says.
     pub(crate) billed: u64,
     /// What was counted.
@@ -101,16 +102,16 @@ pub(crate) struct Difference {
     pub(crate) agrees: bool,
 }
 
-impl Difference {
+impl AmountComparison {
     /// How much more the bill says.
-    pub(crate) fn more(&self) -> i128 {
+    pub(crate) fn excess(&self) -> i128 {
         i128::from(self.billed) - i128::from(self.counted)
     }
 
     /// The same in percent of what was counted, with two decimals, cut off; `None` where nothing was.
     pub(crate) fn percent(&self) -> Option<String> {
-        let hundredths = (self.more() * 10_000).checked_div(i128::from(self.counted))?;
-        let sign = if self.more() < 0 { '-' } else { '+' };
+        let hundredths = (self.excess() * 10_000).checked_div(i128::from(self.counted))?;
+        let sign = if self.excess() < 0 { '-' } else { '+' };
         let size = hundredths.unsigned_abs();
         Some(format!("{sign}{}.{:02}", size / 100, size % 100))
     }
@@ -118,13 +119,13 @@ impl Difference {
 
 /// One subject of a bill, or of what was counted.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Line {
-    pub(crate) subject: Subject,
-    pub(crate) state: State,
+pub(crate) struct ComparedLine {
+    pub(crate) subject: LineKey,
+    pub(crate) state: MatchState,
     /// The file's lines; none when it is not billed.
     pub(crate) lines: Vec<u32>,
     /// Of the figures that the bill tells.
-    pub(crate) figures: BTreeMap<Figure, Difference>,
+    pub(crate) quantities: BTreeMap<Quantity, AmountComparison>,
     /// Calls of ours whose tokens are a bound because the provider reported none.
     pub(crate) estimated: u64,
 }
@@ -132,46 +133,57 @@ pub(crate) struct Line {
 /// Compares a bill with what was counted of the same times.
 pub(crate) fn reconcile(
     bill: &Bill,
-    counted: &BTreeMap<Subject, Counted>,
+    counted: &BTreeMap<LineKey, RecordedUsage>,
     tolerance: Tolerance,
-) -> Vec<Line> {
-    let subjects: BTreeSet<&Subject> = bill.lines.keys().chain(counted.keys()).collect();
-    let line = |subject: &Subject| line(bill, subject, counted.get(subject), tolerance);
+) -> Vec<ComparedLine> {
+    let subjects: BTreeSet<&LineKey> = bill.lines.keys().chain(counted.keys()).collect();
+    let line = |subject: &LineKey| line(bill, subject, counted.get(subject), tolerance);
     subjects.into_iter().filter_map(line).collect()
 }
 
 /// `None`: nothing was counted that the bill would tell.
-fn line(bill: &Bill, subject: &Subject, counted: Option<&Counted>, tolerance: Tolerance) -> Option<Line> {
-    let ours = counted.copied().unwrap_or_default();
+fn line(
+    bill: &Bill,
+    subject: &LineKey,
+    counted: Option<&RecordedUsage>,
+    tolerance: Tolerance,
+) -> Option<ComparedLine> {
+    let recorded = counted.copied().unwrap_or_default();
     let billed = bill.lines.get(subject);
-    let figure = |figure: &Figure| {
-        let told = match billed {
-            Some(Billed { figures, .. }) => *figures.get(figure)?,
-            None => Value::default(),
+    let quantity = |quantity: &Quantity| {
+        let listed = match billed {
+            Some(BilledLine { quantities, .. }) => *quantities.get(quantity)?,
+            None => BilledAmount::default(),
         };
-        Some((*figure, compared(told, *figure, &ours, tolerance)))
+        Some((*quantity, compare_amount(listed, *quantity, &recorded, tolerance)))
     };
-    let figures: BTreeMap<Figure, Difference> = bill.figures.iter().filter_map(figure).collect();
-    let nothing = |of: fn(&Difference) -> u64| figures.values().all(|figure| of(figure) == 0);
+    let quantities: BTreeMap<Quantity, AmountComparison> =
+        bill.quantities.iter().filter_map(quantity).collect();
+    let nothing = |of: fn(&AmountComparison) -> u64| quantities.values().all(|quantity| of(quantity) == 0);
     let state = match billed {
-        None if nothing(|figure| figure.counted) => return None,
-        None => State::NotBilled,
-        Some(_) if counted.is_none() && !nothing(|figure| figure.billed) => State::NotOurs,
-        Some(_) if figures.values().all(|figure| figure.agrees) => State::Agrees,
-        Some(_) => State::Differs,
+        None if nothing(|quantity| quantity.counted) => return None,
+        None => MatchState::NotBilled,
+        Some(_) if counted.is_none() && !nothing(|quantity| quantity.billed) => MatchState::NotOurs,
+        Some(_) if quantities.values().all(|quantity| quantity.agrees) => MatchState::Agrees,
+        Some(_) => MatchState::Differs,
     };
     let lines = billed.map(|billed| billed.lines.clone()).unwrap_or_default();
-    Some(Line { subject: subject.clone(), state, lines, figures, estimated: ours.0.estimated })
+    Some(ComparedLine { subject: subject.clone(), state, lines, quantities, estimated: recorded.0.estimated })
 }
 
 /// Costs of ours are rounded up to a nano-dollar, each call's by itself.
-fn compared(told: Value, figure: Figure, ours: &Counted, Tolerance(tolerance): Tolerance) -> Difference {
-    let counted = ours.of(figure);
-    let slack = match figure {
-        Figure::Cost => told.slack.saturating_add(ours.0.calls),
-        Figure::Requests | Figure::Input | Figure::Uncached | Figure::Cached | Figure::Output => 0,
+fn compare_amount(
+    billed: BilledAmount,
+    quantity: Quantity,
+    recorded: &RecordedUsage,
+    Tolerance(tolerance): Tolerance,
+) -> AmountComparison {
+    let counted = recorded.amount(quantity);
+    let slack = match quantity {
+        Quantity::Cost => billed.rounding_error.saturating_add(recorded.0.calls),
+        Quantity::Requests | Quantity::Input | Quantity::Uncached | Quantity::Cached | Quantity::Output => 0,
     };
-    let apart = told.amount.abs_diff(counted);
-    let tolerated = u128::from(apart) * WHOLE <= u128::from(tolerance) * u128::from(counted);
-    Difference { billed: told.amount, counted, agrees: apart <= slack || tolerated }
+    let difference = billed.amount.abs_diff(counted);
+    let tolerated = u128::from(difference) * WHOLE <= u128::from(tolerance) * u128::from(counted);
+    AmountComparison { billed: billed.amount, counted, agrees: difference <= slack || tolerated }
 }

@@ -1,27 +1,27 @@
 //! `portolan budgets`: what is left of each budget, and corrections.
 
 use base::{Amount, Name, Unit, WindowId};
-use central::api::{BudgetAccount, Budgets, Correction, Decided};
+use central::api::{BudgetAccount, BudgetsResponse, CorrectionRequest, DecisionResponse};
 use settings::decimal;
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
 
-use super::decisions::told;
+use super::decisions::print_decision;
 use super::status::{amount, window};
-use crate::args::Correct;
-use crate::client::Admin;
-use crate::failure::{Exit, Failure, Outcome};
+use crate::args::CorrectArgs;
+use crate::client::AdminClient;
+use crate::failure::{CliError, CliResult, ExitReason};
 use crate::out;
 use crate::out::utc;
 
-pub(super) async fn show(admin: &Admin, only: Option<&Name>, as_json: bool) -> Outcome {
-    let mut budgets: Budgets = admin.get("/v1/budgets").await?;
+pub(super) async fn show(admin: &AdminClient, only: Option<&Name>, as_json: bool) -> CliResult {
+    let mut budgets: BudgetsResponse = admin.get("/v1/budgets").await?;
     budgets.budgets.retain(|row| only.is_none_or(|name| row.budget == *name));
     if let Some(name) = only.filter(|_| budgets.budgets.is_empty()) {
         return Err(no_budget(name));
     }
     if as_json {
-        return super::json(&budgets);
+        return super::print_json(&budgets);
     }
     let heading =
         ["budget", "pays for", "window", "limit", "spent", "at edges", "remaining", "debt", "held by"];
@@ -55,52 +55,50 @@ fn cells(row: &BudgetAccount) -> Vec<String> {
     ]
 }
 
-pub(super) async fn correct(admin: &Admin, asked: &Correct) -> Outcome {
-    let budgets: Budgets = admin.get("/v1/budgets").await?;
-    let known = budgets.budgets.iter().find(|row| row.budget == asked.budget);
-    let unit = known.map(|row| row.unit).ok_or_else(|| no_budget(&asked.budget))?;
-    let of = |text: &Option<String>| text.as_deref().map(|text| quantity(unit, text)).transpose();
-    let correction = Correction {
-        reason: asked.reason.clone(),
-        user: asked.user.clone(),
-        window: asked.window.as_deref().map(start).transpose()?,
-        charge: of(&asked.charge)?,
-        credit: of(&asked.credit)?,
-        id: asked.id.clone(),
+pub(super) async fn correct(admin: &AdminClient, options: &CorrectArgs) -> CliResult {
+    let budgets: BudgetsResponse = admin.get("/v1/budgets").await?;
+    let known = budgets.budgets.iter().find(|row| row.budget == options.budget);
+    let unit = known.map(|row| row.unit).ok_or_else(|| no_budget(&options.budget))?;
+    let of = |text: &Option<String>| text.as_deref().map(|text| parse_amount(unit, text)).transpose();
+    let correction = CorrectionRequest {
+        reason: options.reason.clone(),
+        user: options.user.clone(),
+        window: options.window.as_deref().map(parse_window).transpose()?,
+        charge: of(&options.charge)?,
+        credit: of(&options.credit)?,
+        id: options.id.clone(),
     };
-    let path = format!("/v1/budgets/{}/corrections", asked.budget);
-    let decided: Decided = admin.post(&path, &correction).await?;
-    told(&decided);
+    let path = format!("/v1/budgets/{}/corrections", options.budget);
+    let decided: DecisionResponse = admin.post(&path, &correction).await?;
+    print_decision(&decided);
     Ok(())
 }
 
-fn no_budget(name: &Name) -> Failure {
-    Failure::new(Exit::Refused, format!("no budget {name}")).mend("`portolan budgets` lists them")
+fn no_budget(name: &Name) -> CliError {
+    CliError::new(ExitReason::Refused, format!("no budget {name}")).hint("`portolan budgets` lists them")
 }
 
-fn usage(what: impl std::fmt::Display) -> Failure {
-    Failure::new(Exit::Usage, what)
+fn usage_error(message: impl std::fmt::Display) -> CliError {
+    CliError::new(ExitReason::Usage, message)
 }
 
 /// An amount in the budget's unit; money in dollars.
-fn quantity(unit: Unit, text: &str) -> Result<Amount, Failure> {
+fn parse_amount(unit: Unit, text: &str) -> Result<Amount, CliError> {
     match unit {
-        Unit::NanoUsd => decimal::dollars(text).map(|money| Amount(money.0)).map_err(usage),
+        Unit::NanoUsd => decimal::dollars(text).map(|money| Amount(money.0)).map_err(usage_error),
         Unit::Tokens | Unit::InputTokens | Unit::OutputTokens | Unit::Requests => {
-            text.parse().map(Amount).map_err(|_bad| usage(format!("{text:?} is no whole number")))
+            text.parse().map(Amount).map_err(|_bad| usage_error(format!("{text:?} is no whole number")))
         }
     }
 }
 
 /// A window by its start: as JSON tells it, or as an instant.
-fn start(text: &str) -> Result<WindowId, Failure> {
+fn parse_window(text: &str) -> Result<WindowId, CliError> {
     let instant = || {
         let at = OffsetDateTime::parse(text, &Rfc3339).ok()?;
         u64::try_from(at.unix_timestamp()).ok()?.checked_mul(1_000)
     };
-    text.parse()
-        .ok()
-        .or_else(instant)
-        .map(WindowId)
-        .ok_or_else(|| usage(format!("{text:?} is no window; write its start, such as 2026-01-31T00:00:00Z")))
+    text.parse().ok().or_else(instant).map(WindowId).ok_or_else(|| {
+        usage_error(format!("{text:?} is no window; write its start, such as 2026-01-31T00:00:00Z"))
+    })
 }

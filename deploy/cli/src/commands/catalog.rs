@@ -4,82 +4,94 @@ use std::io::Read as _;
 use std::path::Path;
 
 use base::{Epoch, Name};
-use central::api::{Catalog, Changed, EpochRow, Files, Level, Planned, Rollback};
-use central_core::yaml::Source;
+use central::api::{
+    ApplyRequest, CatalogResponse, ChangeResponse, EpochRow, LevelRequest, PlanResponse, RollbackRequest,
+};
+use central_core::yaml::SourceFile;
 use serde_json::{Value, json};
 
 use crate::args;
-use crate::client::Admin;
-use crate::failure::{Exit, Failure, Outcome};
+use crate::client::AdminClient;
+use crate::failure::{CliError, CliResult, ExitReason};
 use crate::out::utc;
 use crate::{files, out};
 
-pub(super) async fn plan(admin: &Admin, given: &args::Files) -> Outcome {
-    let planned: Planned = admin.post("/v1/plan", &request(given, "", None)?).await?;
+pub(super) async fn plan(admin: &AdminClient, options: &args::FileArgs) -> CliResult {
+    let planned: PlanResponse = admin.post("/v1/plan", &request(options, "", None)?).await?;
     let text = planned.text.trim_end();
     if planned.faults.is_empty() {
         out::line(text);
         return Ok(());
     }
     let faults: Vec<_> = planned.faults.iter().map(|fault| format!("\n  {fault}")).collect();
-    let failure = Failure::new(Exit::Invalid, format!("this cannot be applied:{}", faults.concat()));
+    let failure = CliError::new(ExitReason::Invalid, format!("this cannot be applied:{}", faults.concat()));
     if text.is_empty() {
         return Err(failure);
     }
     // What is wrong comes first; what would change without it may be long.
-    out::remark(&failure);
+    out::stderr_line(&failure);
     out::line(text);
-    Err(failure.told())
+    Err(failure.reported())
 }
 
-pub(super) async fn apply(admin: &Admin, given: &args::Files, note: &str, base: Option<u64>) -> Outcome {
-    let changed: Changed = admin.post("/v1/apply", &request(given, note, base)?).await?;
-    say(&changed);
+pub(super) async fn apply(
+    admin: &AdminClient,
+    options: &args::FileArgs,
+    note: &str,
+    base: Option<u64>,
+) -> CliResult {
+    let changed: ChangeResponse = admin.post("/v1/apply", &request(options, note, base)?).await?;
+    print_change(&changed);
     Ok(())
 }
 
 /// Applies a text that is not an operator's file; a configuration that says so already is left alone.
-pub(crate) async fn apply_text(admin: &Admin, name: &str, text: &str) -> Outcome {
-    let source = Source { name: name.to_owned(), text: text.to_owned() };
-    let request = Files { files: vec![source], prune: false, note: "demo".to_owned(), base: None };
-    admin.post("/v1/apply", &request).await.map(|_changed: Changed| ())
+pub(crate) async fn apply_text(admin: &AdminClient, name: &str, text: &str) -> CliResult {
+    let source = SourceFile { name: name.to_owned(), text: text.to_owned() };
+    let request = ApplyRequest { files: vec![source], prune: false, note: "demo".to_owned(), base: None };
+    admin.post("/v1/apply", &request).await.map(|_changed: ChangeResponse| ())
 }
 
-pub(super) async fn get(admin: &Admin, kind: Option<&str>, name: Option<&str>, as_json: bool) -> Outcome {
-    let mut catalog = admin.get::<Catalog>("/v1/catalog").await?.catalog;
+pub(super) async fn get(
+    admin: &AdminClient,
+    kind: Option<&str>,
+    name: Option<&str>,
+    as_json: bool,
+) -> CliResult {
+    let mut catalog = admin.get::<CatalogResponse>("/v1/catalog").await?.catalog;
     if let Some(kind) = kind {
         catalog = select(&catalog, kind, name)?;
     }
     if as_json {
-        return super::json(&catalog);
+        return super::print_json(&catalog);
     }
-    let text = serde_saphyr::to_string(&catalog).map_err(Failure::failed)?;
+    let text = serde_saphyr::to_string(&catalog).map_err(CliError::local)?;
     out::raw(&text);
     Ok(())
 }
 
 /// One kind of object, or one object, in the form of a file.
-fn select(catalog: &Value, kind: &str, name: Option<&str>) -> Result<Value, Failure> {
+fn select(catalog: &Value, kind: &str, name: Option<&str>) -> Result<Value, CliError> {
     let kind = if kind.ends_with('s') { kind.to_owned() } else { format!("{kind}s") };
     let kinds = ["tenants", "apps", "keys", "providers", "models", "groups", "routes", "budgets"];
     if !kinds.contains(&kind.as_str()) {
-        let what = format!("there is no kind of object called {kind:?}; known are {}", kinds.join(", "));
-        return Err(Failure::new(Exit::Invalid, what));
+        let message = format!("there is no kind of object called {kind:?}; known are {}", kinds.join(", "));
+        return Err(CliError::new(ExitReason::Invalid, message));
     }
     let all = catalog.get(&kind).and_then(Value::as_array).cloned().unwrap_or_default();
     let Some(name) = name else { return Ok(json!({ kind: all })) };
     let found: Vec<_> =
         all.into_iter().filter(|object| object.get("name").and_then(Value::as_str) == Some(name)).collect();
     if found.is_empty() {
-        return Err(Failure::new(Exit::Refused, format!("none of the {kind} is called {name}")));
+        return Err(CliError::new(ExitReason::Refused, format!("none of the {kind} is called {name}")));
     }
     Ok(json!({ kind: found }))
 }
 
-pub(super) async fn epochs(admin: &Admin, as_json: bool) -> Outcome {
+pub(super) async fn epochs(admin: &AdminClient, as_json: bool) -> CliResult {
     let rows: Vec<EpochRow> = admin.get("/v1/epochs").await?;
     if as_json {
-        return super::json(&rows);
+        return super::print_json(&rows);
     }
     let mut table = out::Table::new(&["epoch", "at", "changes", "by", "note"]);
     for row in rows {
@@ -90,48 +102,48 @@ pub(super) async fn epochs(admin: &Admin, as_json: bool) -> Outcome {
     Ok(())
 }
 
-pub(super) async fn rollback(admin: &Admin, epoch: u64) -> Outcome {
-    let changed: Changed = admin.post("/v1/rollback", &Rollback { to: Epoch(epoch) }).await?;
-    say(&changed);
+pub(super) async fn rollback(admin: &AdminClient, epoch: u64) -> CliResult {
+    let changed: ChangeResponse = admin.post("/v1/rollback", &RollbackRequest { to: Epoch(epoch) }).await?;
+    print_change(&changed);
     Ok(())
 }
 
 /// Revokes a key. Central makes the change anew when another comes in between.
-pub(super) async fn revoke(admin: &Admin, name: &Name) -> Outcome {
-    let changed: Changed = admin.post(&format!("/v1/keys/{name}/revoke"), &()).await?;
-    say(&changed);
+pub(super) async fn revoke(admin: &AdminClient, name: &Name) -> CliResult {
+    let changed: ChangeResponse = admin.post(&format!("/v1/keys/{name}/revoke"), &()).await?;
+    print_change(&changed);
     Ok(())
 }
 
 /// Raises the level of messages and log entries.
-pub(super) async fn raise_level(admin: &Admin, to: u16) -> Outcome {
-    let changed: Changed = admin.post("/v1/level", &Level { to }).await?;
+pub(super) async fn raise_level(admin: &AdminClient, to: u16) -> CliResult {
+    let changed: ChangeResponse = admin.post("/v1/level", &LevelRequest { to }).await?;
     out::line(changed.text);
     Ok(())
 }
 
-fn request(given: &args::Files, note: &str, base: Option<u64>) -> Result<Files, Failure> {
-    let read: Vec<_> = given.files.iter().map(|path| source(path)).collect();
-    let missing: Vec<_> = read.iter().filter_map(|read| Some(read.as_ref().err()?.what())).collect();
+fn request(options: &args::FileArgs, note: &str, base: Option<u64>) -> Result<ApplyRequest, CliError> {
+    let read: Vec<_> = options.files.iter().map(|path| source(path)).collect();
+    let missing: Vec<_> = read.iter().filter_map(|read| Some(read.as_ref().err()?.message())).collect();
     if missing.len() > 1 {
-        return Err(Failure::failed(missing.join("\n  ")));
+        return Err(CliError::local(missing.join("\n  ")));
     }
     let files = read.into_iter().collect::<Result<_, _>>()?;
-    Ok(Files { files, prune: given.prune, note: note.to_owned(), base: base.map(Epoch) })
+    Ok(ApplyRequest { files, prune: options.prune, note: note.to_owned(), base: base.map(Epoch) })
 }
 
-fn source(path: &Path) -> Result<Source, Failure> {
+fn source(path: &Path) -> Result<SourceFile, CliError> {
     if path != Path::new("-") {
-        return Ok(Source { name: path.display().to_string(), text: files::read(path)? });
+        return Ok(SourceFile { name: path.display().to_string(), text: files::read(path)? });
     }
     let mut text = String::new();
     std::io::stdin()
         .read_to_string(&mut text)
-        .map_err(|error| Failure::failed(format!("cannot read standard input: {error}")))?;
-    Ok(Source { name: "standard input".to_owned(), text })
+        .map_err(|error| CliError::local(format!("cannot read standard input: {error}")))?;
+    Ok(SourceFile { name: "standard input".to_owned(), text })
 }
 
-fn say(changed: &Changed) {
+fn print_change(changed: &ChangeResponse) {
     let text = changed.text.trim_end();
     if !text.is_empty() {
         out::line(text);

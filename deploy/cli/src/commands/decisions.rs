@@ -1,29 +1,32 @@
 //! `portolan leases lost` and `portolan ledger crashes`, `refund` and `decisions`: what operators decide about credit.
 
 use base::{Incarnation, Name, Unit};
-use central::api::{Action, CrashRefund, Crashes, Decided, DecidedRow, Decisions, Lost};
+use central::api::{
+    CrashRefundRequest, CrashesResponse, DecisionAction, DecisionResponse, DecisionRow, DecisionsResponse,
+    LostEdgeRequest,
+};
 
 use super::status::{amount, window};
-use crate::args::RefundCrash;
-use crate::client::Admin;
-use crate::failure::Outcome;
+use crate::args::RefundCrashArgs;
+use crate::client::AdminClient;
+use crate::failure::CliResult;
 use crate::out;
 use crate::out::utc;
 
-pub(super) async fn lost(admin: &Admin, edge: &Name, asked: &Lost) -> Outcome {
-    let decided: Decided = admin.post(&format!("/v1/edges/{edge}/lost"), asked).await?;
-    told(&decided);
+pub(super) async fn lost(admin: &AdminClient, edge: &Name, request: &LostEdgeRequest) -> CliResult {
+    let decided: DecisionResponse = admin.post(&format!("/v1/edges/{edge}/lost"), request).await?;
+    print_decision(&decided);
     Ok(())
 }
 
-pub(super) fn asked(reason: &str, refund: bool, life: Option<u32>, id: Option<String>) -> Lost {
-    Lost { reason: reason.to_owned(), refund, life: life.map(Incarnation), id }
+pub(super) fn request(reason: &str, refund: bool, life: Option<u32>, id: Option<String>) -> LostEdgeRequest {
+    LostEdgeRequest { reason: reason.to_owned(), refund, life: life.map(Incarnation), id }
 }
 
-pub(super) async fn crashes(admin: &Admin, as_json: bool) -> Outcome {
-    let listed: Crashes = admin.get("/v1/crashes").await?;
+pub(super) async fn crashes(admin: &AdminClient, as_json: bool) -> CliResult {
+    let listed: CrashesResponse = admin.get("/v1/crashes").await?;
     if as_json {
-        return super::json(&listed);
+        return super::print_json(&listed);
     }
     let mut table = out::Table::new(&["when", "edge", "life", "receipts", "cost", "refunded"]);
     for crash in &listed.crashes {
@@ -44,25 +47,25 @@ pub(super) async fn crashes(admin: &Admin, as_json: bool) -> Outcome {
     Ok(())
 }
 
-pub(super) async fn refund(admin: &Admin, asked: &RefundCrash) -> Outcome {
-    let refund = CrashRefund { reason: asked.reason.clone(), id: asked.id.clone() };
-    let path = format!("/v1/edges/{}/crashes/{}/refund", asked.edge, asked.life);
-    told(&admin.post(&path, &refund).await?);
+pub(super) async fn refund(admin: &AdminClient, request: &RefundCrashArgs) -> CliResult {
+    let refund = CrashRefundRequest { reason: request.reason.clone(), id: request.id.clone() };
+    let path = format!("/v1/edges/{}/crashes/{}/refund", request.edge, request.life);
+    print_decision(&admin.post(&path, &refund).await?);
     Ok(())
 }
 
-pub(super) async fn list(admin: &Admin, as_json: bool) -> Outcome {
-    let decisions: Decisions = admin.get("/v1/decisions").await?;
+pub(super) async fn list(admin: &AdminClient, as_json: bool) -> CliResult {
+    let decisions: DecisionsResponse = admin.get("/v1/decisions").await?;
     if as_json {
-        return super::json(&decisions);
+        return super::print_json(&decisions);
     }
     let mut table = out::Table::new(&["when", "by", "what", "budget", "window", "amount", "why", "id"]);
     for decided in &decisions.decisions {
-        let what = what(decided);
+        let what = action_label(decided);
         let start = [utc(decided.at.as_millis()), decided.by.clone(), what];
         let end = [decided.reason.clone(), decided.id.clone()];
         let nothing = ["nothing", "", ""].map(str::to_owned);
-        let rows: Vec<_> = decided.rows.iter().map(account).collect();
+        let rows: Vec<_> = decided.rows.iter().map(account_cells).collect();
         let rows = if rows.is_empty() { vec![nothing] } else { rows };
         for row in rows {
             table.row([start.as_slice(), &row, &end].concat());
@@ -77,29 +80,29 @@ pub(super) async fn list(admin: &Admin, as_json: bool) -> Outcome {
 }
 
 /// Tells what a decision came to.
-pub(super) fn told(decided: &Decided) {
-    out::line(format_args!("{} (decision {})", what(decided), decided.id));
+pub(super) fn print_decision(decided: &DecisionResponse) {
+    out::line(format_args!("{} (decision {})", action_label(decided), decided.id));
     if decided.rows.is_empty() {
         out::line("no account changed");
     }
     for row in &decided.rows {
-        let [budget, window, amount] = account(row);
+        let [budget, window, amount] = account_cells(row);
         out::line(format_args!("  {amount} of {budget}, {window}"));
     }
 }
 
-fn what(decided: &Decided) -> String {
+fn action_label(decided: &DecisionResponse) -> String {
     let edge = decided.edge.as_ref().map(Name::as_str).unwrap_or_default();
     match decided.action {
-        Action::WriteOff => format!("{edge} is lost: written off"),
-        Action::Refund => format!("{edge} is lost: refunded"),
-        Action::RefundCrash => format!("crash of {edge}: refunded"),
-        Action::Charge => "charged".to_owned(),
-        Action::Credit => "credited".to_owned(),
+        DecisionAction::WriteOff => format!("{edge} is lost: written off"),
+        DecisionAction::Refund => format!("{edge} is lost: refunded"),
+        DecisionAction::RefundCrash => format!("crash of {edge}: refunded"),
+        DecisionAction::Charge => "charged".to_owned(),
+        DecisionAction::Credit => "credited".to_owned(),
     }
 }
 
-fn account(row: &DecidedRow) -> [String; 3] {
-    let whose = row.user.as_ref().map(|user| format!(", user {user}")).unwrap_or_default();
-    [format!("{}{whose}", row.budget), window(row.window), amount(row.unit, row.amount.0.into())]
+fn account_cells(row: &DecisionRow) -> [String; 3] {
+    let user_suffix = row.user.as_ref().map(|user| format!(", user {user}")).unwrap_or_default();
+    [format!("{}{user_suffix}", row.budget), window(row.window), amount(row.unit, row.amount.0.into())]
 }

@@ -1,23 +1,23 @@
 //! `portolan leases`: which edge holds how much of which budget.
 
 use base::Amount;
-use central::api::{LeaseRow, Leases};
+use central::api::{LeaseRow, LeasesResponse};
 
 use super::status::{amount, window};
 use crate::args;
-use crate::client::Admin;
-use crate::failure::Outcome;
+use crate::client::AdminClient;
+use crate::failure::CliResult;
 use crate::out;
 
-pub(super) async fn leases(admin: &Admin, asked: &args::Leases) -> Outcome {
-    let mut leases: Leases = admin.get("/v1/leases").await?;
+pub(super) async fn leases(admin: &AdminClient, options: &args::Leases) -> CliResult {
+    let mut leases: LeasesResponse = admin.get("/v1/leases").await?;
     leases.rows.retain(|row| {
-        asked.budget.as_ref().is_none_or(|name| row.budget.as_str() == name)
-            && asked.edge.as_ref().is_none_or(|name| row.edge.as_str() == name)
-            && (asked.all || row.unspent > Amount::ZERO || row.waiting > Amount::ZERO)
+        options.budget.as_ref().is_none_or(|name| row.budget.as_str() == name)
+            && options.edge.as_ref().is_none_or(|name| row.edge.as_str() == name)
+            && (options.all || row.unspent > Amount::ZERO || row.waiting > Amount::ZERO)
     });
-    if asked.report.json {
-        return super::json(&leases);
+    if options.report.json {
+        return super::print_json(&leases);
     }
     let heading = [
         "budget",
@@ -60,11 +60,11 @@ fn cells(row: &LeaseRow) -> Vec<String> {
         of(row.unspent),
         of(row.want),
         of(row.waiting),
-        standing(row).to_owned(),
+        lease_state(row).to_owned(),
     ]
 }
 
-const fn standing(row: &LeaseRow) -> &'static str {
+const fn lease_state(row: &LeaseRow) -> &'static str {
     match (row.lives, row.lost, row.refunded.0 > 0) {
         (true, _, _) => "",
         (false, true, false) => "lost, written off",

@@ -1,30 +1,31 @@
 //! `portolan ledger check`: for each budget and window, what was granted and not returned against where it went.
 
 use base::{Amount, Unit};
-use central::api::{Ledger, LedgerRow};
+use central::api::{LedgerResponse, LedgerRow};
 use serde_json::{Value, json};
 
 use super::status::{amount, window};
-use crate::client::Admin;
-use crate::failure::{Exit, Failure, Outcome};
+use crate::client::AdminClient;
+use crate::failure::{CliError, CliResult, ExitReason};
 use crate::out;
 
-pub(super) async fn check(admin: &Admin, as_json: bool) -> Outcome {
-    let ledger: Ledger = admin.get("/v1/ledger").await?;
+pub(super) async fn check(admin: &AdminClient, as_json: bool) -> CliResult {
+    let ledger: LedgerResponse = admin.get("/v1/ledger").await?;
     if as_json {
         let rows: Vec<_> = ledger.rows.iter().map(row).collect();
-        super::json(&json!({ "balanced": ledger.balanced, "rows": rows }))?;
+        super::print_json(&json!({ "balanced": ledger.balanced, "rows": rows }))?;
     } else {
         show(&ledger);
     }
     if ledger.balanced {
         return Ok(());
     }
-    let what = "the ledger does not balance: granted − returned ≠ receipts + crash charges + settling + at edges + written off";
-    Err(Failure::new(Exit::Unsound, what).mend("keep the logs of every central node and report it"))
+    let message = "the ledger does not balance: granted − returned ≠ receipts + crash charges + settling + at edges + written off";
+    Err(CliError::new(ExitReason::CheckFailed, message)
+        .hint("keep the logs of every central node and report it"))
 }
 
-fn show(ledger: &Ledger) {
+fn show(ledger: &LedgerResponse) {
     let heading = [
         "budget",
         "window",

@@ -3,97 +3,101 @@
 use std::path::Path;
 use std::time::Duration;
 
-use central::api::{Auto, Placement, Proposal};
-use central_core::regions::Move;
+use central::api::{AutoPlacementRequest, PlacementResponse, ProposalResponse};
+use central_core::regions::RolloutMove;
 use runtime::Host;
 
-use super::regions::list;
-use super::{json, with};
+use super::regions::join_or_dash;
+use super::{print_json, with_admin};
 use crate::args::regions;
-use crate::client::Admin;
-use crate::failure::{Exit, Failure, Outcome};
+use crate::client::AdminClient;
+use crate::failure::{CliError, CliResult, ExitReason};
 use crate::files;
 use crate::out::{self, Table};
 
-const LOOK: Duration = Duration::from_millis(500);
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// Looks in a row at which a rollout must be held up: a trouble may be of the rollout before.
-const HELD_UP: usize = 10;
+const STALLED_POLLS: usize = 10;
 
-pub(super) fn run(command: regions::Placement) -> Outcome {
+pub(super) fn run(command: regions::PlacementCommand) -> CliResult {
     match command {
-        regions::Placement::Status(report) => {
-            with(
-                &report.reach,
-                |admin| async move { status(&admin.get("/v1/placement").await?, report.json) },
-            )
-        }
-        regions::Placement::Plan(report) => with(&report.reach, |admin| async move {
+        regions::PlacementCommand::Status(report) => with_admin(&report.reach, |admin| async move {
+            status(&admin.get("/v1/placement").await?, report.json)
+        }),
+        regions::PlacementCommand::Plan(report) => with_admin(&report.reach, |admin| async move {
             let proposal = proposal(&admin, None).await?;
             if report.json {
-                return json(&proposal);
+                return print_json(&proposal);
             }
             show(&proposal);
             Ok(())
         }),
-        regions::Placement::Apply { file, no_wait, report } => with(&report.reach, |admin| async move {
-            let proposal = proposal(&admin, file.as_deref()).await?;
-            if !report.json {
-                show(&proposal);
-                out::line("");
-            }
-            let begun = admin.post("/v1/placement/apply", &proposal.rollout).await?;
-            status(&if no_wait { begun } else { wait(&admin).await? }, report.json)?;
-            if proposal.unplaced.is_empty() {
-                return Ok(());
-            }
-            Err(Failure::new(
-                Exit::Refused,
-                format!("no room for {}; what runs of it stays", list(&proposal.unplaced)),
+        regions::PlacementCommand::Apply { file, no_wait, report } => {
+            with_admin(&report.reach, |admin| async move {
+                let proposal = proposal(&admin, file.as_deref()).await?;
+                if !report.json {
+                    show(&proposal);
+                    out::line("");
+                }
+                let started = admin.post("/v1/placement/apply", &proposal.rollout).await?;
+                status(&if no_wait { started } else { wait(&admin).await? }, report.json)?;
+                if proposal.unplaced.is_empty() {
+                    return Ok(());
+                }
+                Err(CliError::new(
+                    ExitReason::Refused,
+                    format!("no room for {}; what runs of it stays", join_or_dash(&proposal.unplaced)),
+                )
+                .hint("add GPUs, or widen `serving.placement.regions`"))
+            })
+        }
+        regions::PlacementCommand::Auto { state, report } => with_admin(&report.reach, |admin| async move {
+            status(
+                &admin.post("/v1/placement/auto", &AutoPlacementRequest { on: state == "on" }).await?,
+                report.json,
             )
-            .mend("add GPUs, or widen `serving.placement.regions`"))
-        }),
-        regions::Placement::Auto { state, report } => with(&report.reach, |admin| async move {
-            status(&admin.post("/v1/placement/auto", &Auto { on: state == "on" }).await?, report.json)
         }),
     }
 }
 
-async fn proposal(admin: &Admin, file: Option<&Path>) -> Result<Proposal, Failure> {
+async fn proposal(admin: &AdminClient, file: Option<&Path>) -> Result<ProposalResponse, CliError> {
     let Some(file) = file else { return admin.post("/v1/placement/plan", &()).await };
     serde_json::from_str(&files::read(file)?).map_err(|error| {
-        Failure::new(Exit::Invalid, format!("{}: {error}", file.display()))
-            .mend("write it with `portolan placement plan --json`")
+        CliError::new(ExitReason::Invalid, format!("{}: {error}", file.display()))
+            .hint("write it with `portolan placement plan --json`")
     })
 }
 
-async fn wait(admin: &Admin) -> Result<Placement, Failure> {
-    let mut held_up = 0;
+async fn wait(admin: &AdminClient) -> Result<PlacementResponse, CliError> {
+    let mut stalled_polls = 0;
     loop {
-        let now: Placement = admin.get("/v1/placement").await?;
+        let now: PlacementResponse = admin.get("/v1/placement").await?;
         if now.lagging.is_empty() && now.waves.is_empty() {
             return Ok(now);
         }
         let troubles = troubles(&now);
-        held_up = if troubles.is_empty() { 0 } else { held_up + 1 };
-        if held_up == HELD_UP {
-            return Err(Failure::new(Exit::Refused, troubles.join("\n")).mend(
+        stalled_polls = if troubles.is_empty() { 0 } else { stalled_polls + 1 };
+        if stalled_polls == STALLED_POLLS {
+            return Err(CliError::new(ExitReason::Refused, troubles.join("\n")).hint(
                 "the mesh keeps trying, and stops nothing meanwhile; see `portolan placement status`",
             ));
         }
-        Host::real().sleep(LOOK).await;
+        Host::real().sleep(POLL_INTERVAL).await;
     }
 }
 
-fn troubles(now: &Placement) -> Vec<String> {
-    let told = now
+fn troubles(now: &PlacementResponse) -> Vec<String> {
+    let reported = now
         .fleets
         .iter()
-        .flat_map(|(region, fleet)| fleet.troubles.iter().map(move |why| format!("{region}: {why}")));
-    let unheard = now.lagging.iter().filter(|region| !now.fleets.contains_key(*region));
-    told.chain(unheard.map(|region| format!("{region}: the edge with its driver is not heard"))).collect()
+        .flat_map(|(region, fleet)| fleet.problems.iter().map(move |why| format!("{region}: {why}")));
+    let unreachable = now.lagging.iter().filter(|region| !now.fleets.contains_key(*region));
+    reported
+        .chain(unreachable.map(|region| format!("{region}: the edge with its driver is not heard")))
+        .collect()
 }
 
-fn show(Proposal { rollout, before, after, worthwhile, unplaced }: &Proposal) {
+fn show(ProposalResponse { rollout, before, after, worthwhile, unplaced }: &ProposalResponse) {
     if rollout.from.is_empty() {
         out::line("no region can take replicas: give one edge of each a table [placement] in its edge.toml");
     }
@@ -129,18 +133,18 @@ fn show(Proposal { rollout, before, after, worthwhile, unplaced }: &Proposal) {
     }
 }
 
-fn waves(waves: &[Vec<Move>]) {
+fn waves(waves: &[Vec<RolloutMove>]) {
     for (number, wave) in (1..).zip(waves) {
         let moves = wave.iter().map(|one| {
             format!("{} {} in {}", if one.starts { "start" } else { "stop" }, one.model, one.region)
         });
-        out::line(format!("wave {number}: {}", list(moves)));
+        out::line(format!("wave {number}: {}", join_or_dash(moves)));
     }
 }
 
-fn status(now: &Placement, as_json: bool) -> Outcome {
+fn status(now: &PlacementResponse, as_json: bool) -> CliResult {
     if as_json {
-        return json(now);
+        return print_json(now);
     }
     let (mut pools, mut replicas) = (
         Table::new(&["REGION", "GPUS", "WANTED"]),
@@ -156,7 +160,7 @@ fn status(now: &Placement, as_json: bool) -> Outcome {
         pools.row(vec![
             region.to_string(),
             format!("{} of {} GB", fleet.nodes.iter().copied().map(u32::from).sum::<u32>(), fleet.gpu_gb),
-            list(wanted),
+            join_or_dash(wanted),
         ]);
         for one in &fleet.replicas {
             replicas.row(vec![
@@ -170,7 +174,7 @@ fn status(now: &Placement, as_json: bool) -> Outcome {
     }
     [pools, replicas].iter().filter(|table| !table.is_empty()).for_each(|table| out::line(table.text(0)));
     if !now.lagging.is_empty() {
-        out::line(format!("waiting for {}", list(&now.lagging)));
+        out::line(format!("waiting for {}", join_or_dash(&now.lagging)));
     }
     waves(&now.waves);
     troubles(now).iter().for_each(out::line);

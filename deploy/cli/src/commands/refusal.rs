@@ -1,18 +1,18 @@
 //! `portolan explain-refusal`: which edge refused a call and why, how its budgets stood there, and how they are now.
 
 use base::{Amount, RequestId, Unit};
-use central::api::{Refusal, RefusalBudget};
+use central::api::{RefusalBudget, RefusalResponse};
 
 use super::status::amount;
-use crate::client::Admin;
-use crate::failure::Outcome;
+use crate::client::AdminClient;
+use crate::failure::CliResult;
 use crate::out;
 use crate::out::utc;
 
-pub(super) async fn explain(admin: &Admin, request: RequestId, as_json: bool) -> Outcome {
-    let refusal: Refusal = admin.get(&format!("/v1/refusals/{request}")).await?;
+pub(super) async fn explain(admin: &AdminClient, request: RequestId, as_json: bool) -> CliResult {
+    let refusal: RefusalResponse = admin.get(&format!("/v1/refusals/{request}")).await?;
     if as_json {
-        return super::json(&refusal);
+        return super::print_json(&refusal);
     }
     for line in lines(&refusal) {
         out::line(&line);
@@ -20,15 +20,15 @@ pub(super) async fn explain(admin: &Admin, request: RequestId, as_json: bool) ->
     if !refusal.budgets.is_empty() {
         out::raw(&table(&refusal.budgets).text(0));
     }
-    for line in refusal.budgets.iter().filter_map(would_pass) {
+    for line in refusal.budgets.iter().filter_map(shortfall_note) {
         out::line(&line);
     }
     Ok(())
 }
 
-fn lines(refusal: &Refusal) -> Vec<String> {
-    let Refusal { edge, region, tenant, app, key, .. } = refusal;
-    let asked = refusal.asked.as_ref().map(|asked| format!(" for {asked}")).unwrap_or_default();
+fn lines(refusal: &RefusalResponse) -> Vec<String> {
+    let RefusalResponse { edge, region, tenant, app, key, .. } = refusal;
+    let asked = refusal.requested_model.as_ref().map(|asked| format!(" for {asked}")).unwrap_or_default();
     let central = if refusal.attached { "" } else { ", which was out of touch with central" };
     let at = utc(refusal.at.as_millis());
     let mut lines = vec![
@@ -64,7 +64,7 @@ fn table(budgets: &[RefusalBudget]) -> out::Table {
             of(row.needed),
             of(row.free),
             of(row.held),
-            row.said.map(|said| of(said.spent)).unwrap_or_default(),
+            row.last_grant.map(|said| of(said.spent)).unwrap_or_default(),
             now.map(|now| of(now.spent)).unwrap_or_default(),
             now.map(|now| of(now.limit)).unwrap_or_default(),
             now.map(|now| of(now.remaining)).unwrap_or_default(),
@@ -74,10 +74,10 @@ fn table(budgets: &[RefusalBudget]) -> out::Table {
 }
 
 /// What one of its budgets says to the same call now.
-fn would_pass(row: &RefusalBudget) -> Option<String> {
+fn shortfall_note(row: &RefusalBudget) -> Option<String> {
     let Some(now) = &row.now else { return Some(format!("{} is not configured any more", row.budget)) };
     let of = |value: Amount| amount(now.unit, value.0.into());
-    let elsewhere: Vec<String> = now
+    let holders: Vec<String> = now
         .holders
         .iter()
         .filter(|holder| holder.held > Amount::ZERO)
@@ -89,10 +89,10 @@ fn would_pass(row: &RefusalBudget) -> Option<String> {
     }
     let until =
         now.until.map(|end| format!("; it starts anew at {}", utc(end.as_millis()))).unwrap_or_default();
-    let credit = if elsewhere.is_empty() {
+    let credit = if holders.is_empty() {
         "no edge holds credit of it".to_owned()
     } else {
-        format!("edges hold credit of it: {}", elsewhere.join(", "))
+        format!("edges hold credit of it: {}", holders.join(", "))
     };
     Some(format!("{}: less remains than the call needed, and {credit}{until}", row.budget))
 }

@@ -3,44 +3,54 @@
 use std::collections::BTreeMap;
 use std::fmt::Display;
 
-use central::api::{LatchRow, Regions, SiteLatch, SiteOrder, SiteReturn, TrafficPlan};
+use central::api::{
+    LatchRow, RegionsResponse, SiteLatchRequest, SiteOrderRequest, SiteReturnRequest, TrafficPlanResponse,
+};
 use serde::Serialize;
 use wire::regions::SiteName;
 
-use super::{json, placement, with};
-use crate::args::Report;
-use crate::args::regions::{Command, Order};
-use crate::failure::Outcome;
+use super::{placement, print_json, with_admin};
+use crate::args::ReportArgs;
+use crate::args::regions::{EvacuateArgs, RegionsCommand};
+use crate::failure::CliResult;
 use crate::out::utc;
 use crate::out::{self, Table};
 
-pub(crate) fn run(command: Command) -> Outcome {
-    let leave = |verb, Order { region, seconds, force, report }| {
-        order(&region, verb, &SiteOrder { for_s: Some(seconds), force }, &report)
+pub(crate) fn run(command: RegionsCommand) -> CliResult {
+    let evacuate = |verb, EvacuateArgs { region, seconds, force, report }| {
+        send_order(&region, verb, &SiteOrderRequest { for_s: Some(seconds), force }, &report)
     };
     match command {
-        Command::Regions(report) => with(&report.reach, |admin| async move {
+        RegionsCommand::Regions(report) => with_admin(&report.reach, |admin| async move {
             let regions = admin.get("/v1/regions").await?;
-            show(&regions, &[sites(&regions), supplies(&regions), headroom(&regions)], report.json)
+            show(
+                &regions,
+                &[sites_table(&regions), load_table(&regions), headroom_table(&regions)],
+                report.json,
+            )
         }),
-        Command::Drain(asked) => leave("drain", asked),
-        Command::Shift(asked) => leave("shift", asked),
-        Command::Latch { region, model, replica, report } => {
-            order(&region, "latch", &SiteLatch { model, replica }, &report)
+        RegionsCommand::Drain(options) => evacuate("drain", options),
+        RegionsCommand::Shift(options) => evacuate("shift", options),
+        RegionsCommand::Latch { region, model, replica, report } => {
+            send_order(&region, "latch", &SiteLatchRequest { model, replica }, &report)
         }
-        Command::Return { region, model, report } => give_back(&region, &SiteReturn { model }, &report),
-        Command::Placement(command) => placement::run(command),
+        RegionsCommand::Return { region, model, report } => {
+            return_to_service(&region, &SiteReturnRequest { model }, &report)
+        }
+        RegionsCommand::Placement(command) => placement::run(command),
     }
 }
 
-pub(crate) fn plan(report: &Report) -> Outcome {
-    with(&report.reach, |admin| async move {
-        let plan: TrafficPlan = admin.get("/v1/regions/plan").await?;
+pub(crate) fn plan(report: &ReportArgs) -> CliResult {
+    with_admin(&report.reach, |admin| async move {
+        let plan: TrafficPlanResponse = admin.get("/v1/regions/plan").await?;
         if report.json {
-            return json(&plan);
+            return print_json(&plan);
         }
         let shares = |weights: &BTreeMap<SiteName, u16>| {
-            list(weights.iter().map(|(site, weight)| format!("{site} {}%", f64::from(*weight) / 10.0)))
+            join_or_dash(
+                weights.iter().map(|(site, weight)| format!("{site} {}%", f64::from(*weight) / 10.0)),
+            )
         };
         let mut table = Table::new(&["MODEL", "RESIDENCY", "FROM", "TO", "BACKUPS"]);
         for row in &plan.rows {
@@ -73,16 +83,16 @@ pub(crate) fn plan(report: &Report) -> Outcome {
     })
 }
 
-fn order(site: &SiteName, verb: &str, body: &(impl Serialize + Sync), report: &Report) -> Outcome {
-    with(&report.reach, |admin| async move {
+fn send_order(site: &SiteName, verb: &str, body: &(impl Serialize + Sync), report: &ReportArgs) -> CliResult {
+    with_admin(&report.reach, |admin| async move {
         let regions = admin.post(&format!("/v1/regions/{site}/{verb}"), body).await?;
-        show(&regions, &[sites(&regions)], report.json)
+        show(&regions, &[sites_table(&regions)], report.json)
     })
 }
 
-fn give_back(site: &SiteName, what: &SiteReturn, report: &Report) -> Outcome {
-    order(site, "return", what, report)?;
-    if let Some(model) = what.model.as_ref().filter(|_| !report.json) {
+fn return_to_service(site: &SiteName, request: &SiteReturnRequest, report: &ReportArgs) -> CliResult {
+    send_order(site, "return", request, report)?;
+    if let Some(model) = request.model.as_ref().filter(|_| !report.json) {
         out::line(format!(
             "released {model} at {site}; its calls come back gradually, and it is latched again if the cause lasts"
         ));
@@ -90,9 +100,9 @@ fn give_back(site: &SiteName, what: &SiteReturn, report: &Report) -> Outcome {
     Ok(())
 }
 
-fn show(regions: &Regions, tables: &[Table], as_json: bool) -> Outcome {
+fn show(regions: &RegionsResponse, tables: &[Table], as_json: bool) -> CliResult {
     if as_json {
-        return json(regions);
+        return print_json(regions);
     }
     out::raw(
         &tables
@@ -109,7 +119,7 @@ fn show(regions: &Regions, tables: &[Table], as_json: bool) -> Outcome {
             "out: replica {} of {} at {site}: {}",
             outage.replica,
             outage.model,
-            outage.why.as_deref().unwrap_or("has long failed")
+            outage.reason.as_deref().unwrap_or("has long failed")
         ));
     }
     for LatchRow { latch, cause, since } in &regions.latches {
@@ -123,7 +133,7 @@ fn show(regions: &Regions, tables: &[Table], as_json: bool) -> Outcome {
     Ok(())
 }
 
-fn sites(regions: &Regions) -> Table {
+fn sites_table(regions: &RegionsResponse) -> Table {
     let mut table = Table::new(&["REGION", "STATE", "ORDER ENDS", "EDGES", "SILENT AT", "ROUND TRIPS"]);
     for (site, row) in &regions.sites {
         let ends = row.order_ends_s.map(|s| format!("in {}:{:02}:{:02}", s / 3_600, s / 60 % 60, s % 60));
@@ -131,16 +141,16 @@ fn sites(regions: &Regions) -> Table {
         table.row(vec![
             site.to_string(),
             row.state.clone(),
-            list(ends),
-            list(&row.edges),
-            list(&row.silent_at),
-            list(rtts),
+            join_or_dash(ends),
+            join_or_dash(&row.edges),
+            join_or_dash(&row.silent_at),
+            join_or_dash(rtts),
         ]);
     }
     table
 }
 
-fn supplies(regions: &Regions) -> Table {
+fn load_table(regions: &RegionsResponse) -> Table {
     let mut table =
         Table::new(&["MODEL", "REGION", "READY", "CALLS", "WAIT MS", "MEMORY %", "CAPACITY", "DOUBTED BY"]);
     for (model, (region, row)) in
@@ -150,36 +160,38 @@ fn supplies(regions: &Regions) -> Table {
         table.row(vec![
             model.to_string(),
             region.to_string(),
-            format!("{}/{}", list(row.ready), row.replicas),
-            list(row.calls),
-            list(row.wait_ms),
-            list(row.memory_percent),
-            list(row.capacity),
-            list(doubts),
+            format!("{}/{}", join_or_dash(row.ready), row.replicas),
+            join_or_dash(row.calls),
+            join_or_dash(row.wait_ms),
+            join_or_dash(row.memory_percent),
+            join_or_dash(row.capacity),
+            join_or_dash(doubts),
         ]);
     }
     table
 }
 
-fn headroom(regions: &Regions) -> Table {
+fn headroom_table(regions: &RegionsResponse) -> Table {
     let mut table = Table::new(&["MODEL", "DEMAND (TOKENS/S)", "HEADROOM", "N-1 HEADROOM", "WORST LOSS"]);
     let spare = |spare: Option<i64>| {
-        list(spare.map(|spare| if spare < 0 { format!("{spare} DEFICIT") } else { spare.to_string() }))
+        join_or_dash(
+            spare.map(|spare| if spare < 0 { format!("{spare} DEFICIT") } else { spare.to_string() }),
+        )
     };
     for (model, row) in regions.models.iter().filter(|(_, row)| row.demand.is_some()) {
         table.row(vec![
             model.to_string(),
-            list(row.demand),
+            join_or_dash(row.demand),
             spare(row.headroom),
             spare(row.headroom_after_loss),
-            list(&row.worst_loss),
+            join_or_dash(&row.worst_loss),
         ]);
     }
     table
 }
 
 /// One cell; a dash for nothing.
-pub(super) fn list(items: impl IntoIterator<Item = impl Display>) -> String {
+pub(super) fn join_or_dash(items: impl IntoIterator<Item = impl Display>) -> String {
     items
         .into_iter()
         .map(|item| item.to_string())

@@ -3,24 +3,24 @@
 mod summary;
 
 use base::{Name, Unit, WindowId};
-use central::api::{BudgetRow, EdgeRow, KeyRow, LinkRow, MemberRow, ModelRow, Status};
+use central::api::{BudgetRow, EdgeRow, KeyRow, LinkRow, MemberRow, ModelRow, StatusResponse};
 
-use crate::client::Admin;
-use crate::failure::Outcome;
+use crate::client::AdminClient;
+use crate::failure::CliResult;
 use crate::out::{self, Table, utc};
-use summary::Summary;
+use summary::OmittedRows;
 
-pub(super) async fn show(admin: &Admin, as_json: bool, all: bool) -> Outcome {
-    let mut status: Status = admin.get("/v1/status").await?;
+pub(super) async fn show(admin: &AdminClient, as_json: bool, all: bool) -> CliResult {
+    let mut status: StatusResponse = admin.get("/v1/status").await?;
     if as_json {
-        return super::json(&status);
+        return super::print_json(&status);
     }
     let leader = status.leader.as_ref().map_or("none", Name::as_str);
     out::line(format_args!(
         "mesh {}: epoch {}, leader {leader}, term {}, level {} (as {} sees it)",
         status.mesh, status.epoch, status.term, status.level, status.node
     ));
-    let summary = if all { Summary::default() } else { Summary::shorten(&mut status) };
+    let summary = if all { OmittedRows::default() } else { OmittedRows::shorten(&mut status) };
     section("central", &members_table(&status.members, status.leader.as_ref()));
     section("edges", &edges_table(&status.edges));
     section("tokenizers that edges lack: bytes bound their models' calls", &tokenizers_table(&status.edges));
@@ -56,7 +56,7 @@ pub(super) fn members_table(members: &[MemberRow], leader: Option<&Name>) -> Tab
             member.region.to_string(),
             member.mesh.to_string(),
             role.to_owned(),
-            yes(member.reachable),
+            yes_no(member.reachable),
             or_dash(member.epoch),
             or_dash(member.applied),
             or_dash(member.sessions),
@@ -99,7 +99,7 @@ fn tokenizers_table(edges: &[EdgeRow]) -> Table {
 }
 
 /// Round trips, one row per node that measured, one column per node measured.
-fn links_table(status: &Status) -> Table {
+fn links_table(status: &StatusResponse) -> Table {
     let members = status.members.iter().map(|member| (&member.name, &member.links));
     let edges = status.edges.iter().map(|edge| (&edge.name, &edge.links));
     let all: Vec<(&Name, &Vec<LinkRow>)> = members.chain(edges).collect();
@@ -129,7 +129,7 @@ fn models_table(models: &[ModelRow]) -> Table {
             replicas.collect::<Vec<_>>().join(", "),
             or_dash(model.provider.as_ref()),
             or_dash(model.context.map(|tokens| tokens.0)),
-            yes(model.priced),
+            yes_no(model.priced),
         ]);
     }
     table
@@ -173,12 +173,12 @@ fn key_models_table(keys: &[KeyRow]) -> Table {
     table
 }
 
-fn key_state(suspended_ms: Option<u64>, waits_ms: Option<u64>, why: &str) -> String {
+fn key_state(suspended_ms: Option<u64>, waits_ms: Option<u64>, label: &str) -> String {
     let seconds = |ms: u64| format!("{} s", ms.div_ceil(1_000));
     match (suspended_ms, waits_ms) {
         (Some(0), _waits) => "suspended, probed by the next call".to_owned(),
         (Some(ms), _waits) => format!("suspended for {}", seconds(ms)),
-        (None, Some(ms)) => format!("{why} for {}", seconds(ms)),
+        (None, Some(ms)) => format!("{label} for {}", seconds(ms)),
         (None, None) => "serving".to_owned(),
     }
 }
@@ -221,7 +221,7 @@ pub(super) fn window(window: WindowId) -> String {
     if window.0 == 0 { "total".to_owned() } else { format!("from {}", utc(window.0)) }
 }
 
-fn yes(value: bool) -> String {
+fn yes_no(value: bool) -> String {
     if value { "yes" } else { "no" }.to_owned()
 }
 

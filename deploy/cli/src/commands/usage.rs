@@ -5,43 +5,43 @@ use central::api::{UsageGroup, UsageReport, UsageRow};
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 
 use super::status::amount;
-use crate::args::{Chosen, Format, Usage};
-use crate::client::Admin;
-use crate::failure::{Failure, Outcome};
+use crate::args::{OutputFormat, Usage, UsageFilterArgs};
+use crate::client::AdminClient;
+use crate::failure::{CliError, CliResult};
 use crate::out;
 use crate::out::utc;
 
 /// In place of the model on rows of credit that was charged for a crash.
 const CRASH: &str = "(crash charges)";
 /// Rows asked for at once.
-const PAGE: usize = 10_000;
+const PAGE_SIZE: usize = 10_000;
 
-pub(super) async fn show(admin: &Admin, asked: &Usage) -> Outcome {
-    let mut question = Query::of(&asked.chosen);
-    if !asked.by.is_empty() {
-        question.put("by", &asked.by.join(","));
+pub(super) async fn show(admin: &AdminClient, options: &Usage) -> CliResult {
+    let mut query = QueryString::from_filter(&options.chosen);
+    if !options.by.is_empty() {
+        query.put("by", &options.by.join(","));
     }
-    let format = asked.chosen.format();
-    if question.is_empty() {
-        return since_the_beginning(admin, format).await;
+    let format = options.chosen.format();
+    if query.is_empty() {
+        return show_all_time(admin, format).await;
     }
-    let report = ask(admin, &question, asked.chosen.limit).await?;
+    let report = fetch(admin, &query, options.chosen.limit).await?;
     if report.missing_entries > 0 {
-        out::remark(missing(report.missing_entries));
+        out::stderr_line(missing_receipts_warning(report.missing_entries));
     }
     if let Some(from) = report.kept_from {
         let from = utc(from.as_millis());
-        out::remark(format!(
+        out::stderr_line(format!(
             "a user's totals come from receipts; those that came before {from} are forgotten"
         ));
     }
     match format {
-        Format::Json => super::json(&report),
-        Format::Csv => {
+        OutputFormat::Json => super::print_json(&report),
+        OutputFormat::Csv => {
             out::raw(&table(&report, |cost| cost.to_string()).csv());
             Ok(())
         }
-        Format::Table => {
+        OutputFormat::Table => {
             if report.rows.is_empty() {
                 out::line("nothing was used");
             } else {
@@ -53,28 +53,32 @@ pub(super) async fn show(admin: &Admin, asked: &Usage) -> Outcome {
 }
 
 /// What to say where receipts are missing.
-pub(super) fn missing(entries: u64) -> String {
+pub(super) fn missing_receipts_warning(entries: u64) -> String {
     format!("the node that answered lacks the receipts of {entries} log entries; they are not in this")
 }
 
 /// Asks page by page.
-pub(super) async fn ask(admin: &Admin, question: &Query, limit: usize) -> Result<UsageReport, Failure> {
-    let mut whole: Option<UsageReport> = None;
+pub(super) async fn fetch(
+    admin: &AdminClient,
+    query: &QueryString,
+    limit: usize,
+) -> Result<UsageReport, CliError> {
+    let mut all: Option<UsageReport> = None;
     loop {
-        let have = whole.as_ref().map_or(0, |report| report.rows.len());
-        let mut page = question.clone();
-        page.put("limit", &limit.saturating_sub(have).clamp(1, PAGE).to_string());
-        if let Some(cursor) = whole.as_ref().and_then(|report| report.next.as_deref()) {
+        let have = all.as_ref().map_or(0, |report| report.rows.len());
+        let mut page = query.clone();
+        page.put("limit", &limit.saturating_sub(have).clamp(1, PAGE_SIZE).to_string());
+        if let Some(cursor) = all.as_ref().and_then(|report| report.next.as_deref()) {
             page.put("cursor", cursor);
         }
         let mut report: UsageReport = admin.get(&page.path("/v1/usage")).await?;
-        if let Some(before) = whole.take() {
+        if let Some(before) = all.take() {
             report.rows = before.rows.into_iter().chain(report.rows).collect();
         }
         if report.next.is_none() || report.rows.len() >= limit {
             return Ok(report);
         }
-        whole = Some(report);
+        all = Some(report);
     }
 }
 
@@ -92,10 +96,10 @@ fn table(report: &UsageReport, money: impl Fn(u64) -> String) -> out::Table {
     table
 }
 
-async fn since_the_beginning(admin: &Admin, format: Format) -> Outcome {
+async fn show_all_time(admin: &AdminClient, format: OutputFormat) -> CliResult {
     let rows: Vec<UsageRow> = admin.get("/v1/usage").await?;
-    if format == Format::Json {
-        return super::json(&rows);
+    if format == OutputFormat::Json {
+        return super::print_json(&rows);
     }
     let mut table = out::Table::new(&["tenant", "app", "key", "model", "calls", "input", "output", "cost"]);
     for row in rows {
@@ -108,41 +112,41 @@ async fn since_the_beginning(admin: &Admin, format: Format) -> Outcome {
             row.input.0.to_string(),
             row.output.0.to_string(),
             match format {
-                Format::Csv => row.cost.0.to_string(),
-                Format::Table | Format::Json => amount(Unit::NanoUsd, row.cost.0.into()),
+                OutputFormat::Csv => row.cost.0.to_string(),
+                OutputFormat::Table | OutputFormat::Json => amount(Unit::NanoUsd, row.cost.0.into()),
             },
         ]);
     }
     match format {
-        Format::Csv => out::raw(&table.csv()),
-        Format::Table | Format::Json if table.is_empty() => out::line("nothing was used yet"),
-        Format::Table | Format::Json => out::raw(&table.text(0)),
+        OutputFormat::Csv => out::raw(&table.csv()),
+        OutputFormat::Table | OutputFormat::Json if table.is_empty() => out::line("nothing was used yet"),
+        OutputFormat::Table | OutputFormat::Json => out::raw(&table.text(0)),
     }
     Ok(())
 }
 
 /// Parameters behind a path.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Query(String);
+pub(super) struct QueryString(String);
 
-impl Query {
+impl QueryString {
     /// Those that choose calls.
-    pub(super) fn of(chosen: &Chosen) -> Self {
+    pub(super) fn from_filter(filter: &UsageFilterArgs) -> Self {
         let given = [
-            ("since", &chosen.since),
-            ("until", &chosen.until),
-            ("tenant", &chosen.tenant),
-            ("app", &chosen.app),
-            ("key", &chosen.key),
-            ("scenario", &chosen.scenario),
-            ("user", &chosen.user),
-            ("model", &chosen.model),
-            ("requested_model", &chosen.requested_model),
-            ("provider", &chosen.provider),
-            ("provider_key", &chosen.provider_key),
-            ("region", &chosen.region),
-            ("outcome", &chosen.outcome),
-            ("kind", &chosen.kind),
+            ("since", &filter.since),
+            ("until", &filter.until),
+            ("tenant", &filter.tenant),
+            ("app", &filter.app),
+            ("key", &filter.key),
+            ("scenario", &filter.scenario),
+            ("user", &filter.user),
+            ("model", &filter.model),
+            ("requested_model", &filter.requested_model),
+            ("provider", &filter.provider),
+            ("provider_key", &filter.provider_key),
+            ("region", &filter.region),
+            ("outcome", &filter.outcome),
+            ("kind", &filter.kind),
         ];
         let mut query = Self::default();
         for (name, value) in given {
@@ -150,7 +154,7 @@ impl Query {
                 query.put(name, value);
             }
         }
-        if chosen.partial {
+        if filter.partial {
             query.put("partial", "true");
         }
         query

@@ -9,34 +9,34 @@ use std::process::{ExitStatus, Stdio};
 use std::time::Duration;
 
 use futures_util::future::select_all;
-use runtime::{Host, Stop};
+use runtime::{Host, StopToken};
 use rustix::process::{Pid, Signal, kill_process};
 use tokio::process::{Child, ChildStdin, Command};
 
-use super::files::Written;
-use super::layout::{Layout, PROVIDER};
-use crate::failure::{Failure, Outcome};
+use super::files::GeneratedFiles;
+use super::layout::{LocalMeshLayout, PROVIDER};
+use crate::failure::{CliError, CliResult};
 use crate::files;
 
 /// How long nodes may take to drain before they are killed.
-const PATIENCE: Duration = Duration::from_secs(8);
+const STOP_TIMEOUT: Duration = Duration::from_secs(8);
 /// How much of a dead node's log is shown.
-const LAST_LINES: usize = 6;
+const LOG_TAIL_LINES: usize = 6;
 
 /// The processes, in the order in which they start; they stop in the reverse order.
-pub(super) struct Children {
+pub(super) struct ChildProcesses {
     executable: PathBuf,
-    planned: Vec<Planned>,
-    running: Vec<Running>,
+    planned: Vec<ChildSpec>,
+    running: Vec<RunningChild>,
 }
 
-struct Planned {
+struct ChildSpec {
     name: String,
     arguments: Vec<OsString>,
     log: PathBuf,
 }
 
-struct Running {
+struct RunningChild {
     name: String,
     process: Child,
     /// Kept apart: waiting for a process closes the input it still has.
@@ -45,16 +45,16 @@ struct Running {
 }
 
 /// A process that ended without being asked.
-pub(super) struct Death {
+pub(super) struct ChildExit {
     name: String,
     status: String,
     log: PathBuf,
 }
 
-impl Children {
-    pub(super) fn new(layout: &Layout, written: &Written) -> Result<Self, Failure> {
+impl ChildProcesses {
+    pub(super) fn new(layout: &LocalMeshLayout, generated: &GeneratedFiles) -> Result<Self, CliError> {
         let executable = std::env::current_exe()
-            .map_err(|error| Failure::failed(format!("cannot tell where this executable is: {error}")))?;
+            .map_err(|error| CliError::local(format!("cannot tell where this executable is: {error}")))?;
         let mut planned = Vec::new();
         for demo in &layout.demos {
             let mut arguments: Vec<OsString> = vec!["demo".into(), "--until-eof".into()];
@@ -62,16 +62,16 @@ impl Children {
             arguments.extend(["--name".into(), demo.name.clone().into()]);
             arguments.extend(["--region".into(), demo.region.clone().into()]);
             if demo.region == PROVIDER {
-                arguments.extend(["--key".into(), written.provider_key.clone().into()]);
+                arguments.extend(["--key".into(), generated.provider_key.clone().into()]);
             }
-            planned.push(Planned { name: demo.name.clone(), arguments, log: layout.log(&demo.name) });
+            planned.push(ChildSpec { name: demo.name.clone(), arguments, log: layout.log(&demo.name) });
         }
         let centrals = layout.centrals.iter().map(|central| ("central", &central.name));
         let edges = layout.edges.iter().map(|edge| ("edge", &edge.name));
         for (role, name) in centrals.chain(edges) {
             let arguments =
                 vec![role.into(), "--until-eof".into(), "--config".into(), layout.config(name).into()];
-            planned.push(Planned { name: name.clone(), arguments, log: layout.log(name) });
+            planned.push(ChildSpec { name: name.clone(), arguments, log: layout.log(name) });
         }
         Ok(Self { executable, planned, running: Vec::new() })
     }
@@ -81,14 +81,14 @@ impl Children {
         &self.executable
     }
 
-    pub(super) fn start_all(&mut self) -> Outcome {
+    pub(super) fn start_all(&mut self) -> CliResult {
         for planned in std::mem::take(&mut self.planned) {
             self.running.push(self.start(planned)?);
         }
         Ok(())
     }
 
-    fn start(&self, planned: Planned) -> Result<Running, Failure> {
+    fn start(&self, planned: ChildSpec) -> Result<RunningChild, CliError> {
         let mut process = Command::new(&self.executable)
             .args(&planned.arguments)
             .stdin(Stdio::piped())
@@ -97,9 +97,9 @@ impl Children {
             .process_group(0)
             .kill_on_drop(true)
             .spawn()
-            .map_err(|error| Failure::failed(format!("cannot start {}: {error}", planned.name)))?;
+            .map_err(|error| CliError::local(format!("cannot start {}: {error}", planned.name)))?;
         let input = process.stdin.take();
-        Ok(Running { name: planned.name, process, input, log: planned.log })
+        Ok(RunningChild { name: planned.name, process, input, log: planned.log })
     }
 
     /// The process of a node.
@@ -109,7 +109,7 @@ impl Children {
     }
 
     /// Waits for the next process that ends. Cancel safe; pending for ever when none is left.
-    pub(super) async fn death(&mut self) -> Death {
+    pub(super) async fn next_exit(&mut self) -> ChildExit {
         if self.running.is_empty() {
             return std::future::pending().await;
         }
@@ -118,26 +118,26 @@ impl Children {
         drop(others);
         let dead = self.running.remove(at);
         let status = status.map_or_else(|error| error.to_string(), describe);
-        Death { name: dead.name, status, log: dead.log }
+        ChildExit { name: dead.name, status, log: dead.log }
     }
 
     /// Asks every process to stop, edges first, and kills those that do not, or all once `now` is wanted.
-    pub(super) async fn stop(&mut self, host: &Host, now: &Stop) {
-        self.running.iter().for_each(Running::thaw);
+    pub(super) async fn stop(&mut self, host: &Host, force: &StopToken) {
+        self.running.iter().for_each(RunningChild::resume);
         while let Some(first) = self.running.last() {
             // Edges drain while central still takes their receipts, and central stops before its demo provider.
             let kind = kind_of(&first.name).to_owned();
             let from = self.running.iter().position(|running| kind_of(&running.name) == kind).unwrap_or(0);
             let mut stopping = self.running.split_off(from);
             for running in &mut stopping {
-                running.ask_to_stop();
+                running.request_stop();
             }
             let all =
                 futures_util::future::join_all(stopping.iter_mut().map(|running| running.process.wait()));
             let stopped = tokio::select! {
                 biased;
-                stopped = host.timeout(PATIENCE, all) => stopped.is_ok(),
-                () = now.wanted() => false,
+                stopped = host.timeout(STOP_TIMEOUT, all) => stopped.is_ok(),
+                () = force.requested() => false,
             };
             if !stopped {
                 for running in &mut stopping {
@@ -149,38 +149,40 @@ impl Children {
     }
 }
 
-impl Running {
+impl RunningChild {
     /// Lets it go on if its region was taken away: a frozen process cannot drain.
-    fn thaw(&self) {
+    fn resume(&self) {
         if let Some(pid) = self.process.id().and_then(|id| Pid::from_raw(id.try_into().ok()?)) {
             let _ended_meanwhile = kill_process(pid, Signal::CONT);
         }
     }
 
     /// Closes the pipe that the process watches: it drains and stops, as on SIGTERM.
-    fn ask_to_stop(&mut self) {
+    fn request_stop(&mut self) {
         drop(self.input.take());
     }
 }
 
-impl Death {
+impl ChildExit {
     /// For the operator of a running mesh.
     pub(super) fn report(&self) -> String {
-        format!("{} died: {}; its log is {}{}", self.name, self.status, self.log.display(), self.last_words())
+        format!("{} died: {}; its log is {}{}", self.name, self.status, self.log.display(), self.log_tail())
     }
 
     /// For one whose mesh did not start.
-    pub(super) fn failure(&self) -> Failure {
-        let what = format!("{} died while the mesh started: {}{}", self.name, self.status, self.last_words());
-        Failure::failed(what).mend(format!(
+    pub(super) fn failure(&self) -> CliError {
+        let message =
+            format!("{} died while the mesh started: {}{}", self.name, self.status, self.log_tail());
+        CliError::local(message).hint(format!(
             "see its log, {}; when its data is damaged, start a new mesh with another --data",
             self.log.display()
         ))
     }
 
-    fn last_words(&self) -> String {
+    fn log_tail(&self) -> String {
         let log = files::read(&self.log).unwrap_or_default();
-        let lines: Vec<_> = log.lines().rev().take(LAST_LINES).map(|line| format!("\n    {line}")).collect();
+        let lines: Vec<_> =
+            log.lines().rev().take(LOG_TAIL_LINES).map(|line| format!("\n    {line}")).collect();
         lines.into_iter().rev().collect()
     }
 }

@@ -6,14 +6,14 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use base::{Name, Role};
-use mesh::Identity;
+use mesh::NodeIdentity;
 use runtime::Host;
 
-use super::layout::{Central, Demo, Edge, Layout, PROVIDER};
-use super::upstream::Upstream;
+use super::layout::{CentralLayout, DemoLayout, EdgeLayout, LocalMeshLayout, PROVIDER};
+use super::upstream::DemoUpstream;
 use super::wan;
-use crate::failure::{Failure, Outcome};
-use crate::files::{self, Readers};
+use crate::failure::{CliError, CliResult};
+use crate::files::{self, ReadAccess};
 use crate::pki;
 
 /// The mesh's name.
@@ -21,14 +21,14 @@ const MESH: &str = "local";
 /// Renewed at every start.
 const VALIDITY: Duration = Duration::from_secs(30 * 86_400);
 /// The authorities outlive what they sign.
-const AUTHORITY_VALIDITY: Duration = Duration::from_secs(3650 * 86_400);
+const CA_VALIDITY: Duration = Duration::from_secs(3650 * 86_400);
 
 /// How a collector's address looks.
-const COLLECTOR: &str = "give the root of its OTLP/HTTP endpoint, such as http://127.0.0.1:4318";
+const COLLECTOR_HINT: &str = "give the root of its OTLP/HTTP endpoint, such as http://127.0.0.1:4318";
 
 /// What was written, as far as others need it.
 #[derive(Debug)]
-pub(super) struct Written {
+pub(super) struct GeneratedFiles {
     /// The authority of the listeners' certificates.
     pub(super) ca: PathBuf,
     /// The operator's credentials.
@@ -43,19 +43,19 @@ pub(super) struct Written {
 
 pub(super) fn write(
     host: &Host,
-    layout: &Layout,
-    upstream: Option<&Upstream>,
+    layout: &LocalMeshLayout,
+    upstream: Option<&DemoUpstream>,
     tokenizers: Option<&Path>,
     traces: Option<&str>,
-) -> Result<Written, Failure> {
-    let tokenizers = tokenizers.map(std::path::absolute).transpose().map_err(Failure::failed)?;
+) -> Result<GeneratedFiles, CliError> {
+    let tokenizers = tokenizers.map(std::path::absolute).transpose().map_err(CliError::local)?;
     let tokenizers = tokenizers.unwrap_or_else(|| layout.path("tokenizers"));
     let centrals = layout.centrals.iter().map(|central| layout.data(&central.name));
     let edges = layout.edges.iter().map(|edge| layout.data(&edge.name));
     let others = ["credentials", "logs"].map(|dir| layout.path(dir));
     for dir in others.into_iter().chain(centrals).chain(edges) {
-        let mend = "remove what is in its place, or choose another directory with --data";
-        files::make_private_dir(&dir).map_err(|failure| failure.mend(mend))?;
+        let hint = "remove what is in its place, or choose another directory with --data";
+        files::make_private_dir(&dir).map_err(|failure| failure.hint(hint))?;
     }
     credentials(host, layout)?;
     let key = secret(host, layout, "key", "sk-portolan-")?;
@@ -65,29 +65,37 @@ pub(super) fn write(
         pki::seal_key(host, &seal)?;
     }
     for central in &layout.centrals {
-        files::write(&layout.config(&central.name), &central_config(layout, central, traces), Readers::All)?;
+        files::write(
+            &layout.config(&central.name),
+            &central_config(layout, central, traces),
+            ReadAccess::All,
+        )?;
         // An earlier start may have had other distances.
         files::remove(&layout.data(&central.name).join(central::consensus::ROUND_TRIP_FILE))?;
     }
     for edge in &layout.edges {
         let config = edge_config(layout, edge, &tokenizers, traces);
         ::edge::config::Config::parse("--traces", &config)
-            .map_err(|_error| Failure::failed("--traces is no collector's address").mend(COLLECTOR))?;
+            .map_err(|_error| CliError::local("--traces is no collector's address").hint(COLLECTOR_HINT))?;
         let before = files::read(&layout.config(&edge.name)).unwrap_or_default();
-        let added = before.split_once(YOURS).map_or("", |(_ours, added)| added);
-        files::write(&layout.config(&edge.name), &format!("{config}\n{YOURS}{added}"), Readers::All)?;
+        let added = before.split_once(USER_SECTION_MARKER).map_or("", |(_ours, added)| added);
+        files::write(
+            &layout.config(&edge.name),
+            &format!("{config}\n{USER_SECTION_MARKER}{added}"),
+            ReadAccess::All,
+        )?;
     }
     let catalog = catalog(layout, &key, &provider_key, upstream);
-    files::write(&layout.path("demo.yaml"), &catalog, Readers::Owner)?;
-    let ca = pki::listeners_authority(&layout.path("pki"));
-    Ok(Written { ca, operator: layout.credentials("operator"), key, provider_key, catalog })
+    files::write(&layout.path("demo.yaml"), &catalog, ReadAccess::Owner)?;
+    let ca = pki::listener_ca_path(&layout.path("pki"));
+    Ok(GeneratedFiles { ca, operator: layout.credentials("operator"), key, provider_key, catalog })
 }
 
-fn credentials(host: &Host, layout: &Layout) -> Outcome {
-    let authority = layout.path("pki");
-    let mesh: Name = MESH.parse().map_err(Failure::failed)?;
-    if !pki::exists(&authority) {
-        pki::init(host, &authority, &mesh, AUTHORITY_VALIDITY)?;
+fn credentials(host: &Host, layout: &LocalMeshLayout) -> CliResult {
+    let ca_dir = layout.path("pki");
+    let mesh: Name = MESH.parse().map_err(CliError::local)?;
+    if !pki::exists(&ca_dir) {
+        pki::init(host, &ca_dir, &mesh, CA_VALIDITY)?;
     }
     let centrals = layout.centrals.iter().map(|node| (Role::Central, &node.region, &*node.name));
     let edges = layout.edges.iter().map(|node| (Role::Edge, &node.region, &*node.name));
@@ -95,14 +103,19 @@ fn credentials(host: &Host, layout: &Layout) -> Outcome {
     for (role, region, node) in centrals.chain(edges).chain(operator) {
         let region = region.clone();
         let identity =
-            Identity { mesh: mesh.clone(), role, region, node: node.parse().map_err(Failure::failed)? };
-        pki::issue(host, &authority, &identity, &layout.credentials(node), VALIDITY)?;
+            NodeIdentity { mesh: mesh.clone(), role, region, node: node.parse().map_err(CliError::local)? };
+        pki::issue(host, &ca_dir, &identity, &layout.credentials(node), VALIDITY)?;
     }
     let names = ["localhost", "127.0.0.1", "::1"].map(str::to_owned);
-    pki::listener(host, &authority, &names, &layout.path("listener"), VALIDITY)
+    pki::listener(host, &ca_dir, &names, &layout.path("listener"), VALIDITY)
 }
 
-fn edge_config(layout: &Layout, edge: &Edge, tokenizers: &Path, traces: Option<&str>) -> String {
+fn edge_config(
+    layout: &LocalMeshLayout,
+    edge: &EdgeLayout,
+    tokenizers: &Path,
+    traces: Option<&str>,
+) -> String {
     let seeds: Vec<String> = layout.centrals.iter().map(|central| format!("\"{}\"", central.mesh)).collect();
     let mut text = format!(
         "data = {data:?}\ncentral = [{seeds}]\ntokenizers = {tokenizers:?}\ndrain_ms = 5000\n\n\
@@ -113,8 +126,11 @@ fn edge_config(layout: &Layout, edge: &Edge, tokenizers: &Path, traces: Option<&
         data = layout.data(&edge.name),
         seeds = seeds.join(", "),
         listen = edge.listen,
-        advertise =
-            if layout.is_behind_links() { format!("advertise = \"{}\"\n", edge.mesh) } else { String::new() },
+        advertise = if layout.uses_link_emulator() {
+            format!("advertise = \"{}\"\n", edge.mesh)
+        } else {
+            String::new()
+        },
         credentials = layout.credentials(&edge.name),
         secure = edge.secure,
         certificate = layout.path("listener").join(pki::LISTENER),
@@ -122,15 +138,15 @@ fn edge_config(layout: &Layout, edge: &Edge, tokenizers: &Path, traces: Option<&
         plain = edge.plain,
         records = layout.path("records").join(&edge.name),
     );
-    text.push_str(&collector(traces));
+    text.push_str(&traces_table(traces));
     text
 }
 
-fn collector(traces: Option<&str>) -> String {
+fn traces_table(traces: Option<&str>) -> String {
     traces.map(|endpoint| format!("\n[traces]\nendpoint = {endpoint:?}\n")).unwrap_or_default()
 }
 
-fn central_config(layout: &Layout, central: &Central, traces: Option<&str>) -> String {
+fn central_config(layout: &LocalMeshLayout, central: &CentralLayout, traces: Option<&str>) -> String {
     let mut text = format!(
         "data = {data:?}\nid = {number}\nseal_keys = {seal:?}\ndrain_s = 5\n{round_trip}\n\
          [mesh]\nlisten = \"{mesh}\"\ncredentials = {credentials:?}\n\n\
@@ -138,16 +154,16 @@ fn central_config(layout: &Layout, central: &Central, traces: Option<&str>) -> S
         data = layout.data(&central.name),
         number = central.number,
         seal = layout.path("seal.keys"),
-        round_trip = wan::across_central(layout)
+        round_trip = wan::max_central_rtt(layout)
             .map(|trip| format!("round_trip_ms = {}\n", trip.as_millis()))
             .unwrap_or_default(),
         mesh = central.listen,
         credentials = layout.credentials(&central.name),
         admin = central.admin,
     );
-    text.push_str(&collector(traces));
+    text.push_str(&traces_table(traces));
     for member in &layout.centrals {
-        let Central { number, name, region, mesh, .. } = member;
+        let CentralLayout { number, name, region, mesh, .. } = member;
         // Writing to a string cannot fail.
         let _infallible = write!(
             text,
@@ -158,12 +174,17 @@ fn central_config(layout: &Layout, central: &Central, traces: Option<&str>) -> S
 }
 
 /// Ends what is generated of an edge's file.
-const YOURS: &str = "# Each start writes all above anew. Tables below this line are kept.\n";
+const USER_SECTION_MARKER: &str = "# Each start writes all above anew. Tables below this line are kept.\n";
 
 /// As the demo servers answer.
 const DEMO_SPEED: &str = "serving: {speed: {first_token_ms: 80, prefill_tokens_per_s: 100000, decode_tokens_per_s: 60, slots: 64, input_tokens: 20, output_tokens: 30}}, ";
 
-fn catalog(layout: &Layout, key: &str, provider_key: &str, upstream: Option<&Upstream>) -> String {
+fn catalog(
+    layout: &LocalMeshLayout,
+    key: &str,
+    provider_key: &str,
+    upstream: Option<&DemoUpstream>,
+) -> String {
     let (behind, regional): (Vec<_>, Vec<_>) = layout.demos.iter().partition(|demo| demo.region == PROVIDER);
     let provider = behind.first().map(|demo| format!("http://{}", demo.listen)).unwrap_or_default();
     let mut text = format!(
@@ -180,12 +201,12 @@ fn catalog(layout: &Layout, key: &str, provider_key: &str, upstream: Option<&Ups
     }
     // Where every region has a replica, there is something to schedule.
     let serving = if regional.len() == layout.edges.len() { DEMO_SPEED } else { "" };
-    let replica = |Demo { name, region, listen }: &Demo| {
+    let replica = |DemoLayout { name, region, listen }: &DemoLayout| {
         format!("{{name: {name}, region: \"{region}\", url: \"http://{listen}\"}}")
     };
     let replicas =
         format!("replicas: [{}]", regional.into_iter().map(replica).collect::<Vec<_>>().join(", "));
-    let context = demo::CONTEXT;
+    let context = demo::CONTEXT_TOKENS;
     let _infallible = write!(
         text,
         "models:\n\
@@ -200,13 +221,13 @@ fn catalog(layout: &Layout, key: &str, provider_key: &str, upstream: Option<&Ups
 }
 
 /// A secret that stays the same for a kept directory.
-fn secret(host: &Host, layout: &Layout, name: &str, prefix: &str) -> Result<String, Failure> {
+fn secret(host: &Host, layout: &LocalMeshLayout, name: &str, prefix: &str) -> Result<String, CliError> {
     let path = layout.path(name);
     if files::exists(&path) {
         return Ok(files::read(&path)?.trim().to_owned());
     }
     let secret = format!("{prefix}{}", pki::random_hex(host));
-    files::write(&path, &format!("{secret}\n"), Readers::Owner)?;
+    files::write(&path, &format!("{secret}\n"), ReadAccess::Owner)?;
     Ok(secret)
 }
 
@@ -217,7 +238,7 @@ mod tests {
     #[tokio::test]
     async fn what_is_written_is_what_nodes_read_and_a_second_start_keeps_the_secrets() {
         let (host, home) = (Host::real(), tempfile::tempdir().unwrap());
-        let layout = Layout::choose(&host, home.path(), Some(0), &[]).await.unwrap();
+        let layout = LocalMeshLayout::choose(&host, home.path(), Some(0), &[]).await.unwrap();
         let first = write(&host, &layout, None, None, Some("http://127.0.0.1:4318")).unwrap();
         let centrals = layout.centrals.iter().map(|node| &node.name);
         for name in centrals.chain(layout.edges.iter().map(|node| &node.name)) {
@@ -228,14 +249,14 @@ mod tests {
         assert_eq!((first.key, first.provider_key), (second.key, second.provider_key));
         for central in &layout.centrals {
             let text = files::read(&layout.config(&central.name)).unwrap();
-            let config = ::central::config::Config::parse("central.toml", &text).unwrap();
+            let config = ::central::config::CentralConfig::parse("central.toml", &text).unwrap();
             assert_eq!((config.members.len(), config.admin), (3, central.admin));
         }
         for edge in &layout.edges {
             let text = files::read(&layout.config(&edge.name)).unwrap();
             let config = ::edge::config::Config::parse("edge.toml", &text).unwrap();
             assert_eq!(config.mesh.listen, edge.mesh);
-            let credentials = mesh::Credentials::load(&host, &config.mesh.credentials).await.unwrap();
+            let credentials = mesh::NodeCredentials::load(&host, &config.mesh.credentials).await.unwrap();
             assert_eq!(credentials.identity().node.as_str(), edge.name);
         }
     }

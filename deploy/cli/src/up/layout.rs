@@ -11,31 +11,31 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use base::RegionName;
-use runtime::{Host, Listener};
+use runtime::{Host, StreamListener};
 use serde::{Deserialize, Serialize};
 
-use crate::failure::Failure;
-use crate::files::{self, Readers};
+use crate::failure::CliError;
+use crate::files::{self, ReadAccess};
 
 /// The regions when none are named. The last has no model server, which shows how a call goes to a peer.
-const USUAL_REGIONS: [&str; 3] = ["eu", "us", "ap"];
+const DEFAULT_REGIONS: [&str; 3] = ["eu", "us", "ap"];
 /// Central nodes, each in a region of its own.
 const CENTRALS: usize = 3;
 /// With more, the ports of a mesh would not fit a hundred.
-pub(super) const MOST_REGIONS: usize = 8;
+pub(super) const MAX_REGIONS: usize = 8;
 /// What the demo model server behind central has for a region.
 pub(super) const PROVIDER: &str = "provider";
 /// Where ports are counted from when nobody says.
-const USUAL_BASE: u16 = 7_400;
+const DEFAULT_BASE_PORT: u16 = 7_400;
 /// Where free ports are looked for: below those that Linux gives to connections and to port 0. So many are taken together.
 const BLOCKS: Range<u16> = 20_000..32_000;
 const BLOCK: usize = 40;
 /// Where the chosen ports are kept.
-const PORTS: &str = "ports.json";
+const PORTS_FILE: &str = "ports.json";
 
 /// A central node.
 #[derive(Clone, Debug)]
-pub(super) struct Central {
+pub(super) struct CentralLayout {
     pub(super) number: u64,
     pub(super) name: String,
     pub(super) region: RegionName,
@@ -48,7 +48,7 @@ pub(super) struct Central {
 
 /// An edge.
 #[derive(Clone, Debug)]
-pub(super) struct Edge {
+pub(super) struct EdgeLayout {
     pub(super) name: String,
     pub(super) region: RegionName,
     /// Where other nodes reach it.
@@ -61,7 +61,7 @@ pub(super) struct Edge {
 
 /// A demo model server.
 #[derive(Clone, Debug)]
-pub(super) struct Demo {
+pub(super) struct DemoLayout {
     pub(super) name: String,
     pub(super) region: String,
     pub(super) listen: SocketAddr,
@@ -69,13 +69,13 @@ pub(super) struct Demo {
 
 /// The whole mesh.
 #[derive(Clone, Debug)]
-pub(super) struct Layout {
+pub(super) struct LocalMeshLayout {
     home: PathBuf,
-    _claim: Option<Claim>,
+    _claim: Option<PortBlockGuard>,
     pub(super) regions: Vec<RegionName>,
-    pub(super) centrals: Vec<Central>,
-    pub(super) edges: Vec<Edge>,
-    pub(super) demos: Vec<Demo>,
+    pub(super) centrals: Vec<CentralLayout>,
+    pub(super) edges: Vec<EdgeLayout>,
+    pub(super) demos: Vec<DemoLayout>,
 }
 
 /// Ports in the order of the regions; the last of `demo` is the provider's.
@@ -92,39 +92,41 @@ struct Ports {
     demo: Vec<u16>,
 }
 
-impl Layout {
+impl LocalMeshLayout {
     /// Takes the regions and ports that the mesh has, or chooses ports: from `base`, or free ones. Makes sure that each is free.
     pub(super) async fn choose(
         host: &Host,
         home: &Path,
         base: Option<u16>,
-        named: &[RegionName],
-    ) -> Result<Self, Failure> {
-        let kept: Option<Ports> =
-            files::read(&home.join(PORTS)).ok().and_then(|text| serde_json::from_str(&text).ok());
-        let named = regions(named, kept.as_ref())?;
-        let (ports, claim) = match (base, &kept) {
-            (None | Some(0), Some(kept)) => (kept.clone(), None),
-            (Some(base), Some(kept)) if Ports::from_base(base, named)? != *kept => {
-                return Err(kept.stays(home, base));
+        requested: &[RegionName],
+    ) -> Result<Self, CliError> {
+        let saved: Option<Ports> =
+            files::read(&home.join(PORTS_FILE)).ok().and_then(|text| serde_json::from_str(&text).ok());
+        let requested = regions(requested, saved.as_ref())?;
+        let (ports, claim) = match (base, &saved) {
+            (None | Some(0), Some(saved)) => (saved.clone(), None),
+            (Some(base), Some(saved)) if Ports::from_base(base, requested)? != *saved => {
+                return Err(saved.conflict_error(home, base));
             }
-            (Some(0), None) => Ports::free(host, named).await.map(|(ports, claim)| (ports, Some(claim)))?,
-            (base, _same) => (Ports::from_base(base.unwrap_or(USUAL_BASE), named)?, None),
+            (Some(0), None) => {
+                Ports::find_free(host, requested).await.map(|(ports, claim)| (ports, Some(claim)))?
+            }
+            (base, _same) => (Ports::from_base(base.unwrap_or(DEFAULT_BASE_PORT), requested)?, None),
         };
         // Where else it may be told to go; a mesh that is kept does not move.
-        let base = kept.is_none().then(|| base.unwrap_or(USUAL_BASE));
+        let base = saved.is_none().then(|| base.unwrap_or(DEFAULT_BASE_PORT));
         let layout = Self { _claim: claim, ..Self::new(home, &ports) };
         layout.check(host, base).await?;
-        let text = serde_json::to_string(&ports).map_err(Failure::failed)?;
-        files::write(&home.join(PORTS), &text, Readers::All)?;
+        let text = serde_json::to_string(&ports).map_err(CliError::local)?;
+        files::write(&home.join(PORTS_FILE), &text, ReadAccess::All)?;
         Ok(layout)
     }
 
     fn new(home: &Path, ports: &Ports) -> Self {
-        let usual = USUAL_REGIONS.iter().filter_map(|name| name.parse().ok());
-        let regions = if ports.regions.is_empty() { usual.collect() } else { ports.regions.clone() };
+        let defaults = DEFAULT_REGIONS.iter().filter_map(|name| name.parse().ok());
+        let regions = if ports.regions.is_empty() { defaults.collect() } else { ports.regions.clone() };
         let numbered = regions.iter().zip(1_u64..).zip(&ports.central).zip(&ports.admin);
-        let centrals = numbered.map(|(((region, number), &mesh), &admin)| Central {
+        let centrals = numbered.map(|(((region, number), &mesh), &admin)| CentralLayout {
             number,
             name: format!("central-{region}"),
             region: region.clone(),
@@ -133,7 +135,7 @@ impl Layout {
             admin: local(admin),
         });
         let edges = regions.iter().zip(&ports.edge).zip(&ports.secure).zip(&ports.plain).map(
-            |(((region, &mesh), &secure), &plain)| Edge {
+            |(((region, &mesh), &secure), &plain)| EdgeLayout {
                 name: format!("edge-{region}"),
                 region: region.clone(),
                 mesh: local(mesh),
@@ -143,7 +145,7 @@ impl Layout {
             },
         );
         let serving = regions.iter().map(RegionName::as_str).take(ports.demo.len().saturating_sub(1));
-        let demos = serving.chain([PROVIDER]).zip(&ports.demo).map(|(region, &listen)| Demo {
+        let demos = serving.chain([PROVIDER]).zip(&ports.demo).map(|(region, &listen)| DemoLayout {
             name: format!("demo-{region}"),
             region: region.to_owned(),
             listen: local(listen),
@@ -159,19 +161,19 @@ impl Layout {
     }
 
     /// Leaves the nodes' mesh addresses to the link emulator: each listens at a loopback address of its own instead.
-    pub(super) fn behind_links(mut self, host: &Host) -> Result<Self, Failure> {
+    pub(super) fn with_link_emulator(mut self, host: &Host) -> Result<Self, CliError> {
         let centrals = self.centrals.iter_mut().map(|node| (&node.name, &mut node.listen));
         let edges = self.edges.iter_mut().map(|node| (&node.name, &mut node.listen));
         for ((name, listen), nth) in centrals.chain(edges).zip(1..=u8::MAX) {
             listen.set_ip([127, 0, 2, nth].into());
-            let mend = format!("let this machine bind {listen}, or leave --wan out to run without delays");
-            datagram(host, *listen, name, None).map_err(|failure| failure.mend(mend))?;
+            let hint = format!("let this machine bind {listen}, or leave --wan out to run without delays");
+            check_udp(host, *listen, name, None).map_err(|failure| failure.hint(hint))?;
         }
         Ok(self)
     }
 
     /// Whether nodes reach each other through the link emulator.
-    pub(super) fn is_behind_links(&self) -> bool {
+    pub(super) fn uses_link_emulator(&self) -> bool {
         self.edges.iter().any(|edge| edge.listen != edge.mesh)
     }
 
@@ -202,45 +204,45 @@ impl Layout {
     }
 
     /// Tries every port.
-    async fn check(&self, host: &Host, base: Option<u16>) -> Result<(), Failure> {
+    async fn check(&self, host: &Host, base: Option<u16>) -> Result<(), CliError> {
         for central in &self.centrals {
-            datagram(host, central.mesh, &format!("{} (mesh)", central.name), base)?;
-            stream(host, central.admin, &format!("{} (admin)", central.name), base).await?;
+            check_udp(host, central.mesh, &format!("{} (mesh)", central.name), base)?;
+            check_tcp(host, central.admin, &format!("{} (admin)", central.name), base).await?;
         }
         for edge in &self.edges {
-            datagram(host, edge.mesh, &format!("{} (mesh)", edge.name), base)?;
-            datagram(host, edge.secure, &format!("{} (HTTP/3)", edge.name), base)?;
-            stream(host, edge.secure, &format!("{} (HTTPS)", edge.name), base).await?;
-            stream(host, edge.plain, &format!("{} (HTTP)", edge.name), base).await?;
+            check_udp(host, edge.mesh, &format!("{} (mesh)", edge.name), base)?;
+            check_udp(host, edge.secure, &format!("{} (HTTP/3)", edge.name), base)?;
+            check_tcp(host, edge.secure, &format!("{} (HTTPS)", edge.name), base).await?;
+            check_tcp(host, edge.plain, &format!("{} (HTTP)", edge.name), base).await?;
         }
         for demo in &self.demos {
-            stream(host, demo.listen, &demo.name, base).await?;
+            check_tcp(host, demo.listen, &demo.name, base).await?;
         }
         Ok(())
     }
 }
 
 impl Ports {
-    fn from_base(base: u16, named: &[RegionName]) -> Result<Self, Failure> {
-        Self::counted(base, [1, 11, 21, 43, 80, 91], named)
+    fn from_base(base: u16, requested: &[RegionName]) -> Result<Self, CliError> {
+        Self::from_offsets(base, [1, 11, 21, 43, 80, 91], requested)
     }
 
     /// A run of ports of each kind, at its offset from `base`.
-    fn counted(base: u16, offsets: [u16; 6], named: &[RegionName]) -> Result<Self, Failure> {
+    fn from_offsets(base: u16, offsets: [u16; 6], requested: &[RegionName]) -> Result<Self, CliError> {
         let at = |offset: u16| {
             base.checked_add(offset).ok_or_else(|| {
-                Failure::failed(format!("ports from {base} on run past 65535"))
-                    .mend("choose a lower --port, at most 65400")
+                CliError::local(format!("ports from {base} on run past 65535"))
+                    .hint("choose a lower --port, at most 65400")
             })
         };
         let run = |offset: u16, count| (offset..).take(count).map(at).collect::<Result<Vec<_>, _>>();
-        let (edges, demos) = match named.len() {
-            0 => (USUAL_REGIONS.len(), USUAL_REGIONS.len()),
+        let (edges, demos) = match requested.len() {
+            0 => (DEFAULT_REGIONS.len(), DEFAULT_REGIONS.len()),
             count => (count, count + 1),
         };
         let [central, admin, edge, secure, plain, demo] = offsets;
         Ok(Self {
-            regions: named.to_vec(),
+            regions: requested.to_vec(),
             central: run(central, CENTRALS)?,
             admin: run(admin, CENTRALS)?,
             edge: run(edge, edges)?,
@@ -251,79 +253,78 @@ impl Ports {
     }
 
     /// Why a mesh that is kept does not move.
-    fn stays(&self, home: &Path, asked: u16) -> Failure {
+    fn conflict_error(&self, home: &Path, requested_base: u16) -> CliError {
         let home = home.display();
         let first = self.secure.first().copied().unwrap_or_default();
-        let what = format!(
-            "the mesh in {home} has its ports already (HTTPS from {first}), and cannot move to those of --port {asked}"
+        let message = format!(
+            "the mesh in {home} has its ports already (HTTPS from {first}), and cannot move to those of --port {requested_base}"
         );
-        Failure::failed(what).mend("leave --port out, or keep another mesh with another --data")
+        CliError::local(message).hint("leave --port out, or keep another mesh with another --data")
     }
 
     /// A block of ports that are free now. They lie unbound until their nodes start, and again while one restarts: so they are
     /// none that the system hands out, and the block's first port is held, which keeps other meshes out of it.
-    async fn free(host: &Host, named: &[RegionName]) -> Result<(Self, Claim), Failure> {
+    async fn find_free(host: &Host, requested: &[RegionName]) -> Result<(Self, PortBlockGuard), CliError> {
         let firsts = BLOCKS.step_by(BLOCK);
-        let drawn = usize::try_from(host.random_u64() % firsts.len() as u64).unwrap_or_default();
-        for first in firsts.clone().cycle().skip(drawn).take(firsts.len()) {
+        let start = usize::try_from(host.random_u64() % firsts.len() as u64).unwrap_or_default();
+        for first in firsts.clone().cycle().skip(start).take(firsts.len()) {
             let Ok(claim) = host.listen(local(first)).await else { continue };
-            let ports = Self::counted(first, [1, 4, 7, 15, 23, 31], named)?;
-            if Layout::new(Path::new(""), &ports).check(host, None).await.is_ok() {
+            let ports = Self::from_offsets(first, [1, 4, 7, 15, 23, 31], requested)?;
+            if LocalMeshLayout::new(Path::new(""), &ports).check(host, None).await.is_ok() {
                 return Ok((ports, claim.into()));
             }
         }
-        Err(Failure::failed(format!("cannot find {BLOCK} free ports in {BLOCKS:?}"))
-            .mend("choose others with --port"))
+        Err(CliError::local(format!("cannot find {BLOCK} free ports in {BLOCKS:?}"))
+            .hint("choose others with --port"))
     }
 }
 
 /// The first port of a block; nothing is done with it but holding it.
-type Claim = Arc<dyn Listener>;
+type PortBlockGuard = Arc<dyn StreamListener>;
 
 /// The regions that are named now, or were when a mesh that is kept began.
-fn regions<'a>(named: &'a [RegionName], kept: Option<&'a Ports>) -> Result<&'a [RegionName], Failure> {
-    if named.is_empty() {
-        return Ok(kept.map_or(named, |kept| &kept.regions));
+fn regions<'a>(requested: &'a [RegionName], saved: Option<&'a Ports>) -> Result<&'a [RegionName], CliError> {
+    if requested.is_empty() {
+        return Ok(saved.map_or(requested, |saved| &saved.regions));
     }
-    let usable: BTreeSet<_> = named.iter().filter(|name| name.as_str() != PROVIDER).collect();
-    if usable.len() != named.len() || !(CENTRALS..=MOST_REGIONS).contains(&named.len()) {
-        let what = format!(
-            "--regions takes {CENTRALS} to {MOST_REGIONS} different names, none of them `{PROVIDER}`"
-        );
-        return Err(Failure::failed(what).mend("name them as in --regions eu,us,ap,sa"));
+    let usable: BTreeSet<_> = requested.iter().filter(|name| name.as_str() != PROVIDER).collect();
+    if usable.len() != requested.len() || !(CENTRALS..=MAX_REGIONS).contains(&requested.len()) {
+        let message =
+            format!("--regions takes {CENTRALS} to {MAX_REGIONS} different names, none of them `{PROVIDER}`");
+        return Err(CliError::local(message).hint("name them as in --regions eu,us,ap,sa"));
     }
-    if kept.is_some_and(|kept| kept.regions != named) {
-        return Err(Failure::failed("the mesh kept with --data was not started with these --regions")
-            .mend("leave --regions out, or keep another mesh with another --data"));
+    if saved.is_some_and(|saved| saved.regions != requested) {
+        return Err(CliError::local("the mesh kept with --data was not started with these --regions")
+            .hint("leave --regions out, or keep another mesh with another --data"));
     }
-    Ok(named)
+    Ok(requested)
 }
 
 const fn local(port: u16) -> SocketAddr {
     SocketAddr::new(std::net::IpAddr::V4(Ipv4Addr::LOCALHOST), port)
 }
 
-fn datagram(host: &Host, at: SocketAddr, whose: &str, base: Option<u16>) -> Result<(), Failure> {
-    host.datagram(at).map(drop).map_err(|error| taken(at, "UDP", whose, base, &error))
+fn check_udp(host: &Host, at: SocketAddr, owner: &str, base: Option<u16>) -> Result<(), CliError> {
+    host.datagram(at).map(drop).map_err(|error| bind_error(at, "UDP", owner, base, &error))
 }
 
-async fn stream(host: &Host, at: SocketAddr, whose: &str, base: Option<u16>) -> Result<(), Failure> {
-    host.listen(at).await.map(drop).map_err(|error| taken(at, "TCP", whose, base, &error))
+async fn check_tcp(host: &Host, at: SocketAddr, owner: &str, base: Option<u16>) -> Result<(), CliError> {
+    host.listen(at).await.map(drop).map_err(|error| bind_error(at, "TCP", owner, base, &error))
 }
 
-fn taken(at: SocketAddr, kind: &str, whose: &str, base: Option<u16>, error: &io::Error) -> Failure {
+fn bind_error(at: SocketAddr, kind: &str, owner: &str, base: Option<u16>, error: &io::Error) -> CliError {
     let port = at.port();
-    let what = match error.kind() {
-        io::ErrorKind::AddrInUse => format!("{kind} port {port}, meant for {whose}, is taken"),
-        _other => format!("cannot use {kind} port {port}, meant for {whose}: {error}"),
+    let message = match error.kind() {
+        io::ErrorKind::AddrInUse => format!("{kind} port {port}, meant for {owner}, is taken"),
+        _other => format!("cannot use {kind} port {port}, meant for {owner}: {error}"),
     };
-    let mend = "stop what listens there (`ss -lntup` tells)";
-    Failure::failed(what).mend(match base {
+    let hint = "stop what listens there (`ss -lntup` tells)";
+    CliError::local(message).hint(match base {
         Some(base) => {
-            let other = if base == 0 { USUAL_BASE } else { 0 };
-            format!("{mend}, or choose other ports, such as --port {other}")
+            let other = if base == 0 { DEFAULT_BASE_PORT } else { 0 };
+            format!("{hint}, or choose other ports, such as --port {other}")
         }
-        None => format!("{mend}; a mesh that is kept with --data does not move to other ports"),
+        None => format!("{hint}; a mesh that is kept with --data does not move to other ports"),
     })
 }
 
@@ -336,7 +337,9 @@ mod tests {
         let (host, mut layouts) = (Host::real(), Vec::new());
         for _mesh in 0..100 {
             layouts.push(
-                Layout::choose(&host, tempfile::tempdir().unwrap().path(), Some(0), &[]).await.unwrap(),
+                LocalMeshLayout::choose(&host, tempfile::tempdir().unwrap().path(), Some(0), &[])
+                    .await
+                    .unwrap(),
             );
         }
         let edges = layouts.iter().flat_map(|layout| &layout.edges);
@@ -348,19 +351,20 @@ mod tests {
     async fn a_taken_port_is_named_with_whose_it_was_to_be() {
         let host = Host::real();
         let home = tempfile::tempdir().unwrap();
-        let (free, _claim) = Ports::free(&host, &[]).await.unwrap();
+        let (free, _claim) = Ports::find_free(&host, &[]).await.unwrap();
         let text = serde_json::to_string(&free).unwrap();
-        files::write(&home.path().join(PORTS), &text, Readers::All).unwrap();
+        files::write(&home.path().join(PORTS_FILE), &text, ReadAccess::All).unwrap();
         let squatter = host.listen(local(free.secure[1])).await.unwrap();
 
-        let error = Layout::choose(&host, home.path(), None, &[]).await.unwrap_err().to_string();
+        let error = LocalMeshLayout::choose(&host, home.path(), None, &[]).await.unwrap_err().to_string();
         let expected = format!("TCP port {}, meant for edge-us (HTTPS), is taken", free.secure[1]);
         assert!(error.contains(&expected), "{error}");
 
         drop(squatter);
-        let layout = Layout::choose(&host, home.path(), Some(0), &[]).await.unwrap();
+        let layout = LocalMeshLayout::choose(&host, home.path(), Some(0), &[]).await.unwrap();
         assert_eq!(layout.edges[1].secure.port(), free.secure[1], "the ports are kept");
-        let moved = Layout::choose(&host, home.path(), Some(20_000), &[]).await.unwrap_err().to_string();
+        let moved =
+            LocalMeshLayout::choose(&host, home.path(), Some(20_000), &[]).await.unwrap_err().to_string();
         assert!(moved.contains("cannot move to those of --port 20000"), "{moved}");
         assert!(Ports::from_base(65_500, &[]).is_err());
     }
@@ -369,11 +373,11 @@ mod tests {
     async fn a_mesh_keeps_its_regions_and_names_that_cannot_be_used_are_refused() {
         let (host, home) = (Host::real(), tempfile::tempdir().unwrap());
         let choose = async |names: &str| {
-            let named: Vec<_> = names.split_whitespace().map(|name| name.parse().unwrap()).collect();
-            Layout::choose(&host, home.path(), Some(0), &named).await
+            let requested: Vec<_> = names.split_whitespace().map(|name| name.parse().unwrap()).collect();
+            LocalMeshLayout::choose(&host, home.path(), Some(0), &requested).await
         };
         for wrong in ["a b", "a b a", "a b provider", "a b c d e f g h i"] {
-            assert!(choose(wrong).await.unwrap_err().what().contains("3 to 8 different names"), "{wrong}");
+            assert!(choose(wrong).await.unwrap_err().message().contains("3 to 8 different names"), "{wrong}");
         }
         let first = choose("a b c d e f g h").await.unwrap();
         let edges = first.edges.iter().flat_map(|edge| [edge.mesh, edge.secure, edge.plain]);

@@ -7,62 +7,62 @@ use std::time::Duration;
 use bytes::Bytes;
 use egress::Origin;
 use http::{Request, StatusCode};
-use mesh::Credentials;
+use mesh::NodeCredentials;
 use runtime::Host;
 use telemetry::names::LINK_RTT_SECONDS;
 
-use super::files::Written;
-use super::layout::Layout;
-use crate::client::Admin;
+use super::files::GeneratedFiles;
+use super::layout::LocalMeshLayout;
+use crate::client::AdminClient;
 use crate::commands::catalog;
-use crate::failure::{Exit, Failure, Outcome};
+use crate::failure::{CliError, CliResult, ExitReason};
 use crate::out;
 
 /// How long a mesh may take to serve; a few seconds are usual.
-const PATIENCE: Duration = Duration::from_secs(60);
+const READY_TIMEOUT: Duration = Duration::from_secs(60);
 /// Until it is said what is waited for, and between two such remarks.
-const QUIET: Duration = Duration::from_secs(5);
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(5);
 /// Between two looks.
-const PAUSE: Duration = Duration::from_millis(50);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// Largest response that is read from an edge, in bytes.
 const MAX_PAGE: usize = 16 * 1024 * 1024;
 
-pub(super) async fn wait(host: &Host, layout: &Layout, written: &Written) -> Outcome {
-    let credentials = Credentials::load(host, &written.operator).await.map_err(Failure::failed)?;
+pub(super) async fn wait(host: &Host, layout: &LocalMeshLayout, generated: &GeneratedFiles) -> CliResult {
+    let credentials = NodeCredentials::load(host, &generated.operator).await.map_err(CliError::local)?;
     let nodes: Vec<String> = layout.centrals.iter().map(|central| central.admin.to_string()).collect();
-    let admin = Admin::new(host, &nodes, &credentials)?;
+    let admin = AdminClient::new(host, &nodes, &credentials)?;
     let ready = async {
-        saying(host, "a leader of central", apply(host, &admin, written)).await?;
+        with_progress(host, "a leader of central", apply(host, &admin, generated)).await?;
         for edge in &layout.edges {
             let edges = layout.edges.iter().map(|other| &other.name).filter(|other| **other != edge.name);
             let others: Vec<_> = edges.chain(layout.centrals.iter().map(|central| &central.name)).collect();
-            saying(host, &edge.name, async {
-                while !is_ready(host, edge.plain, &written.key, &others).await {
-                    host.sleep(PAUSE).await;
+            with_progress(host, &edge.name, async {
+                while !is_ready(host, edge.plain, &generated.key, &others).await {
+                    host.sleep(POLL_INTERVAL).await;
                 }
             })
             .await;
         }
         Ok(())
     };
-    host.timeout(PATIENCE, ready).await.unwrap_or_else(|_late| {
-        let what = format!("the mesh did not serve within {} s", PATIENCE.as_secs());
-        Err(Failure::failed(what).mend(format!("see the logs in {}", layout.path("logs").display())))
+    host.timeout(READY_TIMEOUT, ready).await.unwrap_or_else(|_elapsed| {
+        let message = format!("the mesh did not serve within {} s", READY_TIMEOUT.as_secs());
+        Err(CliError::local(message).hint(format!("see the logs in {}", layout.path("logs").display())))
     })
 }
 
 /// Waits for `work`, and says so from time to time.
-async fn saying<T>(host: &Host, whom: &str, work: impl Future<Output = T>) -> T {
+async fn with_progress<T>(host: &Host, awaited: &str, work: impl Future<Output = T>) -> T {
     let started = host.now();
     let mut work = std::pin::pin!(work);
     loop {
-        match host.timeout(QUIET, work.as_mut()).await {
+        match host.timeout(PROGRESS_INTERVAL, work.as_mut()).await {
             Ok(done) => return done,
-            Err(_late) => {
+            Err(_elapsed) => {
                 let waited = host.now().since(started).as_secs();
-                let patience = PATIENCE.as_secs();
-                out::remark(format_args!(
-                    "still waiting for {whom}, {waited} s; `up` gives up after {patience} s…"
+                let timeout_s = READY_TIMEOUT.as_secs();
+                out::stderr_line(format_args!(
+                    "still waiting for {awaited}, {waited} s; `up` gives up after {timeout_s} s…"
                 ));
             }
         }
@@ -70,10 +70,10 @@ async fn saying<T>(host: &Host, whom: &str, work: impl Future<Output = T>) -> T 
 }
 
 /// Applies the demo catalog, as soon as there is a leader.
-async fn apply(host: &Host, admin: &Admin, written: &Written) -> Outcome {
+async fn apply(host: &Host, admin: &AdminClient, generated: &GeneratedFiles) -> CliResult {
     loop {
-        match catalog::apply_text(admin, "demo.yaml", &written.catalog).await {
-            Err(failure) if failure.is(Exit::Unreachable) => host.sleep(PAUSE).await,
+        match catalog::apply_text(admin, "demo.yaml", &generated.catalog).await {
+            Err(failure) if failure.has_reason(ExitReason::Unreachable) => host.sleep(POLL_INTERVAL).await,
             done => return done,
         }
     }
@@ -81,7 +81,7 @@ async fn apply(host: &Host, admin: &Admin, written: &Written) -> Outcome {
 
 /// Whether an edge serves the demo tenant and reaches the `others`: by itself it is ready before it hears of edges that came later.
 async fn is_ready(host: &Host, at: SocketAddr, key: &str, others: &[&String]) -> bool {
-    let ask = async {
+    let probe = async {
         let origin: Origin = format!("http://{at}").parse().ok()?;
         let mut page = Bytes::new();
         for path in ["/readyz", "/v1/models", "/metrics"] {
@@ -89,11 +89,11 @@ async fn is_ready(host: &Host, at: SocketAddr, key: &str, others: &[&String]) ->
                 .header(http::header::AUTHORIZATION, format!("Bearer {key}"))
                 .body(Bytes::new())
                 .ok()?;
-            let answer = egress::fetch(host, None, &origin, request, MAX_PAGE).await.ok()?;
-            if answer.status() != StatusCode::OK {
+            let response = egress::fetch(host, None, &origin, request, MAX_PAGE).await.ok()?;
+            if response.status() != StatusCode::OK {
                 return None;
             }
-            page = answer.into_body();
+            page = response.into_body();
         }
         let page = std::str::from_utf8(&page).ok()?;
         others
@@ -101,5 +101,5 @@ async fn is_ready(host: &Host, at: SocketAddr, key: &str, others: &[&String]) ->
             .all(|node| page.contains(&format!("{}{{node=\"{node}\"}}", LINK_RTT_SECONDS.name)))
             .then_some(())
     };
-    matches!(host.timeout(Duration::from_secs(1), ask).await, Ok(Some(())))
+    matches!(host.timeout(Duration::from_secs(1), probe).await, Ok(Some(())))
 }

@@ -5,21 +5,25 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 
-use super::children::Children;
-use super::files::Written;
-use super::layout::Layout;
-use super::upstream::Upstream;
+use super::children::ChildProcesses;
+use super::files::GeneratedFiles;
+use super::layout::LocalMeshLayout;
+use super::upstream::DemoUpstream;
 use super::wan;
-use crate::failure::{Failure, Outcome};
-use crate::files::{self, Readers};
+use crate::failure::{CliError, CliResult};
+use crate::files::{self, ReadAccess};
 use crate::out;
 
-pub(super) fn facts(layout: &Layout, written: &Written, children: &Children) -> Outcome {
+pub(super) fn mesh_info(
+    layout: &LocalMeshLayout,
+    generated: &GeneratedFiles,
+    children: &ChildProcesses,
+) -> CliResult {
     let admin: Vec<String> = layout.centrals.iter().map(|central| central.admin.to_string()).collect();
-    let facts = json!({
-        "ca": written.ca,
-        "key": written.key,
-        "operator": written.operator,
+    let mesh_info = json!({
+        "ca": generated.ca,
+        "key": generated.key,
+        "operator": generated.operator,
         "admin": admin,
         "nodes": nodes(layout, children),
         "demo": layout.demos.iter().map(|demo| json!({
@@ -29,12 +33,12 @@ pub(super) fn facts(layout: &Layout, written: &Written, children: &Children) -> 
             "url": format!("http://{}", demo.listen),
         })).collect::<Vec<_>>(),
     });
-    let text = serde_json::to_string_pretty(&facts).map_err(Failure::failed)?;
+    let text = serde_json::to_string_pretty(&mesh_info).map_err(CliError::local)?;
     // It holds the demo key.
-    files::write(&layout.path(files::FACTS), &format!("{text}\n"), Readers::Owner)
+    files::write(&layout.path(files::MESH_INFO_FILE), &format!("{text}\n"), ReadAccess::Owner)
 }
 
-fn nodes(layout: &Layout, children: &Children) -> Vec<Value> {
+fn nodes(layout: &LocalMeshLayout, children: &ChildProcesses) -> Vec<Value> {
     let centrals = layout.centrals.iter().map(|node| {
         json!({
             "name": node.name,
@@ -60,11 +64,11 @@ fn nodes(layout: &Layout, children: &Children) -> Vec<Value> {
     centrals.chain(edges).collect()
 }
 
-pub(super) fn next_steps(
-    layout: &Layout,
-    written: &Written,
-    children: &Children,
-    upstream: Option<&Upstream>,
+pub(super) fn print_next_steps(
+    layout: &LocalMeshLayout,
+    generated: &GeneratedFiles,
+    children: &ChildProcesses,
+    upstream: Option<&DemoUpstream>,
     took: Duration,
 ) {
     let mut table = out::Table::new(&["edge", "HTTPS (1.1, 2, 3)", "HTTP", "models in its region"]);
@@ -84,12 +88,15 @@ pub(super) fn next_steps(
         took.as_secs_f64(),
         table.text(2)
     ));
-    if layout.is_behind_links() {
-        out::line(format_args!("Round trips are those between {}.\n", wan::whereabouts(&layout.regions)));
+    if layout.uses_link_emulator() {
+        out::line(format_args!(
+            "Round trips are those between {}.\n",
+            wan::describe_locations(&layout.regions)
+        ));
     }
     let plain = layout.edges.iter().map(|edge| edge.plain).next_back();
     let (Some(far), Some(near)) = (plain, layout.edges.first()) else { return };
-    let (ca, key) = (pasted(&written.ca), &written.key);
+    let (ca, key) = (shell_quote(&generated.ca), &generated.key);
     out::line("Ask it; x-portolan-debug says which node answered, and how:\n");
     let body =
         "{\"model\": \"demo-small\", \"messages\": [{\"role\": \"user\", \"content\": \"Where are you?\"}]}";
@@ -111,18 +118,18 @@ pub(super) fn next_steps(
         let names: Vec<_> = upstream.names().iter().map(ToString::to_string).collect();
         out::line(format_args!("Models of --upstream, through central: {}\n", names.join(", ")));
     }
-    let (portolan, mesh) = (pasted(children.executable()), pasted(layout.home()));
+    let (portolan, mesh) = (shell_quote(children.executable()), shell_quote(layout.home()));
     out::line(format_args!(
         "Look at it:\n\n  {portolan} status --mesh {mesh}\n  {portolan} regions --mesh {mesh}\n  \
          {portolan} get --mesh {mesh}\n  {portolan} ledger check --mesh {mesh}\n"
     ));
-    out::line(format_args!("Watch a region fail:\n\n{}", outages(layout, children).text(2)));
+    out::line(format_args!("Watch a region fail:\n\n{}", outage_commands(layout, children).text(2)));
     let home = layout.home().display();
     out::line(format_args!("Logs and call records are in {home}. Ctrl-C stops the mesh."));
 }
 
 /// For each region, the commands that freeze all its processes and let them go on.
-fn outages(layout: &Layout, children: &Children) -> out::Table {
+fn outage_commands(layout: &LocalMeshLayout, children: &ChildProcesses) -> out::Table {
     let mut table = out::Table::new(&["region", "take it away", "bring it back"]);
     for region in &layout.regions {
         let centrals = layout.centrals.iter().map(|node| (node.region.as_str(), &node.name));
@@ -136,7 +143,7 @@ fn outages(layout: &Layout, children: &Children) -> out::Table {
 }
 
 /// A path as a shell reads it.
-fn pasted(path: &Path) -> String {
+fn shell_quote(path: &Path) -> String {
     let text = path.display().to_string();
     let plain = |c: char| c.is_ascii_alphanumeric() || "/._-+,:@%=".contains(c);
     if text.chars().all(plain) { text } else { format!("'{}'", text.replace('\'', "'\\''")) }
@@ -148,7 +155,7 @@ mod tests {
 
     #[test]
     fn a_path_is_quoted_when_a_shell_would_take_it_apart() {
-        assert_eq!(pasted(Path::new("/opt/portolan-1.0/bin")), "/opt/portolan-1.0/bin");
-        assert_eq!(pasted(Path::new("/tmp/my mesh's")), r"'/tmp/my mesh'\''s'");
+        assert_eq!(shell_quote(Path::new("/opt/portolan-1.0/bin")), "/opt/portolan-1.0/bin");
+        assert_eq!(shell_quote(Path::new("/tmp/my mesh's")), r"'/tmp/my mesh'\''s'");
     }
 }

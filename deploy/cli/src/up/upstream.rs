@@ -12,25 +12,25 @@ use runtime::Host;
 use serde::Deserialize;
 
 use crate::args::Up;
-use crate::failure::{Exit, Failure};
+use crate::failure::{CliError, ExitReason};
 use crate::files;
 
 /// Until the server has listed its models.
-const PATIENCE: Duration = Duration::from_secs(10);
-const LARGEST: usize = 4 * 1024 * 1024;
+const LIST_TIMEOUT: Duration = Duration::from_secs(10);
+const MAX_RESPONSE_BYTES: usize = 4 * 1024 * 1024;
 /// What the demo's own models and its route are called.
-const OWN: [&str; 4] = ["demo", "demo-small", "demo-large", "demo-embedding"];
+const RESERVED_NAMES: [&str; 4] = ["demo", "demo-small", "demo-large", "demo-embedding"];
 
 /// The server and what it is asked for.
 #[derive(Debug)]
-pub(super) struct Upstream {
+pub(super) struct DemoUpstream {
     url: String,
     key: Option<String>,
     models: Vec<ModelName>,
 }
 
 #[derive(Deserialize)]
-struct Listed {
+struct ModelListResponse {
     data: Vec<ListedModel>,
 }
 
@@ -39,23 +39,24 @@ struct ListedModel {
     id: String,
 }
 
-impl Upstream {
+impl DemoUpstream {
     /// The upstream that the arguments name, if they name one. Without named models it is asked which it has.
-    pub(super) async fn of(host: &Host, arguments: &Up) -> Result<Option<Self>, Failure> {
+    pub(super) async fn from_args(host: &Host, arguments: &Up) -> Result<Option<Self>, CliError> {
         let Some(url) = &arguments.upstream else { return Ok(None) };
         let url = url.trim_end_matches('/').trim_end_matches("/v1").to_owned();
         let key = arguments.upstream_key_file.as_deref().map(key).transpose()?;
         let mut models = arguments.upstream_models.clone();
         if models.is_empty() {
-            let mend = "name its models with --upstream-model, or check the URL and --upstream-key-file";
-            let listed = host.timeout(PATIENCE, list(host, &url, key.as_deref())).await;
-            let listed = listed.unwrap_or_else(|_late| Err("it did not answer in time".into()));
-            let failed = |why| Failure::failed(format!("cannot ask {url} for its models: {why}")).mend(mend);
+            let hint = "name its models with --upstream-model, or check the URL and --upstream-key-file";
+            let listed = host.timeout(LIST_TIMEOUT, list(host, &url, key.as_deref())).await;
+            let listed = listed.unwrap_or_else(|_elapsed| Err("it did not answer in time".into()));
+            let failed = |why| CliError::local(format!("cannot ask {url} for its models: {why}")).hint(hint);
             models = listed.map_err(failed)?;
         }
-        if let Some(taken) = models.iter().find(|model| OWN.contains(&model.as_str())) {
-            let what = format!("{url} has a model {taken}, which is a name of the demo's own");
-            return Err(Failure::new(Exit::Invalid, what).mend("name its other models with --upstream-model"));
+        if let Some(taken) = models.iter().find(|model| RESERVED_NAMES.contains(&model.as_str())) {
+            let message = format!("{url} has a model {taken}, which is a name of the demo's own");
+            return Err(CliError::new(ExitReason::Invalid, message)
+                .hint("name its other models with --upstream-model"));
         }
         Ok(Some(Self { url, key, models }))
     }
@@ -84,18 +85,18 @@ impl Upstream {
 }
 
 /// The key in a file.
-fn key(path: &Path) -> Result<String, Failure> {
+fn key(path: &Path) -> Result<String, CliError> {
     let key = files::read(path)?.trim().to_owned();
     if key.is_empty() || !key.chars().all(|c| c.is_ascii_graphic()) {
-        let what = format!("{} holds no key: one line of printable characters", path.display());
-        return Err(Failure::new(Exit::Invalid, what));
+        let message = format!("{} holds no key: one line of printable characters", path.display());
+        return Err(CliError::new(ExitReason::Invalid, message));
     }
     Ok(key)
 }
 
-type Why = Box<dyn std::error::Error + Send + Sync>;
+type BoxError = Box<dyn std::error::Error + Send + Sync>;
 
-async fn list(host: &Host, url: &str, key: Option<&str>) -> Result<Vec<ModelName>, Why> {
+async fn list(host: &Host, url: &str, key: Option<&str>) -> Result<Vec<ModelName>, BoxError> {
     let at: http::Uri = url.parse()?;
     if at.scheme_str() != Some("http") {
         return Err("only http:// servers can be asked".into());
@@ -105,11 +106,12 @@ async fn list(host: &Host, url: &str, key: Option<&str>) -> Result<Vec<ModelName
     if let Some(key) = key {
         request = request.header(http::header::AUTHORIZATION, format!("Bearer {key}"));
     }
-    let answer = egress::fetch(host, None, &origin, request.body(Bytes::new())?, LARGEST).await?;
-    if !answer.status().is_success() {
-        return Err(format!("it answered {}", answer.status()).into());
+    let response =
+        egress::fetch(host, None, &origin, request.body(Bytes::new())?, MAX_RESPONSE_BYTES).await?;
+    if !response.status().is_success() {
+        return Err(format!("it answered {}", response.status()).into());
     }
-    let listed: Listed = serde_json::from_slice(answer.body())?;
+    let listed: ModelListResponse = serde_json::from_slice(response.body())?;
     // Names that the mesh cannot carry are left out; they can be given another by a file.
     let models: Vec<_> = listed.data.into_iter().filter_map(|model| model.id.parse().ok()).collect();
     if models.is_empty() {

@@ -6,16 +6,16 @@
 use std::time::Duration;
 
 use base::RegionName;
-use netem::{Emulator, Fate, Fates, NetemError, Relayed};
+use netem::{Emulator, LinkModel, NetemError, PacketFate, RelayedHost};
 
-use super::layout::{Layout, MOST_REGIONS};
-use crate::failure::Failure;
+use super::layout::{LocalMeshLayout, MAX_REGIONS};
+use crate::failure::CliError;
 
 /// The word that a region's name begins with, its city, and milliseconds from there to each place above it and back.
 ///
 /// Mean pings between regions of AWS in April 2022, as the Skyplane project measured them
 /// (<https://github.com/skyplane-project/skyplane>, `profiles/latency.csv` at 945dca2).
-const PLACES: [(&str, &str, &[u64]); MOST_REGIONS] = [
+const LOCATIONS: [(&str, &str, &[u64]); MAX_REGIONS] = [
     ("eu", "Frankfurt", &[]),
     ("us", "Virginia", &[90]),
     ("ap", "Tokyo", &[223, 168]),
@@ -27,80 +27,89 @@ const PLACES: [(&str, &str, &[u64]); MOST_REGIONS] = [
 ];
 
 /// Milliseconds there and back between two regions of one place, such as `eu-west` and `eu-north`.
-const NEIGHBOURS: u64 = 20;
+const SAME_LOCATION_RTT_MS: u64 = 20;
 
 /// Where each node is, in the emulator's order.
-pub(super) struct Distances(Vec<Site>);
+pub(super) struct NodeLocations(Vec<RegionLocation>);
 
 #[derive(Clone)]
-struct Site {
+struct RegionLocation {
     region: RegionName,
-    /// In [`PLACES`].
-    place: usize,
+    /// In [`LOCATIONS`].
+    location: usize,
 }
 
 /// Carries the mesh's datagrams until the result is dropped.
-pub(super) fn start(layout: &Layout) -> Result<Emulator<Distances>, Failure> {
+pub(super) fn start(layout: &LocalMeshLayout) -> Result<Emulator<NodeLocations>, CliError> {
     let centrals = layout.centrals.iter().map(|node| (&node.region, node.mesh, node.listen));
     let edges = layout.edges.iter().map(|node| (&node.region, node.mesh, node.listen));
     let sites = sites(&layout.regions);
     let nodes = centrals.chain(edges).filter_map(|(region, face, seat)| {
-        Some((sites.iter().find(|site| site.region == *region)?.clone(), Relayed { face, seat }))
+        Some((sites.iter().find(|site| site.region == *region)?.clone(), RelayedHost { face, seat }))
     });
     let (sites, hosts): (_, Vec<_>) = nodes.unzip();
-    Emulator::between(&hosts, Distances(sites)).map_err(|error| refused(&error))
+    Emulator::between(&hosts, NodeLocations(sites)).map_err(|error| emulator_error(&error))
 }
 
 /// The longest round trip between two central nodes; `None` where nothing is delayed.
-pub(super) fn across_central(layout: &Layout) -> Option<Duration> {
+pub(super) fn max_central_rtt(layout: &LocalMeshLayout) -> Option<Duration> {
     let mut sites = sites(&layout.regions);
     sites.retain(|site| layout.centrals.iter().any(|node| node.region == site.region));
     let trips = sites.iter().flat_map(|from| sites.iter().map(|to| from.round_trip(to)));
-    trips.max().filter(|longest| layout.is_behind_links() && !longest.is_zero())
+    trips.max().filter(|longest| layout.uses_link_emulator() && !longest.is_zero())
 }
 
 /// Says where each region is taken to be.
-pub(super) fn whereabouts(regions: &[RegionName]) -> String {
-    let told = |site: &Site| Some(format!("{} in {}", site.region, PLACES.get(site.place)?.1));
-    sites(regions).iter().filter_map(told).collect::<Vec<_>>().join(", ")
+pub(super) fn describe_locations(regions: &[RegionName]) -> String {
+    let describe =
+        |site: &RegionLocation| Some(format!("{} in {}", site.region, LOCATIONS.get(site.location)?.1));
+    sites(regions).iter().filter_map(describe).collect::<Vec<_>>().join(", ")
 }
 
-impl Fates for Distances {
-    fn fate(&mut self, from: usize, to: usize, _bytes: usize, _is_datagram: bool, now: Duration) -> Fate {
+impl LinkModel for NodeLocations {
+    fn fate(
+        &mut self,
+        from: usize,
+        to: usize,
+        _bytes: usize,
+        _is_datagram: bool,
+        now: Duration,
+    ) -> PacketFate {
         let ends = self.0.get(from).zip(self.0.get(to));
-        ends.map_or(Fate::Lost, |(from, to)| Fate::Arrives(now + from.round_trip(to) / 2))
+        ends.map_or(PacketFate::Lost, |(from, to)| PacketFate::Arrives(now + from.round_trip(to) / 2))
     }
 }
 
-impl Site {
+impl RegionLocation {
     fn round_trip(&self, to: &Self) -> Duration {
         if self.region == to.region {
             return Duration::ZERO;
         }
-        let (above, below) = (self.place.min(to.place), self.place.max(to.place));
-        let measured = PLACES.get(below).and_then(|(.., trips)| trips.get(above));
-        Duration::from_millis(measured.copied().unwrap_or(NEIGHBOURS))
+        let (above, below) = (self.location.min(to.location), self.location.max(to.location));
+        let measured = LOCATIONS.get(below).and_then(|(.., trips)| trips.get(above));
+        Duration::from_millis(measured.copied().unwrap_or(SAME_LOCATION_RTT_MS))
     }
 }
 
 /// A name that tells no place gets the first that no other region has.
-fn sites(regions: &[RegionName]) -> Vec<Site> {
+fn sites(regions: &[RegionName]) -> Vec<RegionLocation> {
     let named = |region: &RegionName| {
         let first = region.as_str().split(|c: char| !c.is_ascii_alphabetic()).next()?;
-        PLACES.iter().position(|(word, ..)| word.eq_ignore_ascii_case(first))
+        LOCATIONS.iter().position(|(word, ..)| word.eq_ignore_ascii_case(first))
     };
-    let mut free = (0..PLACES.len()).filter(|place| regions.iter().all(|one| named(one) != Some(*place)));
-    let site = |region: &RegionName| Site {
+    let mut free =
+        (0..LOCATIONS.len()).filter(|location| regions.iter().all(|one| named(one) != Some(*location)));
+    let site = |region: &RegionName| RegionLocation {
         region: region.clone(),
-        place: named(region).or_else(|| free.next()).unwrap_or_default(),
+        location: named(region).or_else(|| free.next()).unwrap_or_default(),
     };
     regions.iter().map(site).collect()
 }
 
-fn refused(error: &NetemError) -> Failure {
+fn emulator_error(error: &NetemError) -> CliError {
     let why = std::error::Error::source(error).map(|why| format!(": {why}")).unwrap_or_default();
-    Failure::failed(format!("cannot delay the links between regions: {error}{why}"))
-        .mend("leave --wan out: the same mesh then runs without delays")
+    CliError::local(format!("cannot delay the links between regions: {error}{why}"))
+        .hint("leave --wan out: the same mesh then runs without delays")
 }
 
 #[cfg(test)]

@@ -11,19 +11,19 @@ use std::process::Command;
 fn a_taken_port_is_named_before_anything_starts() {
     let dir = tempfile::tempdir().unwrap();
     let (base, _squatter) = base_with_taken(44, |at| TcpListener::bind(at).ok());
-    let (code, said) =
+    let (code, stderr) =
         portolan(&["up", "--port", &base.to_string(), "--data"], Some(&dir.path().join("mesh")));
-    assert_eq!(code, Some(1), "{said}");
+    assert_eq!(code, Some(1), "{stderr}");
     let expected = format!("TCP port {}, meant for edge-us (HTTPS), is taken", base + 44);
-    assert!(said.contains(&expected) && said.contains("to mend it:"), "{said}");
+    assert!(stderr.contains(&expected) && stderr.contains("to mend it:"), "{stderr}");
 
     let (base, _squatter) = base_with_taken(2, |at| UdpSocket::bind(at).ok());
-    let (code, said) =
+    let (code, stderr) =
         portolan(&["up", "--port", &base.to_string(), "--data"], Some(&dir.path().join("mesh")));
-    assert_eq!(code, Some(1), "{said}");
+    assert_eq!(code, Some(1), "{stderr}");
     assert!(
-        said.contains(&format!("UDP port {}, meant for central-us (mesh), is taken", base + 2)),
-        "{said}"
+        stderr.contains(&format!("UDP port {}, meant for central-us (mesh), is taken", base + 2)),
+        "{stderr}"
     );
 }
 
@@ -32,14 +32,14 @@ fn a_directory_of_something_else_is_left_alone() {
     let dir = tempfile::tempdir().unwrap();
     let precious = dir.path().join("thesis.txt");
     std::fs::write(&precious, "chapter one").unwrap();
-    let (code, said) = portolan(&["up", "--port", "0", "--data"], Some(dir.path()));
-    assert_eq!(code, Some(1), "{said}");
-    assert!(said.contains("holds files of something else") && said.contains("--data"), "{said}");
+    let (code, stderr) = portolan(&["up", "--port", "0", "--data"], Some(dir.path()));
+    assert_eq!(code, Some(1), "{stderr}");
+    assert!(stderr.contains("holds files of something else") && stderr.contains("--data"), "{stderr}");
     assert_eq!(std::fs::read_dir(dir.path()).unwrap().count(), 1);
 
-    let (code, said) = portolan(&["up", "--port", "0", "--data"], Some(&precious));
-    assert_eq!(code, Some(1), "{said}");
-    assert!(said.contains("is not a directory"), "{said}");
+    let (code, stderr) = portolan(&["up", "--port", "0", "--data"], Some(&precious));
+    assert_eq!(code, Some(1), "{stderr}");
+    assert!(stderr.contains("is not a directory"), "{stderr}");
 }
 
 #[test]
@@ -47,18 +47,18 @@ fn exit_codes_tell_scripts_what_went_wrong() {
     let dir = tempfile::tempdir().unwrap();
     let config = dir.path().join("edge.toml");
     std::fs::write(&config, "data = 7\n").unwrap();
-    let (code, said) = portolan(&["config", "check", "edge"], Some(&config));
-    assert_eq!(code, Some(3), "{said}");
-    assert!(said.contains("edge.toml:1:8: data: must be a text"), "{said}");
+    let (code, stderr) = portolan(&["config", "check", "edge"], Some(&config));
+    assert_eq!(code, Some(3), "{stderr}");
+    assert!(stderr.contains("edge.toml:1:8: data: must be a text"), "{stderr}");
 
     let text = "data = \"d\"\ncentral = [\"c:1\"]\n[mesh]\nlisten = \"127.0.0.1:0\"\ncredentials = \"/absent\"\n\
                 [[ingress]]\nlisten = \"127.0.0.1:0\"\ntls = {certificate = \"/no.pem\", key = \"/no.key\"}\n";
     std::fs::write(&config, text).unwrap();
-    let (code, said) = portolan(&["config", "check", "edge"], Some(&config));
-    assert_eq!(code, Some(3), "{said}");
+    let (code, stderr) = portolan(&["config", "check", "edge"], Some(&config));
+    assert_eq!(code, Some(3), "{stderr}");
     for absent in ["/no.pem", "/no.key", "/absent"] {
-        let lines = said.lines().filter(|line| line.contains(absent)).collect::<Vec<_>>();
-        assert!(lines.len() == 1 && lines[0].matches("No such file").count() == 1, "{said}");
+        let lines = stderr.lines().filter(|line| line.contains(absent)).collect::<Vec<_>>();
+        assert!(lines.len() == 1 && lines[0].matches("No such file").count() == 1, "{stderr}");
     }
 
     assert_eq!(portolan(&["frobnicate"], None).0, Some(2));
@@ -71,23 +71,23 @@ fn exit_codes_tell_scripts_what_went_wrong() {
         let with_dir: Vec<&str> = arguments.into_iter().chain(["--dir", pki.to_str().unwrap()]).collect();
         portolan(&with_dir, None)
     };
-    let (code, said) = in_pki(&issue, &operator);
-    assert_eq!(code, Some(1), "{said}");
-    assert!(said.contains("portolan pki init"), "{said}");
+    let (code, stderr) = in_pki(&issue, &operator);
+    assert_eq!(code, Some(1), "{stderr}");
+    assert!(stderr.contains("portolan pki init"), "{stderr}");
     assert_eq!(in_pki(&["pki", "init", "--mesh"], Path::new("demo")).0, Some(0));
     assert_eq!(in_pki(&issue, &operator).0, Some(0));
 
     let edge = dir.path().join("edge");
     let issue = ["pki", "issue", "--role", "edge", "--region", "eu", "--node", "e", "--out"];
     assert_eq!(in_pki(&issue, &edge).0, Some(0));
-    let (code, said) = portolan(&["status", "--admin", "127.0.0.1:1", "--credentials"], Some(&edge));
-    assert_eq!(code, Some(5), "{said}");
-    assert!(said.contains("who is no operator"), "{said}");
+    let (code, stderr) = portolan(&["status", "--admin", "127.0.0.1:1", "--credentials"], Some(&edge));
+    assert_eq!(code, Some(5), "{stderr}");
+    assert!(stderr.contains("who is no operator"), "{stderr}");
 
     let nobody = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().to_string();
-    let (code, said) = portolan(&["status", "--admin", &nobody, "--credentials"], Some(&operator));
-    assert_eq!(code, Some(4), "{said}");
-    assert!(said.contains(&nobody), "{said}");
+    let (code, stderr) = portolan(&["status", "--admin", &nobody, "--credentials"], Some(&operator));
+    assert_eq!(code, Some(4), "{stderr}");
+    assert!(stderr.contains(&nobody), "{stderr}");
 }
 
 /// A base of ports whose port `offset` is taken, for as long as the socket given is kept.

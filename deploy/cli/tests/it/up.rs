@@ -18,9 +18,9 @@ use serde_json::Value;
 fn a_mesh_starts_reports_a_death_and_leaves_nothing_behind() {
     let dir = tempfile::tempdir().unwrap();
     let data = dir.path().join("mesh");
-    let mut up = Up::start(&data, &[]);
+    let mut up = RunningMesh::start(&data, &[]);
     for expected in ["curl ", "openai", "portolan status --mesh ", "edge-eu", "edge-us", "edge-ap"] {
-        assert!(up.told.contains(expected), "{expected} is not in\n{}", up.told);
+        assert!(up.output.contains(expected), "{expected} is not in\n{}", up.output);
     }
     let second = portolan(&["up", "--port", "0", "--data"], &data);
     assert_eq!(second.status.code(), Some(1));
@@ -50,7 +50,7 @@ fn a_mesh_starts_reports_a_death_and_leaves_nothing_behind() {
 fn processes_stop_by_themselves_when_up_is_killed_and_damaged_data_is_named() {
     let dir = tempfile::tempdir().unwrap();
     let data = dir.path().join("mesh");
-    let mut up = Up::start(&data, &[]);
+    let mut up = RunningMesh::start(&data, &[]);
     let pids = up.pids();
     up.process.kill().unwrap();
     up.process.wait().unwrap();
@@ -84,11 +84,11 @@ fn a_mesh_without_data_is_forgotten_on_ctrl_c_and_its_advice_can_be_pasted() {
         .stderr(Stdio::piped())
         .spawn()
         .unwrap();
-    let mut up = Up::started(process, || {
+    let mut up = RunningMesh::started(process, || {
         let mesh = std::fs::read_dir(&temporary).unwrap().next().unwrap().unwrap().path();
         mesh.join("mesh.json")
     });
-    let advice = up.told.lines().find(|line| line.contains(" status --mesh ")).unwrap();
+    let advice = up.output.lines().find(|line| line.contains(" status --mesh ")).unwrap();
     let pasted = Command::new("sh").args(["-c", advice.trim()]).env_clear().output().unwrap();
     assert!(pasted.status.success(), "{advice}: {pasted:?}");
     assert!(String::from_utf8_lossy(&pasted.stdout).contains("edge-eu"), "{pasted:?}");
@@ -104,7 +104,7 @@ fn a_mesh_without_data_is_forgotten_on_ctrl_c_and_its_advice_can_be_pasted() {
 fn named_regions_are_far_apart_and_one_can_be_taken_away_and_brought_back() {
     let dir = tempfile::tempdir().unwrap();
     let data = dir.path().join("mesh");
-    let mut up = Up::start(&data, &["--regions", "eu,us,ap,sa", "--wan"]);
+    let mut up = RunningMesh::start(&data, &["--regions", "eu,us,ap,sa", "--wan"]);
     for region in ["eu", "us", "ap", "sa"] {
         until(|| up.serves_itself(region).then_some(()));
     }
@@ -117,7 +117,7 @@ fn named_regions_are_far_apart_and_one_can_be_taken_away_and_brought_back() {
     let central = std::fs::read_to_string(data.join("central-us.toml")).unwrap();
     assert!(central.contains("\nround_trip_ms = 223\n"), "{central}");
 
-    let row = up.told.lines().find(|line| line.starts_with("  ap ")).unwrap();
+    let row = up.output.lines().find(|line| line.starts_with("  ap ")).unwrap();
     let [_region, away, back] = row.split("kill").collect::<Vec<_>>()[..] else { panic!("{row}") };
     let paste =
         |rest| assert!(Command::new("sh").args(["-c", &format!("kill{rest}")]).status().unwrap().success());
@@ -136,13 +136,13 @@ fn named_regions_are_far_apart_and_one_can_be_taken_away_and_brought_back() {
 }
 
 /// A running `portolan up`. Dropping it kills it, and with it its processes.
-struct Up {
+struct RunningMesh {
     process: Child,
     facts: Value,
-    told: String,
+    output: String,
 }
 
-impl Up {
+impl RunningMesh {
     fn start(data: &Path, more: &[&str]) -> Self {
         let process = Command::new(env!("CARGO_BIN_EXE_portolan"))
             .args(["up", "--port", "0", "--data"])
@@ -157,17 +157,17 @@ impl Up {
 
     /// Waits until it said what to run next.
     fn started(mut process: Child, facts: impl FnOnce() -> PathBuf) -> Self {
-        let mut told = String::new();
+        let mut output = String::new();
         let mut out = BufReader::new(process.stdout.take().unwrap());
-        while !told.contains("Ctrl-C") {
-            if out.read_line(&mut told).unwrap() == 0 {
+        while !output.contains("Ctrl-C") {
+            if out.read_line(&mut output).unwrap() == 0 {
                 let mut why = String::new();
                 process.stderr.take().unwrap().read_to_string(&mut why).unwrap();
                 panic!("the mesh did not start: {why}");
             }
         }
         let facts = serde_json::from_slice(&std::fs::read(facts()).unwrap()).unwrap();
-        Self { process, facts, told }
+        Self { process, facts, output }
     }
 
     fn pids(&self) -> Vec<u32> {
@@ -207,7 +207,7 @@ impl Up {
     }
 }
 
-impl Drop for Up {
+impl Drop for RunningMesh {
     fn drop(&mut self) {
         // It may have ended already.
         drop(self.process.kill());

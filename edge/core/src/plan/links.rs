@@ -10,7 +10,7 @@ use wire::control::NodeAddr;
 
 /// One other node.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Link {
+pub struct NodeLink {
     /// Its name.
     pub node: Name,
     /// Its role; never an operator's.
@@ -37,7 +37,7 @@ pub struct Detour {
 /// Working detours and their round trips.
 pub type Detours = BTreeMap<Detour, Duration>;
 
-impl Link {
+impl NodeLink {
     /// The node that this edge sends the link's packets to.
     #[must_use]
     pub fn first_hop(&self) -> &Name {
@@ -52,32 +52,32 @@ impl Link {
 }
 
 /// The order of links is policy: those that stand before those that do not, then the nearest, then by name.
-fn rank(link: &Link) -> (bool, Option<Duration>, &Name) {
+fn rank(link: &NodeLink) -> (bool, Option<Duration>, &Name) {
     (link.rtt.is_none(), link.rtt, &link.node)
 }
 
 /// All links of a node at one instant.
 #[derive(Clone, Debug, Default)]
-pub struct Links {
-    edges: Vec<Arc<Link>>,
-    central: Vec<Arc<Link>>,
+pub struct NodeLinks {
+    edges: Vec<Arc<NodeLink>>,
+    central: Vec<Arc<NodeLink>>,
     /// All links of `edges` and `central` and the detours to them, best first.
-    routes: Vec<Arc<Link>>,
+    routes: Vec<Arc<NodeLink>>,
     /// Providers that this edge calls itself.
     direct: Arc<BTreeSet<Name>>,
 }
 
-impl Links {
+impl NodeLinks {
     /// The links of node `own` in region `home`, given where nodes are and which connections stand. Edges of the own
     /// region are no targets: they would call the same replicas.
     #[must_use]
-    pub fn new(nodes: &[NodeAddr], own: &Name, home: &RegionName, standing: &[(Name, Duration)]) -> Self {
+    pub fn new(nodes: &[NodeAddr], own: &Name, home: &RegionName, connected: &[(Name, Duration)]) -> Self {
         let mut links: Vec<_> = nodes
             .iter()
             .filter(|node| node.name != *own)
             .map(|node| {
-                let rtt = standing.iter().find(|(name, _)| *name == node.name).map(|(_, rtt)| *rtt);
-                Arc::new(Link {
+                let rtt = connected.iter().find(|(name, _)| *name == node.name).map(|(_, rtt)| *rtt);
+                Arc::new(NodeLink {
                     node: node.name.clone(),
                     role: node.role,
                     region: node.region.clone(),
@@ -99,10 +99,10 @@ impl Links {
         for (detour, rtt) in detours {
             let to = self.edges.iter().chain(&self.central).find(|link| link.node == detour.to);
             if let Some((to, via)) = to.zip(nodes.iter().find(|node| node.name == detour.via)) {
-                self.routes.push(Arc::new(Link {
+                self.routes.push(Arc::new(NodeLink {
                     rtt: Some(*rtt),
                     via: Some(via.clone()),
-                    ..Link::clone(to)
+                    ..NodeLink::clone(to)
                 }));
             }
         }
@@ -126,14 +126,14 @@ impl Links {
     }
 
     /// Links and detours to the nodes of one role, best first.
-    pub fn routes(&self, role: Role) -> impl Iterator<Item = &Arc<Link>> {
+    pub fn routes(&self, role: Role) -> impl Iterator<Item = &Arc<NodeLink>> {
         self.routes.iter().filter(move |link| link.role == role)
     }
 
     /// Those of them that are `wanted`, in the same order.
     #[must_use]
-    pub fn only(&self, wanted: impl Fn(&Link) -> bool) -> Self {
-        let of = |links: &[Arc<Link>]| links.iter().filter(|link| wanted(link)).cloned().collect();
+    pub fn only(&self, wanted: impl Fn(&NodeLink) -> bool) -> Self {
+        let of = |links: &[Arc<NodeLink>]| links.iter().filter(|link| wanted(link)).cloned().collect();
         Self {
             edges: of(&self.edges),
             central: of(&self.central),
@@ -144,13 +144,13 @@ impl Links {
 
     /// Edges of other regions, best first.
     #[must_use]
-    pub fn edges(&self) -> &[Arc<Link>] {
+    pub fn edges(&self) -> &[Arc<NodeLink>] {
         &self.edges
     }
 
     /// Central nodes, best first.
     #[must_use]
-    pub fn central(&self) -> &[Arc<Link>] {
+    pub fn central(&self) -> &[Arc<NodeLink>] {
         &self.central
     }
 }

@@ -6,7 +6,8 @@ use std::time::Duration;
 use base::{ModelName, Role};
 use proptest::prelude::*;
 use wire::catalog::{
-    Catalog, Dialect, Group, Limits, Model, Operation, Replica, Route, Strategy as Picking, Target, Timeouts,
+    Catalog, Dialect, Limits, Model, ModelGroup, Operation, Replica, Route, RouteStrategy as Picking,
+    RouteTarget, Timeouts,
 };
 use wire::control::NodeAddr;
 
@@ -16,11 +17,11 @@ use super::*;
 fn a_model_is_tried_here_then_at_the_nearest_region_then_through_central() {
     let offers = offers();
     let links = links();
-    let mut plan = Plan::new(Arc::clone(offers.find("big").unwrap()), Operation::Chat, 0);
+    let mut plan = FailoverPlan::new(Arc::clone(offers.find("big").unwrap()), Operation::Chat, 0);
     let mut walked = Vec::new();
     while let Some(attempt) = plan.next(&links, |_| true) {
         walked.push(label(&attempt));
-        plan.failed(&attempt, Culprit::Upstream);
+        plan.record_failure(&attempt, FailureCause::Upstream);
     }
     assert_eq!(walked, ["big local", "big peer near", "big peer far", "big central c2"]);
 }
@@ -29,9 +30,9 @@ fn a_model_is_tried_here_then_at_the_nearest_region_then_through_central() {
 fn an_unreachable_node_is_skipped_for_every_model_and_its_twin_is_asked() {
     let offers = offers();
     let links = links();
-    let mut plan = Plan::new(Arc::clone(offers.find("relayed").unwrap()), Operation::Chat, 0);
+    let mut plan = FailoverPlan::new(Arc::clone(offers.find("relayed").unwrap()), Operation::Chat, 0);
     let first = plan.next(&links, |_| true).unwrap();
-    plan.failed(&first, Culprit::Node);
+    plan.record_failure(&first, FailureCause::Node);
     assert_eq!(label(&first), "relayed central c2");
     assert_eq!(label(&plan.next(&links, |_| true).unwrap()), "relayed central c1");
 }
@@ -39,9 +40,9 @@ fn an_unreachable_node_is_skipped_for_every_model_and_its_twin_is_asked() {
 #[test]
 fn a_node_that_does_not_know_a_model_yet_leaves_it_to_its_twin_and_is_asked_for_others() {
     let (offers, links) = (offers(), links());
-    let mut plan = Plan::new(Arc::clone(offers.find("relayed").unwrap()), Operation::Chat, 0);
+    let mut plan = FailoverPlan::new(Arc::clone(offers.find("relayed").unwrap()), Operation::Chat, 0);
     let first = plan.next(&links, |_| true).unwrap();
-    plan.failed(&first, Culprit::Configuration);
+    plan.record_failure(&first, FailureCause::Configuration);
     assert_eq!(label(&first), "relayed central c2");
     assert_eq!(label(&plan.next(&links, |_| true).unwrap()), "relayed central c1");
     let big = offers.find("big").unwrap().candidates().next().unwrap();
@@ -52,12 +53,12 @@ fn a_node_that_does_not_know_a_model_yet_leaves_it_to_its_twin_and_is_asked_for_
 fn central_nodes_beyond_two_that_were_out_of_reach_come_after_every_other_target() {
     let offers = offers();
     let nodes = ["c1", "c2", "c3", "c4"].map(|name| node(name, Role::Central, "north"));
-    let links = Links::new(&nodes, &"own".parse().unwrap(), &"here".parse().unwrap(), &[]);
-    let mut plan = Plan::new(Arc::clone(offers.find("relayed-first").unwrap()), Operation::Chat, 0);
+    let links = NodeLinks::new(&nodes, &"own".parse().unwrap(), &"here".parse().unwrap(), &[]);
+    let mut plan = FailoverPlan::new(Arc::clone(offers.find("relayed-first").unwrap()), Operation::Chat, 0);
     let mut walked = Vec::new();
     while let Some(attempt) = plan.next(&links, |_| true) {
         walked.push(label(&attempt));
-        plan.failed(&attempt, Culprit::Node);
+        plan.record_failure(&attempt, FailureCause::Node);
     }
     assert_eq!(
         walked,
@@ -74,10 +75,10 @@ fn central_nodes_beyond_two_that_were_out_of_reach_come_after_every_other_target
 #[test]
 fn a_group_falls_to_its_next_model_and_an_alias_means_its_route() {
     let offers = offers();
-    let mut plan = Plan::new(Arc::clone(offers.find("smart-alias").unwrap()), Operation::Chat, 7);
-    let nowhere = Links::default();
+    let mut plan = FailoverPlan::new(Arc::clone(offers.find("smart-alias").unwrap()), Operation::Chat, 7);
+    let nowhere = NodeLinks::default();
     let first = plan.next(&nowhere, |_| true).unwrap();
-    plan.failed(&first, Culprit::Upstream);
+    plan.record_failure(&first, FailureCause::Upstream);
     assert_eq!(label(&first), "big local");
     assert_eq!(label(&plan.next(&nowhere, |_| true).unwrap()), "small local");
     assert!(offers.find("absent").is_none());
@@ -87,9 +88,9 @@ fn a_group_falls_to_its_next_model_and_an_alias_means_its_route() {
 fn what_a_model_cannot_do_or_a_budget_cannot_bound_is_no_target() {
     let offers = offers();
     let links = links();
-    let embed = Plan::new(Arc::clone(offers.find("big").unwrap()), Operation::Embeddings, 0);
+    let embed = FailoverPlan::new(Arc::clone(offers.find("big").unwrap()), Operation::Embeddings, 0);
     assert!(embed.next(&links, |_| true).is_none());
-    let chat = Plan::new(Arc::clone(offers.find("both").unwrap()), Operation::Chat, 0);
+    let chat = FailoverPlan::new(Arc::clone(offers.find("both").unwrap()), Operation::Chat, 0);
     let bounded = chat.next(&links, |candidate| candidate.model.name.as_str() != "big").unwrap();
     assert_eq!(label(&bounded), "small local");
 }
@@ -98,7 +99,7 @@ fn what_a_model_cannot_do_or_a_budget_cannot_bound_is_no_target() {
 fn a_detour_comes_after_open_links_and_before_the_link_that_it_replaces() {
     let links = links().with_detours(&nodes(), &detours(&[("near", "c2", 60), ("near", "far", 40)]));
     assert_eq!(
-        walk(plan("big"), &links, Culprit::Node),
+        walk(plan("big"), &links, FailureCause::Node),
         [
             "big local",
             "big peer far",
@@ -115,12 +116,12 @@ fn a_detour_comes_after_open_links_and_before_the_link_that_it_replaces() {
 fn a_failed_link_leaves_its_detours_and_a_failed_upstream_does_not() {
     let around = links().with_detours(&nodes(), &detours(&[("c2", "far", 90), ("c2", "near", 40)]));
     let mut relayed = plan("relayed");
-    relayed.failed(&relayed.next(&links(), |_| true).unwrap(), Culprit::Node);
+    relayed.record_failure(&relayed.next(&links(), |_| true).unwrap(), FailureCause::Node);
     assert_eq!(
-        walk(relayed, &around, Culprit::Node),
+        walk(relayed, &around, FailureCause::Node),
         ["relayed central c2 via near", "relayed central c2 via far", "relayed central c1"]
     );
-    assert_eq!(walk(plan("relayed"), &around, Culprit::Upstream), ["relayed central c2 via near"]);
+    assert_eq!(walk(plan("relayed"), &around, FailureCause::Upstream), ["relayed central c2 via near"]);
 }
 
 #[test]
@@ -128,16 +129,19 @@ fn a_detour_stays_within_the_residency() {
     let links = links().with_detours(&nodes(), &detours(&[("near", "far", 40), ("near", "twin", 60)]));
     let bound =
         plan("big").within(["here", "north"].into_iter().map(|region| region.parse().unwrap()).collect());
-    assert_eq!(walk(bound, &links, Culprit::Node), ["big local", "big peer near via twin", "big peer near"]);
+    assert_eq!(
+        walk(bound, &links, FailureCause::Node),
+        ["big local", "big peer near via twin", "big peer near"]
+    );
 }
 
 #[test]
 fn a_direct_call_falls_back_to_an_open_relay_unless_the_provider_itself_failed() {
     let links = links().with_direct(Arc::new(["acme".parse().unwrap()].into()));
-    assert_eq!(walk(plan("relayed"), &links, Culprit::Node), ["relayed direct", "relayed central c2"]);
-    assert_eq!(walk(plan("relayed"), &links, Culprit::Upstream), ["relayed direct"]);
+    assert_eq!(walk(plan("relayed"), &links, FailureCause::Node), ["relayed direct", "relayed central c2"]);
+    assert_eq!(walk(plan("relayed"), &links, FailureCause::Upstream), ["relayed direct"]);
     let bound = plan("relayed").within(std::iter::once("here".parse().unwrap()).collect());
-    assert_eq!(walk(bound, &links, Culprit::Node), [""; 0], "the provider names no region");
+    assert_eq!(walk(bound, &links, FailureCause::Node), [""; 0], "the provider names no region");
 }
 
 proptest! {
@@ -148,8 +152,8 @@ proptest! {
         let rounds = 2_000u64;
         let mut firsts: BTreeMap<String, u64> = BTreeMap::new();
         for round in 0..rounds {
-            let drawn = seed.wrapping_add(round.wrapping_mul(0x9e37_79b9_7f4a_7c15));
-            let order: Vec<_> = offer.in_order(drawn).map(|candidate| candidate.model.name.to_string()).collect();
+            let random = seed.wrapping_add(round.wrapping_mul(0x9e37_79b9_7f4a_7c15));
+            let order: Vec<_> = offer.in_order(random).map(|candidate| candidate.model.name.to_string()).collect();
             prop_assert_eq!(order.len(), 3);
             *firsts.entry(order[0].clone()).or_default() += 1;
         }
@@ -159,17 +163,17 @@ proptest! {
     }
 }
 
-fn plan(name: &str) -> Plan {
-    Plan::new(Arc::clone(offers().find(name).unwrap()), Operation::Chat, 0)
+fn plan(name: &str) -> FailoverPlan {
+    FailoverPlan::new(Arc::clone(offers().find(name).unwrap()), Operation::Chat, 0)
 }
 
 /// Every attempt of a plan, when each fails for the same reason.
-fn walk(mut plan: Plan, links: &Links, culprit: Culprit) -> Vec<String> {
+fn walk(mut plan: FailoverPlan, links: &NodeLinks, cause: FailureCause) -> Vec<String> {
     let mut walked = Vec::new();
     while let Some(attempt) = plan.next(links, |_| true) {
         let via = attempt.path.node().and_then(|link| link.via.as_ref());
         walked.push(label(&attempt) + &via.map_or_else(String::new, |via| format!(" via {}", via.name)));
-        plan.failed(&attempt, culprit);
+        plan.record_failure(&attempt, cause);
     }
     walked
 }
@@ -179,7 +183,7 @@ fn detours(all: &[(&str, &str, u64)]) -> Detours {
     all.iter().map(|(to, via, ms)| (detour(to, via), Duration::from_millis(*ms))).collect()
 }
 
-fn label(attempt: &Attempt) -> String {
+fn label(attempt: &TargetAttempt) -> String {
     let node = attempt.path.node().map_or(String::new(), |link| format!(" {}", link.node));
     format!("{} {}{node}", attempt.candidate.model.name, attempt.path.as_str())
 }
@@ -204,20 +208,20 @@ fn nodes() -> [NodeAddr; 6] {
     ]
 }
 
-fn links() -> Links {
+fn links() -> NodeLinks {
     let nodes = nodes();
     let standing = [("far", 80), ("near", 20), ("c2", 20)]
         .map(|(name, ms)| (name.parse().unwrap(), Duration::from_millis(ms)));
-    Links::new(&nodes, &"own".parse().unwrap(), &"here".parse().unwrap(), &standing)
+    NodeLinks::new(&nodes, &"own".parse().unwrap(), &"here".parse().unwrap(), &standing)
 }
 
-fn offers() -> Offers {
+fn offers() -> RouteTable {
     let mut catalog = Catalog::default();
     for model in [model("big", &["here", "north", "south"], true), model("small", &["here"], false)] {
         catalog.models.insert(model.name.clone(), model);
     }
     catalog.models.insert(name("relayed"), model("relayed", &[], true));
-    let both = Group { name: name("both"), models: vec![name("big"), name("small")], scoring: None };
+    let both = ModelGroup { name: name("both"), models: vec![name("big"), name("small")], scoring: None };
     catalog.groups.insert(both.name.clone(), both);
     let smart = route("smart", &["smart-alias"], Picking::Ordered, &[("both", 1)]);
     let relayed = route("relayed-first", &[], Picking::Ordered, &[("relayed", 1), ("small", 1)]);
@@ -225,7 +229,7 @@ fn offers() -> Offers {
     for route in [smart, relayed, weighted] {
         catalog.routes.insert(route.name.clone(), route);
     }
-    Offers::compile(&catalog, &"here".parse().unwrap())
+    RouteTable::compile(&catalog, &"here".parse().unwrap())
 }
 
 fn name(text: &str) -> ModelName {
@@ -237,7 +241,7 @@ fn route(title: &str, aliases: &[&str], strategy: Picking, targets: &[(&str, u32
         name: name(title),
         aliases: aliases.iter().map(|alias| name(alias)).collect(),
         strategy,
-        targets: targets.iter().map(|&(model, weight)| Target { model: name(model), weight }).collect(),
+        targets: targets.iter().map(|&(model, weight)| RouteTarget { model: name(model), weight }).collect(),
         stale_if_error_s: None,
         last_resort: None,
     }

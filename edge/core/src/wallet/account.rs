@@ -6,13 +6,13 @@
 use std::sync::Arc;
 
 use base::{Amount, Mono};
-use wire::ledger::UsageRow;
+use wire::ledger::CreditReportRow;
 
 use super::allowance::Allowance;
 
 /// Counters of one (incarnation, budget, window).
 #[derive(Debug, Default)]
-pub(super) struct Account {
+pub(super) struct LeaseAccount {
     granted: Amount,
     /// Given back by decision; durable as far as `durable` says.
     returned: Amount,
@@ -21,46 +21,46 @@ pub(super) struct Account {
     reserved: Amount,
     pub(super) allowance: Arc<Allowance>,
     /// All usable credit beyond this much is on offer; `None`: none is.
-    offers_beyond: Option<Amount>,
-    durable: Level,
+    publish_above: Option<Amount>,
+    durable: AccountCheckpoint,
     /// The record on its way to the disk. One at a time.
-    flying: Option<Level>,
+    pending: Option<AccountCheckpoint>,
     /// Central asked to give back what exceeds this much unspent credit.
-    pub(super) keep: Option<Amount>,
+    pub(super) recall_above: Option<Amount>,
     /// Central knows that all of it is spent or returned. The counters stay: the window may open again.
     pub(super) settled: bool,
     /// The row last sent, and when.
-    pub(super) told: Option<(UsageRow, Mono)>,
+    pub(super) last_sent: Option<(CreditReportRow, Mono)>,
     /// The number of the row last sent, and the highest that central has heard.
     numbers: (u64, u64),
     /// Returned as central has heard.
-    heard_returned: Amount,
+    acked_returned: Amount,
     /// A waiting call was told of, and central has not answered since.
-    pub(super) asking: bool,
+    pub(super) awaiting_grant: bool,
 }
 
 /// What a journal record says of an account.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) struct Level {
+pub(super) struct AccountCheckpoint {
     pub(super) granted: Amount,
     pub(super) returned: Amount,
     pub(super) ceiling: Amount,
 }
 
-impl Account {
+impl LeaseAccount {
     /// An account as its last record proves it: everything below the ceiling counts as spent.
-    pub(super) fn recovered(level: Level) -> Self {
+    pub(super) fn recovered(checkpoint: AccountCheckpoint) -> Self {
         Self {
-            granted: level.granted,
-            returned: level.returned,
-            spent: level.ceiling,
-            durable: level,
+            granted: checkpoint.granted,
+            returned: checkpoint.returned,
+            spent: checkpoint.ceiling,
+            durable: checkpoint,
             ..Self::default()
         }
     }
 
     /// An account as central knows it, of which this process knows nothing or forgot what central has heard.
-    pub(super) fn known(spent: Amount, returned: Amount) -> Self {
+    pub(super) fn from_central(spent: Amount, returned: Amount) -> Self {
         Self { granted: spent.saturating_add(returned), spent, returned, ..Self::default() }
     }
 
@@ -83,53 +83,54 @@ impl Account {
     }
 
     /// Given back by decision, and not yet known to central.
-    pub(super) const fn returning(&self) -> Amount {
-        self.returned.saturating_sub(self.heard_returned)
+    pub(super) const fn unacked_returns(&self) -> Amount {
+        self.returned.saturating_sub(self.acked_returned)
     }
 
     /// Gives a row its number: that of the row last sent when it says the same, else the one after the budget's `last`.
-    pub(super) fn number(&mut self, row: UsageRow, last: &mut u64) -> UsageRow {
-        let (sent, _heard) = &mut self.numbers;
-        let same = UsageRow { number: *sent, ..row };
-        if self.told.is_none_or(|(told, _at)| told != same) {
+    pub(super) fn number(&mut self, row: CreditReportRow, last: &mut u64) -> CreditReportRow {
+        let (sent, _acked) = &mut self.numbers;
+        let same = CreditReportRow { sequence: *sent, ..row };
+        if self.last_sent.is_none_or(|(last_sent, _at)| last_sent != same) {
             *last = last.saturating_add(1);
             *sent = *last;
         }
-        UsageRow { number: *sent, ..row }
+        CreditReportRow { sequence: *sent, ..row }
     }
 
     /// Whether nothing would be lost with it: central knows what was spent, all else went back, and nothing is on its way.
-    pub(super) fn is_forgettable(&self) -> bool {
+    pub(super) fn is_evictable(&self) -> bool {
         let is_settled =
-            self.unspent() == Amount::ZERO && self.reserved == Amount::ZERO && self.flying.is_none();
+            self.unspent() == Amount::ZERO && self.reserved == Amount::ZERO && self.pending.is_none();
         is_settled && self.is_reported()
     }
 
     /// Whether central has acknowledged the current counters in a row that asks for nothing.
     pub(super) fn is_reported(&self) -> bool {
-        let all_is_told = self.told.is_some_and(|(row, _at)| {
-            let wants = row.want > self.unspent() || row.waiting > Amount::ZERO;
+        let is_current = self.last_sent.is_some_and(|(row, _at)| {
+            let wants = row.demand > self.unspent() || row.shortfall > Amount::ZERO;
             !wants && row.spent == self.spent && row.returned == self.returned
         });
-        all_is_told && self.is_heard()
+        is_current && self.is_acked()
     }
 
     /// Whether the journal has the current counters, with a ceiling of exactly the amount in use.
-    pub(super) fn is_at_rest(&self) -> bool {
-        let level = Level { granted: self.granted, returned: self.returned, ceiling: self.used() };
-        self.flying.is_none() && self.durable == level
+    pub(super) fn is_journaled(&self) -> bool {
+        let checkpoint =
+            AccountCheckpoint { granted: self.granted, returned: self.returned, ceiling: self.used() };
+        self.pending.is_none() && self.durable == checkpoint
     }
 
     /// Central has heard this row, and knows of so much that was given back.
-    pub(super) fn heard(&mut self, number: u64, returned: Amount) {
+    pub(super) fn acknowledge(&mut self, number: u64, returned: Amount) {
         self.numbers.1 = self.numbers.1.max(number);
-        self.heard_returned = self.heard_returned.max(returned);
+        self.acked_returned = self.acked_returned.max(returned);
     }
 
     /// Whether central has heard the row last sent, so that no credit can be on its way that nobody here waits for.
-    pub(super) fn is_heard(&self) -> bool {
-        let (sent, heard) = self.numbers;
-        heard >= sent
+    pub(super) fn is_acked(&self) -> bool {
+        let (sent, acked) = self.numbers;
+        acked >= sent
     }
 
     /// Given back, durably.
@@ -156,8 +157,8 @@ impl Account {
 
     /// What may be spent or held whatever the disk keeps of the records on their way.
     pub(super) fn ceiling(&self) -> Amount {
-        let flying = self.flying.map_or(self.durable.ceiling, |level| level.ceiling);
-        self.durable.ceiling.min(flying).min(self.granted.saturating_sub(self.returned))
+        let pending = self.pending.map_or(self.durable.ceiling, |checkpoint| checkpoint.ceiling);
+        self.durable.ceiling.min(pending).min(self.granted.saturating_sub(self.returned))
     }
 
     /// What a new hold may take at once.
@@ -174,23 +175,23 @@ impl Account {
     }
 
     /// Offers what is unreserved beyond `kept`.
-    pub(super) fn offer(&mut self, kept: Amount) {
+    pub(super) fn publish(&mut self, kept: Amount) {
         let more = self.unreserved().saturating_sub(kept);
-        self.offers_beyond = Some(kept);
+        self.publish_above = Some(kept);
         self.reserved = self.reserved.saturating_add(more);
         self.allowance.add(more);
     }
 
     /// Offers what came free, unless the offer was withdrawn.
     pub(super) fn refill(&mut self) {
-        if let Some(kept) = self.offers_beyond {
-            self.offer(kept);
+        if let Some(kept) = self.publish_above {
+            self.publish(kept);
         }
     }
 
     /// Ends the offer. Until the next, no other thread changes what is held.
     pub(super) fn withdraw(&mut self) {
-        self.offers_beyond = None;
+        self.publish_above = None;
         self.drain();
     }
 
@@ -220,7 +221,7 @@ impl Account {
     }
 
     /// Decides to give back up to `amount` of what no call holds. How much that is.
-    pub(super) fn give_back(&mut self, amount: Amount) -> Amount {
+    pub(super) fn return_credit(&mut self, amount: Amount) -> Amount {
         if amount > Amount::ZERO {
             self.drain();
         }
@@ -231,41 +232,41 @@ impl Account {
     }
 
     /// The next record to make durable, when one is due and none is on its way. `goal` is the ceiling wished for.
-    pub(super) fn next_level(&mut self, goal: Amount) -> Option<Level> {
-        if self.flying.is_some() {
+    pub(super) fn next_checkpoint(&mut self, goal: Amount) -> Option<AccountCheckpoint> {
+        if self.pending.is_some() {
             return None;
         }
-        let most = self.granted.saturating_sub(self.returned);
-        let ceiling = self.durable.ceiling.max(goal).min(most).max(self.used());
-        let next = Level { granted: self.granted, returned: self.returned, ceiling };
+        let max_ceiling = self.granted.saturating_sub(self.returned);
+        let ceiling = self.durable.ceiling.max(goal).min(max_ceiling).max(self.used());
+        let next = AccountCheckpoint { granted: self.granted, returned: self.returned, ceiling };
         if next == self.durable {
             return None;
         }
-        self.flying = Some(next);
+        self.pending = Some(next);
         Some(next)
     }
 
-    /// As [`Self::next_level`], with the ceiling lowered to what is used: a new hold needs another record first.
-    pub(super) fn last_level(&mut self) -> Option<Level> {
+    /// As [`Self::next_checkpoint`], with the ceiling lowered to what is used: a new hold needs another record first.
+    pub(super) fn exact_checkpoint(&mut self) -> Option<AccountCheckpoint> {
         self.withdraw();
-        let next = Level { granted: self.granted, returned: self.returned, ceiling: self.used() };
-        if self.flying.is_some() || next == self.durable {
+        let next = AccountCheckpoint { granted: self.granted, returned: self.returned, ceiling: self.used() };
+        if self.pending.is_some() || next == self.durable {
             return None;
         }
-        self.flying = Some(next);
+        self.pending = Some(next);
         Some(next)
     }
 
     /// The record is durable.
-    pub(super) fn written(&mut self, level: Level) {
-        if self.flying == Some(level) {
-            self.flying = None;
-            self.durable = level;
+    pub(super) fn written(&mut self, checkpoint: AccountCheckpoint) {
+        if self.pending == Some(checkpoint) {
+            self.pending = None;
+            self.durable = checkpoint;
         }
     }
 
     /// The newest record, durable or on its way.
-    pub(super) fn newest_level(&self) -> Level {
-        self.flying.unwrap_or(self.durable)
+    pub(super) fn newest_checkpoint(&self) -> AccountCheckpoint {
+        self.pending.unwrap_or(self.durable)
     }
 }

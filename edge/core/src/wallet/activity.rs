@@ -11,20 +11,20 @@ use std::time::Duration;
 use base::{BudgetId, Mono, WallMs};
 
 use super::Wallet;
-use super::line::Line;
+use super::budget_state::BudgetState;
 
 /// Lines that timers wake in one tick, so that the end of a window, which many budgets share, is spread over time.
-const WOKEN_PER_TICK: usize = 1_024;
+const MAX_WAKES_PER_TICK: usize = 1_024;
 /// Between ticks, reports visit all active lines at most this often.
-const SCAN_EACH: Duration = Duration::from_millis(50);
+const SCAN_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Active lines, and the timers of dormant ones.
 #[derive(Debug, Default)]
-pub(super) struct Activity {
+pub(super) struct ActiveBudgets {
     active: BTreeSet<BudgetId>,
     timers: BTreeSet<(Mono, BudgetId)>,
     /// Lines to report before the next tick.
-    pressing: BTreeSet<BudgetId>,
+    urgent: BTreeSet<BudgetId>,
     /// The position of a scan that a full report interrupted.
     cursor: Option<Bound<BudgetId>>,
     /// The start of the last scan; `None` when the next report must scan.
@@ -33,7 +33,7 @@ pub(super) struct Activity {
     wall: Option<(Mono, WallMs)>,
 }
 
-impl Activity {
+impl ActiveBudgets {
     pub(super) fn active(&self) -> Vec<BudgetId> {
         self.active.iter().copied().collect()
     }
@@ -44,22 +44,22 @@ impl Activity {
 
     pub(super) fn remove(&mut self, id: BudgetId) {
         self.active.remove(&id);
-        self.pressing.remove(&id);
+        self.urgent.remove(&id);
     }
 
-    pub(super) fn wake(&mut self, id: BudgetId, line: &mut Line) {
-        if !std::mem::take(&mut line.dormant) {
+    pub(super) fn wake(&mut self, id: BudgetId, state: &mut BudgetState) {
+        if !std::mem::take(&mut state.dormant) {
             return;
         }
-        if let Some(at) = line.timer.take() {
+        if let Some(at) = state.timer.take() {
             self.timers.remove(&(at, id));
         }
         self.active.insert(id);
     }
 
     /// Puts a line into the next report, ahead of the others.
-    pub(super) fn press(&mut self, id: BudgetId) {
-        self.pressing.insert(id);
+    pub(super) fn mark_urgent(&mut self, id: BudgetId) {
+        self.urgent.insert(id);
     }
 
     /// Makes the next report visit all active lines.
@@ -69,13 +69,13 @@ impl Activity {
 
     /// Starts a scan if one is due and none is in progress.
     pub(super) fn begin_report(&mut self, now: Mono) {
-        if self.cursor.is_none() && self.scanned.is_none_or(|at| now.since(at) >= SCAN_EACH) {
+        if self.cursor.is_none() && self.scanned.is_none_or(|at| now.since(at) >= SCAN_INTERVAL) {
             (self.cursor, self.scanned) = (Some(Bound::Unbounded), Some(now));
         }
     }
 
     pub(super) fn next_to_report(&mut self) -> Option<BudgetId> {
-        self.pressing.pop_first().or_else(|| {
+        self.urgent.pop_first().or_else(|| {
             let next = self.active.range((self.cursor?, Bound::Unbounded)).next().copied();
             self.cursor = next.map(Bound::Excluded);
             next
@@ -94,22 +94,22 @@ impl Wallet {
         self.session_since.get_or_insert(now);
         if self.attached {
             let woken = self.fire_timers(now);
-            self.start_renewals(WOKEN_PER_TICK - woken, now);
+            self.start_renewals(MAX_WAKES_PER_TICK - woken, now);
         }
         let active = self.activity.active();
         for id in &active {
-            let Some(line) = self.lines.get_mut(id) else { continue };
-            line.tick(now, self.latency.mean, id.user() != 0 && self.users.is_crowded());
+            let Some(state) = self.budgets.get_mut(id) else { continue };
+            state.tick(now, self.latency.mean, id.user() != 0 && self.users.is_crowded());
             if self.attached {
-                line.give_back_surplus();
+                state.return_surplus();
             }
             if let Some(current) = self.current {
-                line.lower_idle_ceiling(*id, current, &mut self.outbox);
+                state.lower_idle_ceiling(*id, current, &mut self.outbox);
             }
         }
-        self.settle_down(&active);
+        self.rebalance(&active);
         for id in active {
-            if !self.forget(id, now) {
+            if !self.try_evict(id, now) {
                 self.suspend(id, now);
             }
         }
@@ -124,30 +124,30 @@ impl Wallet {
 
     /// Returns the number of lines that it woke.
     fn fire_timers(&mut self, now: Mono) -> usize {
-        for woken in 0..WOKEN_PER_TICK {
+        for woken in 0..MAX_WAKES_PER_TICK {
             let Some((_at, id)) = self.activity.timers.first().copied().filter(|(at, _id)| *at <= now) else {
                 return woken;
             };
             self.activity.timers.pop_first();
-            if let Some(line) = self.lines.get_mut(&id) {
-                self.activity.wake(id, line);
-                line.renew(now);
+            if let Some(state) = self.budgets.get_mut(&id) {
+                self.activity.wake(id, state);
+                state.renew(now);
             }
         }
-        WOKEN_PER_TICK
+        MAX_WAKES_PER_TICK
     }
 
     /// Makes a line dormant if it has nothing left to do. Without a session its report is left to a timer, which fires once
     /// there is one.
     fn suspend(&mut self, id: BudgetId, now: Mono) {
-        let Some(line) = self.lines.get_mut(&id).filter(|line| line.is_at_rest()) else { return };
-        if self.attached && !line.is_reported(id) {
+        let Some(state) = self.budgets.get_mut(&id).filter(|state| state.is_quiescent()) else { return };
+        if self.attached && !state.is_reported(id) {
             return;
         }
-        line.timer = if self.attached { line.next_timer(now, self.activity.wall) } else { Some(now) };
-        line.dormant = true;
-        line.demand.pause();
-        self.activity.timers.extend(line.timer.map(|at| (at, id)));
+        state.timer = if self.attached { state.next_timer(now, self.activity.wall) } else { Some(now) };
+        state.dormant = true;
+        state.demand.pause();
+        self.activity.timers.extend(state.timer.map(|at| (at, id)));
         self.activity.remove(id);
     }
 }

@@ -10,7 +10,7 @@ use std::sync::atomic::Ordering::{AcqRel, Acquire, Relaxed, Release};
 
 use base::{Amount, Mono};
 
-use super::demand::Demand;
+use super::demand::BudgetDemand;
 #[cfg(test)]
 use super::tests::loom::AtomicU64;
 
@@ -22,7 +22,7 @@ pub(super) struct Allowance {
     /// With less than this left, the ceiling is due to be raised.
     low_water: AtomicU64,
     /// The sum of the holds since the wallet last collected them, which it does before it offers more.
-    asked: AtomicU64,
+    requested: AtomicU64,
     /// The largest of them.
     largest: AtomicU64,
     /// When the last was taken, in nanoseconds of [`Mono`].
@@ -36,20 +36,20 @@ impl Allowance {
     }
 
     /// Counts a hold as demand. Whether the ceiling may be due to be raised.
-    pub(super) fn count(&self, amount: Amount, now: Mono) -> bool {
+    pub(super) fn record_demand(&self, amount: Amount, now: Mono) -> bool {
         let largest = self.largest.fetch_max(amount.0, Relaxed).max(amount.0);
         self.last.store(now.as_nanos(), Relaxed);
-        self.asked.fetch_add(amount.0, Release);
+        self.requested.fetch_add(amount.0, Release);
         // The low-water mark does not know of calls since it was set; it is at most two of the largest for their sake.
         self.left().0 < self.low_water.load(Relaxed).max(largest.saturating_mul(2))
     }
 
     /// Moves what was counted into `demand`.
-    pub(super) fn collect(&self, demand: &mut Demand) {
-        if self.asked.load(Relaxed) > 0 {
-            let sum = Amount(self.asked.swap(0, Acquire));
+    pub(super) fn collect(&self, demand: &mut BudgetDemand) {
+        if self.requested.load(Relaxed) > 0 {
+            let sum = Amount(self.requested.swap(0, Acquire));
             let largest = Amount(self.largest.swap(0, Relaxed));
-            demand.asked_together(sum, largest, Mono::from_nanos(self.last.load(Relaxed)));
+            demand.record_holds(sum, largest, Mono::from_nanos(self.last.load(Relaxed)));
         }
     }
 

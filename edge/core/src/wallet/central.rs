@@ -2,11 +2,11 @@
 
 use base::{Amount, Incarnation, Mono};
 use wire::control::Welcome;
-use wire::ledger::{FinalReport, Grants, Report};
+use wire::ledger::{CreditGrants, CreditReport, FinalReport};
 
-use super::account::{Account, Level};
-use super::journal::Mark;
-use super::{Life, REPORT_ROWS, Record, Wallet};
+use super::account::{AccountCheckpoint, LeaseAccount};
+use super::journal::AccountMark;
+use super::{FormerIncarnation, JournalRecord, MAX_REPORT_ROWS, Wallet};
 
 impl Wallet {
     /// The incarnation that new holds are taken under.
@@ -32,15 +32,15 @@ impl Wallet {
     /// Whether there was one.
     pub fn adopt(&mut self) -> bool {
         let Some(last) = self.last.filter(|_last| self.current.is_none()) else { return false };
-        if self.former.get(&last).is_none_or(|life| life.over) {
+        if self.former.get(&last).is_none_or(|former| former.ended) {
             return false;
         }
-        let Some(life) = self.former.remove(&last) else { return false };
-        (self.current, self.adopted, self.noted) = (Some(last), true, true);
-        for ((budget, window), account) in life.accounts {
-            self.line(budget).adopt(window, account);
+        let Some(former) = self.former.remove(&last) else { return false };
+        (self.current, self.adopted, self.start_is_durable) = (Some(last), true, true);
+        for ((budget, window), account) in former.accounts {
+            self.budget_state(budget).adopt(window, account);
         }
-        self.settle_down(&self.activity.active());
+        self.rebalance(&self.activity.active());
         true
     }
 
@@ -57,20 +57,20 @@ impl Wallet {
         self.end_current();
         (self.current, self.adopted) = (Some(incarnation), false);
         self.last = self.last.max(Some(incarnation));
-        self.noted = base::mutant!(NewLifeNotNoted);
-        if self.noted {
+        self.start_is_durable = base::mutant!(NewLifeNotNoted);
+        if self.start_is_durable {
             return;
         }
-        self.outbox.push(Record::Began(incarnation));
+        self.outbox.push(JournalRecord::Began(incarnation));
     }
 
     /// The session ended; another may come.
     pub fn detached(&mut self) {
         self.set_attached(false);
-        self.latency.asked = None;
+        self.latency.requested_at = None;
         for id in self.activity.active() {
-            if let Some(line) = self.lines.get_mut(&id) {
-                line.report_again();
+            if let Some(state) = self.budgets.get_mut(&id) {
+                state.report_again();
             }
         }
     }
@@ -83,26 +83,26 @@ impl Wallet {
         self.activity.rescan();
     }
 
-    /// Takes no more holds for ever. Once [`Wallet::is_quiet`], the last word is the next of [`Wallet::finals`].
+    /// Takes no more holds for ever. Once [`Wallet::has_no_holds`], the last word is the next of [`Wallet::final_reports`].
     pub fn retire(&mut self) {
         if let Some(current) = self.current {
             self.end_current();
-            self.outbox.push(Record::Over(current));
+            self.outbox.push(JournalRecord::Over(current));
         }
     }
 
     /// The process is about to end in good order: lowers every ceiling to what was really used, so that nothing is charged
-    /// that was not spent. Call it until it makes no more [`Wallet::records`]; take no more holds.
-    pub fn rest(&mut self) {
+    /// that was not spent. Call it until it makes no more [`Wallet::take_records`]; take no more holds.
+    pub fn prepare_shutdown(&mut self) {
         if let Some(current) = self.current {
-            for (budget, line) in &mut self.lines {
-                line.rest(*budget, current, &mut self.outbox);
+            for (budget, state) in &mut self.budgets {
+                state.prepare_shutdown(*budget, current, &mut self.outbox);
             }
         }
-        for (incarnation, life) in &mut self.former {
-            for (key, account) in &mut life.accounts {
-                if let Some(level) = account.last_level() {
-                    self.outbox.push(Record::Mark(Mark::new(*incarnation, *key, level)));
+        for (incarnation, former) in &mut self.former {
+            for (key, account) in &mut former.accounts {
+                if let Some(checkpoint) = account.exact_checkpoint() {
+                    self.outbox.push(JournalRecord::Mark(AccountMark::new(*incarnation, *key, checkpoint)));
                 }
             }
         }
@@ -110,85 +110,85 @@ impl Wallet {
 
     fn end_current(&mut self) {
         let Some(current) = self.current.take() else { return };
-        let mut life = Life::default();
-        for (budget, line) in &mut self.lines {
-            let accounts = line.take_accounts().into_iter();
-            line.unlist(*budget, &self.fast);
-            life.accounts.extend(accounts.map(|(window, account)| ((*budget, window), account)));
+        let mut former = FormerIncarnation::default();
+        for (budget, state) in &mut self.budgets {
+            let accounts = state.take_accounts().into_iter();
+            state.remove_entry(*budget, &self.fast);
+            former.accounts.extend(accounts.map(|(window, account)| ((*budget, window), account)));
         }
-        self.former.insert(current, life);
+        self.former.insert(current, former);
     }
 
     /// Credit from central, in any order, any number of times.
-    pub fn granted(&mut self, grants: &Grants, now: Mono) {
+    pub fn apply_grants(&mut self, grants: &CreditGrants, now: Mono) {
         if grants.era != self.era {
             return;
         }
         if self.current != Some(grants.incarnation) {
-            return self.page_answered(grants);
+            return self.acknowledge_page(grants);
         }
-        if let Some(asked) = self.latency.asked.take() {
-            let took = now.since(asked);
+        if let Some(requested_at) = self.latency.requested_at.take() {
+            let took = now.since(requested_at);
             self.latency.mean =
                 if self.latency.measured { (self.latency.mean * 7 + took * 3) / 10 } else { took };
             self.latency.measured = true;
         }
         for row in &grants.rows {
             // A user who was forgotten is met anew by a call only.
-            if row.budget.user() == 0 || self.lines.contains_key(&row.budget) {
-                self.line(row.budget).granted(row, now);
+            if row.budget.user() == 0 || self.budgets.contains_key(&row.budget) {
+                self.budget_state(row.budget).apply_grant(row, now);
             }
         }
         for row in &grants.rows {
-            self.refuse_hopeless(row.budget, now);
+            self.reject_unaffordable(row.budget, now);
         }
         self.serve_under(grants.rows.iter().map(|row| row.budget));
         for row in &grants.rows {
-            let Some(line) = self.lines.get_mut(&row.budget) else { continue };
-            let again = line.ask_again();
-            line.give_back_recalled();
-            self.press(row.budget, again);
-            self.plan(row.budget);
+            let Some(state) = self.budgets.get_mut(&row.budget) else { continue };
+            let again = state.request_again();
+            state.return_recalled();
+            self.report_soon(row.budget, again);
+            self.sync(row.budget);
         }
     }
 
     /// Rows to report now; `None` when there is nothing to say, or the journal does not know yet that the incarnation
     /// began: credit that came before a crash then would stay charged, and nobody could give it back.
-    pub fn report(&mut self, now: Mono) -> Option<Report> {
+    pub fn report(&mut self, now: Mono) -> Option<CreditReport> {
         self.urgent = false;
-        let incarnation = self.current.filter(|_current| self.noted)?;
-        let first = self.users.first();
-        let mut rows = self.users.farewells(REPORT_ROWS / 2);
+        let incarnation = self.current.filter(|_current| self.start_is_durable)?;
+        let first = self.users.first_row_number();
+        let mut rows = self.users.eviction_rows(MAX_REPORT_ROWS / 2);
         self.activity.begin_report(now);
-        while rows.len() < REPORT_ROWS
+        while rows.len() < MAX_REPORT_ROWS
             && let Some(budget) = self.activity.next_to_report()
         {
             // Of a budget with one account nothing is ever forgotten.
             let number = if budget.user() == 0 { 0 } else { first };
-            if let Some(line) = self.lines.get_mut(&budget) {
-                line.rows((budget, number), (now, self.latency.mean), &mut rows);
+            if let Some(state) = self.budgets.get_mut(&budget) {
+                state.rows((budget, number), (now, self.latency.mean), &mut rows);
             }
         }
-        self.urgent = rows.len() >= REPORT_ROWS || self.users.has_farewells();
+        self.urgent = rows.len() >= MAX_REPORT_ROWS || self.users.has_eviction_rows();
         #[cfg(test)]
-        self.forge(&mut rows);
+        self.inject_fault(&mut rows);
         if rows.is_empty() {
             return None;
         }
-        let asks = rows.iter().any(|row| row.waiting > Amount::ZERO);
-        if asks && self.latency.asked.is_none() {
-            self.latency.asked = Some(now);
+        let has_waiters = rows.iter().any(|row| row.shortfall > Amount::ZERO);
+        if has_waiters && self.latency.requested_at.is_none() {
+            self.latency.requested_at = Some(now);
         }
-        Some(Report { era: self.era, incarnation, rows })
+        Some(CreditReport { era: self.era, incarnation, rows })
     }
 
     /// Last words of incarnations that never spend again. The shell adds the number of receipts in the spool.
     #[must_use]
-    pub fn finals(&self) -> Vec<FinalReport> {
-        let ended = self.former.iter().filter(|(_incarnation, life)| life.over && life.is_quiet());
+    pub fn final_reports(&self) -> Vec<FinalReport> {
+        let ended = self.former.iter().filter(|(_incarnation, former)| former.ended && former.has_no_holds());
         ended
-            .map(|(incarnation, life)| {
-                let rows = life.accounts.iter();
+            .map(|(incarnation, former)| {
+                let rows = former.accounts.iter();
                 let rows =
                     rows.map(|((budget, window), account)| (*budget, *window, account.spent())).collect();
                 FinalReport { incarnation: *incarnation, rows, receipts: 0 }
@@ -206,12 +206,12 @@ impl Wallet {
     pub fn closed(&mut self, incarnation: Incarnation) {
         self.pages.remove(&incarnation);
         if self.former.remove(&incarnation).is_some() {
-            self.outbox.push(Record::Closed(incarnation));
+            self.outbox.push(JournalRecord::Closed(incarnation));
         }
     }
 
     /// Records to make durable, in this order.
-    pub fn records(&mut self) -> Vec<Record> {
+    pub fn take_records(&mut self) -> Vec<JournalRecord> {
         std::mem::take(&mut self.outbox)
     }
 
@@ -222,59 +222,62 @@ impl Wallet {
     }
 
     /// A record is durable, and so are all before it.
-    pub fn written(&mut self, record: &Record) {
+    pub fn written(&mut self, record: &JournalRecord) {
         match record {
-            Record::Began(incarnation) => {
-                for life in self.former.range_mut(..*incarnation).map(|(_earlier, life)| life) {
-                    life.over = true;
+            JournalRecord::Began(incarnation) => {
+                for former in self.former.range_mut(..*incarnation).map(|(_earlier, former)| former) {
+                    former.ended = true;
                 }
                 if self.current == Some(*incarnation) {
-                    (self.noted, self.urgent) = (true, true);
+                    (self.start_is_durable, self.urgent) = (true, true);
                     self.activity.rescan();
                 }
             }
-            Record::Over(incarnation) => {
-                if let Some(life) = self.former.get_mut(incarnation) {
-                    life.over = true;
+            JournalRecord::Over(incarnation) => {
+                if let Some(former) = self.former.get_mut(incarnation) {
+                    former.ended = true;
                 }
             }
-            Record::Mark(mark) => self.mark_written(mark),
-            Record::Closed(_incarnation) => {}
+            JournalRecord::Mark(mark) => self.mark_written(mark),
+            JournalRecord::Closed(_incarnation) => {}
         }
     }
 
-    fn mark_written(&mut self, mark: &Mark) {
+    fn mark_written(&mut self, mark: &AccountMark) {
         if self.current != Some(mark.incarnation) {
-            let life = self.former.get_mut(&mark.incarnation);
-            if let Some(account) = life.and_then(|life| life.accounts.get_mut(&(mark.budget, mark.window))) {
-                account.written(mark.level());
+            let former = self.former.get_mut(&mark.incarnation);
+            if let Some(account) =
+                former.and_then(|former| former.accounts.get_mut(&(mark.budget, mark.window)))
+            {
+                account.written(mark.checkpoint());
             }
             return;
         }
-        let Some(line) = self.lines.get_mut(&mark.budget) else { return };
-        let returned = line.written(mark.window, mark.level());
+        let Some(state) = self.budgets.get_mut(&mark.budget) else { return };
+        let returned = state.written(mark.window, mark.checkpoint());
         self.serve_under(std::iter::once(mark.budget));
-        let again = self.lines.get_mut(&mark.budget).is_some_and(|line| line.ask_again());
-        self.press(mark.budget, returned || again);
-        self.plan(mark.budget);
+        let again = self.budgets.get_mut(&mark.budget).is_some_and(|state| state.request_again());
+        self.report_soon(mark.budget, returned || again);
+        self.sync(mark.budget);
     }
 
     /// All that the journal must hold, so that everything written before may be forgotten.
     #[must_use]
-    pub fn image(&self) -> Vec<Record> {
+    pub fn journal_snapshot(&self) -> Vec<JournalRecord> {
         let mut records = Vec::new();
-        for (incarnation, life) in &self.former {
-            records.push(Record::Began(*incarnation));
-            records
-                .extend(life.accounts.iter().filter_map(|(key, account)| mark(*incarnation, *key, account)));
-            if life.over {
-                records.push(Record::Over(*incarnation));
+        for (incarnation, former) in &self.former {
+            records.push(JournalRecord::Began(*incarnation));
+            records.extend(
+                former.accounts.iter().filter_map(|(key, account)| mark(*incarnation, *key, account)),
+            );
+            if former.ended {
+                records.push(JournalRecord::Over(*incarnation));
             }
         }
         if let Some(current) = self.current {
-            records.push(Record::Began(current));
-            for (budget, line) in &self.lines {
-                let accounts = line.accounts();
+            records.push(JournalRecord::Began(current));
+            for (budget, state) in &self.budgets {
+                let accounts = state.accounts();
                 records.extend(
                     accounts.filter_map(|(window, account)| mark(current, (*budget, window), account)),
                 );
@@ -288,23 +291,24 @@ impl Wallet {
 fn mark(
     incarnation: Incarnation,
     key: (base::BudgetId, base::WindowId),
-    account: &Account,
-) -> Option<Record> {
-    let level = account.newest_level();
-    (level != Level::default()).then(|| Record::Mark(Mark::new(incarnation, key, level)))
+    account: &LeaseAccount,
+) -> Option<JournalRecord> {
+    let checkpoint = account.newest_checkpoint();
+    (checkpoint != AccountCheckpoint::default())
+        .then(|| JournalRecord::Mark(AccountMark::new(incarnation, key, checkpoint)))
 }
 
 #[cfg(test)]
 impl Wallet {
     /// The planted fault: returns are told before they are durable.
-    fn forge(&self, rows: &mut [wire::ledger::UsageRow]) {
+    fn inject_fault(&self, rows: &mut [wire::ledger::CreditReportRow]) {
         if self.mutant != Some(super::Mutant::ReportReturnsEarly) {
             return;
         }
         for row in rows {
-            let line = self.lines.get(&row.budget);
+            let state = self.budgets.get(&row.budget);
             let account =
-                line.and_then(|line| line.accounts().find(|(window, _account)| *window == row.window));
+                state.and_then(|state| state.accounts().find(|(window, _account)| *window == row.window));
             row.returned = account.map_or(row.returned, |(_window, account)| account.returned());
         }
     }

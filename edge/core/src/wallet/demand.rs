@@ -12,17 +12,17 @@ use super::TICK;
 /// central's leader (3.0 to 3.5 s measured over links of 200 ms).
 const BRIDGE_MS: u128 = 4_000;
 /// While this part of what is left covers it, credit lasts for the budget's whole horizon.
-const RICH: u64 = 20;
+const MAX_SHARE_DIVISOR: u64 = 20;
 /// Calls of the largest size that come at once: at the least, and at the most while what is left is rich.
 const BURST: (u128, u128) = (2, 16);
 /// Percent of the limit left at which the bridge is whole, and at which it is nothing.
-const BRIDGE_FADES: (u128, u128) = (20, 3);
+const BRIDGE_FADE_PERCENT: (u128, u128) = (20, 3);
 /// The spending rate that sizes standing credit is averaged over this long, at the least and at the most.
-const AVERAGED: (Duration, Duration) = (Duration::from_secs(10), Duration::from_secs(60));
+const AVERAGING_PERIOD: (Duration, Duration) = (Duration::from_secs(10), Duration::from_secs(60));
 
 /// Demand for one budget.
 #[derive(Debug, Default)]
-pub(super) struct Demand {
+pub(super) struct BudgetDemand {
     /// Held per second.
     holds: u64,
     /// Charged per second.
@@ -36,42 +36,42 @@ pub(super) struct Demand {
     latest: Amount,
     /// The largest hold of the last minutes of use. It does not decay while no calls come.
     peak: Amount,
-    spending: Spending,
+    spending: ChargeAverage,
     /// The standing credit of an earlier incarnation, and when it was taken over. It applies until the first call.
     inherited: Option<(Amount, Mono)>,
 }
 
 /// A moving average of charges that keeps its value while nothing is charged.
 #[derive(Debug, Default)]
-struct Spending {
+struct ChargeAverage {
     sum: u64,
     /// The time that `sum` covers.
     span: Duration,
     updated: Option<Mono>,
 }
 
-impl Spending {
+impl ChargeAverage {
     fn add(&mut self, charged: u128, now: Mono) {
         let span = self.span.saturating_add(self.updated.replace(now).map_or(TICK, |at| now.since(at)));
-        self.span = span.min(AVERAGED.1);
+        self.span = span.min(AVERAGING_PERIOD.1);
         let kept = u128::from(self.sum) * self.span.as_millis() / span.as_millis().max(1);
-        self.sum = narrow(kept.saturating_add(charged)).0;
+        self.sum = saturate(kept.saturating_add(charged)).0;
     }
 
     /// The charges of `time` at this rate.
     fn over(&self, time: Duration) -> u128 {
-        u128::from(self.sum).saturating_mul(time.as_millis()) / self.span.max(AVERAGED.0).as_millis()
+        u128::from(self.sum).saturating_mul(time.as_millis()) / self.span.max(AVERAGING_PERIOD.0).as_millis()
     }
 }
 
-impl Demand {
+impl BudgetDemand {
     /// A call asks for a hold.
-    pub(super) fn asked(&mut self, amount: Amount, now: Mono) {
-        self.asked_together(amount, amount, now);
+    pub(super) fn record_hold(&mut self, amount: Amount, now: Mono) {
+        self.record_holds(amount, amount, now);
     }
 
     /// Calls asked for holds of `sum` in all, the last of them at `last`.
-    pub(super) fn asked_together(&mut self, sum: Amount, largest: Amount, last: Mono) {
+    pub(super) fn record_holds(&mut self, sum: Amount, largest: Amount, last: Mono) {
         self.latest = if self.held == 0 { largest } else { self.latest.max(largest) };
         self.peak = self.peak.max(largest);
         self.held = self.held.saturating_add(u128::from(sum.0));
@@ -100,8 +100,8 @@ impl Demand {
             self.peak = Amount(self.peak.0 - self.peak.0 / 1_024).max(self.latest);
         }
         let rate = |sum: u128| sum.saturating_mul(1_000_000_000) / ns;
-        self.holds = blend(self.holds, rate(self.held));
-        self.charges = blend(self.charges, rate(self.charged));
+        self.holds = ewma(self.holds, rate(self.held));
+        self.charges = ewma(self.charges, rate(self.charged));
         (self.held, self.charged) = (0, 0);
         // Halves in about 11 s, so that one huge call does not mark the budget for ever.
         self.largest = Amount(self.largest.0 - self.largest.0 / 64);
@@ -124,15 +124,15 @@ impl Demand {
 
     /// Credit to keep between calls, up to `most`: a burst of holds, and twice the charges of an `outage` of central. It is
     /// zero when `most` does not cover one call.
-    pub(super) fn standing(&self, most: Amount, outage: Duration) -> Amount {
-        if outage.is_zero() || most < self.latest {
+    pub(super) fn standing_credit(&self, max: Amount, outage: Duration) -> Amount {
+        if outage.is_zero() || max < self.latest {
             return Amount::ZERO;
         }
         if let Some((amount, _since)) = self.inherited.filter(|_inherited| self.peak == Amount::ZERO) {
-            return amount.min(most);
+            return amount.min(max);
         }
         let burst = u128::from(self.peak.0) * BURST.1;
-        narrow(burst.saturating_add(self.spending.over(outage).saturating_mul(2))).min(most)
+        saturate(burst.saturating_add(self.spending.over(outage).saturating_mul(2))).min(max)
     }
 
     /// Whether no call came by for `time`.
@@ -143,41 +143,41 @@ impl Demand {
     /// Credit to have beyond what calls hold. `left` is what central could still give.
     pub(super) fn target(&self, latency: Duration, limit: Amount, left: Amount, horizon: Duration) -> Amount {
         let percent = u128::from(left.0).saturating_mul(100) / u128::from(limit.0.max(1));
-        let (whole, none) = BRIDGE_FADES;
+        let (whole, none) = BRIDGE_FADE_PERCENT;
         let fading = percent.clamp(none, whole) - none;
         let horizon = horizon.as_millis();
         let bridge = (BRIDGE_MS * fading / (whole - none)).min(horizon);
-        let affordable = u128::from(left.0 / RICH) * 1_000 / u128::from(self.charges.max(1));
+        let affordable = u128::from(left.0 / MAX_SHARE_DIVISOR) * 1_000 / u128::from(self.charges.max(1));
         let span = affordable.min(horizon).max(bridge);
         let ahead = latency.as_millis() + span.min(BRIDGE_MS);
         let beyond = span.saturating_sub(BRIDGE_MS);
         let largest = u128::from(self.largest.0);
-        let burst = u128::from(left.0 / RICH).clamp(largest * BURST.0, largest * BURST.1);
+        let burst = u128::from(left.0 / MAX_SHARE_DIVISOR).clamp(largest * BURST.0, largest * BURST.1);
         let burst = if percent > none { burst } else { 0 };
         let held = u128::from(self.holds).saturating_mul(ahead) / 1_000;
         let charged = u128::from(self.charges).saturating_mul(beyond) / 1_000;
-        narrow(held.saturating_add(charged).saturating_add(burst))
+        saturate(held.saturating_add(charged).saturating_add(burst))
     }
 
     /// By how much a ceiling runs ahead of use, half a second of demand or so many `calls` of the largest, and by how little
     /// at least.
-    pub(super) fn ahead(&self, calls: u64) -> (Amount, Amount) {
+    pub(super) fn headroom(&self, calls: u64) -> (Amount, Amount) {
         let most = (self.holds / 2).max(self.largest.0.saturating_mul(calls));
         (Amount(most), Amount((most / 2).max(self.largest.0)))
     }
 }
 
 /// A first measurement counts whole.
-fn blend(old: u64, new: u128) -> u64 {
+fn ewma(old: u64, new: u128) -> u64 {
     if old == 0 {
-        return narrow(new).0;
+        return saturate(new).0;
     }
     let mixed =
         u128::from(old).saturating_mul(7).saturating_add(new.saturating_mul(3)).saturating_add(5) / 10;
-    narrow(mixed).0
+    saturate(mixed).0
 }
 
-fn narrow(amount: u128) -> Amount {
+fn saturate(amount: u128) -> Amount {
     Amount(u64::try_from(amount).unwrap_or(u64::MAX))
 }
 
@@ -188,11 +188,11 @@ mod tests {
     const LATENCY: Duration = Duration::from_millis(200);
     const HORIZON: Duration = Duration::from_secs(60);
 
-    fn steady() -> Demand {
-        let mut demand = Demand::default();
+    fn steady() -> BudgetDemand {
+        let mut demand = BudgetDemand::default();
         let mut now = Mono::ZERO;
         for _tick in 0..60 {
-            demand.asked(Amount(25), now);
+            demand.record_hold(Amount(25), now);
             demand.charged(Amount(25));
             now = now + Duration::from_millis(250);
             demand.tick(now);

@@ -12,14 +12,14 @@ use arc_swap::ArcSwap;
 use base::{Amount, BudgetId, Incarnation, Mono, WindowId};
 
 use super::allowance::Allowance;
-use super::{Decision, Held, Part, Wallet, plain};
+use super::{HoldDecision, HoldPart, Wallet, WalletHold, normalize};
 
 /// A change copies one shard: about a hundred listings when the wallet has as many users as it takes.
 const SHARDS: u16 = 1_024;
 /// A shard of this size lists no more users, so that names chosen to collide cannot make copies dear. Their calls take the lock.
-const CROWDED: usize = 256;
+const MAX_SHARD_ENTRIES: usize = 256;
 
-type Shard = BTreeMap<BudgetId, Listing>;
+type Shard = BTreeMap<BudgetId, FastPathEntry>;
 
 /// What threads may use of a [`Wallet`] while another has it locked.
 #[derive(Debug)]
@@ -31,80 +31,83 @@ pub struct FastPath {
 
 /// The account of a budget's open window.
 #[derive(Clone, Debug)]
-pub(super) struct Listing {
-    pub(super) label: Label,
+pub(super) struct FastPathEntry {
+    pub(super) info: AccountInfo,
     pub(super) allowance: Arc<Allowance>,
 }
 
 /// What calls need to know of an account.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Label {
+pub(super) struct AccountInfo {
     pub(super) incarnation: Incarnation,
     pub(super) window: WindowId,
     pub(super) soft: bool,
     /// The limit and what is spent, as central last said.
-    pub(super) said: Option<(Amount, Amount)>,
+    pub(super) last_grant: Option<(Amount, Amount)>,
 }
 
 /// What a call got without the lock.
 #[derive(Debug)]
 #[must_use = "credit that was taken stays charged"]
-pub enum Taken {
+pub enum FastPathResult {
     /// All that it asked for.
-    All(Held),
+    All(WalletHold),
     /// All that it asked for, and little is left: [`Wallet::raise_ceilings`] is due.
-    Low(Held),
-    /// Not all: [`Wallet::ask_after`] decides.
-    Short(Partial),
+    Low(WalletHold),
+    /// Not all: [`Wallet::finish_request`] decides.
+    Short(PartialHold),
 }
 
 /// The parts of a hold that a call got before one was missing; maybe none.
 #[derive(Debug)]
 #[must_use = "credit that was taken stays charged"]
-pub struct Partial(Held);
+pub struct PartialHold(WalletHold);
 
 impl FastPath {
     /// Takes a hold of each amount, in the order of the budgets' ids, as far as credit is on offer.
-    pub fn take(&self, asks: &[(BudgetId, Amount)], now: Mono) -> Taken {
-        let asks = plain(asks);
-        let mut held = Held { incarnation: None, parts: Vec::with_capacity(asks.len()) };
-        let mut shards = Vec::with_capacity(asks.len());
-        for &(budget, amount) in asks.iter() {
+    pub fn take(&self, amounts: &[(BudgetId, Amount)], now: Mono) -> FastPathResult {
+        let amounts = normalize(amounts);
+        let mut held = WalletHold { incarnation: None, parts: Vec::with_capacity(amounts.len()) };
+        let mut shards = Vec::with_capacity(amounts.len());
+        for &(budget, amount) in amounts.iter() {
             let shard = self.shard(budget).map(|shard| shard.load());
             match shard.as_ref().and_then(|shard| shard.get(&budget)) {
-                Some(Listing { label, allowance }) if self.suits(label, &held) && allowance.take(amount) => {
-                    held.incarnation = Some(label.incarnation);
-                    held.parts.push(Part { budget, window: label.window, amount });
+                Some(FastPathEntry { info, allowance })
+                    if self.is_compatible(info, &held) && allowance.take(amount) =>
+                {
+                    held.incarnation = Some(info.incarnation);
+                    held.parts.push(HoldPart { budget, window: info.window, amount });
                 }
-                Some(_) | None => return Taken::Short(Partial(held)),
+                Some(_) | None => return FastPathResult::Short(PartialHold(held)),
             }
             shards.extend(shard);
         }
         // Only now: the wallet counts the demand of calls that come to it.
         let mut low = false;
         for (part, shard) in held.parts.iter().zip(&shards) {
-            low |= shard.get(&part.budget).is_some_and(|listing| listing.allowance.count(part.amount, now));
+            low |=
+                shard.get(&part.budget).is_some_and(|entry| entry.allowance.record_demand(part.amount, now));
         }
-        if low { Taken::Low(held) } else { Taken::All(held) }
+        if low { FastPathResult::Low(held) } else { FastPathResult::All(held) }
     }
 
     /// The share of a budget that is spent, in thousandths, its limit and what is spent, as far as central said. `None` of an end
     /// user's account, which has no thresholds.
     #[must_use]
     pub fn used(&self, budget: BudgetId) -> Option<(u64, Amount, Amount)> {
-        let (limit, spent) = self.shard(budget)?.load().get(&budget)?.label.said?;
+        let (limit, spent) = self.shard(budget)?.load().get(&budget)?.info.last_grant?;
         let share = u128::from(spent.0) * 1_000 / u128::from(limit.0.max(1));
         Some((u64::try_from(share).unwrap_or(u64::MAX), limit, spent))
     }
 
     /// Lists an account, or none. Only the wallet calls it, so that no two changes race.
-    pub(super) fn list(&self, budget: BudgetId, listing: Option<Listing>) {
+    pub(super) fn set_entry(&self, budget: BudgetId, entry: Option<FastPathEntry>) {
         let Some(slot) = self.slot(budget) else { return };
         let shard = slot.get_or_init(ArcSwap::default);
         let mut next = Shard::clone(&shard.load());
         next.remove(&budget);
-        if budget.user() == 0 || next.len() < CROWDED {
-            next.extend(listing.map(|listing| (budget, listing)));
+        if budget.user() == 0 || next.len() < MAX_SHARD_ENTRIES {
+            next.extend(entry.map(|entry| (budget, entry)));
         }
         shard.store(Arc::new(next));
     }
@@ -114,9 +117,9 @@ impl FastPath {
     }
 
     /// Whether an account may give the next part of `held`. A hold has one incarnation, whose spool takes its receipt.
-    fn suits(&self, label: &Label, held: &Held) -> bool {
-        held.incarnation.is_none_or(|first| first == label.incarnation)
-            && (!label.soft || self.attached.load(Ordering::Relaxed))
+    fn is_compatible(&self, info: &AccountInfo, held: &WalletHold) -> bool {
+        held.incarnation.is_none_or(|first| first == info.incarnation)
+            && (!info.soft || self.attached.load(Ordering::Relaxed))
     }
 
     fn shard(&self, budget: BudgetId) -> Option<&ArcSwap<Shard>> {
@@ -144,36 +147,41 @@ impl Wallet {
 
     /// Asks for a hold of each amount, all or none: [`FastPath::take`] and what follows it, for one who has the wallet at hand.
     /// Decides at once, and never waits itself. What costs nothing needs no hold; a budget named twice is held for the sum.
-    pub fn ask(&mut self, asks: &[(BudgetId, Amount)], now: Mono) -> Decision {
-        match self.fast.take(asks, now) {
-            Taken::All(held) => Decision::Held(held),
-            Taken::Low(held) => {
+    pub fn request_hold(&mut self, amounts: &[(BudgetId, Amount)], now: Mono) -> HoldDecision {
+        match self.fast.take(amounts, now) {
+            FastPathResult::All(held) => HoldDecision::Granted(held),
+            FastPathResult::Low(held) => {
                 self.raise_ceilings(&held);
-                Decision::Held(held)
+                HoldDecision::Granted(held)
             }
-            Taken::Short(partial) => self.ask_after(partial, asks, now),
+            FastPathResult::Short(partial) => self.finish_request(partial, amounts, now),
         }
     }
 
     /// Decides about a call that the fast path could not serve. What it took goes back first, to calls that wait for it.
-    pub fn ask_after(&mut self, partial: Partial, asks: &[(BudgetId, Amount)], now: Mono) -> Decision {
-        let Partial(held) = partial;
+    pub fn finish_request(
+        &mut self,
+        partial: PartialHold,
+        amounts: &[(BudgetId, Amount)],
+        now: Mono,
+    ) -> HoldDecision {
+        let PartialHold(held) = partial;
         for part in &held.parts {
             if let Some(account) = self.account(held.incarnation, part) {
                 account.settle(part.amount, Amount::ZERO);
                 account.refill();
             }
             // The line may have become dormant since the part was taken.
-            self.meet(&[(part.budget, part.amount)]);
+            self.activate(&[(part.budget, part.amount)]);
         }
         self.serve_after(&held);
-        self.ask_plain(&plain(asks), now)
+        self.request_slow(&normalize(amounts), now)
     }
 
     /// Makes the records that keep the ceilings of a hold's budgets ahead of use. Every settlement and tick does so, too.
-    pub fn raise_ceilings(&mut self, held: &Held) {
+    pub fn raise_ceilings(&mut self, held: &WalletHold) {
         for part in &held.parts {
-            self.plan(part.budget);
+            self.sync(part.budget);
         }
     }
 }

@@ -8,16 +8,16 @@ use std::collections::{BTreeMap, BTreeSet};
 use base::{Amount, BudgetId, Incarnation, WindowId};
 use serde::{Deserialize, Serialize};
 
-use super::Life;
-use super::account::{Account, Level};
+use super::FormerIncarnation;
+use super::account::{AccountCheckpoint, LeaseAccount};
 
 /// A journal record. The enum grows at its end only.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Record {
+pub enum JournalRecord {
     /// Central gave this incarnation; earlier ones never spend again.
     Began(Incarnation),
     /// How far an account may go.
-    Mark(Mark),
+    Mark(AccountMark),
     /// This incarnation never spends again.
     Over(Incarnation),
     /// Central closed this incarnation; nothing of it need be remembered.
@@ -26,7 +26,7 @@ pub enum Record {
 
 /// How far an account may go.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Mark {
+pub struct AccountMark {
     /// Whose.
     pub incarnation: Incarnation,
     /// Which budget.
@@ -41,61 +41,61 @@ pub struct Mark {
     pub ceiling: Amount,
 }
 
-impl Mark {
+impl AccountMark {
     pub(super) const fn new(
         incarnation: Incarnation,
         (budget, window): (BudgetId, WindowId),
-        level: Level,
+        checkpoint: AccountCheckpoint,
     ) -> Self {
-        let Level { granted, returned, ceiling } = level;
+        let AccountCheckpoint { granted, returned, ceiling } = checkpoint;
         Self { incarnation, budget, window, granted, returned, ceiling }
     }
 
-    pub(super) const fn level(&self) -> Level {
-        Level { granted: self.granted, returned: self.returned, ceiling: self.ceiling }
+    pub(super) const fn checkpoint(&self) -> AccountCheckpoint {
+        AccountCheckpoint { granted: self.granted, returned: self.returned, ceiling: self.ceiling }
     }
 }
 
 /// What a journal proves.
 #[derive(Debug, Default)]
-pub struct Recovered {
-    lives: BTreeMap<Incarnation, BTreeMap<(BudgetId, WindowId), Level>>,
-    over: BTreeSet<Incarnation>,
+pub struct RecoveredJournal {
+    incarnations: BTreeMap<Incarnation, BTreeMap<(BudgetId, WindowId), AccountCheckpoint>>,
+    ended: BTreeSet<Incarnation>,
     last: Option<Incarnation>,
     /// Each account's newest mark, closed incarnations included, and an estimate of the credit that was used by then.
-    newest: BTreeMap<BudgetId, (Mark, Amount)>,
+    newest: BTreeMap<BudgetId, (AccountMark, Amount)>,
 }
 
-impl Recovered {
+impl RecoveredJournal {
     /// Reads records in their order.
-    pub fn read(records: impl IntoIterator<Item = Record>) -> Self {
-        let mut found = Self::default();
+    pub fn read(records: impl IntoIterator<Item = JournalRecord>) -> Self {
+        let mut recovered = Self::default();
         for record in records {
-            found.add(record);
+            recovered.add(record);
         }
-        found
+        recovered
     }
 
-    fn add(&mut self, record: Record) {
+    fn add(&mut self, record: JournalRecord) {
         match record {
-            Record::Began(incarnation) => {
-                self.over.extend(self.lives.range(..incarnation).map(|(earlier, _marks)| *earlier));
-                self.lives.entry(incarnation).or_default();
+            JournalRecord::Began(incarnation) => {
+                self.ended.extend(self.incarnations.range(..incarnation).map(|(earlier, _marks)| *earlier));
+                self.incarnations.entry(incarnation).or_default();
                 self.last = self.last.max(Some(incarnation));
             }
-            Record::Mark(mark) => {
-                let life = self.lives.entry(mark.incarnation).or_default();
-                life.insert((mark.budget, mark.window), mark.level());
+            JournalRecord::Mark(mark) => {
+                let accounts = self.incarnations.entry(mark.incarnation).or_default();
+                accounts.insert((mark.budget, mark.window), mark.checkpoint());
                 self.last = self.last.max(Some(mark.incarnation));
                 self.note_newest(mark);
             }
-            Record::Over(incarnation) => drop(self.over.insert(incarnation)),
-            Record::Closed(incarnation) => drop(self.lives.remove(&incarnation)),
+            JournalRecord::Over(incarnation) => drop(self.ended.insert(incarnation)),
+            JournalRecord::Closed(incarnation) => drop(self.incarnations.remove(&incarnation)),
         }
     }
 
-    fn note_newest(&mut self, mark: Mark) {
-        let age = |mark: &Mark| (mark.incarnation, mark.window);
+    fn note_newest(&mut self, mark: AccountMark) {
+        let age = |mark: &AccountMark| (mark.incarnation, mark.window);
         // A raised ceiling runs ahead of use, so the one before it is the better estimate.
         let used = match self.newest.get(&mark.budget) {
             Some((known, _used)) if age(known) > age(&mark) => return,
@@ -107,8 +107,9 @@ impl Recovered {
 
     /// An estimate of the credit that each account had left. It sizes renewals and is no proof of credit.
     pub(super) fn unspent(&self) -> BTreeMap<BudgetId, Amount> {
-        let unspent =
-            |(mark, used): &(Mark, Amount)| mark.granted.saturating_sub(mark.returned).saturating_sub(*used);
+        let unspent = |(mark, used): &(AccountMark, Amount)| {
+            mark.granted.saturating_sub(mark.returned).saturating_sub(*used)
+        };
         let all = self.newest.iter().map(|(id, newest)| (*id, unspent(newest)));
         all.filter(|(_id, amount)| *amount > Amount::ZERO).collect()
     }
@@ -118,11 +119,14 @@ impl Recovered {
         self.last
     }
 
-    pub(super) fn into_lives(self) -> impl Iterator<Item = (Incarnation, Life)> {
-        let over = self.over;
-        self.lives.into_iter().map(move |(incarnation, marks)| {
-            let accounts = marks.into_iter().map(|(key, level)| (key, Account::recovered(level))).collect();
-            (incarnation, Life { accounts, over: over.contains(&incarnation) })
+    pub(super) fn into_incarnations(self) -> impl Iterator<Item = (Incarnation, FormerIncarnation)> {
+        let ended = self.ended;
+        self.incarnations.into_iter().map(move |(incarnation, marks)| {
+            let accounts = marks
+                .into_iter()
+                .map(|(key, checkpoint)| (key, LeaseAccount::recovered(checkpoint)))
+                .collect();
+            (incarnation, FormerIncarnation { accounts, ended: ended.contains(&incarnation) })
         })
     }
 }

@@ -11,19 +11,19 @@ use super::Wallet;
 impl Wallet {
     /// Remembers the unspent credit of the current incarnation, which is about to end.
     pub(super) fn remember_standing_credit(&mut self) {
-        let unspent = self.lines.iter().map(|(id, line)| (*id, line.unspent()));
+        let unspent = self.budgets.iter().map(|(id, line)| (*id, line.unspent()));
         self.renewals.extend(unspent.filter(|(_id, amount)| *amount > Amount::ZERO));
     }
 
     /// Starts to renew up to `limit` remembered accounts. Accounts that are no longer configured are dropped.
     pub(super) fn start_renewals(&mut self, limit: usize, now: Mono) {
-        if !self.noted || self.configured.is_empty() || base::mutant!(StandingNotRenewed) {
+        if !self.start_is_durable || self.settings.is_empty() || base::mutant!(StandingNotRenewed) {
             return;
         }
         for _started in 0..limit {
             let Some((id, amount)) = self.renewals.pop_first() else { return };
-            self.meet(&[(id, amount)]);
-            if let Some(line) = self.lines.get_mut(&id) {
+            self.activate(&[(id, amount)]);
+            if let Some(line) = self.budgets.get_mut(&id) {
                 line.demand.inherit(amount, now);
                 line.renew(now);
             }

@@ -6,8 +6,8 @@
 
 use base::{Amount, BudgetId};
 
-use super::line::Line;
-use super::waiting::Waiter;
+use super::budget_state::BudgetState;
+use super::waiting::WaitingCall;
 use super::{WaitId, Wallet};
 
 impl Wallet {
@@ -15,9 +15,9 @@ impl Wallet {
     pub(super) fn serve_under(&mut self, budgets: impl Iterator<Item = BudgetId>) {
         for budget in budgets {
             let mut after = None;
-            while let Some(line) = self.lines.get(&budget).filter(|line| line.may_serve())
+            while let Some(state) = self.budgets.get(&budget).filter(|state| state.may_serve())
                 && let Some((id, _amount)) =
-                    line.waiting.next(after).filter(|(_id, amount)| !line.bars(*amount))
+                    state.waiting.next(after).filter(|(_id, amount)| !state.blocks(*amount))
             {
                 self.serve_one(id);
                 after = Some(id);
@@ -37,52 +37,52 @@ impl Wallet {
     fn serve_one(&mut self, id: WaitId) {
         self.resume(id);
         let Some(waiter) = self.waiting.get(id) else { return };
-        let Some(parts) = self.fit(&waiter.asks) else { return };
-        let mut lines = waiter.asks.iter().filter_map(|(budget, _amount)| self.lines.get(budget));
-        if lines.any(|line| line.bars_before(id)) {
+        let Some(parts) = self.fit(&waiter.amounts) else { return };
+        let mut states = waiter.amounts.iter().filter_map(|(budget, _amount)| self.budgets.get(budget));
+        if states.any(|state| state.is_blocked_by_earlier(id)) {
             return;
         }
         // It leaves the queue first, or the ceiling would be raised for it twice.
         if let Some(waiter) = self.dequeue(id) {
-            let held = self.take(&waiter.asks, parts);
+            let held = self.take(&waiter.amounts, parts);
             self.waiting.decide(id, Ok(held));
         }
     }
 
-    pub(super) fn dequeue(&mut self, id: WaitId) -> Option<Waiter> {
+    pub(super) fn dequeue(&mut self, id: WaitId) -> Option<WaitingCall> {
         let waiter = self.waiting.remove(id)?;
-        for (budget, _amount) in &waiter.asks {
-            if let Some(line) = self.lines.get_mut(budget) {
-                line.dequeue(id);
+        for (budget, _amount) in &waiter.amounts {
+            if let Some(state) = self.budgets.get_mut(budget) {
+                state.dequeue(id);
             }
         }
         Some(waiter)
     }
 
     /// Puts a call into the queues of these budgets, whose offers must be withdrawn.
-    pub(super) fn enqueue(&mut self, id: WaitId, asks: &[(BudgetId, Amount)]) {
-        for (budget, amount) in asks {
-            let lacks = self.lines.get_mut(budget).is_some_and(|line| line.enqueue(id, *amount));
-            self.press(*budget, lacks);
-            self.plan(*budget);
+    pub(super) fn enqueue(&mut self, id: WaitId, amounts: &[(BudgetId, Amount)]) {
+        for (budget, amount) in amounts {
+            let lacks = self.budgets.get_mut(budget).is_some_and(|state| state.enqueue(id, *amount));
+            self.report_soon(*budget, lacks);
+            self.sync(*budget);
         }
     }
 
     /// Parks a call if central has no credit for one of its budgets.
     pub(super) fn park(&mut self, id: WaitId) {
-        let Some(waiter) = self.waiting.get(id).filter(|waiter| waiter.asks.len() > 1) else { return };
+        let Some(waiter) = self.waiting.get(id).filter(|waiter| waiter.amounts.len() > 1) else { return };
         let is_starved = |(budget, amount): &(BudgetId, Amount)| {
             self.queue_of(*budget, id)
-                .is_some_and(|line| line.starved().is_some() && !line.lacks_only_ceiling(*amount))
+                .is_some_and(|state| state.starved_since().is_some() && !state.lacks_only_ceiling(*amount))
         };
-        let (starved, others): (Vec<_>, Vec<_>) = waiter.asks.iter().copied().partition(is_starved);
+        let (starved, others): (Vec<_>, Vec<_>) = waiter.amounts.iter().copied().partition(is_starved);
         if starved.is_empty() {
             return;
         }
         for (budget, _amount) in others {
-            if let Some(line) = self.lines.get_mut(&budget).filter(|line| line.waiting.contains(id)) {
-                line.dequeue(id);
-                self.plan(budget);
+            if let Some(state) = self.budgets.get_mut(&budget).filter(|state| state.waiting.contains(id)) {
+                state.dequeue(id);
+                self.sync(budget);
             }
         }
     }
@@ -91,22 +91,23 @@ impl Wallet {
     fn resume(&mut self, id: WaitId) {
         let Some(waiter) = self.waiting.get(id) else { return };
         let has_left = |(budget, _amount): &(BudgetId, Amount)| self.queue_of(*budget, id).is_none();
-        let is_clear = |ask: &(BudgetId, Amount)| has_left(ask) || self.part(ask.0, ask.1).is_some();
-        if !waiter.asks.iter().any(has_left) || !waiter.asks.iter().all(is_clear) {
+        let is_clear =
+            |request: &(BudgetId, Amount)| has_left(request) || self.part(request.0, request.1).is_some();
+        if !waiter.amounts.iter().any(has_left) || !waiter.amounts.iter().all(is_clear) {
             return;
         }
-        let left: Vec<_> = waiter.asks.iter().copied().filter(has_left).collect();
-        self.meet(&left);
+        let left: Vec<_> = waiter.amounts.iter().copied().filter(has_left).collect();
+        self.activate(&left);
         for (budget, _amount) in &left {
-            if let Some(line) = self.lines.get_mut(budget) {
-                line.withdraw();
+            if let Some(state) = self.budgets.get_mut(budget) {
+                state.withdraw();
             }
         }
         self.enqueue(id, &left);
     }
 
     /// The line of a budget, if the call is in its queue.
-    pub(super) fn queue_of(&self, budget: BudgetId, id: WaitId) -> Option<&Line> {
-        self.lines.get(&budget).map(AsRef::as_ref).filter(|line| line.waiting.contains(id))
+    pub(super) fn queue_of(&self, budget: BudgetId, id: WaitId) -> Option<&BudgetState> {
+        self.budgets.get(&budget).map(AsRef::as_ref).filter(|state| state.waiting.contains(id))
     }
 }

@@ -5,8 +5,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use base::{Amount, BudgetId, Name, WallMs, WindowId};
-use wire::calendar::Zone;
-use wire::catalog::{Budget, Mode, Window};
+use wire::calendar::BudgetTimeZone;
+use wire::catalog::{Budget, BudgetMode, Window};
 
 use super::Wallet;
 
@@ -19,7 +19,7 @@ const MINUTE_RETENTION: Duration = Duration::from_secs(600);
 
 /// The settings of one budget.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Terms {
+pub(super) struct BudgetTerms {
     pub(super) limit: Amount,
     /// The most that may be spent without credit while central is silent; `None` for a strict budget.
     pub(super) overdraft: Option<Amount>,
@@ -28,16 +28,16 @@ pub(super) struct Terms {
     standing_ms: u32,
     window: Window,
     /// `None` is UTC.
-    zone: Option<Arc<Zone>>,
+    zone: Option<Arc<BudgetTimeZone>>,
 }
 
-impl Terms {
+impl BudgetTerms {
     pub(super) fn horizon(&self) -> Duration {
         Duration::from_millis(self.horizon_ms.into())
     }
 
     /// The outage of central that standing credit is sized for.
-    pub(super) fn standing(&self) -> Duration {
+    pub(super) fn standing_outage(&self) -> Duration {
         Duration::from_millis(self.standing_ms.into())
     }
 
@@ -58,22 +58,22 @@ impl Terms {
     pub(super) fn window_end(&self, window: WindowId) -> Option<WallMs> {
         match self.zone.as_deref() {
             Some(zone) => self.window.end(window, zone),
-            None => self.window.end(window, &Zone::default()),
+            None => self.window.end(window, &BudgetTimeZone::default()),
         }
     }
 }
 
 /// The settings of all budgets.
 #[derive(Debug, Default)]
-pub(super) struct Configured {
-    terms: BTreeMap<BudgetId, Terms>,
+pub(super) struct BudgetSettings {
+    terms: BTreeMap<BudgetId, BudgetTerms>,
     /// Time zones by name, shared by the budgets that use them.
-    zones: BTreeMap<String, Arc<Zone>>,
+    zones: BTreeMap<String, Arc<BudgetTimeZone>>,
 }
 
-impl Configured {
+impl BudgetSettings {
     /// The terms of an account; `None` unless its budget exists and has accounts of that kind.
-    pub(super) fn of(&self, account: BudgetId) -> Option<&Terms> {
+    pub(super) fn get(&self, account: BudgetId) -> Option<&BudgetTerms> {
         self.terms.get(&account.budget()).filter(|terms| terms.each_user == (account.user() != 0))
     }
 
@@ -83,22 +83,22 @@ impl Configured {
 
     /// Returns whether the terms changed.
     fn put(&mut self, budget: &Budget) -> bool {
-        let terms = Terms {
+        let terms = BudgetTerms {
             limit: budget.limit,
             overdraft: match budget.mode {
-                Mode::Strict => None,
-                Mode::Soft { overdraft } => Some(overdraft),
+                BudgetMode::Strict => None,
+                BudgetMode::Soft { overdraft } => Some(overdraft),
             },
-            each_user: budget.is_each_users(),
+            each_user: budget.is_per_user(),
             horizon_ms: budget.horizon_ms,
             standing_ms: budget.standing_ms(),
             window: budget.window,
-            zone: (budget.zone != Zone::default()).then(|| self.share(&budget.zone)),
+            zone: (budget.zone != BudgetTimeZone::default()).then(|| self.share(&budget.zone)),
         };
         self.terms.insert(budget.id, terms.clone()) != Some(terms)
     }
 
-    fn share(&mut self, zone: &Zone) -> Arc<Zone> {
+    fn share(&mut self, zone: &BudgetTimeZone) -> Arc<BudgetTimeZone> {
         if let Some(known) = self.zones.get(&zone.name).filter(|known| ***known == *zone) {
             return Arc::clone(known);
         }
@@ -112,7 +112,7 @@ impl Wallet {
     /// Takes all budgets of a configuration. Budgets that are gone give their credit back.
     pub fn install(&mut self, budgets: &BTreeMap<Name, Budget>) {
         let wanted: BTreeSet<BudgetId> = budgets.values().map(|budget| budget.id).collect();
-        let known = self.configured.terms.keys().copied();
+        let known = self.settings.terms.keys().copied();
         let removed: Vec<BudgetId> = known.filter(|id| !wanted.contains(id)).collect();
         self.update_budgets(budgets.values(), removed);
     }
@@ -124,23 +124,24 @@ impl Wallet {
         changed: impl IntoIterator<Item = &'a Budget>,
         removed: impl IntoIterator<Item = BudgetId>,
     ) {
-        let configured = &mut self.configured;
+        let configured = &mut self.settings;
         let mut budgets: Vec<BudgetId> =
             removed.into_iter().filter(|id| configured.terms.remove(id).is_some()).collect();
         budgets.extend(changed.into_iter().filter(|budget| configured.put(budget)).map(|budget| budget.id));
         let of_users: BTreeSet<BudgetId> =
             budgets.iter().copied().filter(|id| self.users.count(*id) > 0).collect();
         let mut accounts: Vec<BudgetId> =
-            budgets.into_iter().filter(|id| self.lines.contains_key(id)).collect();
+            budgets.into_iter().filter(|id| self.budgets.contains_key(id)).collect();
         if !of_users.is_empty() {
-            let users = self.lines.range(BudgetId::default().of_user(1)..).map(|(account, _line)| *account);
+            let users =
+                self.budgets.range(BudgetId::default().of_user(1)..).map(|(account, _state)| *account);
             accounts.extend(users.filter(|account| of_users.contains(&account.budget())));
         }
         for account in &accounts {
-            if let Some(line) = self.lines.get_mut(account) {
-                line.configure(self.configured.of(*account));
+            if let Some(state) = self.budgets.get_mut(account) {
+                state.configure(self.settings.get(*account));
             }
         }
-        self.settle_down(&accounts);
+        self.rebalance(&accounts);
     }
 }

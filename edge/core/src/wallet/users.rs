@@ -8,40 +8,40 @@
 use std::collections::BTreeMap;
 
 use base::{Amount, BudgetId, Mono};
-use wire::ledger::UsageRow;
+use wire::ledger::CreditReportRow;
 
 use super::Wallet;
-use super::line::Line;
-use super::recalls::Recalls;
+use super::budget_state::BudgetState;
+use super::recalls::RecallStats;
 
 /// Users' accounts of all budgets at most. A budget gets another only while it has fewer than are still free, so one budget
 /// has at most half of them and always leaves some to the others.
-const USERS: usize = 200_000;
+const MAX_USER_ACCOUNTS: usize = 200_000;
 /// With this many accounts, users keep no standing credit, and so are forgotten as soon as they are idle.
-const CROWDED: usize = 50_000;
+const CROWDED_USER_ACCOUNTS: usize = 50_000;
 
 /// What is known of users together.
 #[derive(Debug, Default)]
-pub(super) struct Users {
+pub(super) struct UserAccounts {
     /// Lines of users.
-    kept: usize,
+    total: usize,
     /// The same by budget.
     by_budget: BTreeMap<BudgetId, usize>,
     /// From which number on a new line's rows are numbered: above those of every line that was forgotten.
-    first: u64,
+    first_row_number: u64,
     /// What central is to be told of those that were forgotten.
-    farewells: Vec<UsageRow>,
+    eviction_rows: Vec<CreditReportRow>,
     /// What central asked them for.
-    recalls: BTreeMap<BudgetId, Recalls>,
+    recalls: BTreeMap<BudgetId, RecallStats>,
 }
 
-impl Users {
-    pub(super) const fn first(&self) -> u64 {
-        self.first
+impl UserAccounts {
+    pub(super) const fn first_row_number(&self) -> u64 {
+        self.first_row_number
     }
 
     pub(super) const fn is_crowded(&self) -> bool {
-        self.kept >= CROWDED
+        self.total >= CROWDED_USER_ACCOUNTS
     }
 
     /// The number of users' lines of one budget.
@@ -50,72 +50,73 @@ impl Users {
     }
 
     /// Takes up to `most` rows that tell central of forgotten users.
-    pub(super) fn farewells(&mut self, most: usize) -> Vec<UsageRow> {
-        self.farewells.drain(..most.min(self.farewells.len())).collect()
+    pub(super) fn eviction_rows(&mut self, max: usize) -> Vec<CreditReportRow> {
+        self.eviction_rows.drain(..max.min(self.eviction_rows.len())).collect()
     }
 
-    pub(super) const fn has_farewells(&self) -> bool {
-        !self.farewells.is_empty()
+    pub(super) const fn has_eviction_rows(&self) -> bool {
+        !self.eviction_rows.is_empty()
     }
 
-    pub(super) fn take_recalls(&mut self) -> BTreeMap<BudgetId, Recalls> {
+    pub(super) fn take_recalls(&mut self) -> BTreeMap<BudgetId, RecallStats> {
         std::mem::take(&mut self.recalls)
     }
 
     fn has_room(&self, account: BudgetId) -> bool {
-        account.user() == 0 || self.count(account.budget()) < USERS.saturating_sub(self.kept)
+        account.user() == 0 || self.count(account.budget()) < MAX_USER_ACCOUNTS.saturating_sub(self.total)
     }
 }
 
 impl Wallet {
     #[cfg(test)]
     pub(super) const fn users(&self) -> usize {
-        self.users.kept
+        self.users.total
     }
 
     /// Wakes the lines of a call's accounts, and creates those of configured accounts that are used for the first time.
-    pub(super) fn meet(&mut self, asks: &[(BudgetId, Amount)]) {
-        for (account, _amount) in asks {
-            if let Some(line) = self.lines.get_mut(account) {
-                self.activity.wake(*account, line);
-            } else if self.configured.of(*account).is_some() && self.users.has_room(*account) {
-                self.line(*account);
+    pub(super) fn activate(&mut self, amounts: &[(BudgetId, Amount)]) {
+        for (account, _amount) in amounts {
+            if let Some(state) = self.budgets.get_mut(account) {
+                self.activity.wake(*account, state);
+            } else if self.settings.get(*account).is_some() && self.users.has_room(*account) {
+                self.budget_state(*account);
             }
         }
     }
 
     /// The line of an account, awake. It is created if there is none.
-    pub(super) fn line(&mut self, account: BudgetId) -> &mut Line {
-        let line = self.lines.entry(account).or_insert_with(|| {
+    pub(super) fn budget_state(&mut self, account: BudgetId) -> &mut BudgetState {
+        let state = self.budgets.entry(account).or_insert_with(|| {
             let is_user = account.user() != 0;
             if is_user {
-                self.users.kept += 1;
+                self.users.total += 1;
                 *self.users.by_budget.entry(account.budget()).or_default() += 1;
             }
             self.activity.add(account);
             // Of a budget with one account nothing is ever forgotten.
-            let mut line = Line::numbered(if is_user { self.users.first } else { 0 });
-            line.configure(self.configured.of(account));
-            Box::new(line)
+            let mut state = BudgetState::numbered(if is_user { self.users.first_row_number } else { 0 });
+            state.configure(self.settings.get(account));
+            Box::new(state)
         });
-        self.activity.wake(account, line);
-        line
+        self.activity.wake(account, state);
+        state
     }
 
     /// Forgets an active line if it is a user's and nothing would be lost. Returns whether it did.
-    pub(super) fn forget(&mut self, account: BudgetId, now: Mono) -> bool {
-        let forgettable = |line: &Line| (self.attached || line.open().is_none()) && line.is_forgettable(now);
-        if account.user() == 0 || !self.lines.get(&account).is_some_and(|line| forgettable(line)) {
+    pub(super) fn try_evict(&mut self, account: BudgetId, now: Mono) -> bool {
+        let evictable =
+            |state: &BudgetState| (self.attached || state.open().is_none()) && state.is_evictable(now);
+        if account.user() == 0 || !self.budgets.get(&account).is_some_and(|state| evictable(state)) {
             return false;
         }
-        let Some(mut line) = self.lines.remove(&account) else { return false };
-        line.unlist(account, &self.fast);
+        let Some(mut state) = self.budgets.remove(&account) else { return false };
+        state.remove_entry(account, &self.fast);
         self.activity.remove(account);
-        let (users, (farewell, next)) = (&mut self.users, line.farewell(account));
-        users.farewells.extend(farewell);
-        line.recalls.note(account, &mut users.recalls);
-        users.first = users.first.max(next);
-        users.kept = users.kept.saturating_sub(1);
+        let (users, (eviction_row, next)) = (&mut self.users, state.eviction_row(account));
+        users.eviction_rows.extend(eviction_row);
+        state.recalls.add_to(account, &mut users.recalls);
+        users.first_row_number = users.first_row_number.max(next);
+        users.total = users.total.saturating_sub(1);
         match users.count(account.budget()) {
             0 | 1 => users.by_budget.remove(&account.budget()),
             count => users.by_budget.insert(account.budget(), count - 1),

@@ -5,24 +5,24 @@ use std::ops::Bound;
 
 use base::{Amount, BudgetId, Mono};
 
-use super::{Held, Refused, WaitId};
+use super::{HoldRejection, WaitId, WalletHold};
 
 /// The queue and the answers not yet taken.
 #[derive(Debug, Default)]
-pub(super) struct Waiting {
-    queue: BTreeMap<WaitId, Waiter>,
+pub(super) struct WaitingCalls {
+    queue: BTreeMap<WaitId, WaitingCall>,
     next: u64,
-    decided: Vec<(WaitId, Result<Held, Refused>)>,
+    decided: Vec<(WaitId, Result<WalletHold, HoldRejection>)>,
 }
 
 /// One call.
 #[derive(Debug)]
-pub(super) struct Waiter {
-    pub(super) asks: Vec<(BudgetId, Amount)>,
+pub(super) struct WaitingCall {
+    pub(super) amounts: Vec<(BudgetId, Amount)>,
     pub(super) since: Mono,
 }
 
-impl Waiting {
+impl WaitingCalls {
     pub(super) fn len(&self) -> usize {
         self.queue.len()
     }
@@ -31,18 +31,18 @@ impl Waiting {
         self.queue.is_empty()
     }
 
-    pub(super) fn push(&mut self, asks: &[(BudgetId, Amount)], since: Mono) -> WaitId {
+    pub(super) fn push(&mut self, amounts: &[(BudgetId, Amount)], since: Mono) -> WaitId {
         let id = WaitId(self.next);
         self.next = self.next.saturating_add(1);
-        self.queue.insert(id, Waiter { asks: asks.to_vec(), since });
+        self.queue.insert(id, WaitingCall { amounts: amounts.to_vec(), since });
         id
     }
 
-    pub(super) fn remove(&mut self, id: WaitId) -> Option<Waiter> {
+    pub(super) fn remove(&mut self, id: WaitId) -> Option<WaitingCall> {
         self.queue.remove(&id)
     }
 
-    pub(super) fn get(&self, id: WaitId) -> Option<&Waiter> {
+    pub(super) fn get(&self, id: WaitId) -> Option<&WaitingCall> {
         self.queue.get(&id)
     }
 
@@ -50,24 +50,24 @@ impl Waiting {
         self.queue.keys().copied().collect()
     }
 
-    pub(super) fn decide(&mut self, id: WaitId, answer: Result<Held, Refused>) {
-        self.decided.push((id, answer));
+    pub(super) fn decide(&mut self, id: WaitId, result: Result<WalletHold, HoldRejection>) {
+        self.decided.push((id, result));
     }
 
-    pub(super) fn take_decided(&mut self) -> Vec<(WaitId, Result<Held, Refused>)> {
+    pub(super) fn take_decided(&mut self) -> Vec<(WaitId, Result<WalletHold, HoldRejection>)> {
         std::mem::take(&mut self.decided)
     }
 }
 
 /// What waiting calls ask of one budget.
 #[derive(Debug, Default)]
-pub(super) struct Lacks {
+pub(super) struct BudgetQueue {
     calls: BTreeMap<WaitId, Amount>,
     amounts: BTreeMap<Amount, u32>,
     sum: u128,
 }
 
-impl Lacks {
+impl BudgetQueue {
     pub(super) fn add(&mut self, id: WaitId, amount: Amount) {
         self.calls.insert(id, amount);
         let count = self.amounts.entry(amount).or_default();
@@ -109,7 +109,7 @@ impl Lacks {
     }
 
     /// The smallest amount asked for; `None` when no call waits.
-    pub(super) fn least(&self) -> Option<Amount> {
+    pub(super) fn smallest(&self) -> Option<Amount> {
         self.amounts.keys().next().copied()
     }
 

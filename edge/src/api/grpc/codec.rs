@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use bytes::{Buf as _, BufMut as _, Bytes};
-use egress::{Gathering, Room};
+use egress::{BodyBuffer, MemoryBudget};
 use futures_util::stream;
 use http_body::{Body, Frame};
 use http_body_util::StreamBody;
@@ -11,32 +11,35 @@ use runtime::Lock;
 use tonic::Status;
 use tonic::codec::{Codec, DecodeBuf, Decoder, EncodeBuf, Encoder};
 
-use crate::ingress::{BodyError, Upload};
+use crate::ingress::{BodyError, RequestBody};
 use crate::rejection::Rejection;
 
 #[derive(Clone)]
-pub(super) struct Raw {
-    room: Room,
+pub(super) struct RawCodec {
+    memory: MemoryBudget,
     /// Bytes that arrived since the last whole message, and the room for them.
-    arrived: Arc<Lock<(usize, Gathering)>>,
+    arrived: Arc<Lock<(usize, BodyBuffer)>>,
 }
 
 /// The codec of one call, and its body.
-pub(super) fn open(room: &Room, body: Upload) -> (Raw, impl Body<Data = Bytes, Error = Status> + use<>) {
-    let codec = Raw { room: room.clone(), arrived: Arc::new(Lock::new((0, room.gather()))) };
+pub(super) fn open(
+    memory: &MemoryBudget,
+    body: RequestBody,
+) -> (RawCodec, impl Body<Data = Bytes, Error = Status> + use<>) {
+    let codec = RawCodec { memory: memory.clone(), arrived: Arc::new(Lock::new((0, memory.buffer()))) };
     let frames = stream::try_unfold((body, Arc::clone(&codec.arrived)), |(mut body, arrived)| async {
         let Some(data) = body.next().await.map_err(status)? else { return Ok(None) };
         {
             let (bytes, held) = &mut *arrived.lock();
             *bytes += data.len();
-            held.expect(*bytes).map_err(status)?;
+            held.reserve(*bytes).map_err(status)?;
         }
         Ok(Some((Frame::data(data), (body, arrived))))
     });
     (codec, StreamBody::new(frames))
 }
 
-impl Codec for Raw {
+impl Codec for RawCodec {
     type Encode = Bytes;
     type Decode = Bytes;
     type Encoder = Self;
@@ -51,7 +54,7 @@ impl Codec for Raw {
     }
 }
 
-impl Encoder for Raw {
+impl Encoder for RawCodec {
     type Item = Bytes;
     type Error = Status;
 
@@ -61,17 +64,17 @@ impl Encoder for Raw {
     }
 }
 
-impl Decoder for Raw {
+impl Decoder for RawCodec {
     type Item = Bytes;
     type Error = Status;
 
     fn decode(&mut self, read: &mut DecodeBuf<'_>) -> Result<Option<Bytes>, Status> {
-        let (_bytes, mut held) = std::mem::replace(&mut *self.arrived.lock(), (0, self.room.gather()));
+        let (_bytes, mut held) = std::mem::replace(&mut *self.arrived.lock(), (0, self.memory.buffer()));
         held.push(read.copy_to_bytes(read.remaining())).map_err(status)?;
         Ok(Some(held.finish()))
     }
 }
 
 fn status(error: impl Into<BodyError>) -> Status {
-    Rejection::from(error.into()).grpc()
+    Rejection::from(error.into()).into_grpc()
 }

@@ -2,10 +2,10 @@
 //! an answer broke off, or requests went unread, the trailers say so too.
 
 use bytes::Bytes;
-use dialect::framing::prefixed::{Prefix, Splitter};
-use dialect::kserve::Side;
-use dialect::kserve::grpc::{self, FINAL, FRAMED, WANTS_FINAL};
-use dialect::kserve::proto::{Envelope, StreamResponse};
+use dialect::framing::prefixed::{LengthPrefix, PrefixedSplitter};
+use dialect::kserve::InferDirection;
+use dialect::kserve::grpc::{self, EMPTY_FINAL_RESPONSE_PARAM, FINAL_RESPONSE_PARAM, FRAMED_MEDIA_TYPE};
+use dialect::kserve::proto::{InferHeader, ModelStreamInferResponse};
 use futures_util::stream::FuturesUnordered;
 use futures_util::{StreamExt as _, TryStreamExt as _};
 use http::header::CONTENT_TYPE;
@@ -13,64 +13,68 @@ use http_body_util::BodyExt as _;
 use tokio::sync::{Mutex, mpsc};
 use tonic::{Status, Streaming};
 
-use super::{Door, Messages};
-use crate::ingress::{Answer, Asks, Broken, End, Outlet, Verb};
-use crate::pipeline::convert::response::MAX_WHOLE;
+use super::{EndpointRequest, MessageStream};
+use crate::ingress::{BodyAbortedError, BodyEnd, BodySender, CallKind, CallTarget, ResponseBody};
+use crate::pipeline::convert::response::MAX_TRANSLATED_BYTES;
 use crate::rejection::Rejection;
 
 /// Requests of one stream that are in progress at once; more are not read.
-const AT_ONCE: usize = 32;
+const MAX_CONCURRENT_CALLS: usize = 32;
 
-struct Shared {
-    door: Door,
+struct InferStream {
+    endpoint: EndpointRequest,
     out: mpsc::Sender<Bytes>,
     /// Requests of a sequence go one after the other.
     sequence: Mutex<()>,
 }
 
 /// It is a flow, and so dropped with all its calls when its caller takes nothing.
-pub(super) fn serve(door: Door, requests: Streaming<Bytes>) -> Messages {
-    let flow = Answer::flow(&door.edge.flows.clone(), |outlet| run(door, requests, outlet));
-    flow.into_data_stream()
-        .map_err(|Broken| Status::unavailable("Not every request of this stream was answered in full."))
+pub(super) fn serve(endpoint: EndpointRequest, requests: Streaming<Bytes>) -> MessageStream {
+    let body = ResponseBody::streaming(&endpoint.edge.stall_monitor.clone(), |sender| {
+        run(endpoint, requests, sender)
+    });
+    body.into_data_stream()
+        .map_err(|BodyAbortedError| {
+            Status::unavailable("Not every request of this stream was answered in full.")
+        })
         .boxed()
 }
 
-async fn run(door: Door, mut requests: Streaming<Bytes>, outlet: Outlet) -> End {
+async fn run(endpoint: EndpointRequest, mut requests: Streaming<Bytes>, sender: BodySender) -> BodyEnd {
     let (out, mut responses) = mpsc::channel(1);
-    let shared = Shared { door, out, sequence: Mutex::new(()) };
-    let (mut calls, mut reads, mut end) = (FuturesUnordered::new(), true, End::Whole);
+    let shared = InferStream { endpoint, out, sequence: Mutex::new(()) };
+    let (mut calls, mut reads, mut end) = (FuturesUnordered::new(), true, BodyEnd::Complete);
     while reads || !calls.is_empty() || !responses.is_empty() {
         tokio::select! {
             biased;
-            () = shared.door.edge.draining.wanted(), if reads => (reads, end) = (false, End::Broken),
-            request = requests.next(), if reads && calls.len() < AT_ONCE => match request {
+            () = shared.endpoint.edge.draining.requested(), if reads => (reads, end) = (false, BodyEnd::Aborted),
+            request = requests.next(), if reads && calls.len() < MAX_CONCURRENT_CALLS => match request {
                 Some(Ok(request)) => calls.push(shared.call(request)),
                 Some(Err(status)) => {
-                    outlet.send(grpc::last("", &[], status.message().to_owned())).await;
-                    (reads, end) = (false, End::Broken);
+                    sender.send(grpc::final_message("", &[], status.message().to_owned())).await;
+                    (reads, end) = (false, BodyEnd::Aborted);
                 }
                 None => reads = false,
             },
-            Some(response) = responses.recv() => outlet.send(response).await,
-            Some(is_cut) = calls.next() => end = if is_cut { End::Broken } else { end },
+            Some(response) = responses.recv() => sender.send(response).await,
+            Some(is_cut) = calls.next() => end = if is_cut { BodyEnd::Aborted } else { end },
         }
     }
     end
 }
 
-impl Shared {
+impl InferStream {
     /// Says whether its answer broke off.
     async fn call(&self, request: Bytes) -> bool {
-        let envelope: Envelope = grpc::decode(&request).unwrap_or_default();
+        let envelope: InferHeader = grpc::decode(&request).unwrap_or_default();
         let _turn = if envelope.parameters.contains_key("sequence_id") {
             Some(self.sequence.lock().await)
         } else {
             None
         };
-        let Err(rejection) = self.answer(&envelope, request).await else { return false };
-        let rejection = self.door.counted(rejection);
-        self.send(grpc::last(
+        let Err(rejection) = self.forward_responses(&envelope, request).await else { return false };
+        let rejection = self.endpoint.count_rejection(rejection);
+        self.send(grpc::final_message(
             envelope.id(),
             &[],
             format!("{}: {}", rejection.code().as_str(), rejection.message()),
@@ -79,21 +83,26 @@ impl Shared {
         rejection.code() == base::Code::UpstreamCut
     }
 
-    async fn answer(&self, envelope: &Envelope, request: Bytes) -> Result<(), Rejection> {
+    async fn forward_responses(&self, envelope: &InferHeader, request: Bytes) -> Result<(), Rejection> {
         let answered = self
-            .door
-            .call(self.door.next_request(), Asks { verb: Verb::GrpcStream, ..Asks::default() }, request)
+            .endpoint
+            .call(
+                self.endpoint.next_request_id(),
+                CallTarget { verb: CallKind::GrpcStream, ..CallTarget::default() },
+                request,
+            )
             .await?;
-        if answered.headers().get(CONTENT_TYPE).is_none_or(|kind| kind != FRAMED) {
-            let (_headers, only) = super::whole(&self.door, answered).await?;
-            self.send(grpc::last(envelope.id(), &only, String::new())).await;
+        if answered.headers().get(CONTENT_TYPE).is_none_or(|kind| kind != FRAMED_MEDIA_TYPE) {
+            let (_headers, only) = super::buffer_response(&self.endpoint, answered).await?;
+            self.send(grpc::final_message(envelope.id(), &only, String::new())).await;
             return Ok(());
         }
-        let (mut body, mut frames) = (answered.into_body(), Splitter::new(Prefix::Grpc, MAX_WHOLE));
-        while let Some(piece) = body.piece().await? {
-            frames.push(&piece);
-            while let Some(frame) = frames.pop().map_err(|_too_long| Broken)? {
-                if envelope.flag(WANTS_FINAL) || !is_empty_final(&frame.payload) {
+        let (mut body, mut frames) =
+            (answered.into_body(), PrefixedSplitter::new(LengthPrefix::Grpc, MAX_TRANSLATED_BYTES));
+        while let Some(chunk) = body.next_chunk().await? {
+            frames.push(&chunk);
+            while let Some(frame) = frames.pop().map_err(|_too_long| BodyAbortedError)? {
+                if envelope.flag(EMPTY_FINAL_RESPONSE_PARAM) || !is_empty_final(&frame.payload) {
                     self.send(frame.payload).await;
                 }
             }
@@ -109,7 +118,8 @@ impl Shared {
 
 /// The mesh always asks for one; a caller that did not would take it for a result.
 fn is_empty_final(message: &Bytes) -> bool {
-    let response = grpc::decode(message)
-        .and_then(|StreamResponse { response, .. }| grpc::read(Side::Response, &response));
-    response.is_ok_and(|response| response.tensors.is_empty() && response.flag(FINAL))
+    let response = grpc::decode(message).and_then(|ModelStreamInferResponse { response, .. }| {
+        grpc::read(InferDirection::Response, &response)
+    });
+    response.is_ok_and(|response| response.tensors.is_empty() && response.flag(FINAL_RESPONSE_PARAM))
 }

@@ -4,100 +4,118 @@ use std::io;
 use std::sync::Arc;
 
 use base::Code;
-use dialect::canon::Unfit;
+use dialect::canon::ConversionError;
 use futures_util::{StreamExt as _, TryStreamExt as _};
-use runtime::Open;
+use runtime::OpenMode;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
-use super::Kept;
-use super::store::{Entry, KEPT_S, Owner, Store, Thing};
+use super::StoredObjects;
+use super::store::{ObjectOwner, ObjectStore, RETENTION_S, StoredEntry, StoredObject};
 use crate::identity::Caller;
-use crate::ingress::{Answer, End};
-use crate::pipeline::upload::Multipart;
-use crate::pipeline::upload::temp_file::{PIECE, Stored};
+use crate::ingress::{BodyEnd, ResponseBody};
+use crate::pipeline::upload::MultipartForm;
+use crate::pipeline::upload::temp_file::{CHUNK_BYTES, StoredBytes};
 use crate::rejection::Rejection;
 
 pub(super) const PREFIX: &str = "file-";
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(super) struct File {
+pub(super) struct StoredFile {
     pub(super) filename: String,
     pub(super) purpose: String,
     pub(super) bytes: u64,
 }
 
-impl File {
-    pub(super) fn told(&self, entry: &Entry) -> Value {
+impl StoredFile {
+    pub(super) fn to_json(&self, entry: &StoredEntry) -> Value {
         json!({
-            "id": entry.id, "object": "file", "created_at": entry.created_at, "expires_at": entry.kept_until,
+            "id": entry.id, "object": "file", "created_at": entry.created_at, "expires_at": entry.retained_until,
             "filename": self.filename, "purpose": self.purpose, "bytes": self.bytes, "status": "processed",
         })
     }
 }
 
 /// Stores the file of a form.
-pub(crate) async fn upload(kept: &Arc<Kept>, caller: &Caller, form: Multipart) -> Result<Value, Rejection> {
+pub(crate) async fn upload(
+    kept: &Arc<StoredObjects>,
+    caller: &Caller,
+    form: MultipartForm,
+) -> Result<Value, Rejection> {
     let purpose = form.text("purpose")?.filter(|purpose| *purpose == "batch");
     let purpose = purpose.ok_or_else(|| {
-        Unfit::new("purpose", "must be `batch`: models do not see stored files; send them the bytes")
+        ConversionError::new(
+            "purpose",
+            "must be `batch`: models do not see stored files; send them the bytes",
+        )
     })?;
-    let kept_s = kept_for(
+    let retention_s = retention_secs(
         "expires_after[seconds]",
         form.text("expires_after[seconds]")?.map(|given| given.parse().unwrap_or(0)),
     )?;
     let part = form.file("file")?;
     let filename = part.head.filename.iter().flat_map(|name| name.chars()).take(255).collect();
-    let file = File { filename, purpose: purpose.to_owned(), bytes: part.size() };
-    let (mut pieces, owner, own) =
-        (form.stored.read(part.range.clone(), PIECE), Owner::of(caller), Arc::clone(kept));
+    let file = StoredFile { filename, purpose: purpose.to_owned(), bytes: part.size() };
+    let (mut chunks, owner, own) =
+        (form.stored.read(part.range.clone(), CHUNK_BYTES), ObjectOwner::of(caller), Arc::clone(kept));
     let storing = async move {
-        let (store, id) = (Store::open(&own).await?, super::new_id(&own.edge, PREFIX));
+        let (store, id) = (ObjectStore::open(&own).await?, super::new_id(&own.edge, PREFIX));
         let copying = async {
-            let (data, mut at) = (own.edge.host.disk().open(&store.data(&id), Open::Create).await?, 0);
-            while let Some(piece) = pieces.try_next().await? {
-                data.write_at(at, piece).await?;
-                at += PIECE as u64;
+            let (data, mut at) =
+                (own.edge.host.disk().open(&store.data_path(&id), OpenMode::Create).await?, 0);
+            while let Some(chunk) = chunks.try_next().await? {
+                data.write_at(at, chunk).await?;
+                at += CHUNK_BYTES as u64;
             }
             data.sync_data().await
         };
-        store.add(store.entry(id.clone(), owner, kept_s, Thing::File(file)), &own.config, copying).await
+        store
+            .add(store.entry(id.clone(), owner, retention_s, StoredObject::File(file)), &own.config, copying)
+            .await
     };
-    super::to_its_end(&kept.edge, storing).await
+    super::run_to_completion(&kept.edge, storing).await
 }
 
 /// For how many seconds a file is kept, where its caller may have `given` that.
-pub(super) fn kept_for(field: &str, given: Option<u64>) -> Result<u64, Unfit> {
+pub(super) fn retention_secs(field: &str, given: Option<u64>) -> Result<u64, ConversionError> {
     given
-        .or(Some(KEPT_S))
-        .filter(|seconds| (3_600..=KEPT_S).contains(seconds))
-        .ok_or_else(|| Unfit::new(field, format!("must be from 3600 to {KEPT_S}")))
+        .or(Some(RETENTION_S))
+        .filter(|seconds| (3_600..=RETENTION_S).contains(seconds))
+        .ok_or_else(|| ConversionError::new(field, format!("must be from 3600 to {RETENTION_S}")))
 }
 
-pub(super) async fn content(kept: &Arc<Kept>, owner: &Owner, id: &str) -> Result<Answer, Rejection> {
-    let (data, size) = open(kept, &Store::open(kept).await?.find(owner, PREFIX, id)?.id).await?;
-    let mut pieces = data.read(0..size, PIECE);
-    Ok(Answer::flow(&kept.edge.flows, |outlet| async move {
-        while let Some(piece) = pieces.next().await {
-            let Ok(piece) = piece else { return End::Broken };
-            outlet.send(piece).await;
+pub(super) async fn content(
+    kept: &Arc<StoredObjects>,
+    owner: &ObjectOwner,
+    id: &str,
+) -> Result<ResponseBody, Rejection> {
+    let (data, size) = open(kept, &ObjectStore::open(kept).await?.find(owner, PREFIX, id)?.id).await?;
+    let mut chunks = data.read(0..size, CHUNK_BYTES);
+    Ok(ResponseBody::streaming(&kept.edge.stall_monitor, |sender| async move {
+        while let Some(chunk) = chunks.next().await {
+            let Ok(chunk) = chunk else { return BodyEnd::Aborted };
+            sender.send(chunk).await;
         }
-        End::Whole
+        BodyEnd::Complete
     }))
 }
 
 /// A file's bytes, and how many it was stored with.
-pub(super) async fn open(kept: &Kept, id: &str) -> io::Result<(Stored, u64)> {
+pub(super) async fn open(kept: &StoredObjects, id: &str) -> io::Result<(StoredBytes, u64)> {
     let store = &kept.store;
-    let Some(Entry { thing: Thing::File(file), .. }) = store.get(id) else {
+    let Some(StoredEntry { object: StoredObject::File(file), .. }) = store.get(id) else {
         return Err(io::ErrorKind::NotFound.into());
     };
-    Ok((Stored::of(kept.edge.host.disk().open(&store.data(id), Open::Read).await?), file.bytes))
+    Ok((StoredBytes::of(kept.edge.host.disk().open(&store.data_path(id), OpenMode::Read).await?), file.bytes))
 }
 
-pub(super) async fn delete(kept: Arc<Kept>, owner: Owner, id: String) -> Result<Value, Rejection> {
-    let store = Store::open(&kept).await?;
-    let _changing = store.change().await;
+pub(super) async fn delete(
+    kept: Arc<StoredObjects>,
+    owner: ObjectOwner,
+    id: String,
+) -> Result<Value, Rejection> {
+    let store = ObjectStore::open(&kept).await?;
+    let _changing = store.lock_changes().await;
     store.find(&owner, PREFIX, &id)?;
     if store.is_in_use(&id) {
         return Err(Rejection::new(

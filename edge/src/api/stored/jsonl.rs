@@ -10,25 +10,25 @@ use serde::de::IgnoredAny;
 use serde_json::value::RawValue;
 use serde_json::{Value, json};
 
-use crate::pipeline::upload::temp_file::Stored;
+use crate::pipeline::upload::temp_file::StoredBytes;
 
 /// Most calls of a batch, as in OpenAI's API.
-const MOST: usize = 50_000;
+const MAX_CALLS: usize = 50_000;
 
 /// Longest line in bytes.
-const LONGEST: usize = 8 << 20;
+const MAX_LINE_BYTES: usize = 8 << 20;
 
 /// Most faults of a file that are told.
-const TOLD: usize = 20;
+const MAX_REPORTED_ERRORS: usize = 20;
 
-pub(super) struct Input {
-    pub(super) data: Stored,
+pub(super) struct BatchInput {
+    pub(super) data: StoredBytes,
     pub(super) size: u64,
 }
 
 /// One call.
 #[derive(Deserialize)]
-pub(super) struct Line {
+pub(super) struct BatchLine {
     pub(super) custom_id: String,
     method: String,
     url: String,
@@ -36,13 +36,13 @@ pub(super) struct Line {
 }
 
 #[derive(Deserialize)]
-struct Body {
+struct StreamFlag {
     stream: Option<bool>,
 }
 
-impl Input {
+impl BatchInput {
     /// The line at `at` of a file that was found good, and where the next begins.
-    pub(super) async fn line(&self, at: u64) -> io::Result<Option<(Line, u64)>> {
+    pub(super) async fn line(&self, at: u64) -> io::Result<Option<(BatchLine, u64)>> {
         let text = self.text(at).await?;
         if text.trim_ascii().is_empty() {
             Ok(None)
@@ -55,10 +55,10 @@ impl Input {
     pub(super) async fn validate(&self, endpoint: &str) -> io::Result<(usize, Vec<Value>)> {
         let (mut ids, mut errors, mut at, mut number) = (BTreeSet::new(), Vec::new(), 0, 1);
         let breaks = |text: &[u8]| memchr::memchr_iter(b'\n', text).count();
-        while at < self.size && errors.len() < TOLD {
+        while at < self.size && errors.len() < MAX_REPORTED_ERRORS {
             let text = self.text(at).await?;
-            let is_end = at > 0 && text.trim_ascii().is_empty() && text.len() < LONGEST;
-            if let Some((code, message)) = fault(&text, endpoint, &mut ids).filter(|_fault| !is_end) {
+            let is_end = at > 0 && text.trim_ascii().is_empty() && text.len() < MAX_LINE_BYTES;
+            if let Some((code, message)) = validate_line(&text, endpoint, &mut ids).filter(|_fault| !is_end) {
                 errors.push(
                     json!({"code": code, "message": message, "line": number + breaks(text.trim_ascii_end())}),
                 );
@@ -70,21 +70,21 @@ impl Input {
 
     /// The next line that is not blank, with those before it and its end.
     async fn text(&self, at: u64) -> io::Result<Bytes> {
-        let mut most = 4 * 1024;
+        let mut limit = 4 * 1024;
         loop {
-            let mut read = self.data.start(at..self.size, most).await?;
-            let said = read.trim_ascii_start();
-            match memchr::memchr(b'\n', said).map(|end| read.len() - said.len() + end + 1) {
+            let mut read = self.data.read_prefix(at..self.size, limit).await?;
+            let trimmed = read.trim_ascii_start();
+            match memchr::memchr(b'\n', trimmed).map(|end| read.len() - trimmed.len() + end + 1) {
                 Some(len) => return Ok(read.split_to(len)),
-                None if read.len() < most || most >= LONGEST => return Ok(read),
-                None => most *= 2,
+                None if read.len() < limit || limit >= MAX_LINE_BYTES => return Ok(read),
+                None => limit *= 2,
             }
         }
     }
 }
 
 /// The result of a call that was answered, well or not.
-pub(super) fn answered(custom_id: &str, request: RequestId, status: u16, body: &[u8]) -> Bytes {
+pub(super) fn response_line(custom_id: &str, request: RequestId, status: u16, body: &[u8]) -> Bytes {
     let text = String::from_utf8_lossy(body);
     let body = if serde_json::from_str::<IgnoredAny>(&text).is_ok() {
         text.replace(['\r', '\n'], " ")
@@ -100,7 +100,7 @@ pub(super) fn answered(custom_id: &str, request: RequestId, status: u16, body: &
 }
 
 /// The result of one that was not.
-pub(super) fn unanswered(custom_id: &str, request: RequestId, (code, message): (&str, &str)) -> Bytes {
+pub(super) fn error_line(custom_id: &str, request: RequestId, (code, message): (&str, &str)) -> Bytes {
     result(custom_id, request, "null", &json!({"code": code, "message": message}))
 }
 
@@ -112,8 +112,12 @@ fn result(custom_id: &str, request: RequestId, response: &str, error: &Value) ->
         .into()
 }
 
-fn fault(text: &[u8], endpoint: &str, ids: &mut BTreeSet<String>) -> Option<(&'static str, &'static str)> {
-    let line = serde_json::from_slice::<Line>(text).ok().filter(|_line| text.len() < LONGEST);
+fn validate_line(
+    text: &[u8],
+    endpoint: &str,
+    ids: &mut BTreeSet<String>,
+) -> Option<(&'static str, &'static str)> {
+    let line = serde_json::from_slice::<BatchLine>(text).ok().filter(|_line| text.len() < MAX_LINE_BYTES);
     let Some(line) = line else {
         return Some((
             "invalid_json_line",
@@ -122,9 +126,9 @@ fn fault(text: &[u8], endpoint: &str, ids: &mut BTreeSet<String>) -> Option<(&'s
     };
     if line.method != "POST" || line.url != endpoint {
         Some(("invalid_url", "`method` must be POST, and `url` the batch's endpoint."))
-    } else if !serde_json::from_str(line.body.get()).is_ok_and(|Body { stream }| stream != Some(true)) {
+    } else if !serde_json::from_str(line.body.get()).is_ok_and(|StreamFlag { stream }| stream != Some(true)) {
         Some(("invalid_request", "`body` must be an object that asks for no stream."))
-    } else if ids.len() >= MOST {
+    } else if ids.len() >= MAX_CALLS {
         Some(("too_many_requests", "A batch has at most 50,000 calls; split the file."))
     } else if line.custom_id.len() > 512 {
         Some(("invalid_request", "`custom_id` must be of at most 512 bytes."))

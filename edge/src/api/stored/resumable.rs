@@ -11,68 +11,72 @@ use std::time::Duration;
 
 use base::{Code, KeyHash, Mono, RequestId};
 use bytes::Bytes;
-use dialect::framing::sse::{self, Data};
-use egress::{Gathering, Room};
+use dialect::framing::sse::{self, SseData};
+use egress::{BodyBuffer, MemoryBudget};
 use http::header::CONTENT_TYPE;
 use http::{HeaderMap, HeaderValue, Response};
 use runtime::Lock;
-use wire::stored::Ask;
+use wire::stored::StoredOperation;
 
-use super::Kept;
-use crate::api::Door;
+use super::StoredObjects;
+use crate::api::EndpointRequest;
 use crate::identity;
-use crate::ingress::{Answer, End, headers};
+use crate::ingress::{BodyEnd, ResponseBody, headers};
 use crate::pipeline::services::Edge;
-use crate::pipeline::{Handled, respond};
+use crate::pipeline::{HandlerResult, respond};
 use crate::rejection::Rejection;
 
 /// What is kept of one stream, in events and in bytes.
-const WINDOW: (usize, usize) = (1_024, 1 << 20);
+const REPLAY_WINDOW: (usize, usize) = (1_024, 1 << 20);
 
 /// Limits on retained streams, in count and in bytes. A tenant has a share of each.
-const ALL: (usize, usize) = (16_384, 256 << 20);
+const NODE_LIMITS: (usize, usize) = (16_384, 256 << 20);
 
 /// For so long a stream that is given up is read on: what the model wrote meanwhile is to be paid for.
-const CATCH_UP: Duration = Duration::from_secs(1);
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// A call, and the key that made it.
-type Key = (RequestId, KeyHash);
+type StreamKey = (RequestId, KeyHash);
 
 #[derive(Debug)]
-pub(super) struct Streams {
-    all: Lock<BTreeMap<Key, Arc<Lock<Stream>>>>,
-    places: Room,
-    room: Room,
+pub(super) struct ResumableStreams {
+    all: Lock<BTreeMap<StreamKey, Arc<Lock<ResumableStream>>>>,
+    slots: MemoryBudget,
+    memory: MemoryBudget,
 }
 
 #[derive(Debug)]
-struct Stream {
+struct ResumableStream {
     /// What its ids begin with.
     name: String,
-    source: Result<Answer, End>,
+    source: Result<ResponseBody, BodyEnd>,
     events: VecDeque<Bytes>,
     bytes: usize,
     /// Events before those.
-    forgotten: u64,
+    evicted: u64,
     /// The number of the newest reader.
     reader: u64,
     waker: Option<Waker>,
     unread_since: Option<Mono>,
     /// The tenant's share of event memory, and the stream's slot among all streams.
-    room: Room,
-    _place: Gathering,
+    memory: MemoryBudget,
+    _slot: BodyBuffer,
 }
 
-struct Reader {
+struct StreamReader {
     edge: Arc<Edge>,
-    stream: Arc<Lock<Stream>>,
+    stream: Arc<Lock<ResumableStream>>,
     number: u64,
     seen: u64,
 }
 
-impl Streams {
+impl ResumableStreams {
     pub(super) fn new() -> Self {
-        Self { all: Lock::default(), places: Room::new(ALL.0), room: Room::new(ALL.1) }
+        Self {
+            all: Lock::default(),
+            slots: MemoryBudget::new(NODE_LIMITS.0),
+            memory: MemoryBudget::new(NODE_LIMITS.1),
+        }
     }
 }
 
@@ -83,70 +87,77 @@ pub(crate) fn is_resumable(headers: &HeaderMap) -> bool {
 
 /// Makes an answer resumable, if it is an event stream and there is room for one more.
 pub(crate) fn resumable(
-    kept: &Arc<Kept>,
+    kept: &Arc<StoredObjects>,
     request: RequestId,
     api_key: KeyHash,
-    mut response: Response<Answer>,
-) -> Response<Answer> {
+    mut response: Response<ResponseBody>,
+) -> Response<ResponseBody> {
     let edge = &kept.edge;
     let shares = respond::is_event_stream(response.headers()).then(|| shares(kept, api_key)).flatten();
-    let is_kept = if shares.is_some() { "true" } else { "false" };
-    response.headers_mut().insert(headers::RESUMABLE, HeaderValue::from_static(is_kept));
-    let Some((place, room)) = shares else { return response };
+    let is_resumable = if shares.is_some() { "true" } else { "false" };
+    response.headers_mut().insert(headers::RESUMABLE, HeaderValue::from_static(is_resumable));
+    let Some((slot, memory)) = shares else { return response };
     response.map(|source| {
         let name = format!("{}/{request}", edge.node);
-        let stream = Arc::new(Lock::new(Stream {
+        let stream = Arc::new(Lock::new(ResumableStream {
             name,
             source: Ok(source),
             events: VecDeque::new(),
             bytes: 0,
-            forgotten: 0,
+            evicted: 0,
             reader: 0,
             waker: None,
             unread_since: None,
-            room,
-            _place: place,
+            memory,
+            _slot: slot,
         }));
         kept.streams.all.lock().insert((request, api_key), Arc::clone(&stream));
-        drop(edge.host.spawn("resumable", keep(Arc::clone(kept), (request, api_key), Arc::clone(&stream))));
-        Reader { edge: Arc::clone(edge), stream, number: 0, seen: 0 }.flow()
+        drop(edge.host.spawn("resumable", expire(Arc::clone(kept), (request, api_key), Arc::clone(&stream))));
+        StreamReader { edge: Arc::clone(edge), stream, number: 0, seen: 0 }.into_body()
     })
 }
 
 /// A place for one more stream of the key's tenant, and that tenant's room for events.
-fn shares(kept: &Kept, api_key: KeyHash) -> Option<(Gathering, Room)> {
+fn shares(kept: &StoredObjects, api_key: KeyHash) -> Option<(BodyBuffer, MemoryBudget)> {
     let caller = identity::identify(Ok(api_key), &kept.edge.snapshots, kept.edge.host.now()).ok()?;
     let (streams, tenant) = (&kept.streams, &caller.principal().tenant);
-    Some((streams.places.share(tenant).take(1).ok()?, streams.room.share(tenant)))
+    Some((streams.slots.for_tenant(tenant).reserve(1).ok()?, streams.memory.for_tenant(tenant)))
 }
 
 /// The rest of the stream that a request's `Last-Event-ID` names.
-pub(crate) async fn resume(door: &Door) -> Handled {
-    door.caller()?;
-    let named = door.head.headers.get("last-event-id").and_then(|id| {
+pub(crate) async fn resume(endpoint: &EndpointRequest) -> HandlerResult {
+    endpoint.caller()?;
+    let named = endpoint.head.headers.get("last-event-id").and_then(|id| {
         let mut parts = id.to_str().ok()?.splitn(3, '/');
-        Some((parts.next()?, Ask::Resume(parts.next()?.parse().ok()?, parts.next()?.parse().ok()?)))
+        Some((
+            parts.next()?,
+            StoredOperation::Resume(parts.next()?.parse().ok()?, parts.next()?.parse().ok()?),
+        ))
     });
-    let (keeper, ask) = named.ok_or_else(|| {
+    let (owner_edge, operation) = named.ok_or_else(|| {
         Rejection::new(
             Code::InvalidRequest,
             "The header `Last-Event-ID` must be the `id` of the last event that was read.",
         )
     })?;
-    let mut response = Response::new(super::ask(door, keeper, ask).await?);
+    let mut response = Response::new(super::query(endpoint, owner_edge, operation).await?);
     response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static("text/event-stream"));
-    respond::keep_flowing(response.headers_mut());
+    respond::disable_buffering(response.headers_mut());
     Ok(response)
 }
 
 /// A stream of this edge after so many events.
-pub(super) fn attach(kept: &Arc<Kept>, key: Key, seen: u64) -> Result<Answer, Rejection> {
+pub(super) fn attach(
+    kept: &Arc<StoredObjects>,
+    key: StreamKey,
+    seen: u64,
+) -> Result<ResponseBody, Rejection> {
     let stream = kept.streams.all.lock().get(&key).cloned();
     let reader = stream.and_then(|stream| {
         let number = stream.lock().take_over(seen)?;
-        Some(Reader { edge: Arc::clone(&kept.edge), stream, number, seen })
+        Some(StreamReader { edge: Arc::clone(&kept.edge), stream, number, seen })
     });
-    reader.map(Reader::flow).ok_or_else(|| {
+    reader.map(StreamReader::into_body).ok_or_else(|| {
         Rejection::new(
             Code::NotFound,
             "This key has no stream that is kept from that event on. Make the call again.",
@@ -155,100 +166,103 @@ pub(super) fn attach(kept: &Arc<Kept>, key: Key, seen: u64) -> Result<Answer, Re
 }
 
 /// Gives a stream up once nobody has read it for long enough. A drain waits until its call is settled.
-async fn keep(kept: Arc<Kept>, key: Key, stream: Arc<Lock<Stream>>) {
+async fn expire(kept: Arc<StoredObjects>, key: StreamKey, stream: Arc<Lock<ResumableStream>>) {
     let edge = &kept.edge;
-    let (host, patience, mut awaited) = (&edge.host, edge.guard.resume_time, edge.left.enter());
+    let (host, timeout, mut awaited) =
+        (&edge.host, edge.node_limits.resume_timeout, edge.pending_settlements.try_enter());
     let source = loop {
-        host.sleep((patience / 8).min(Duration::from_secs(1))).await;
+        host.sleep((timeout / 8).min(Duration::from_secs(1))).await;
         let mut stream = stream.lock();
-        awaited.take_if(|_place| stream.source.is_err());
+        awaited.take_if(|_slot| stream.source.is_err());
         if stream
             .unread_since
-            .is_some_and(|since| edge.draining.is_wanted() || host.now() >= since + patience)
+            .is_some_and(|since| edge.draining.is_requested() || host.now() >= since + timeout)
         {
-            break std::mem::replace(&mut stream.source, Err(End::Broken));
+            break std::mem::replace(&mut stream.source, Err(BodyEnd::Aborted));
         }
     };
     kept.streams.all.lock().remove(&key);
     if let Ok(mut source) = source {
-        let _ended_or_not =
-            host.timeout(CATCH_UP, async { while let Ok(Some(_unread)) = source.piece().await {} }).await;
+        let _ended_or_not = host
+            .timeout(DRAIN_TIMEOUT, async { while let Ok(Some(_unread)) = source.next_chunk().await {} })
+            .await;
     }
 }
 
-impl Stream {
+impl ResumableStream {
     /// The number of a new reader; `None` when the events after those it has `seen` are not all there.
     fn take_over(&mut self, seen: u64) -> Option<u64> {
-        seen.checked_sub(self.forgotten).filter(|kept| *kept <= self.events.len() as u64)?;
+        seen.checked_sub(self.evicted).filter(|kept| *kept <= self.events.len() as u64)?;
         self.waker.take().into_iter().for_each(Waker::wake);
         (self.reader, self.unread_since) = (self.reader + 1, None);
         Some(self.reader)
     }
 
     /// Numbers and keeps the events of a piece, and gives them. Comments pass as they are.
-    fn take(&mut self, piece: &Bytes) -> Bytes {
+    fn buffer_events(&mut self, chunk: &Bytes) -> Bytes {
         let mut out = Vec::new();
-        for event in sse::each(piece) {
-            if sse::read_event(&event).data == Data::Absent {
+        for event in sse::split_events(chunk) {
+            if sse::read_event(&event).data == SseData::Absent {
                 out.extend_from_slice(&event);
                 continue;
             }
             let id = format!("id: {}/{}\n", self.name, self.count() + 1);
-            let (event, mut held) = ([id.as_bytes(), event.trim_ascii_start()].concat(), self.room.gather());
+            let (event, mut held) =
+                ([id.as_bytes(), event.trim_ascii_start()].concat(), self.memory.buffer());
             out.extend_from_slice(&event);
-            let has_room = held.push(event.into()).is_ok();
+            let fits = held.push(event.into()).is_ok();
             self.bytes += held.len();
             self.events.push_back(held.finish());
-            while (!has_room || self.events.len() > WINDOW.0 || self.bytes > WINDOW.1)
+            while (!fits || self.events.len() > REPLAY_WINDOW.0 || self.bytes > REPLAY_WINDOW.1)
                 && let Some(oldest) = self.events.pop_front()
             {
-                (self.forgotten, self.bytes) = (self.forgotten + 1, self.bytes - oldest.len());
+                (self.evicted, self.bytes) = (self.evicted + 1, self.bytes - oldest.len());
             }
         }
         out.into()
     }
 
     fn count(&self) -> u64 {
-        self.forgotten + self.events.len() as u64
+        self.evicted + self.events.len() as u64
     }
 }
 
-impl Reader {
-    fn flow(mut self) -> Answer {
-        Answer::flow(&self.edge.flows.clone(), |outlet| async move {
+impl StreamReader {
+    fn into_body(mut self) -> ResponseBody {
+        ResponseBody::streaming(&self.edge.stall_monitor.clone(), |sender| async move {
             loop {
                 match poll_fn(|cx| self.poll(cx)).await {
-                    Ok(events) => outlet.send(events).await,
+                    Ok(events) => sender.send(events).await,
                     Err(end) => return end,
                 }
             }
         })
     }
 
-    fn poll(&mut self, cx: &mut Context<'_>) -> Poll<Result<Bytes, End>> {
+    fn poll(&mut self, cx: &mut Context<'_>) -> Poll<Result<Bytes, BodyEnd>> {
         let stream = &mut *self.stream.lock();
         if stream.reader != self.number {
-            return Poll::Ready(Err(End::Broken));
+            return Poll::Ready(Err(BodyEnd::Aborted));
         }
         if let Some(kept) =
-            usize::try_from(self.seen - stream.forgotten).ok().and_then(|at| stream.events.get(at))
+            usize::try_from(self.seen - stream.evicted).ok().and_then(|at| stream.events.get(at))
         {
             self.seen += 1;
             return Poll::Ready(Ok(kept.clone()));
         }
         stream.waker = Some(cx.waker().clone());
-        let piece = ready!(stream.source.as_mut().map_err(|end| *end)?.poll_piece(cx));
-        let piece = piece
-            .ok_or(End::Whole)
-            .and_then(|piece| piece.map_err(|_broken| End::Broken))
+        let chunk = ready!(stream.source.as_mut().map_err(|end| *end)?.poll_chunk(cx));
+        let chunk = chunk
+            .ok_or(BodyEnd::Complete)
+            .and_then(|chunk| chunk.map_err(|_broken| BodyEnd::Aborted))
             .inspect_err(|end| stream.source = Err(*end))?;
-        let events = stream.take(&piece);
+        let events = stream.buffer_events(&chunk);
         self.seen = stream.count();
         Poll::Ready(Ok(events))
     }
 }
 
-impl Drop for Reader {
+impl Drop for StreamReader {
     fn drop(&mut self) {
         let mut stream = self.stream.lock();
         if stream.reader == self.number {

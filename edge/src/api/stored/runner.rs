@@ -15,81 +15,81 @@ use futures_util::StreamExt as _;
 use futures_util::stream::FuturesUnordered;
 use http::{HeaderName, HeaderValue, Request};
 use prometheus_client::metrics::gauge::Gauge;
-use runtime::{File, Open};
+use runtime::{DiskFile, OpenMode};
 
-use super::batch::{Batch, Progress, Results, Status};
-use super::jsonl::{self, Input, Line};
-use super::store::{Entry, Store, Thing};
-use super::{Kept, files};
-use crate::api::Door;
+use super::batch::{BatchJob, BatchProgress, BatchStatus, ResultFile};
+use super::jsonl::{self, BatchInput, BatchLine};
+use super::store::{ObjectStore, StoredEntry, StoredObject};
+use super::{StoredObjects, files};
+use crate::api::EndpointRequest;
 use crate::ingress::headers::PRIORITY;
-use crate::ingress::{Via, Whence};
+use crate::ingress::{ClientLocation, ConnectionInfo};
 use crate::rejection::Rejection;
 
 /// Calls of one batch at once; half as many after each refusal, one more after each answer.
-const AT_ONCE: usize = 8;
+const MAX_CONCURRENCY: usize = 8;
 
 /// No new line is begun while so many are put off.
-const DEFERRED: usize = 64;
+const MAX_DEFERRED: usize = 64;
 
 /// How often a batch that waits looks at itself, and its first pause.
-const LOOK: Duration = Duration::from_millis(500);
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
-const LONGEST_PAUSE: Duration = Duration::from_secs(30);
+const MAX_BACKOFF: Duration = Duration::from_secs(30);
 
 /// How often one call may meet a server that closes or is not there, for some minutes: it may be what brings the server down.
-const UNREACHED: u8 = 12;
+const MAX_UNREACHABLE_TRIES: u8 = 12;
 
 const INTERRUPTED: (&str, &str) = (
     "batch_interrupted",
     "The node stopped during this call, which may have been charged. It was not made again.",
 );
 
-struct Runner<'a> {
-    store: &'a Store,
-    door: Door,
-    entry: Entry,
-    batch: Batch,
-    input: Input,
-    results: [Box<dyn File>; 2],
+struct BatchRunner<'a> {
+    store: &'a ObjectStore,
+    endpoint: EndpointRequest,
+    entry: StoredEntry,
+    batch: BatchJob,
+    input: BatchInput,
+    results: [Box<dyn DiskFile>; 2],
     /// Ahead of `batch.progress` until it is committed.
-    progress: Progress,
-    unreached: BTreeMap<u64, u8>,
+    progress: BatchProgress,
+    unreachable_tries: BTreeMap<u64, u8>,
     /// From where on the lines that were put off are next.
-    turn: u64,
-    width: usize,
+    deferred_cursor: u64,
+    concurrency: usize,
     /// Until when no call begins, and for how long that was.
-    pause: (Mono, Duration),
+    backoff: (Mono, Duration),
 }
 
 /// Where its line begins, its `custom_id`, and what came of it.
-type Made = (u64, String, Result<Bytes, Rejection>);
+type LineResult = (u64, String, Result<Bytes, Rejection>);
 
 /// Runs a batch until it is over or the node drains, which waits for its open calls.
-pub(super) fn start(kept: &Arc<Kept>, id: String) {
+pub(super) fn start(kept: &Arc<StoredObjects>, id: String) {
     let own = Arc::clone(kept);
     drop(kept.edge.host.spawn("batch", async move {
-        let _awaited = own.edge.left.enter();
+        let _awaited = own.edge.pending_settlements.try_enter();
         while let Err(error) = Box::pin(run(&own, &id)).await {
             tracing::warn!(batch = id, %error, "a batch cannot use the disk");
-            if own.edge.host.timeout(LONGEST_PAUSE, own.edge.draining.wanted()).await.is_ok() {
+            if own.edge.host.timeout(MAX_BACKOFF, own.edge.draining.requested()).await.is_ok() {
                 return;
             }
         }
     }));
 }
 
-async fn run(kept: &Arc<Kept>, id: &str) -> io::Result<()> {
+async fn run(kept: &Arc<StoredObjects>, id: &str) -> io::Result<()> {
     let store = &kept.store;
     let Some((batch, entry)) = store.get(id).and_then(|entry| Some((entry.running()?.clone(), entry))) else {
         return Ok(());
     };
     let input =
-        files::open(kept, &batch.order.input_file_id).await.map(|(data, size)| Input { data, size })?;
-    if !batch.history.contains_key(&Status::InProgress) {
+        files::open(kept, &batch.order.input_file_id).await.map(|(data, size)| BatchInput { data, size })?;
+    if !batch.history.contains_key(&BatchStatus::InProgress) {
         let found = input.validate(&batch.order.endpoint).await?;
-        let status = if found.1.is_empty() { Status::InProgress } else { Status::Failed };
-        let validated = |batch: &mut Batch| {
+        let status = if found.1.is_empty() { BatchStatus::InProgress } else { BatchStatus::Failed };
+        let validated = |batch: &mut BatchJob| {
             batch.history.insert(status, store.now());
             (batch.total, batch.errors) = found;
         };
@@ -97,52 +97,56 @@ async fn run(kept: &Arc<Kept>, id: &str) -> io::Result<()> {
             return Ok(());
         }
     }
-    let [answers, failures] = &batch.progress.results;
+    let [successes, failures] = &batch.progress.results;
     let (results, progress) =
-        ([reopen(kept, answers).await?, reopen(kept, failures).await?], batch.progress.clone());
-    let (door, pause) = (door(kept, &batch), (Mono::ZERO, Duration::ZERO));
-    Runner {
+        ([reopen(kept, successes).await?, reopen(kept, failures).await?], batch.progress.clone());
+    let (endpoint, backoff) = (batch_endpoint(kept, &batch), (Mono::ZERO, Duration::ZERO));
+    BatchRunner {
         store,
-        door,
+        endpoint,
         entry,
         batch,
         input,
         results,
         progress,
-        unreached: BTreeMap::new(),
-        turn: 0,
-        width: 1,
-        pause,
+        unreachable_tries: BTreeMap::new(),
+        deferred_cursor: 0,
+        concurrency: 1,
+        backoff,
     }
     .run()
     .await
 }
 
-impl Runner<'_> {
+impl BatchRunner<'_> {
     async fn run(mut self) -> io::Result<()> {
-        let (edge, mut calls) = (Arc::clone(&self.door.edge), FuturesUnordered::new());
+        let (edge, mut calls) = (Arc::clone(&self.endpoint.edge), FuturesUnordered::new());
         for (at, request) in std::mem::take(&mut self.progress.open) {
             let (line, _next) = self.input.line(at).await?.ok_or(io::ErrorKind::UnexpectedEof)?;
-            self.append(false, jsonl::unanswered(&line.custom_id, request, INTERRUPTED)).await?;
+            self.append(false, jsonl::error_line(&line.custom_id, request, INTERRUPTED)).await?;
         }
         loop {
-            let (ending, mut due) = (self.ending(), Vec::new());
-            while ending.is_none()
+            let (final_status, mut due) = (self.final_status(), Vec::new());
+            while final_status.is_none()
                 && self.may_begin()
                 && let Some((at, line)) = self.take_line().await?
             {
                 due.push((
                     at,
-                    *self.progress.open.entry(at).or_insert_with(|| self.door.next_request()),
+                    *self.progress.open.entry(at).or_insert_with(|| self.endpoint.next_request_id()),
                     line,
                 ));
             }
             self.commit().await?;
-            calls.extend(due.into_iter().map(|one| edge.host.spawn("batch-call", self.make(one)).bound()));
-            match (calls.next().await, ending) {
-                (Some(made), _) => self.made(made.map_err(|_gone| io::ErrorKind::Interrupted)?).await?,
+            calls.extend(
+                due.into_iter().map(|one| edge.host.spawn("batch-call", self.execute(one)).abort_on_drop()),
+            );
+            match (calls.next().await, final_status) {
+                (Some(result), _) => {
+                    self.record_result(result.map_err(|_gone| io::ErrorKind::Interrupted)?).await?
+                }
                 (None, Some(status)) => return self.finish(status).await,
-                (None, None) if edge.host.timeout(LOOK, edge.draining.wanted()).await.is_ok() => {
+                (None, None) if edge.host.timeout(POLL_INTERVAL, edge.draining.requested()).await.is_ok() => {
                     return Ok(());
                 }
                 (None, None) => {}
@@ -151,101 +155,109 @@ impl Runner<'_> {
     }
 
     /// How it ends, once no more calls are to be made.
-    fn ending(&self) -> Option<Status> {
+    fn final_status(&self) -> Option<BatchStatus> {
         let entry = self.store.get(&self.entry.id)?;
         let (batch, done) =
             (entry.running()?, self.progress.results.iter().map(|file| file.lines).sum::<u64>());
         let ends = [
-            (batch.status() == Status::Cancelling, Status::Cancelled),
-            (done >= batch.total as u64, Status::Completed),
-            (self.store.now() >= batch.expires_at(&entry), Status::Expired),
+            (batch.status() == BatchStatus::Cancelling, BatchStatus::Cancelled),
+            (done >= batch.total as u64, BatchStatus::Completed),
+            (self.store.now() >= batch.expires_at(&entry), BatchStatus::Expired),
         ];
         ends.into_iter().find_map(|(holds, status)| holds.then_some(status))
     }
 
     fn may_begin(&self) -> bool {
-        let (edge, config, hour) = (&self.door.edge, &self.door.kept.config, self.store.now() / 3_600 % 24);
-        self.progress.open.len() < self.width
-            && edge.host.now() >= self.pause.0
-            && !edge.draining.is_wanted()
+        let (edge, config, hour) =
+            (&self.endpoint.edge, &self.endpoint.kept.config, self.store.now() / 3_600 % 24);
+        self.progress.open.len() < self.concurrency
+            && edge.host.now() >= self.backoff.0
+            && !edge.draining.is_requested()
             && config.batch_hours.as_ref().is_none_or(|hours| hours.iter().any(|one| u64::from(*one) == hour))
-            && self.store.has_room(&self.entry.owner.tenant, config).is_ok()
+            && self.store.check_quota(&self.entry.owner.tenant, config).is_ok()
     }
 
     /// New lines come first, and those that were put off take turns: one that no budget holds does not keep the others waiting.
-    async fn take_line(&mut self) -> io::Result<Option<(u64, Line)>> {
-        let Progress { next, deferred, .. } = &mut self.progress;
-        if deferred.len() < DEFERRED
+    async fn take_line(&mut self) -> io::Result<Option<(u64, BatchLine)>> {
+        let BatchProgress { next, deferred, .. } = &mut self.progress;
+        if deferred.len() < MAX_DEFERRED
             && let Some((line, after)) = self.input.line(*next).await?
         {
             return Ok(Some((std::mem::replace(next, after), line)));
         }
-        let Some(&at) = deferred.range(self.turn..).next().or_else(|| deferred.first()) else {
+        let Some(&at) = deferred.range(self.deferred_cursor..).next().or_else(|| deferred.first()) else {
             return Ok(None);
         };
         deferred.remove(&at);
-        self.turn = at + 1;
+        self.deferred_cursor = at + 1;
         Ok(self.input.line(at).await?.map(|(line, _after)| (at, line)))
     }
 
-    fn make(&self, (at, request, line): (u64, RequestId, Line)) -> impl Future<Output = Made> + use<> {
-        let calling = self.door.call(
+    fn execute(
+        &self,
+        (at, request, line): (u64, RequestId, BatchLine),
+    ) -> impl Future<Output = LineResult> + use<> {
+        let calling = self.endpoint.call(
             request,
-            self.batch.order.asks().unwrap_or_default(),
+            self.batch.order.call_target().unwrap_or_default(),
             line.body.get().to_owned().into(),
         );
-        let (room, custom_id) = (self.door.edge.dispatcher.answers().clone(), line.custom_id);
-        async move { (at, custom_id, async { Ok(calling.await?.into_body().gathered(&room).await?) }.await) }
+        let (memory, custom_id) = (self.endpoint.edge.dispatcher.response_memory().clone(), line.custom_id);
+        async move { (at, custom_id, async { Ok(calling.await?.into_body().read_to_end(&memory).await?) }.await) }
     }
 
-    async fn made(&mut self, (at, custom_id, answer): Made) -> io::Result<()> {
+    async fn record_result(&mut self, (at, custom_id, answer): LineResult) -> io::Result<()> {
         let request = self.progress.open.remove(&at).unwrap_or_default();
         let (status, body) = match answer {
             Ok(body) => (200, body),
-            Err(rejection) if self.is_for_now(at, rejection.code()) => {
-                self.defer(at, rejection.wait());
+            Err(rejection) if self.is_transient(at, rejection.code()) => {
+                self.defer(at, rejection.retry_delay());
                 return Ok(());
             }
             Err(rejection) => (
                 rejection.status(),
                 rejection
-                    .response(self.batch.order.asks().unwrap_or_default().form.api)
+                    .response(self.batch.order.call_target().unwrap_or_default().form.api)
                     .body()
-                    .at_hand()
+                    .as_buffered()
                     .cloned()
                     .unwrap_or_default(),
             ),
         };
-        self.unreached.remove(&at);
-        (self.width, self.pause.1) = (AT_ONCE.min(self.width + 1), Duration::ZERO);
-        self.append(status == 200, jsonl::answered(&custom_id, request, status, &body)).await
+        self.unreachable_tries.remove(&at);
+        (self.concurrency, self.backoff.1) = (MAX_CONCURRENCY.min(self.concurrency + 1), Duration::ZERO);
+        self.append(status == 200, jsonl::response_line(&custom_id, request, status, &body)).await
     }
 
-    fn is_for_now(&mut self, at: u64, code: Code) -> bool {
+    fn is_transient(&mut self, at: u64, code: Code) -> bool {
         if matches!(
             code,
             Code::UpstreamUnreachable | Code::MeshUnreachable | Code::ModelGpuOom | Code::Overloaded
         ) {
-            return *self.unreached.entry(at).and_modify(|times| *times += 1).or_insert(1) < UNREACHED;
+            return *self.unreachable_tries.entry(at).and_modify(|times| *times += 1).or_insert(1)
+                < MAX_UNREACHABLE_TRIES;
         }
         matches!(code.status(), 402 | 429 | 503)
     }
 
     /// While other calls of the batch are open, they may be the reason.
-    fn defer(&mut self, at: u64, told: Option<Duration>) {
+    fn defer(&mut self, at: u64, retry_after: Option<Duration>) {
         self.progress.deferred.insert(at);
-        self.width = (self.width / 2).max(1);
+        self.concurrency = (self.concurrency / 2).max(1);
         if self.progress.open.is_empty() {
-            let pause = (self.pause.1 * 2).clamp(LOOK, LONGEST_PAUSE);
-            self.pause =
-                (self.door.edge.host.now() + told.unwrap_or_default().clamp(pause, LONGEST_PAUSE), pause);
+            let backoff = (self.backoff.1 * 2).clamp(POLL_INTERVAL, MAX_BACKOFF);
+            self.backoff = (
+                self.endpoint.edge.host.now() + retry_after.unwrap_or_default().clamp(backoff, MAX_BACKOFF),
+                backoff,
+            );
         }
     }
 
-    async fn append(&mut self, is_answer: bool, line: Bytes) -> io::Result<()> {
-        let ([answers, failures], [answers_file, failures_file]) =
+    async fn append(&mut self, is_success: bool, line: Bytes) -> io::Result<()> {
+        let ([successes, failures], [successes_file, failures_file]) =
             (&mut self.progress.results, &self.results);
-        let (results, file) = if is_answer { (answers, answers_file) } else { (failures, failures_file) };
+        let (results, file) =
+            if is_success { (successes, successes_file) } else { (failures, failures_file) };
         let at = results.bytes;
         (results.lines, results.bytes) = (results.lines + 1, at + line.len() as u64);
         file.write_at(at, line).await
@@ -272,25 +284,25 @@ impl Runner<'_> {
     }
 
     /// Every line that is left gets a result too.
-    async fn finish(mut self, status: Status) -> io::Result<()> {
+    async fn finish(mut self, status: BatchStatus) -> io::Result<()> {
         let (store, code) =
-            (self.store, if status == Status::Cancelled { "batch_cancelled" } else { "batch_expired" });
+            (self.store, if status == BatchStatus::Cancelled { "batch_cancelled" } else { "batch_expired" });
         while let Some((_at, line)) = self.take_line().await? {
             self.append(
                 false,
-                jsonl::unanswered(
+                jsonl::error_line(
                     &line.custom_id,
-                    self.door.next_request(),
+                    self.endpoint.next_request_id(),
                     (code, "The call was not made."),
                 ),
             )
             .await?;
         }
         self.sync().await?;
-        for (Results { id, bytes, .. }, kind) in
+        for (ResultFile { id, bytes, .. }, kind) in
             self.progress.results.clone().into_iter().zip(["output", "error"])
         {
-            let file = files::File {
+            let file = files::StoredFile {
                 filename: format!("{}_{kind}.jsonl", self.entry.id),
                 purpose: "batch_output".to_owned(),
                 bytes,
@@ -302,14 +314,14 @@ impl Runner<'_> {
                         .put(store.entry(
                             id,
                             self.entry.owner.clone(),
-                            self.batch.order.kept_s,
-                            Thing::File(file),
+                            self.batch.order.retention_s,
+                            StoredObject::File(file),
                         ))
                         .await?;
                 }
             }
         }
-        let over = |batch: &mut Batch| {
+        let over = |batch: &mut BatchJob| {
             batch.history.insert(status, store.now());
             batch.progress = self.progress;
         };
@@ -318,38 +330,38 @@ impl Runner<'_> {
 }
 
 /// A file of results, without what was written after the last commit.
-async fn reopen(kept: &Kept, results: &Results) -> io::Result<Box<dyn File>> {
-    let (disk, path) = (kept.edge.host.disk(), kept.store.data(&results.id));
-    let file = match disk.open(&path, Open::Write).await {
+async fn reopen(kept: &StoredObjects, results: &ResultFile) -> io::Result<Box<dyn DiskFile>> {
+    let (disk, path) = (kept.edge.host.disk(), kept.store.data_path(&results.id));
+    let file = match disk.open(&path, OpenMode::Write).await {
         Err(absent) if absent.kind() == io::ErrorKind::NotFound && results.bytes == 0 => {
-            disk.open(&path, Open::Create).await?
+            disk.open(&path, OpenMode::Create).await?
         }
         opened => opened?,
     };
     file.set_len(results.bytes).await.map(|()| file)
 }
 
-fn door(kept: &Arc<Kept>, batch: &Batch) -> Door {
+fn batch_endpoint(kept: &Arc<StoredObjects>, batch: &BatchJob) -> EndpointRequest {
     let (mut head, ()) = Request::new(()).into_parts();
     let header = |(name, value): &(String, Vec<u8>)| {
         name.parse::<HeaderName>().ok().zip(HeaderValue::from_bytes(value).ok())
     };
-    head.headers.extend(batch.behalf.iter().filter_map(header));
+    head.headers.extend(batch.attribution.iter().filter_map(header));
     head.headers.insert(PRIORITY, HeaderValue::from_static("batch"));
-    let via = Arc::new(Via {
+    let connection = Arc::new(ConnectionInfo {
         http: "batch",
         alt_svc: None,
         metrics: false,
         connections: Gauge::default(),
-        whence: Whence::Kept,
+        location: ClientLocation::Stored,
         share: None,
     });
-    Door {
+    EndpointRequest {
         edge: Arc::clone(&kept.edge),
         kept: Arc::clone(kept),
         request: RequestId::default(),
         key: Ok(batch.api_key),
-        via,
+        connection,
         head,
     }
 }

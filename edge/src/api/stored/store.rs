@@ -12,84 +12,90 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use tokio::sync::{Mutex, MutexGuard, OnceCell};
 
-use super::batch::{self, Batch};
-use super::files::{self, File};
-use super::{Kept, runner};
-use crate::config::Files;
+use super::batch::{self, BatchJob};
+use super::files::{self, StoredFile};
+use super::{StoredObjects, runner};
+use crate::config::FilesConfig;
 use crate::identity::Caller;
 use crate::rejection::Rejection;
 
 /// How long anything is kept, in seconds: 30 days, as OpenAI keeps the files of batches.
-pub(super) const KEPT_S: u64 = 30 * 86_400;
+pub(super) const RETENTION_S: u64 = 30 * 86_400;
 
 /// What anything counts as at least, in bytes, so that the bounds of bytes bound numbers too.
-pub(super) const LEAST: u64 = 256 * 1024;
+pub(super) const MIN_ACCOUNTED_BYTES: u64 = 256 * 1024;
 
 #[derive(Debug)]
-pub(super) struct Store {
+pub(super) struct ObjectStore {
     host: Host,
     dir: PathBuf,
     /// With whether each is durable; one that is not takes its room already.
-    entries: Lock<BTreeMap<String, (Entry, bool)>>,
+    entries: Lock<BTreeMap<String, (StoredEntry, bool)>>,
     opened: OnceCell<()>,
     changing: Mutex<()>,
 }
 
 /// The application whose keys may see a thing.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Owner {
+pub(super) struct ObjectOwner {
     pub(super) tenant: TenantName,
     app: Name,
 }
 
 /// Times are in seconds since 1970.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(super) struct Entry {
+pub(super) struct StoredEntry {
     pub(super) id: String,
-    pub(super) owner: Owner,
+    pub(super) owner: ObjectOwner,
     pub(super) created_at: u64,
-    pub(super) kept_until: u64,
-    pub(super) thing: Thing,
+    #[serde(rename = "kept_until")]
+    pub(super) retained_until: u64,
+    #[serde(rename = "thing")]
+    pub(super) object: StoredObject,
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub(super) enum Thing {
-    File(File),
-    Batch(Box<Batch>),
+pub(super) enum StoredObject {
+    File(StoredFile),
+    Batch(Box<BatchJob>),
 }
 
-impl Owner {
+impl ObjectOwner {
     pub(super) fn of(caller: &Caller) -> Self {
         Self { tenant: caller.principal().tenant.clone(), app: caller.principal().app.clone() }
     }
 }
 
-impl Entry {
+impl StoredEntry {
     /// As its API has it.
-    pub(super) fn told(&self) -> Value {
-        match &self.thing {
-            Thing::File(file) => file.told(self),
-            Thing::Batch(batch) => batch.told(self),
+    pub(super) fn to_json(&self) -> Value {
+        match &self.object {
+            StoredObject::File(file) => file.to_json(self),
+            StoredObject::Batch(batch) => batch.to_json(self),
         }
     }
 
     /// Its batch, while that is not over.
-    pub(super) fn running(&self) -> Option<&Batch> {
-        if let Thing::Batch(batch) = &self.thing { (!batch.is_over()).then_some(batch) } else { None }
+    pub(super) fn running(&self) -> Option<&BatchJob> {
+        if let StoredObject::Batch(batch) = &self.object {
+            (!batch.is_finished()).then_some(batch)
+        } else {
+            None
+        }
     }
 
     fn bytes(&self) -> u64 {
-        LEAST.max(match &self.thing {
-            Thing::File(file) => file.bytes,
-            Thing::Batch(_) => {
+        MIN_ACCOUNTED_BYTES.max(match &self.object {
+            StoredObject::File(file) => file.bytes,
+            StoredObject::Batch(_) => {
                 self.running().map_or(0, |batch| batch.progress.results.iter().map(|file| file.bytes).sum())
             }
         })
     }
 }
 
-impl Store {
+impl ObjectStore {
     pub(super) fn new(host: &Host, dir: PathBuf) -> Self {
         Self {
             host: host.clone(),
@@ -101,13 +107,13 @@ impl Store {
     }
 
     /// The edge's store. The first time, it is read, and its batches go on.
-    pub(super) async fn open(kept: &Arc<Kept>) -> io::Result<&Self> {
-        let store = &kept.store;
+    pub(super) async fn open(retain: &Arc<StoredObjects>) -> io::Result<&Self> {
+        let store = &retain.store;
         let opening = || async {
             store
                 .load()
                 .await
-                .map(|()| store.running().into_iter().for_each(|entry| runner::start(kept, entry.id)))
+                .map(|()| store.running().into_iter().for_each(|entry| runner::start(retain, entry.id)))
         };
         store.opened.get_or_try_init(opening).await?;
         Ok(store)
@@ -118,11 +124,17 @@ impl Store {
     }
 
     /// A new entry that is kept for so many seconds.
-    pub(super) fn entry(&self, id: String, owner: Owner, kept_s: u64, thing: Thing) -> Entry {
-        Entry { id, owner, created_at: self.now(), kept_until: self.now() + kept_s, thing }
+    pub(super) fn entry(
+        &self,
+        id: String,
+        owner: ObjectOwner,
+        retention_s: u64,
+        object: StoredObject,
+    ) -> StoredEntry {
+        StoredEntry { id, owner, created_at: self.now(), retained_until: self.now() + retention_s, object }
     }
 
-    pub(super) fn get(&self, id: &str) -> Option<Entry> {
+    pub(super) fn get(&self, id: &str) -> Option<StoredEntry> {
         self.entries
             .lock()
             .get(id)
@@ -131,7 +143,7 @@ impl Store {
     }
 
     /// What is another's is not there.
-    pub(super) fn find(&self, owner: &Owner, prefix: &str, id: &str) -> Result<Entry, Rejection> {
+    pub(super) fn find(&self, owner: &ObjectOwner, prefix: &str, id: &str) -> Result<StoredEntry, Rejection> {
         let kind = prefix.trim_end_matches(['-', '_']);
         self.get(id).filter(|entry| entry.owner == *owner && id.starts_with(prefix)).ok_or_else(|| {
             Rejection::new(
@@ -141,27 +153,27 @@ impl Store {
         })
     }
 
-    pub(super) fn list(&self, owner: &Owner, prefix: &str) -> Value {
-        self.those(|entry| entry.owner == *owner && entry.id.starts_with(prefix))
+    pub(super) fn list(&self, owner: &ObjectOwner, prefix: &str) -> Value {
+        self.filter(|entry| entry.owner == *owner && entry.id.starts_with(prefix))
             .iter()
-            .map(Entry::told)
+            .map(StoredEntry::to_json)
             .collect()
     }
 
-    pub(super) fn running(&self) -> Vec<Entry> {
-        self.those(|entry| entry.running().is_some())
+    pub(super) fn running(&self) -> Vec<StoredEntry> {
+        self.filter(|entry| entry.running().is_some())
     }
 
     /// Whether a batch reads or writes this file, or is this and not over.
     pub(super) fn is_in_use(&self, id: &str) -> bool {
-        let uses = |batch: &Batch| {
+        let uses = |batch: &BatchJob| {
             batch.order.input_file_id == id || batch.progress.results.iter().any(|file| file.id == id)
         };
-        !self.those(|entry| entry.running().is_some_and(|batch| entry.id == id || uses(batch))).is_empty()
+        !self.filter(|entry| entry.running().is_some_and(|batch| entry.id == id || uses(batch))).is_empty()
     }
 
     /// Whether the node and the tenant are within their bytes.
-    pub(super) fn has_room(&self, tenant: &TenantName, config: &Files) -> Result<(), Rejection> {
+    pub(super) fn check_quota(&self, tenant: &TenantName, config: &FilesConfig) -> Result<(), Rejection> {
         let entries = self.entries.lock();
         let sum = |all: bool| {
             entries
@@ -189,14 +201,14 @@ impl Store {
     /// Takes room for a new entry, does what comes `first`, and makes it durable.
     pub(super) async fn add(
         &self,
-        entry: Entry,
-        config: &Files,
+        entry: StoredEntry,
+        config: &FilesConfig,
         first: impl Future<Output = io::Result<()>>,
     ) -> Result<Value, Rejection> {
-        let (id, told) = (entry.id.clone(), entry.told());
+        let (id, json) = (entry.id.clone(), entry.to_json());
         self.entries.lock().insert(id.clone(), (entry.clone(), false));
         let adding = async {
-            self.has_room(&entry.owner.tenant, config)?;
+            self.check_quota(&entry.owner.tenant, config)?;
             self.host.disk().create_dir_all(&self.dir).await?;
             first.await?;
             Ok(self.put(entry).await?)
@@ -206,10 +218,10 @@ impl Store {
             self.entries.lock().remove(&id);
             drop(self.remove(&id).await);
         }
-        added.map(|()| told)
+        added.map(|()| json)
     }
 
-    pub(super) async fn put(&self, entry: Entry) -> io::Result<()> {
+    pub(super) async fn put(&self, entry: StoredEntry) -> io::Result<()> {
         write_atomic(
             &**self.host.disk(),
             &self.dir.join(format!("{}.json", entry.id)),
@@ -221,37 +233,42 @@ impl Store {
     }
 
     /// Held from reading an entry until what follows from it is written.
-    pub(super) async fn change(&self) -> MutexGuard<'_, ()> {
+    pub(super) async fn lock_changes(&self) -> MutexGuard<'_, ()> {
         self.changing.lock().await
     }
 
-    pub(super) async fn update(&self, id: &str, change: impl FnOnce(&mut Batch)) -> io::Result<Entry> {
-        let _changing = self.change().await;
+    pub(super) async fn update(
+        &self,
+        id: &str,
+        change: impl FnOnce(&mut BatchJob),
+    ) -> io::Result<StoredEntry> {
+        let _changing = self.lock_changes().await;
         let mut entry = self.get(id).ok_or(io::ErrorKind::NotFound)?;
-        if let Thing::Batch(batch) = &mut entry.thing {
+        if let StoredObject::Batch(batch) = &mut entry.object {
             change(batch);
         }
         self.put(entry.clone()).await.map(|()| entry)
     }
 
     pub(super) async fn remove(&self, id: &str) -> io::Result<()> {
-        for path in [self.dir.join(format!("{id}.json")), self.data(id)] {
-            absent_is_fine(self.host.disk().remove(&path).await)?;
+        for path in [self.dir.join(format!("{id}.json")), self.data_path(id)] {
+            ignore_not_found(self.host.disk().remove(&path).await)?;
             self.entries.lock().remove(id);
         }
         self.host.disk().sync_dir(&self.dir).await
     }
 
-    pub(super) fn data(&self, id: &str) -> PathBuf {
+    pub(super) fn data_path(&self, id: &str) -> PathBuf {
         self.dir.join(format!("{id}.data"))
     }
 
     /// Forgets a tenant's oldest batches that are over, beyond so many: no caller can delete one. Their files stay.
-    pub(super) async fn forget_batches(&self, tenant: &TenantName, kept: usize) -> io::Result<()> {
-        let over = self.those(|entry| {
-            entry.owner.tenant == *tenant && matches!(&entry.thing, Thing::Batch(batch) if batch.is_over())
+    pub(super) async fn prune_batches(&self, tenant: &TenantName, retain: usize) -> io::Result<()> {
+        let over = self.filter(|entry| {
+            entry.owner.tenant == *tenant
+                && matches!(&entry.object, StoredObject::Batch(batch) if batch.is_finished())
         });
-        for entry in over.iter().rev().skip(kept) {
+        for entry in over.iter().rev().skip(retain) {
             self.remove(&entry.id).await?;
         }
         Ok(())
@@ -259,8 +276,8 @@ impl Store {
 
     pub(super) async fn sweep(&self) -> io::Result<()> {
         let now = self.now();
-        for entry in self.those(|entry| entry.kept_until <= now) {
-            let _changing = self.change().await;
+        for entry in self.filter(|entry| entry.retained_until <= now) {
+            let _changing = self.lock_changes().await;
             if !self.is_in_use(&entry.id) {
                 self.remove(&entry.id).await?;
             }
@@ -268,11 +285,11 @@ impl Store {
         Ok(())
     }
 
-    fn those(&self, wanted: impl Fn(&Entry) -> bool) -> Vec<Entry> {
+    fn filter(&self, predicate: impl Fn(&StoredEntry) -> bool) -> Vec<StoredEntry> {
         self.entries
             .lock()
             .values()
-            .filter(|(entry, durable)| *durable && wanted(entry))
+            .filter(|(entry, durable)| *durable && predicate(entry))
             .map(|(entry, _durable)| entry.clone())
             .collect()
     }
@@ -281,7 +298,7 @@ impl Store {
     async fn load(&self) -> io::Result<()> {
         let disk = self.host.disk();
         disk.restrict(&self.dir).await;
-        let mut names = absent_is_fine(disk.list(&self.dir).await)?;
+        let mut names = ignore_not_found(disk.list(&self.dir).await)?;
         names.retain(|name| {
             [files::PREFIX, batch::PREFIX, "upload-"].iter().any(|prefix| {
                 name.strip_prefix(prefix)
@@ -292,20 +309,20 @@ impl Store {
         let (entries, others): (Vec<_>, Vec<_>) = names.into_iter().partition(|name| name.ends_with(".json"));
         for name in entries {
             let read = serde_json::from_slice(&disk.read(&self.dir.join(&name)).await?);
-            let entry: Entry =
+            let entry: StoredEntry =
                 read.map_err(|_damaged| io::Error::other(format!("{name} is damaged; move it away")))?;
             self.entries.lock().insert(entry.id.clone(), (entry, true));
         }
         for name in others {
             if !name.strip_suffix(".data").is_some_and(|id| self.get(id).is_some() || self.is_in_use(id)) {
-                absent_is_fine(disk.remove(&self.dir.join(name)).await)?;
+                ignore_not_found(disk.remove(&self.dir.join(name)).await)?;
             }
         }
         Ok(())
     }
 }
 
-fn absent_is_fine<T: Default>(result: io::Result<T>) -> io::Result<T> {
+fn ignore_not_found<T: Default>(result: io::Result<T>) -> io::Result<T> {
     result
         .or_else(|error| if error.kind() == io::ErrorKind::NotFound { Ok(T::default()) } else { Err(error) })
 }

@@ -3,18 +3,18 @@
 use std::path::Path;
 
 use bytes::Bytes;
-use runtime::{Formats, Host};
-use wal::{Options, Wal};
+use runtime::{FormatLevels, Host};
+use wal::{Wal, WalOptions};
 use wire::codec;
 
-use super::{Entry, Spool};
+use super::{ReceiptSpool, SpoolEntry};
 use crate::budget::StorageError;
 
 /// The kind of every spool record; a new form gets a new kind.
-const ENTRY: u8 = 1;
-const OPTIONS: Options = Options { segment_bytes: 16 * 1024 * 1024, max_record: codec::MAX_MESSAGE };
+const ENTRY_KIND: u8 = 1;
+const OPTIONS: WalOptions = WalOptions { segment_bytes: 16 * 1024 * 1024, max_record: codec::MAX_MESSAGE };
 /// Entries written in one piece at most.
-const BATCH: usize = 1_000;
+const MAX_BATCH_ENTRIES: usize = 1_000;
 /// Bytes written before the log is asked to forget what was acknowledged.
 const PURGE_AFTER: usize = 12 * 1024 * 1024;
 
@@ -22,7 +22,7 @@ const PURGE_AFTER: usize = 12 * 1024 * 1024;
 #[derive(Debug)]
 pub(crate) struct SpoolLog {
     wal: Wal,
-    formats: Formats,
+    formats: FormatLevels,
     /// The number of the last record known.
     last: u64,
     grown: usize,
@@ -30,12 +30,12 @@ pub(crate) struct SpoolLog {
 
 impl SpoolLog {
     /// Opens the log in `dir` under its exclusive lock, and reads what was not acknowledged.
-    pub(crate) async fn open(host: &Host, dir: &Path) -> Result<(Self, Spool), StorageError> {
+    pub(crate) async fn open(host: &Host, dir: &Path) -> Result<(Self, ReceiptSpool), StorageError> {
         let (wal, found) = Wal::open(host, dir, OPTIONS).await?;
-        let mut spool = Spool::default();
+        let mut spool = ReceiptSpool::default();
         let mut grown = 0;
         for record in &found {
-            if record.kind != ENTRY {
+            if record.kind != ENTRY_KIND {
                 return Err(StorageError::Kind { log: "spool", kind: record.kind });
             }
             grown += record.payload.len();
@@ -46,12 +46,12 @@ impl SpoolLog {
     }
 
     /// Entries to take from the spool for one write.
-    pub(crate) const fn batch() -> usize {
-        BATCH
+    pub(crate) const fn max_batch() -> usize {
+        MAX_BATCH_ENTRIES
     }
 
     /// Writes entries; they are durable when this returns. Gives a number that none of their records is below.
-    pub(crate) async fn write(&mut self, entries: &[Entry]) -> Result<u64, StorageError> {
+    pub(crate) async fn write(&mut self, entries: &[SpoolEntry]) -> Result<u64, StorageError> {
         let encoded = encode(entries, self.formats.in_force())?;
         let bytes: usize = encoded.iter().map(|(_kind, payload)| payload.len()).sum();
         let floor = self.last.saturating_add(1);
@@ -61,12 +61,12 @@ impl SpoolLog {
     }
 
     /// Whether the log has grown enough to forget something.
-    pub(crate) const fn is_long(&self) -> bool {
+    pub(crate) const fn needs_purge(&self) -> bool {
         self.grown >= PURGE_AFTER
     }
 
     /// Forgets records below `floor`; `image` says what they come to.
-    pub(crate) async fn purge(&mut self, floor: u64, image: &[Entry]) -> Result<(), StorageError> {
+    pub(crate) async fn purge(&mut self, floor: u64, image: &[SpoolEntry]) -> Result<(), StorageError> {
         self.last = self.wal.purge_before(floor, encode(image, self.formats.in_force())?)?.await?;
         self.grown = 0;
         Ok(())
@@ -79,6 +79,6 @@ impl SpoolLog {
 }
 
 /// Fields above `level` are left out, so that an older release can still open the spool.
-fn encode(entries: &[Entry], level: u16) -> Result<Vec<(u8, Bytes)>, StorageError> {
-    entries.iter().map(|entry| Ok((ENTRY, codec::encode_at(entry, level)?.into()))).collect()
+fn encode(entries: &[SpoolEntry], level: u16) -> Result<Vec<(u8, Bytes)>, StorageError> {
+    entries.iter().map(|entry| Ok((ENTRY_KIND, codec::encode_at(entry, level)?.into()))).collect()
 }

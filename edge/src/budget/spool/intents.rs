@@ -20,40 +20,45 @@ use std::time::Duration;
 use base::{Incarnation, Mono, RequestId, Tokens};
 use runtime::{Host, Lock};
 
-use crate::budget::spool::{Entry, Spool};
-pub(crate) use charge::{HeldBudget, Intent};
-use files::Files;
-use table::{Record, Table};
+use crate::budget::spool::{ReceiptSpool, SpoolEntry};
+pub(crate) use charge::{AttemptIntent, HeldBudget};
+use files::IntentFiles;
+use table::{IntentRecord, IntentTable};
 
 /// A stream records its progress at most this often.
-pub(crate) const PROGRESS_EACH: Duration = Duration::from_secs(1);
+pub(crate) const PROGRESS_INTERVAL: Duration = Duration::from_secs(1);
 
 /// A handle on the intent log. Cheap to clone. The default has no log, as on a system without a boot id.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Intents(Option<Arc<Lock<Log>>>);
+pub(crate) struct IntentLog(Option<Arc<Lock<IntentLogInner>>>);
 
 #[derive(Debug)]
-struct Log {
-    table: Table,
+struct IntentLogInner {
+    table: IntentTable,
     /// `None` once the log is closed.
-    files: Option<Files>,
+    files: Option<IntentFiles>,
     /// Whether the files hold all of `table`. After a failed write they do not, until a checkpoint succeeds.
-    in_step: bool,
+    in_sync: bool,
 }
 
-impl Intents {
+impl IntentLog {
     /// Opens the log in `dir`, adds to `spool` what a crashed process left, and records the spool's entries from here
     /// on. `last` is the highest incarnation in the journal. The caller holds the spool's lock.
-    pub(crate) async fn open(host: &Host, dir: &Path, spool: &mut Spool, last: Option<Incarnation>) -> Self {
+    pub(crate) async fn open(
+        host: &Host,
+        dir: &Path,
+        spool: &mut ReceiptSpool,
+        last: Option<Incarnation>,
+    ) -> Self {
         let Some(boot_id) = host.disk().boot_id().await else {
             return Self::without_log(host, dir, "the system has no boot id").await;
         };
-        let (files, found) = match Files::open(host, dir, &boot_id).await {
+        let (files, found) = match IntentFiles::open(host, dir, &boot_id).await {
             Ok(opened) => opened,
             Err(error) => return Self::without_log(host, dir, &error.to_string()).await,
         };
-        let table = Table::new(boot_id, last, spool);
-        let log = Arc::new(Lock::new(Log { table, files: Some(files), in_step: false }));
+        let table = IntentTable::new(boot_id, last, spool);
+        let log = Arc::new(Lock::new(IntentLogInner { table, files: Some(files), in_sync: false }));
         let intents = Self(Some(Arc::clone(&log)));
         spool.mirror_to(intents.clone());
         let found = found.filter(|_table| !base::mutant!(IntentsIgnored));
@@ -72,58 +77,58 @@ impl Intents {
     }
 
     /// Whether there is a log.
-    pub(crate) const fn is_kept(&self) -> bool {
+    pub(crate) const fn is_enabled(&self) -> bool {
         self.0.is_some()
     }
 
     /// Records an attempt in place of the request's previous one. Returns whether it may be dispatched.
-    pub(crate) fn begin(&self, intent: Intent) -> bool {
+    pub(crate) fn begin(&self, intent: AttemptIntent) -> bool {
         let Some(log) = &self.0 else { return true };
         let (request, holds_credit) = (intent.receipt.request, intent.holds_credit());
         let mut log = log.lock();
-        log.record(Record::Attempt(Box::new(intent)));
-        let refused = holds_credit && !log.in_step;
+        log.record(IntentRecord::Attempt(Box::new(intent)));
+        let refused = holds_credit && !log.in_sync;
         if refused {
-            log.table.apply(Record::AttemptEnded(request));
+            log.table.apply(IntentRecord::AttemptEnded(request));
         }
         !refused
     }
 
     /// Records the output tokens that a response has had until `now`.
     pub(crate) fn progress(&self, request: RequestId, output: Tokens, now: Mono) {
-        self.with(|log| log.record(Record::Progress { request, output, at_ms: millis(now) }));
+        self.with(|log| log.record(IntentRecord::Progress { request, output, at_ms: millis(now) }));
     }
 
     /// The request has no attempt in flight, and its receipt is still to come.
     pub(crate) fn attempt_ended(&self, request: RequestId) {
-        self.with(|log| log.record(Record::AttemptEnded(request)));
+        self.with(|log| log.record(IntentRecord::AttemptEnded(request)));
     }
 
     /// Central gave this incarnation. Call it before the journal learns of it.
     pub(crate) fn began(&self, incarnation: Incarnation) {
         self.with(|log| {
             if log.table.last < Some(incarnation) {
-                log.record(Record::Began(incarnation));
+                log.record(IntentRecord::Began(incarnation));
             }
         });
     }
 
     /// The spool made its entry `number`, after which the entry's incarnation has `next` receipts. Entries below
     /// `durable` are synced.
-    pub(crate) fn spooled(&self, (number, entry): (u64, &Entry), next: u64, durable: u64) {
+    pub(crate) fn spooled(&self, (number, entry): (u64, &SpoolEntry), next: u64, durable: u64) {
         self.with(|log| {
             log.table.synced(durable);
-            log.record(Record::Spooled { number, entry: entry.clone(), next });
+            log.record(IntentRecord::Spooled { number, entry: entry.clone(), next });
         });
     }
 
     /// Records that the process is alive, which bounds the time of a crash, or repairs the log after a failed write.
     pub(crate) fn tick(&self, now: Mono) {
         self.with(|log| {
-            if !log.in_step {
+            if !log.in_sync {
                 log.checkpoint();
             } else if !log.table.in_flight.is_empty() {
-                log.record(Record::Alive { at_ms: millis(now) });
+                log.record(IntentRecord::Alive { at_ms: millis(now) });
             }
         });
     }
@@ -135,37 +140,37 @@ impl Intents {
 
     /// Writes nothing more, so that another process may open the log.
     pub(crate) fn close(&self) {
-        self.with(|log| (log.files, log.in_step) = (None, false));
+        self.with(|log| (log.files, log.in_sync) = (None, false));
     }
 
-    fn with(&self, work: impl FnOnce(&mut Log)) {
+    fn with(&self, work: impl FnOnce(&mut IntentLogInner)) {
         if let Some(log) = &self.0 {
             work(&mut log.lock());
         }
     }
 }
 
-impl Log {
-    fn record(&mut self, record: Record) {
-        let appended = self.files.as_mut().filter(|_| self.in_step).map(|files| files.append(&record));
+impl IntentLogInner {
+    fn record(&mut self, record: IntentRecord) {
+        let appended = self.files.as_mut().filter(|_| self.in_sync).map(|files| files.append(&record));
         self.table.apply(record);
         match appended {
-            Some(Ok(files::Appended::Written)) | None => {}
-            Some(Ok(files::Appended::Full)) => self.checkpoint(),
+            Some(Ok(files::AppendResult::Written)) | None => {}
+            Some(Ok(files::AppendResult::Full)) => self.checkpoint(),
             Some(Err(error)) => self.failed(&error),
         }
     }
 
     fn checkpoint(&mut self) {
         match self.files.as_mut().map(|files| files.checkpoint(&self.table)) {
-            Some(Ok(())) => self.in_step = true,
+            Some(Ok(())) => self.in_sync = true,
             Some(Err(error)) => self.failed(&error),
             None => {}
         }
     }
 
     fn failed(&mut self, error: &std::io::Error) {
-        if std::mem::take(&mut self.in_step) {
+        if std::mem::take(&mut self.in_sync) {
             tracing::error!(%error, "the intent log cannot be written: strict calls are refused until it can");
         }
     }

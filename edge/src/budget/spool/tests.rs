@@ -4,14 +4,14 @@ use base::{Amount, BudgetId, Incarnation, NanoUsd, RequestId, WallMs, WindowId};
 use runtime::Host;
 use wire::ledger::{Charge, Outcome, Receipt, ReceiptKind, Usage};
 
-use super::{Spool, SpoolLog};
+use super::{ReceiptSpool, SpoolLog};
 
 const FIRST: Incarnation = Incarnation(1);
 const SECOND: Incarnation = Incarnation(2);
 
 #[test]
 fn only_durable_receipts_are_sent_and_acknowledged_ones_are_forgotten() {
-    let mut spool = Spool::default();
+    let mut spool = ReceiptSpool::default();
     push(&mut spool, Some(FIRST), 0..5);
     assert_eq!(spool.batch(FIRST, 0, 10), None);
     assert_eq!(spool.count(FIRST), None, "a crash may still take some");
@@ -29,7 +29,7 @@ fn only_durable_receipts_are_sent_and_acknowledged_ones_are_forgotten() {
 
 #[test]
 fn receipts_without_an_incarnation_belong_to_the_first_one() {
-    let mut spool = Spool::default();
+    let mut spool = ReceiptSpool::default();
     push(&mut spool, None, 0..2);
     write_all(&mut spool);
     spool.assign(FIRST);
@@ -81,24 +81,24 @@ async fn receipts_with_thousands_of_charges_are_written_and_sent_in_batches_that
     assert_eq!(sizes, [4, 4, 2]);
 }
 
-fn push(spool: &mut Spool, incarnation: Option<Incarnation>, numbers: std::ops::Range<u128>) {
+fn push(spool: &mut ReceiptSpool, incarnation: Option<Incarnation>, numbers: std::ops::Range<u128>) {
     for number in numbers {
         spool.push(incarnation, Arc::new(receipt(number)));
     }
 }
 
-fn write_all(spool: &mut Spool) {
+fn write_all(spool: &mut ReceiptSpool) {
     let count = spool.take_pending(usize::MAX).len();
     spool.written(count, 1);
 }
 
-async fn write(log: &mut SpoolLog, spool: &mut Spool) {
+async fn write(log: &mut SpoolLog, spool: &mut ReceiptSpool) {
     let entries = spool.take_pending(usize::MAX);
     let floor = log.write(&entries).await.unwrap();
     spool.written(entries.len(), floor);
 }
 
-fn sent(spool: &Spool, incarnation: Incarnation, from: u64) -> (u64, Vec<u128>) {
+fn sent(spool: &ReceiptSpool, incarnation: Incarnation, from: u64) -> (u64, Vec<u128>) {
     let batch = spool.batch(incarnation, from, 100).unwrap();
     (batch.first, batch.receipts.iter().map(|receipt| receipt.request.0).collect())
 }

@@ -9,38 +9,38 @@ use std::path::Path;
 
 use base::{Epoch, Stamp, WallMs};
 use bytes::{BufMut as _, Bytes, BytesMut};
-use runtime::{File, Host, Open};
+use runtime::{DiskFile, Host, OpenMode};
 use serde::{Deserialize, Serialize};
 use wire::catalog::{Catalog, Change};
 use wire::codec::{self, CodecError};
 use wire::control::NodeAddr;
 
-use super::Contents;
+use super::SavedSnapshot;
 
 const HEADER: &[u8; 8] = b"PSNP\0\0\0\x02";
 
 /// Bytes that may be appended to any file, however small its whole configuration is.
-const SLACK: u64 = 256 * 1024;
+const SLACK_BYTES: u64 = 256 * 1024;
 
 #[derive(Debug, Serialize, Deserialize)]
-struct Record {
+struct SnapshotRecord {
     stamp: Stamp,
     epoch: Epoch,
-    proved: WallMs,
+    confirmed_at: WallMs,
     nodes: Vec<NodeAddr>,
-    body: Body,
+    body: RecordBody,
 }
 
 #[derive(Debug, Serialize, Deserialize)]
-enum Body {
+enum RecordBody {
     Whole(Catalog),
     Changes(Vec<Change>),
 }
 
 /// The open file.
 #[derive(Debug)]
-pub(super) struct Appender {
-    file: Box<dyn File>,
+pub(super) struct SnapshotAppender {
+    file: Box<dyn DiskFile>,
     /// The configuration that the file holds.
     catalog: Catalog,
     end: u64,
@@ -48,26 +48,27 @@ pub(super) struct Appender {
     limit: u64,
 }
 
-impl Appender {
+impl SnapshotAppender {
     /// Replaces the file by one that holds `contents` whole.
-    pub(super) async fn create(host: &Host, path: &Path, contents: Contents) -> io::Result<Self> {
+    pub(super) async fn create(host: &Host, path: &Path, contents: SavedSnapshot) -> io::Result<Self> {
         let catalog = contents.catalog.clone();
-        let bytes = super::encode_apart(host, move || {
-            encode(HEADER, &contents, Body::Whole(contents.catalog.clone()))
+        let bytes = super::encode_on_compute_pool(host, move || {
+            encode(HEADER, &contents, RecordBody::Whole(contents.catalog.clone()))
         })
         .await?;
         let end = bytes.len() as u64;
         super::replace(host, path, bytes).await?;
-        let file = host.disk().open(path, Open::Write).await?;
-        Ok(Self { file, catalog, end, limit: end.saturating_mul(2).saturating_add(SLACK) })
+        let file = host.disk().open(path, OpenMode::Write).await?;
+        Ok(Self { file, catalog, end, limit: end.saturating_mul(2).saturating_add(SLACK_BYTES) })
     }
 
     /// Makes the file hold `contents`.
-    pub(super) async fn append(self, host: &Host, path: &Path, contents: Contents) -> io::Result<Self> {
+    pub(super) async fn append(self, host: &Host, path: &Path, contents: SavedSnapshot) -> io::Result<Self> {
         let (old, new) = (self.catalog.clone(), contents.clone());
-        let record =
-            super::encode_apart(host, move || encode(&[], &new, Body::Changes(old.changes_to(&new.catalog))))
-                .await?;
+        let record = super::encode_on_compute_pool(host, move || {
+            encode(&[], &new, RecordBody::Changes(old.changes_to(&new.catalog)))
+        })
+        .await?;
         let end = self.end.saturating_add(record.len() as u64);
         if end > self.limit {
             return Self::create(host, path, contents).await;
@@ -79,24 +80,24 @@ impl Appender {
 }
 
 /// Reads a file up to its first damaged record; `None` when it has another format or no whole configuration.
-pub(super) fn parse(bytes: &[u8]) -> Option<Contents> {
+pub(super) fn parse(bytes: &[u8]) -> Option<SavedSnapshot> {
     let mut rest = bytes.strip_prefix(HEADER)?;
-    let mut contents: Option<Contents> = None;
-    while let Some(Record { stamp, epoch, proved, nodes, body }) = next_record(&mut rest) {
+    let mut contents: Option<SavedSnapshot> = None;
+    while let Some(SnapshotRecord { stamp, epoch, confirmed_at, nodes, body }) = next_record(&mut rest) {
         let catalog = match body {
-            Body::Whole(catalog) => catalog,
-            Body::Changes(changes) => {
+            RecordBody::Whole(catalog) => catalog,
+            RecordBody::Changes(changes) => {
                 let mut catalog = contents?.catalog;
                 changes.into_iter().for_each(|change| catalog.apply(change));
                 catalog
             }
         };
-        contents = Some(Contents { stamp, proved, catalog: Catalog { epoch, ..catalog }, nodes });
+        contents = Some(SavedSnapshot { stamp, confirmed_at, catalog: Catalog { epoch, ..catalog }, nodes });
     }
     contents
 }
 
-fn next_record(bytes: &mut &[u8]) -> Option<Record> {
+fn next_record(bytes: &mut &[u8]) -> Option<SnapshotRecord> {
     let (length, rest) = bytes.split_first_chunk()?;
     let (checksum, rest) = rest.split_first_chunk()?;
     let (payload, rest) = rest.split_at_checked(usize::try_from(u32::from_be_bytes(*length)).ok()?)?;
@@ -107,9 +108,15 @@ fn next_record(bytes: &mut &[u8]) -> Option<Record> {
     codec::decode_state(payload).ok()
 }
 
-fn encode(header: &[u8], contents: &Contents, body: Body) -> Result<Bytes, CodecError> {
-    let Contents { stamp, proved, catalog, nodes } = contents;
-    let record = Record { stamp: *stamp, epoch: catalog.epoch, proved: *proved, nodes: nodes.clone(), body };
+fn encode(header: &[u8], contents: &SavedSnapshot, body: RecordBody) -> Result<Bytes, CodecError> {
+    let SavedSnapshot { stamp, confirmed_at, catalog, nodes } = contents;
+    let record = SnapshotRecord {
+        stamp: *stamp,
+        epoch: catalog.epoch,
+        confirmed_at: *confirmed_at,
+        nodes: nodes.clone(),
+        body,
+    };
     let payload = codec::encode_state(&record)?;
     let mut bytes = BytesMut::with_capacity(header.len() + 8 + payload.len());
     bytes.put_slice(header);
@@ -122,16 +129,16 @@ fn encode(header: &[u8], contents: &Contents, body: Body) -> Result<Bytes, Codec
 
 #[cfg(test)]
 mod tests {
-    use wire::catalog::{Key, Object};
+    use wire::catalog::{CatalogObject, Key};
 
     use super::*;
     use crate::tests::fixtures;
 
-    fn with_keys(mut contents: Contents, numbers: std::ops::Range<u32>) -> Contents {
+    fn with_keys(mut contents: SavedSnapshot, numbers: std::ops::Range<u32>) -> SavedSnapshot {
         let first = contents.catalog.keys.values().next().unwrap().clone();
         for number in numbers {
             let key = Key { name: format!("key-{number}").parse().unwrap(), ..first.clone() };
-            contents.catalog.apply(Change::Put(Object::Key(key)));
+            contents.catalog.apply(Change::Put(CatalogObject::Key(key)));
         }
         contents.catalog.epoch.0 += 1;
         contents
@@ -143,10 +150,14 @@ mod tests {
         let path = dir.path().join("snapshot");
         let read = async || host.disk().read(&path).await.unwrap();
         let catalog = fixtures::catalog();
-        let small =
-            Contents { stamp: Stamp::default(), proved: WallMs::default(), catalog, nodes: Vec::new() };
+        let small = SavedSnapshot {
+            stamp: Stamp::default(),
+            confirmed_at: WallMs::default(),
+            catalog,
+            nodes: Vec::new(),
+        };
         let first = with_keys(small, 0..100);
-        let appender = Appender::create(&host, &path, first.clone()).await.unwrap();
+        let appender = SnapshotAppender::create(&host, &path, first.clone()).await.unwrap();
         let whole = read().await;
 
         let second = with_keys(first.clone(), 100..101);

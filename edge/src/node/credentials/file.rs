@@ -6,7 +6,7 @@ use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use mesh::Credentials;
+use mesh::NodeCredentials;
 use ring::aead::{AES_256_GCM, Aad, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
 use runtime::Host;
 use wire::codec;
@@ -20,7 +20,7 @@ type Key = [u8; 32];
 /// The credential file of one edge.
 pub(super) struct SealedFile {
     host: Host,
-    node: Credentials,
+    node: NodeCredentials,
     path: PathBuf,
     /// The set that was last read or written, and its key.
     stored: (Arc<CredentialSet>, Key),
@@ -29,7 +29,7 @@ pub(super) struct SealedFile {
 }
 
 impl SealedFile {
-    pub(super) fn new(host: &Host, node: Credentials, path: PathBuf) -> Self {
+    pub(super) fn new(host: &Host, node: NodeCredentials, path: PathBuf) -> Self {
         let stored = (Arc::default(), node.derive_key(PURPOSE));
         Self { host: host.clone(), node, path, stored, failing: false }
     }
@@ -127,14 +127,16 @@ mod tests {
             let identity = "portolan://test/edge/eu/edge-eu".parse().unwrap();
             let node = pki::issue(&host, &authority, &identity, HOUR).unwrap();
             let texts = [node.certificate.as_str(), node.key.as_str(), authority.certificate.as_str()];
-            for (name, text) in [mesh::CERTIFICATE, mesh::KEY, mesh::AUTHORITIES].into_iter().zip(texts) {
+            for (name, text) in [mesh::CERTIFICATE_FILE, mesh::KEY_FILE, mesh::CA_FILE].into_iter().zip(texts)
+            {
                 let text = text.to_owned().into();
                 runtime::write_atomic(host.disk().as_ref(), &dir.path().join(name), text).await.unwrap();
             }
-            Credentials::load(&host, dir.path()).await.unwrap()
+            NodeCredentials::load(&host, dir.path()).await.unwrap()
         };
         let (path, set) = (dir.path().join("sealed"), Arc::new(set()));
-        let load = async |node: &Credentials| SealedFile::new(&host, node.clone(), path.clone()).load().await;
+        let load =
+            async |node: &NodeCredentials| SealedFile::new(&host, node.clone(), path.clone()).load().await;
         let node = issue().await;
         let mut file = SealedFile::new(&host, node.clone(), path.clone());
 

@@ -4,65 +4,72 @@ use std::collections::BTreeMap;
 
 use base::template;
 use bytes::Bytes;
-use egress::Tls;
+use egress::UpstreamTls;
 use http::header::{AUTHORIZATION, CONTENT_TYPE};
 use http::{Method, Request};
 use runtime::Host;
 use serde_json::{Value, json};
 use telemetry::redact::redact;
 
-use super::{Agent, Entry};
-use crate::config::placement::{Api, Cluster, Driver, PLACEHOLDERS};
+use super::{PlacementAgent, RosterEntry};
+use crate::config::placement::{DriverApi, KubernetesConfig, PLACEHOLDERS, PlacementDriver};
 
 /// Longest answer, in bytes: a list of some hundred pods.
-const LONGEST: usize = 16 << 20;
+const MAX_RESPONSE_BYTES: usize = 16 << 20;
 
 /// Whom a driver's service may be certified by.
-pub(super) async fn trust(host: &Host, driver: &Driver) -> Result<Tls, String> {
+pub(super) async fn tls_config(host: &Host, driver: &PlacementDriver) -> Result<UpstreamTls, String> {
     let file = match driver {
-        Driver::Kubernetes(Cluster { api, .. }) | Driver::Webhook(api) => api.authorities.as_ref(),
-        Driver::Process { .. } => None,
+        PlacementDriver::Kubernetes(KubernetesConfig { api, .. }) | PlacementDriver::Webhook(api) => {
+            api.ca_file.as_ref()
+        }
+        PlacementDriver::Process { .. } => None,
     };
-    let Some(file) = file else { return Tls::public().map_err(|bad| bad.to_string()) };
+    let Some(file) = file else { return UpstreamTls::public().map_err(|bad| bad.to_string()) };
     let pem = host.disk().read(file).await.map_err(|error| format!("{}: {error}", file.display()))?;
-    Tls::with_authorities(&pem).map_err(|bad| format!("{}: {bad}", file.display()))
+    UpstreamTls::with_authorities(&pem).map_err(|bad| format!("{}: {bad}", file.display()))
 }
 
-impl Agent {
+impl PlacementAgent {
     /// Has a replica started, and gives the root of its API, where it need not answer yet.
-    pub(super) async fn launch(&self, entry: &Entry) -> Result<String, String> {
+    pub(super) async fn launch(&self, entry: &RosterEntry) -> Result<String, String> {
         match &self.config.driver {
-            Driver::Process { start, url, .. } => {
+            PlacementDriver::Process { start, url, .. } => {
                 self.command(start, entry).await.map(|()| self.fill(url, entry))
             }
-            Driver::Kubernetes(cluster) => self.add_pod(cluster, entry).await,
-            Driver::Webhook(api) => {
-                let answer = self.ask(api, Method::POST, "/start", Some(json!(self.facts(entry)))).await?;
-                let url = answer.as_ref().and_then(|answer| answer.get("url")?.as_str());
+            PlacementDriver::Kubernetes(cluster) => self.add_pod(cluster, entry).await,
+            PlacementDriver::Webhook(api) => {
+                let response =
+                    self.call_api(api, Method::POST, "/start", Some(json!(self.placeholders(entry)))).await?;
+                let url = response.as_ref().and_then(|response| response.get("url")?.as_str());
                 Ok(url.ok_or("the webhook's /start answered no `url`")?.to_owned())
             }
         }
     }
 
     /// Has a replica stopped, which may never have started.
-    pub(super) async fn stop(&self, entry: &Entry) -> Result<(), String> {
+    pub(super) async fn stop(&self, entry: &RosterEntry) -> Result<(), String> {
         match &self.config.driver {
-            Driver::Process { stop, .. } => self.command(stop, entry).await,
-            Driver::Kubernetes(cluster) => self.remove_pod(cluster, entry).await,
-            Driver::Webhook(api) => {
-                self.ask(api, Method::POST, "/stop", Some(json!(self.facts(entry)))).await.map(drop)
-            }
+            PlacementDriver::Process { stop, .. } => self.command(stop, entry).await,
+            PlacementDriver::Kubernetes(cluster) => self.remove_pod(cluster, entry).await,
+            PlacementDriver::Webhook(api) => self
+                .call_api(api, Method::POST, "/stop", Some(json!(self.placeholders(entry))))
+                .await
+                .map(drop),
         }
     }
 
-    async fn command(&self, words: &[String], entry: &Entry) -> Result<(), String> {
-        let words: Vec<_> = words.iter().map(|word| self.fill(word, entry)).collect();
-        runtime::run_program(&words).await.map_err(|error| {
+    async fn command(&self, args: &[String], entry: &RosterEntry) -> Result<(), String> {
+        let args: Vec<_> = args.iter().map(|arg| self.fill(arg, entry)).collect();
+        runtime::run_program(&args).await.map_err(|error| {
             format!("the command failed ({error}); its output is in the log of {}", self.edge.node)
         })
     }
 
-    fn facts(&self, Entry { placed, node, gpus, port, .. }: &Entry) -> BTreeMap<&'static str, String> {
+    fn placeholders(
+        &self,
+        RosterEntry { placed, node, gpus, port, .. }: &RosterEntry,
+    ) -> BTreeMap<&'static str, String> {
         let numbers = gpus.iter().map(u8::to_string).collect::<Vec<_>>().join(",");
         let values: [&dyn ToString; 8] = [
             &placed.model,
@@ -77,15 +84,15 @@ impl Agent {
         PLACEHOLDERS.into_iter().zip(values.map(ToString::to_string)).collect()
     }
 
-    pub(super) fn fill(&self, text: &str, entry: &Entry) -> String {
-        let facts = self.facts(entry);
-        template::fill(text, |name| facts.get(name).map_or("", String::as_str))
+    pub(super) fn fill(&self, text: &str, entry: &RosterEntry) -> String {
+        let placeholders = self.placeholders(entry);
+        template::fill(text, |name| placeholders.get(name).map_or("", String::as_str))
     }
 
     /// One request; `None`: there is no such thing.
-    pub(super) async fn ask(
+    pub(super) async fn call_api(
         &self,
-        api: &Api,
+        api: &DriverApi,
         method: Method,
         path: &str,
         body: Option<Value>,
@@ -107,14 +114,14 @@ impl Agent {
         let request = request
             .body(body.map_or_else(Bytes::new, |body| body.to_string().into()))
             .map_err(|error| failed(&error))?;
-        let answer = egress::fetch(&self.edge.host, Some(&self.tls), &api.url, request, LONGEST)
+        let response = egress::fetch(&self.edge.host, Some(&self.tls), &api.url, request, MAX_RESPONSE_BYTES)
             .await
             .map_err(|error| failed(&error))?;
-        match answer.status().as_u16() {
-            200..300 => Ok(Some(serde_json::from_slice(answer.body()).unwrap_or_default())),
+        match response.status().as_u16() {
+            200..300 => Ok(Some(serde_json::from_slice(response.body()).unwrap_or_default())),
             404 => Ok(None),
             status => {
-                Err(failed(&format!("{status} {}", redact(&String::from_utf8_lossy(answer.body()), 300))))
+                Err(failed(&format!("{status} {}", redact(&String::from_utf8_lossy(response.body()), 300))))
             }
         }
     }

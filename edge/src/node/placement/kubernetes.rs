@@ -10,15 +10,19 @@ use http::Method;
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde_json::{Value, json};
 
-use super::{Agent, Entry};
-use crate::config::placement::Cluster;
+use super::{PlacementAgent, RosterEntry};
+use crate::config::placement::KubernetesConfig;
 
 const DELETION_COST: &str = "controller.kubernetes.io/pod-deletion-cost";
 /// Between two looks for a new pod.
-const LOOK: Duration = Duration::from_secs(1);
+const POD_POLL_INTERVAL: Duration = Duration::from_secs(1);
 
-impl Agent {
-    pub(super) async fn add_pod(&self, cluster: &Cluster, entry: &Entry) -> Result<String, String> {
+impl PlacementAgent {
+    pub(super) async fn add_pod(
+        &self,
+        cluster: &KubernetesConfig,
+        entry: &RosterEntry,
+    ) -> Result<String, String> {
         let scale = self.scale(cluster, entry, true).await?;
         let selector = scale
             .as_ref()
@@ -38,31 +42,40 @@ impl Agent {
         );
         loop {
             if let Some(address) = self
-                .ask(&cluster.api, Method::GET, &path, None)
+                .call_api(&cluster.api, Method::GET, &path, None)
                 .await?
                 .and_then(|pods| self.adopt(&pods, entry))
             {
                 return Ok(format!("http://{}", SocketAddr::new(address, cluster.port)));
             }
-            self.edge.host.sleep(LOOK).await;
+            self.edge.host.sleep(POD_POLL_INTERVAL).await;
         }
     }
 
-    pub(super) async fn remove_pod(&self, cluster: &Cluster, entry: &Entry) -> Result<(), String> {
+    pub(super) async fn remove_pod(
+        &self,
+        cluster: &KubernetesConfig,
+        entry: &RosterEntry,
+    ) -> Result<(), String> {
         let pod = self.roster.lock().get(&entry.placed.name).and_then(|entry| entry.pod.clone());
         if let Some(pod) = pod {
             let (path, patch) = (
                 format!("/api/v1/namespaces/{}/pods/{pod}", cluster.namespace),
                 json!({"metadata": {"annotations": {DELETION_COST: "-1000"}}}),
             );
-            self.ask(&cluster.api, Method::PATCH, &path, Some(patch)).await?;
+            self.call_api(&cluster.api, Method::PATCH, &path, Some(patch)).await?;
         }
         self.scale(cluster, entry, false).await.map(drop)
     }
 
     /// Sets the Deployment to as many pods as the roster has of it, `with` this entry or without. Doing it twice does it once.
-    async fn scale(&self, cluster: &Cluster, entry: &Entry, with: bool) -> Result<Option<Value>, String> {
-        self.note(&entry.placed.name, |entry| entry.is_scaled = with).await?;
+    async fn scale(
+        &self,
+        cluster: &KubernetesConfig,
+        entry: &RosterEntry,
+        with: bool,
+    ) -> Result<Option<Value>, String> {
+        self.update_entry(&entry.placed.name, |entry| entry.is_scaled = with).await?;
         let (_turn, deployment) = (self.writing.lock().await, self.deployment(cluster, entry));
         let replicas = self
             .roster
@@ -71,39 +84,40 @@ impl Agent {
             .filter(|other| other.is_scaled && self.deployment(cluster, other) == deployment)
             .count();
         let path = format!("/apis/apps/v1/namespaces/{}/deployments/{deployment}/scale", cluster.namespace);
-        self.ask(&cluster.api, Method::PATCH, &path, Some(json!({"spec": {"replicas": replicas}}))).await
+        self.call_api(&cluster.api, Method::PATCH, &path, Some(json!({"spec": {"replicas": replicas}}))).await
     }
 
     /// Takes a pod that is ready, is not about to go, and is no other replica's.
-    fn adopt(&self, pods: &Value, entry: &Entry) -> Option<IpAddr> {
+    fn adopt(&self, pods: &Value, entry: &RosterEntry) -> Option<IpAddr> {
         let mut roster = self.roster.lock();
         let (name, address) = pods
             .get("items")?
             .as_array()?
             .iter()
-            .filter_map(ready)
+            .filter_map(ready_pod)
             .find(|(name, _)| roster.entries().all(|other| other.pod.as_deref() != Some(name)))?;
         roster.get(&entry.placed.name)?.pod = Some(name.to_owned());
         Some(address)
     }
 
-    fn deployment(&self, cluster: &Cluster, entry: &Entry) -> String {
+    fn deployment(&self, cluster: &KubernetesConfig, entry: &RosterEntry) -> String {
         self.fill(&cluster.deployment, entry)
             .to_lowercase()
             .replace(|one: char| !one.is_ascii_alphanumeric(), "-")
     }
 }
 
-fn ready(pod: &Value) -> Option<(&str, IpAddr)> {
+fn ready_pod(pod: &Value) -> Option<(&str, IpAddr)> {
     let (metadata, status) = (pod.get("metadata")?, pod.get("status")?);
-    let says = |condition: &Value, field, word: &str| condition.get(field).is_some_and(|value| value == word);
+    let field_is =
+        |condition: &Value, field, word: &str| condition.get(field).is_some_and(|value| value == word);
     let is_ready = status
         .get("conditions")?
         .as_array()?
         .iter()
-        .any(|condition| says(condition, "type", "Ready") && says(condition, "status", "True"));
-    let goes = metadata.get("deletionTimestamp").is_some()
-        || metadata.get("annotations").is_some_and(|notes| says(notes, DELETION_COST, "-1000"));
-    (is_ready && !goes)
+        .any(|condition| field_is(condition, "type", "Ready") && field_is(condition, "status", "True"));
+    let is_terminating = metadata.get("deletionTimestamp").is_some()
+        || metadata.get("annotations").is_some_and(|notes| field_is(notes, DELETION_COST, "-1000"));
+    (is_ready && !is_terminating)
         .then_some((metadata.get("name")?.as_str()?, status.get("podIP")?.as_str()?.parse().ok()?))
 }

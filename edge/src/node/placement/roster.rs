@@ -7,17 +7,17 @@ use std::collections::{BTreeMap, BTreeSet};
 use base::{ModelName, Name};
 use serde::{Deserialize, Serialize};
 use wire::catalog::{Catalog, Model};
-use wire::regions::{Placed, Stage};
+use wire::regions::{PlacedReplica, ReplicaStage};
 
-use crate::config::placement::Placement;
+use crate::config::placement::PlacementConfig;
 
 /// Oldest first.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
-pub(super) struct Roster(Vec<Entry>);
+pub(super) struct ReplicaRoster(Vec<RosterEntry>);
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(super) struct Entry {
-    pub(super) placed: Placed,
+pub(super) struct RosterEntry {
+    pub(super) placed: PlacedReplica,
     pub(super) node: String,
     pub(super) gpus: Vec<u8>,
     pub(super) port: u16,
@@ -26,12 +26,12 @@ pub(super) struct Entry {
     pub(super) is_scaled: bool,
 }
 
-impl Roster {
-    pub(super) fn entries(&self) -> impl Iterator<Item = &Entry> {
+impl ReplicaRoster {
+    pub(super) fn entries(&self) -> impl Iterator<Item = &RosterEntry> {
         self.0.iter()
     }
 
-    pub(super) fn get(&mut self, name: &Name) -> Option<&mut Entry> {
+    pub(super) fn get(&mut self, name: &Name) -> Option<&mut RosterEntry> {
         self.0.iter_mut().find(|entry| entry.placed.name == *name)
     }
 
@@ -40,19 +40,24 @@ impl Roster {
     }
 
     /// All, after a restart. Nobody knows how far a start came, so it is undone.
-    pub(super) fn resume(&mut self) -> Vec<Entry> {
-        for entry in self.0.iter_mut().filter(|entry| entry.placed.stage == Stage::Starting) {
-            entry.placed.stage = Stage::Draining;
+    pub(super) fn resume(&mut self) -> Vec<RosterEntry> {
+        for entry in self.0.iter_mut().filter(|entry| entry.placed.stage == ReplicaStage::Starting) {
+            entry.placed.stage = ReplicaStage::Draining;
         }
         self.0.clone()
     }
 
     pub(super) fn is_changing(&self, model: &ModelName) -> bool {
-        self.entries().any(|entry| entry.placed.model == *model && entry.placed.stage != Stage::Ready)
+        self.entries().any(|entry| entry.placed.model == *model && entry.placed.stage != ReplicaStage::Ready)
     }
 
     /// Gives a replica GPUs on the node that it fills best, and a port; `None` without room.
-    pub(super) fn add(&mut self, placed: Placed, gpus: u8, pool: &Placement) -> Option<Entry> {
+    pub(super) fn add(
+        &mut self,
+        placed: PlacedReplica,
+        gpus: u8,
+        pool: &PlacementConfig,
+    ) -> Option<RosterEntry> {
         let free = |node: &String, all: u8| -> Vec<_> {
             (0..all)
                 .filter(|gpu| !self.entries().any(|entry| entry.node == *node && entry.gpus.contains(gpu)))
@@ -67,7 +72,14 @@ impl Roster {
         free.truncate(gpus.into());
         let port =
             (pool.first_port..=u16::MAX).find(|port| self.entries().all(|entry| entry.port != *port))?;
-        self.0.push(Entry { placed, node: node.clone(), gpus: free, port, pod: None, is_scaled: false });
+        self.0.push(RosterEntry {
+            placed,
+            node: node.clone(),
+            gpus: free,
+            port,
+            pod: None,
+            is_scaled: false,
+        });
         self.0.last().cloned()
     }
 
@@ -89,27 +101,30 @@ impl Roster {
                 .0
                 .iter_mut()
                 .map(|entry| &mut entry.placed)
-                .filter(|one| one.model == name && one.stage != Stage::Draining)
+                .filter(|one| one.model == name && one.stage != ReplicaStage::Draining)
                 .collect();
-            let is_current = |one: &Placed| Some(&one.version) == version;
-            let is_listed = |one: &Placed| {
+            let is_current = |one: &PlacedReplica| Some(&one.version) == version;
+            let is_listed = |one: &PlacedReplica| {
                 model.is_some_and(|model| model.replicas.iter().any(|replica| replica.name == one.name))
             };
             let is_surplus = live.iter().filter(|one| is_current(one)).count() > wanted;
-            if let Some(unwanted) =
-                live.iter_mut().rfind(|one| one.stage == Stage::Starting && (is_surplus || !is_current(one)))
+            if let Some(unwanted) = live
+                .iter_mut()
+                .rfind(|one| one.stage == ReplicaStage::Starting && (is_surplus || !is_current(one)))
             {
-                unwanted.stage = Stage::Draining;
+                unwanted.stage = ReplicaStage::Draining;
             } else if live.len() < wanted
                 || (live.len() == wanted && !is_changing && !live.iter().all(|one| is_current(one)))
             {
                 lacking.extend(model);
             } else if live.len() > wanted
                 && (wanted == 0 || live.iter().all(|one| is_listed(one)))
-                && let Some(one) =
-                    live.iter_mut().filter(|one| one.stage == Stage::Ready).min_by_key(|one| is_current(one))
+                && let Some(one) = live
+                    .iter_mut()
+                    .filter(|one| one.stage == ReplicaStage::Ready)
+                    .min_by_key(|one| is_current(one))
             {
-                one.stage = Stage::Draining;
+                one.stage = ReplicaStage::Draining;
             }
         }
         lacking

@@ -6,14 +6,14 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use base::Code;
-use dialect::Api;
-use edge_core::limits::Ask;
-use egress::Gathering;
+use dialect::ClientApi;
+use edge_core::limits::Cost;
+use egress::BodyBuffer;
 
 use crate::identity::Caller;
-use crate::ingress::Via;
-use crate::limits::{Level, Passes, Wish};
-use crate::pipeline::admission::Denied;
+use crate::ingress::ConnectionInfo;
+use crate::limits::{LimitLevel, LimitPermits, LimitRequest};
+use crate::pipeline::admission::AdmissionError;
 use crate::pipeline::services::Edge;
 use crate::rejection::Rejection;
 
@@ -21,15 +21,16 @@ use crate::rejection::Rejection;
 /// stream whose body comes promptly can queue for a limit instead of being refused.
 const SLOW_BODY: Duration = Duration::from_secs(1);
 
-impl Via {
+impl ConnectionInfo {
     /// Counts the connection for the caller's tenant, unless it is counted already.
     ///
     /// # Errors
     /// `overloaded` when the tenant has its share of connections.
     pub(crate) fn count_connection(&self, caller: &Caller) -> Result<(), Rejection> {
-        let share = self.share.as_ref().filter(|share| share.held.get().is_none() && has_neighbours(caller));
+        let share =
+            self.share.as_ref().filter(|share| share.held.get().is_none() && has_other_tenants(caller));
         let Some(share) = share else { return Ok(()) };
-        let taken = share.shares.connections.share(&caller.principal().tenant).take(1);
+        let taken = share.shares.connections.for_tenant(&caller.principal().tenant).reserve(1);
         share.refused.store(taken.is_err(), Ordering::Relaxed);
         // Another stream of the connection may have been first; this place is then given back.
         drop(share.held.set(taken.map_err(|_full| over_share("connections"))?));
@@ -40,11 +41,11 @@ impl Via {
     ///
     /// # Errors
     /// `overloaded` when the tenant has its share of either.
-    pub(crate) fn count_call(&self, caller: &Caller) -> Result<Option<Gathering>, Rejection> {
+    pub(crate) fn count_call(&self, caller: &Caller) -> Result<Option<BodyBuffer>, Rejection> {
         self.count_connection(caller)?;
         let calls = self.share.as_ref().and_then(|share| share.shares.calls.as_ref());
-        let calls = calls.filter(|_| has_neighbours(caller));
-        let taken = calls.map(|calls| calls.share(&caller.principal().tenant).take(1));
+        let calls = calls.filter(|_| has_other_tenants(caller));
+        let taken = calls.map(|calls| calls.for_tenant(&caller.principal().tenant).reserve(1));
         taken.transpose().map_err(|_full| over_share("calls in progress"))
     }
 }
@@ -57,34 +58,36 @@ impl Via {
 pub(crate) async fn read_under_limits<T>(
     edge: &Edge,
     caller: &Caller,
-    api: Api,
+    api: ClientApi,
     mut reading: Pin<&mut impl Future<Output = Result<T, Rejection>>>,
 ) -> Result<T, Rejection> {
     if let Ok(read) = edge.host.timeout(SLOW_BODY, reading.as_mut()).await {
         return read;
     }
     // Never settled, so that the request counts towards a rate only once, when it is admitted.
-    let _passes = enter(edge, caller).map_err(|denied| {
+    let _permits = acquire_caller_limits(edge, caller).map_err(|denied| {
         edge.metrics.denied(&denied);
-        denied.told(edge.host.now(), edge.host.wall(), api)
+        denied.into_rejection(edge.host.now(), edge.host.wall(), api)
     })?;
     reading.await
 }
 
-fn enter(edge: &Edge, caller: &Caller) -> Result<Passes, Denied> {
+fn acquire_caller_limits(edge: &Edge, caller: &Caller) -> Result<LimitPermits, AdmissionError> {
     let principal = caller.principal();
-    let gates = [
-        (Level::Tenant, &principal.tenant_gate),
-        (Level::App, &principal.app_gate),
-        (Level::Key, &principal.key_gate),
+    let limiters = [
+        (LimitLevel::Tenant, &principal.tenant_limiter),
+        (LimitLevel::App, &principal.app_limiter),
+        (LimitLevel::Key, &principal.key_limiter),
     ];
-    let ask = Ask { enters: true, ..Ask::default() };
-    let wishes = gates.map(|(level, gate)| Wish { level, gate: Arc::clone(gate), ask });
-    let (passes, _allowance) = Passes::take(&edge.hall, &wishes, edge.host.now()).map_err(Denied::Limit)?;
+    let cost = Cost { is_new_call: true, ..Cost::default() };
+    let limit_requests =
+        limiters.map(|(level, limiter)| LimitRequest { level, limiter: Arc::clone(limiter), cost });
+    let (passes, _allowance) = LimitPermits::acquire(&edge.limit_queue, &limit_requests, edge.host.now())
+        .map_err(AdmissionError::Limit)?;
     Ok(passes)
 }
 
-fn has_neighbours(caller: &Caller) -> bool {
+fn has_other_tenants(caller: &Caller) -> bool {
     caller.snapshot().catalog().tenants.len() > 1
 }
 

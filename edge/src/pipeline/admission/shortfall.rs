@@ -4,22 +4,22 @@
 use std::time::Duration;
 
 use base::{Amount, BudgetId, Mono, Name, Tokens};
-use edge_core::retry::IN_LINE;
+use edge_core::retry::MAX_QUEUE_WAIT;
 use http::HeaderValue;
-use wire::catalog::{Budget, Mode, WhenShort, Window};
+use wire::catalog::{Budget, BudgetMode, WhenShort, Window};
 
-use crate::budget::{Purse, Refusal};
-use crate::pipeline::admission::thresholds::Reached;
-use crate::pipeline::convert::Call;
-use crate::pipeline::routing::Route;
-use crate::snapshot::budgets::Payer;
+use crate::budget::{BudgetError, Budgets};
+use crate::pipeline::admission::thresholds::ThresholdEffects;
+use crate::pipeline::convert::ParsedCall;
+use crate::pipeline::routing::CallRoute;
+use crate::snapshot::budgets::PayingBudget;
 
 /// Under `auto`, a call queues this long with its full output cap.
-const BRIEF: Duration = Duration::from_secs(5);
+const BRIEF_QUEUE_TIMEOUT: Duration = Duration::from_secs(5);
 /// A cap is not lowered below this to leave room for other calls, only because the budget pays for no more.
 const USEFUL_CAP: Tokens = Tokens(4_096);
 /// A budget that cannot pay for this many output tokens is exhausted.
-const LEAST_CAP: Tokens = Tokens(64);
+const MIN_CAP: Tokens = Tokens(64);
 
 /// An output cap that was lowered to fit a budget.
 #[derive(Clone, Debug)]
@@ -30,9 +30,10 @@ pub(crate) struct LoweredCap {
 
 impl LoweredCap {
     /// Adds the cap to the effects of thresholds, with a notice for the caller.
-    pub(super) fn apply(&self, reached: &mut Reached) {
+    pub(super) fn apply(&self, reached: &mut ThresholdEffects) {
         let Self { cap, budget } = self;
-        reached.economy.output_cap = Some(reached.economy.output_cap.map_or(*cap, |other| other.min(*cap)));
+        reached.downgrade.output_cap =
+            Some(reached.downgrade.output_cap.map_or(*cap, |other| other.min(*cap)));
         reached
             .notices
             .extend(HeaderValue::try_from(format!("{budget}; did=lower_cap; output_cap={}", cap.0)));
@@ -43,110 +44,119 @@ impl LoweredCap {
 #[derive(Debug)]
 pub(super) struct Shortfall {
     started: Mono,
-    stage: Stage,
+    stage: QueueStage,
     pub(super) lowered: Option<LoweredCap>,
 }
 
 /// The time until which a call queues behind others. Each stage is entered at most once.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Stage {
+enum QueueStage {
     /// It does not queue, since it may go to other models or take a lower cap.
     Probe,
-    /// Until [`BRIEF`].
+    /// Until [`BRIEF_QUEUE_TIMEOUT`].
     Brief,
-    /// Until [`IN_LINE`].
+    /// Until [`MAX_QUEUE_WAIT`].
     Last,
 }
 
 impl Shortfall {
     pub(super) const fn new(now: Mono) -> Self {
-        Self { started: now, stage: Stage::Probe, lowered: None }
+        Self { started: now, stage: QueueStage::Probe, lowered: None }
     }
 
     /// The time that the next attempt may queue.
-    pub(super) fn queue(&mut self, call: &Call, route: &Route, now: Mono) -> Duration {
+    pub(super) fn queue_timeout(&mut self, call: &ParsedCall, route: &CallRoute, now: Mono) -> Duration {
         let lowers = |policy| {
-            route.most_output(call) > USEFUL_CAP
+            route.max_output(call) > USEFUL_CAP
                 && route.payers().iter().any(|payer| yields_to_others(&payer.budget, policy))
         };
-        if self.stage == Stage::Probe && !route.has_optional_payer() && !lowers(WhenShort::LowerCap) {
-            self.stage = Stage::Brief;
+        if self.stage == QueueStage::Probe && !route.has_optional_payer() && !lowers(WhenShort::LowerCap) {
+            self.stage = QueueStage::Brief;
         }
-        if self.stage == Stage::Brief && !lowers(WhenShort::Auto) {
-            self.stage = Stage::Last;
+        if self.stage == QueueStage::Brief && !lowers(WhenShort::Auto) {
+            self.stage = QueueStage::Last;
         }
         let limit = match self.stage {
-            Stage::Probe => Duration::ZERO,
-            Stage::Brief => BRIEF,
-            Stage::Last => IN_LINE,
+            QueueStage::Probe => Duration::ZERO,
+            QueueStage::Brief => BRIEF_QUEUE_TIMEOUT,
+            QueueStage::Last => MAX_QUEUE_WAIT,
         };
         limit.saturating_sub(now.since(self.started))
     }
 
     /// Reacts to a refusal. Returns whether to try again, which is at a later stage or with a smaller hold.
-    pub(super) fn retries(
+    pub(super) fn should_retry(
         &mut self,
-        refusal: Refusal,
-        call: &Call,
-        route: &Route,
-        purse: &Purse,
+        refusal: BudgetError,
+        call: &ParsedCall,
+        route: &CallRoute,
+        budgets: &Budgets,
         now: Mono,
     ) -> bool {
         match refusal {
-            Refusal::Exceeded { budget, .. } | Refusal::Unavailable { budget } => {
-                let Some(lowered) = affordable(budget, call, route, purse, now) else { return false };
+            BudgetError::Exceeded { budget, .. } | BudgetError::Unavailable { budget } => {
+                let Some(lowered) = affordable_cap(budget, call, route, budgets, now) else { return false };
                 self.lowered = Some(lowered);
                 true
             }
-            Refusal::Busy { budget } => {
+            BudgetError::Busy { budget } => {
                 let (policy, next) = match self.stage {
-                    Stage::Probe => (WhenShort::LowerCap, Stage::Brief),
-                    Stage::Brief => (WhenShort::Auto, Stage::Last),
-                    Stage::Last => return false,
+                    QueueStage::Probe => (WhenShort::LowerCap, QueueStage::Brief),
+                    QueueStage::Brief => (WhenShort::Auto, QueueStage::Last),
+                    QueueStage::Last => return false,
                 };
                 self.stage = next;
-                self.lowered = fair(budget, policy, call, route, purse, now).or_else(|| self.lowered.take());
+                self.lowered =
+                    fair_share_cap(budget, policy, call, route, budgets, now).or_else(|| self.lowered.take());
                 true
             }
-            Refusal::Reached { .. }
-            | Refusal::Slow { .. }
-            | Refusal::QueueFull { .. }
-            | Refusal::StorageFull => false,
+            BudgetError::ThresholdReached { .. }
+            | BudgetError::DiskSlow { .. }
+            | BudgetError::QueueFull { .. }
+            | BudgetError::StorageFull => false,
         }
     }
 }
 
 /// A cap for a call whose hold exceeds all that is left of a budget.
-fn affordable(account: BudgetId, call: &Call, route: &Route, purse: &Purse, now: Mono) -> Option<LoweredCap> {
-    let (payer, hold) = asked_of(account, route)?;
-    let (budget, room) = (&payer.budget, purse.room(account, now));
+fn affordable_cap(
+    account: BudgetId,
+    call: &ParsedCall,
+    route: &CallRoute,
+    budgets: &Budgets,
+    now: Mono,
+) -> Option<LoweredCap> {
+    let (payer, hold) = payer_and_hold(account, route)?;
+    let (budget, capacity) = (&payer.budget, budgets.capacity(account, now));
     let payable = match budget.credit.when_short {
         WhenShort::Queue => return None,
-        WhenShort::Auto => rate_capacity(budget).unwrap_or(room.payable),
-        WhenShort::LowerCap => rate_capacity(budget).map_or(room.payable, |most| most.min(room.payable)),
+        WhenShort::Auto => rate_capacity(budget).unwrap_or(capacity.payable),
+        WhenShort::LowerCap => {
+            rate_capacity(budget).map_or(capacity.payable, |most| most.min(capacity.payable))
+        }
     };
-    if hold <= payable || budget.mode != Mode::Strict {
+    if hold <= payable || budget.mode != BudgetMode::Strict {
         return None;
     }
     let floor = route.largest_cap(call, payer, payable).min(USEFUL_CAP);
-    let cap = route.largest_cap(call, payer, share(payable, room.waiting)).max(floor);
-    (cap >= LEAST_CAP).then(|| LoweredCap { cap, budget: budget.name.clone() })
+    let cap = route.largest_cap(call, payer, share(payable, capacity.waiting)).max(floor);
+    (cap >= MIN_CAP).then(|| LoweredCap { cap, budget: budget.name.clone() })
 }
 
 /// A cap for a call that other calls keep waiting, such that all that wait fit together.
-fn fair(
+fn fair_share_cap(
     account: BudgetId,
     policy: WhenShort,
-    call: &Call,
-    route: &Route,
-    purse: &Purse,
+    call: &ParsedCall,
+    route: &CallRoute,
+    budgets: &Budgets,
     now: Mono,
 ) -> Option<LoweredCap> {
     let (payer, hold) =
-        asked_of(account, route).filter(|(payer, _hold)| yields_to_others(&payer.budget, policy))?;
-    let room = purse.room(account, now);
-    let cap = route.largest_cap(call, payer, share(room.payable, room.waiting)).max(USEFUL_CAP);
-    let helps = cap < route.most_output(call) && route.hold_at(call, payer, cap)? < hold;
+        payer_and_hold(account, route).filter(|(payer, _hold)| yields_to_others(&payer.budget, policy))?;
+    let capacity = budgets.capacity(account, now);
+    let cap = route.largest_cap(call, payer, share(capacity.payable, capacity.waiting)).max(USEFUL_CAP);
+    let helps = cap < route.max_output(call) && route.hold_at(call, payer, cap)? < hold;
     helps.then(|| LoweredCap { cap, budget: payer.budget.name.clone() })
 }
 
@@ -155,9 +165,9 @@ const fn share(payable: Amount, waiting: usize) -> Amount {
     Amount(payable.0 / 2 / (waiting as u64).saturating_add(1))
 }
 
-fn asked_of(account: BudgetId, route: &Route) -> Option<(&Payer, Amount)> {
+fn payer_and_hold(account: BudgetId, route: &CallRoute) -> Option<(&PayingBudget, Amount)> {
     let payer = route.payers().iter().find(|payer| payer.id() == account)?;
-    let (_account, hold) = route.asks().into_iter().find(|(asked, _hold)| *asked == account)?;
+    let (_account, hold) = route.hold_amounts().into_iter().find(|(asked, _hold)| *asked == account)?;
     Some((payer, hold))
 }
 

@@ -5,99 +5,104 @@ use std::collections::BTreeSet;
 
 use base::{Amount, BudgetId, Tokens};
 use http::HeaderValue;
-use wire::catalog::{Action, Feature, Threshold};
+use wire::catalog::{CallFeature, Threshold, ThresholdAction};
 
-use crate::budget::Purse;
-use crate::pipeline::convert::{Call, Use};
+use crate::budget::Budgets;
+use crate::pipeline::convert::{FeatureUse, ParsedCall};
 use crate::snapshot::Principal;
-use crate::snapshot::budgets::Payer;
+use crate::snapshot::budgets::PayingBudget;
 
 /// How a call gets cheaper.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Economy {
+pub(crate) struct Downgrade {
     /// Most output tokens of one answer.
     pub(crate) output_cap: Option<Tokens>,
     /// Only the cheapest models may answer.
     pub(crate) cheapest: bool,
     /// Features that the call uses and goes without.
-    pub(crate) off: BTreeSet<Feature>,
+    pub(crate) disabled_features: BTreeSet<CallFeature>,
 }
 
 /// A budget that refuses, though it may not be exhausted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Refused {
+pub(crate) struct ThresholdRefusal {
     pub(crate) budget: BudgetId,
     pub(crate) limit: Amount,
     pub(crate) spent: Amount,
     /// What the call cannot do without, if it is that; `None`: any call.
-    pub(crate) feature: Option<Feature>,
+    pub(crate) feature: Option<CallFeature>,
 }
 
 /// What thresholds say of one call.
 #[derive(Debug, Default)]
-pub(crate) struct Reached {
+pub(crate) struct ThresholdEffects {
     /// Values of [`headers::BUDGET`].
     pub(crate) notices: Vec<HeaderValue>,
-    pub(crate) economy: Economy,
-    pub(crate) refused: Option<Refused>,
+    pub(crate) downgrade: Downgrade,
+    pub(crate) refused: Option<ThresholdRefusal>,
 }
 
 /// Which thresholds a call of `principal` that these pay for has reached.
-pub(crate) fn reached(call: &Call, payers: &[Payer], principal: &Principal, purse: &Purse) -> Reached {
-    let mut reached = Reached::default();
+pub(crate) fn evaluate(
+    call: &ParsedCall,
+    payers: &[PayingBudget],
+    principal: &Principal,
+    budgets: &Budgets,
+) -> ThresholdEffects {
+    let mut effects = ThresholdEffects::default();
     for payer in payers.iter().filter(|payer| !payer.budget.thresholds.is_empty()) {
-        let Some((used, limit, spent)) = purse.used(payer.id()) else { continue };
-        let concerned = |threshold: &&Threshold| {
+        let Some((used, limit, spent)) = budgets.used(payer.id()) else { continue };
+        let applies = |threshold: &&Threshold| {
             used >= u64::from(threshold.at_per_mille)
                 && !threshold.except_keys.contains(&principal.key)
                 && !threshold.except_tenants.contains(&principal.tenant)
         };
         let (mut did, mut off) = (None, BTreeSet::new());
         let mut refuse = |feature| {
-            let refused = Refused { budget: payer.id(), limit, spent, feature };
-            reached.refused = reached.refused.or(Some(refused));
+            let refused = ThresholdRefusal { budget: payer.id(), limit, spent, feature };
+            effects.refused = effects.refused.or(Some(refused));
         };
-        for threshold in payer.budget.thresholds.iter().filter(concerned) {
+        for threshold in payer.budget.thresholds.iter().filter(applies) {
             match &threshold.action {
-                Action::Warn => did = did.or(Some("warn")),
-                Action::Downgrade { output_cap, cheapest } => {
+                ThresholdAction::Warn => did = did.or(Some("warn")),
+                ThresholdAction::Downgrade { output_cap, cheapest } => {
                     did = Some("downgrade");
-                    reached.economy.add(*output_cap, *cheapest);
+                    effects.downgrade.add(*output_cap, *cheapest);
                 }
-                Action::Restrict { output_cap, cheapest, off: features } => {
+                ThresholdAction::Restrict { output_cap, cheapest, off: features } => {
                     did = Some("downgrade");
-                    reached.economy.add(*output_cap, *cheapest);
+                    effects.downgrade.add(*output_cap, *cheapest);
                     for feature in features {
                         match call.uses(*feature) {
-                            Some(Use::Spare) => off.extend([*feature]),
-                            Some(Use::Needed) => refuse(Some(*feature)),
+                            Some(FeatureUse::Optional) => off.extend([*feature]),
+                            Some(FeatureUse::Required) => refuse(Some(*feature)),
                             None => {}
                         }
                     }
                 }
-                Action::Refuse => refuse(None),
+                ThresholdAction::Refuse => refuse(None),
             }
         }
         if let Some(did) = did {
             let name = &payer.budget.name;
-            let mut told = format!("{name}; used={}.{:03}; did={did}", used / 1_000, used % 1_000);
+            let mut notice = format!("{name}; used={}.{:03}; did={did}", used / 1_000, used % 1_000);
             if !off.is_empty() {
-                told.push_str("; off=");
-                told.push_str(&names(&off).join(","));
+                notice.push_str("; off=");
+                notice.push_str(&feature_names(&off).join(","));
             }
-            reached.notices.extend(HeaderValue::try_from(told));
+            effects.notices.extend(HeaderValue::try_from(notice));
         }
-        reached.economy.off.append(&mut off);
+        effects.downgrade.disabled_features.append(&mut off);
     }
-    reached
+    effects
 }
 
 /// As headers and records spell them.
-pub(crate) fn names(features: &BTreeSet<Feature>) -> Vec<&'static str> {
+pub(crate) fn feature_names(features: &BTreeSet<CallFeature>) -> Vec<&'static str> {
     features.iter().map(|feature| feature.as_str()).collect()
 }
 
-impl Economy {
+impl Downgrade {
     fn add(&mut self, output_cap: Option<Tokens>, cheapest: bool) {
         self.cheapest |= cheapest;
         self.output_cap = match (self.output_cap, output_cap) {

@@ -5,77 +5,84 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
-use dialect::canon::{self, Embed, Facet, Losses, Part, Thinking, ToolChoice, Unfit};
-use dialect::gemini::{self, Batch};
-use dialect::openai::Facts;
-use dialect::shape::{self, Look};
-use dialect::{Api, Native, Place, PricedFields, Target, Unread};
-use edge_core::bound::Bound;
-use wire::catalog::{Dialect, Feature, Model};
+use dialect::canon::{
+    self, ApiFeature, ContentPart, ConversionError, EmbeddingsCall, LossReport, ReasoningConfig, ToolChoice,
+};
+use dialect::gemini::{self, EmbedMethod};
+use dialect::openai::InputSize;
+use dialect::shape::{self, ShapeCheck};
+use dialect::{ClientApi, PassthroughRequest, PricedFields, UnconvertedPart, UpstreamApi, UrlParams};
+use edge_core::bound::CostBound;
+use wire::catalog::{CallFeature, Dialect, Model};
 
-use super::write::{Written, write_call, write_embed};
-use crate::ingress::{Asks, Verb};
+use super::write::{SerializedCall, write_call, write_embed};
+use crate::ingress::{CallKind, CallTarget};
 
 /// What its caller said.
 #[derive(Debug)]
-pub(super) struct Foreign {
-    said: Result<Said, Unfit>,
-    native: Option<Box<Native>>,
+pub(super) struct ForeignCall {
+    canonical: Result<CanonicalRequest, ConversionError>,
+    native: Option<Box<PassthroughRequest>>,
     /// The fields that affect its price.
     priced: PricedFields,
     /// What was lost when it was read.
-    read: Losses,
+    parse_losses: LossReport,
     /// The same, and what its form as an OpenAI call lacks.
-    formed: Result<Losses, Unfit>,
+    openai_losses: Result<LossReport, ConversionError>,
     /// Its body, which keeps the room that its form takes as much of.
     body: Bytes,
 }
 
 #[derive(Debug)]
-enum Said {
-    Chat(Box<canon::Call>),
-    Embed(Embed),
+enum CanonicalRequest {
+    Chat(Box<canon::ChatCall>),
+    Embed(EmbeddingsCall),
 }
 
-impl Foreign {
+impl ForeignCall {
     /// Reads a call, and gives its form as an OpenAI call.
     ///
     /// # Errors
-    /// [`Unfit`] names the field at fault, as its caller does.
-    pub(super) fn read(asks: &Asks, body: Bytes) -> Result<(Self, Bytes), Unfit> {
-        shape::check(&body, Look::Names)?;
-        let api = asks.form.api;
-        let mut read = api.losses();
-        let place = Place { model: &asks.model, stream: asks.verb == Verb::Stream };
-        let said = Said::read(asks, place, &body, &mut read);
-        let mut formed = read.clone();
-        let form = match &said {
-            Ok(Said::Chat(call)) => Target::Openai.write_call(call, None, &mut formed),
-            Ok(Said::Embed(embed)) => Target::Openai.write_embeddings_call(embed, &mut formed),
-            Err(unfit) => Err(unfit.clone()),
+    /// [`ConversionError`] names the field at fault, as its caller does.
+    pub(super) fn parse_losses(target: &CallTarget, body: Bytes) -> Result<(Self, Bytes), ConversionError> {
+        shape::check(&body, ShapeCheck::UniqueKeys)?;
+        let api = target.form.api;
+        let mut parse_losses = api.losses();
+        let place = UrlParams { model: &target.model, stream: target.verb == CallKind::ChatStream };
+        let canonical = CanonicalRequest::read(target, place, &body, &mut parse_losses);
+        let mut openai_losses = parse_losses.clone();
+        let form = match &canonical {
+            Ok(CanonicalRequest::Chat(call)) => {
+                UpstreamApi::Openai.write_call(call, None, &mut openai_losses)
+            }
+            Ok(CanonicalRequest::Embed(embed)) => {
+                UpstreamApi::Openai.write_embeddings_call(embed, &mut openai_losses)
+            }
+            Err(conversion_error) => Err(conversion_error.clone()),
         };
-        let native = matches!(asks.verb, Verb::Answer | Verb::Stream)
-            .then(|| Native::scan(api, place, &body, unread(&said, &read)))
+        let native = matches!(target.verb, CallKind::Chat | CallKind::ChatStream)
+            .then(|| PassthroughRequest::scan(api, place, &body, unread(&canonical, &parse_losses)))
             .flatten()
             .map(Box::new);
-        let priced = match (&native, &said) {
+        let priced = match (&native, &canonical) {
             (Some(native), _) => native.priced().clone(),
-            (None, Ok(Said::Chat(call))) => {
-                PricedFields::of_tier(read.field(Facet::ServiceTier), call.service_tier.as_deref())
-            }
-            (None, Ok(Said::Embed(_)) | Err(_)) => PricedFields::default(),
+            (None, Ok(CanonicalRequest::Chat(call))) => PricedFields::from_tier(
+                parse_losses.field_path(ApiFeature::ServiceTier),
+                call.service_tier.as_deref(),
+            ),
+            (None, Ok(CanonicalRequest::Embed(_)) | Err(_)) => PricedFields::default(),
         };
-        let (form, formed) = match (form, &native) {
-            (Ok(form), _) => (form.into(), Ok(formed)),
-            (Err(unfit), Some(native)) => (native.stand_in(), Err(unfit)),
-            (Err(unfit), None) => return Err(unfit),
+        let (form, openai_losses) = match (form, &native) {
+            (Ok(form), _) => (form.into(), Ok(openai_losses)),
+            (Err(conversion_error), Some(native)) => (native.placeholder_request(), Err(conversion_error)),
+            (Err(conversion_error), None) => return Err(conversion_error),
         };
-        Ok((Self { said, native, priced, read, formed, body }, form))
+        Ok((Self { canonical, native, priced, parse_losses, openai_losses, body }, form))
     }
 
     /// Why it has no form as an OpenAI call, if it has none.
-    pub(super) fn unfit(&self) -> Option<&Unfit> {
-        self.formed.as_ref().err()
+    pub(super) fn conversion_error(&self) -> Option<&ConversionError> {
+        self.openai_losses.as_ref().err()
     }
 
     /// The fields that affect its price.
@@ -89,11 +96,15 @@ impl Foreign {
     }
 
     /// Whether it must be converted even for a `model` of its own API.
-    pub(super) fn is_mended(&self, (model, bound): (&Model, &Bound), off: &BTreeSet<Feature>) -> bool {
+    pub(super) fn needs_rewrite(
+        &self,
+        (model, bound): (&Model, &CostBound),
+        off: &BTreeSet<CallFeature>,
+    ) -> bool {
         let cap = bound.wire_cap.map(|cap| cap.0);
         !off.is_empty()
             || (model.dialect == Dialect::Anthropic
-                && self.chat().is_some_and(|call| needs_mending(call, cap)))
+                && self.chat().is_some_and(|call| is_invalid_for_anthropic(call, cap)))
     }
 
     /// The caller's bytes.
@@ -104,16 +115,18 @@ impl Foreign {
     /// The caller's bytes, or the `filtered` ones, patched for a target of the same API.
     ///
     /// # Errors
-    /// [`Unfit`] if the model and the cap cannot be located.
+    /// [`ConversionError`] if the model and the cap cannot be located.
     pub(super) fn patched(
         &self,
-        api: Api,
+        api: ClientApi,
         filtered: Option<&Bytes>,
-        (model, bound): (&Model, &Bound),
-    ) -> Result<Bytes, Unfit> {
-        let scanned_again = filtered.map(|body| Native::scan(api, Place::default(), body, Unread::Nothing));
+        (model, bound): (&Model, &CostBound),
+    ) -> Result<Bytes, ConversionError> {
+        let scanned_again = filtered
+            .map(|body| PassthroughRequest::scan(api, UrlParams::default(), body, UnconvertedPart::Nothing));
         let native = scanned_again.as_ref().map_or(self.native.as_deref(), Option::as_ref);
-        let native = native.ok_or_else(|| Unfit::new("", "the body has no single model and output cap"))?;
+        let native =
+            native.ok_or_else(|| ConversionError::new("", "the body has no single model and output cap"))?;
         Ok(native.patch(
             filtered.unwrap_or(&self.body),
             model.upstream_name(),
@@ -122,32 +135,35 @@ impl Foreign {
     }
 
     /// The conversation, if it is one.
-    pub(super) fn chat(&self) -> Option<&canon::Call> {
-        match self.said.as_ref().ok()? {
-            Said::Chat(call) => Some(call),
-            Said::Embed(_) => None,
+    pub(super) fn chat(&self) -> Option<&canon::ChatCall> {
+        match self.canonical.as_ref().ok()? {
+            CanonicalRequest::Chat(call) => Some(call),
+            CanonicalRequest::Embed(_) => None,
         }
     }
 
     /// The most bytes that a model gets beyond its form as an OpenAI call. One that speaks its API `natively` gets fields that
     /// were not read, of any length; others get earlier thoughts. Signatures count: they hold thoughts, encrypted.
-    pub(super) fn unformed_bytes(&self, natively: bool, form: &Facts) -> u64 {
+    pub(super) fn extra_bytes(&self, natively: bool, form: &InputSize) -> u64 {
         // Tools that may not be called are not in the form.
         let is_narrowed =
             self.chat().is_some_and(|call| matches!(call.tool_choice, Some(ToolChoice::Named(_))));
-        if natively && (is_narrowed || !self.read.is_empty()) {
+        if natively && (is_narrowed || !self.parse_losses.is_empty()) {
             return self.body.len().saturating_sub(form.media_bytes) as u64;
         }
         let signed = |signature: &Option<String>| signature.as_ref().map_or(0, String::len);
-        let bytes = |part: &Part| match part {
-            Part::Thought { text, signature } => text.len() + signed(signature),
-            Part::SealedThought { data } => data.len(),
-            Part::ToolCall(call) => signed(&call.signature),
-            Part::Text { .. } | Part::Media(_) | Part::ToolResult(_) | Part::Refusal { .. } => 0,
+        let bytes = |part: &ContentPart| match part {
+            ContentPart::Reasoning { text, signature } => text.len() + signed(signature),
+            ContentPart::EncryptedReasoning { data } => data.len(),
+            ContentPart::ToolCall(call) => signed(&call.signature),
+            ContentPart::Text { .. }
+            | ContentPart::Media(_)
+            | ContentPart::ToolResult(_)
+            | ContentPart::Refusal { .. } => 0,
         };
-        let thoughts: usize =
+        let reasoning_bytes: usize =
             self.chat().iter().flat_map(|call| &call.turns).flat_map(|turn| &turn.parts).map(bytes).sum();
-        thoughts.max(if natively { self.body.len().saturating_sub(form.bytes) } else { 0 }) as u64
+        reasoning_bytes.max(if natively { self.body.len().saturating_sub(form.bytes) } else { 0 }) as u64
     }
 
     /// Length of its body in bytes.
@@ -156,47 +172,54 @@ impl Foreign {
     }
 
     /// What a target of OpenAI's API does not get of it.
-    pub(super) fn lost(&self) -> Result<Losses, Unfit> {
-        self.formed.clone()
+    pub(super) fn losses_for_openai(&self) -> Result<LossReport, ConversionError> {
+        self.openai_losses.clone()
     }
 
     /// The call converted for a target of another API than OpenAI's, and what that does not get of it.
     ///
     /// # Errors
-    /// [`Unfit`] names what the target's API cannot express, as the caller does.
-    pub(super) fn written(
+    /// [`ConversionError`] names what the target's API cannot express, as the caller does.
+    pub(super) fn serialize(
         &self,
-        (model, bound): (&Model, &Bound),
-        off: &BTreeSet<Feature>,
-    ) -> Result<Written, Unfit> {
-        let mut losses = self.read.clone();
+        (model, bound): (&Model, &CostBound),
+        off: &BTreeSet<CallFeature>,
+    ) -> Result<SerializedCall, ConversionError> {
+        let mut losses = self.parse_losses.clone();
         let name = model.upstream_name().to_owned();
-        let body = match self.said.as_ref().map_err(Unfit::clone)? {
-            Said::Chat(call) => {
-                let mut call = canon::Call { model: name, ..(**call).clone() };
-                leave_out(&mut call, off);
+        let body = match self.canonical.as_ref().map_err(ConversionError::clone)? {
+            CanonicalRequest::Chat(call) => {
+                let mut call = canon::ChatCall { model: name, ..(**call).clone() };
+                remove_features(&mut call, off);
                 if let Some(cap) = bound.wire_cap {
                     call.max_tokens = Some(call.max_tokens.map_or(cap.0, |most| most.min(cap.0)));
                 }
                 write_call(model, &call, &mut losses)?
             }
-            Said::Embed(embed) => {
-                let embed = Embed { model: name, ..embed.clone() };
+            CanonicalRequest::Embed(embed) => {
+                let embed = EmbeddingsCall { model: name, ..embed.clone() };
                 write_embed(model, &embed, &mut losses)?
             }
         };
-        Ok(Written::of(Bytes::from(body), losses))
+        Ok(SerializedCall::new(Bytes::from(body), losses))
     }
 }
 
-impl Said {
-    fn read(asks: &Asks, place: Place<'_>, body: &[u8], losses: &mut Losses) -> Result<Self, Unfit> {
-        let api = asks.form.api;
-        Ok(match asks.verb {
-            Verb::Count => Self::Chat(Box::new(api.read_count(&asks.model, body, losses)?)),
-            Verb::Embed => Self::Embed(gemini::read_embeddings_call(&asks.model, Batch::One, body, losses)?),
-            Verb::EmbedBatch => {
-                Self::Embed(gemini::read_embeddings_call(&asks.model, Batch::Many, body, losses)?)
+impl CanonicalRequest {
+    fn read(
+        target: &CallTarget,
+        place: UrlParams<'_>,
+        body: &[u8],
+        losses: &mut LossReport,
+    ) -> Result<Self, ConversionError> {
+        let api = target.form.api;
+        Ok(match target.verb {
+            CallKind::CountTokens => Self::Chat(Box::new(api.read_count(&target.model, body, losses)?)),
+            CallKind::Embed => {
+                Self::Embed(gemini::read_embeddings_call(&target.model, EmbedMethod::Single, body, losses)?)
+            }
+            CallKind::EmbedBatch => {
+                Self::Embed(gemini::read_embeddings_call(&target.model, EmbedMethod::Batch, body, losses)?)
             }
             _conversation => {
                 let mut call = api.read_call(place, body, losses)?;
@@ -210,40 +233,40 @@ impl Said {
     }
 }
 
-const fn unread(said: &Result<Said, Unfit>, lost: &Losses) -> Unread {
-    match said {
-        Err(_) => Unread::All,
-        Ok(_) if lost.is_empty() => Unread::Nothing,
-        Ok(_) => Unread::Fields,
+const fn unread(canonical: &Result<CanonicalRequest, ConversionError>, lost: &LossReport) -> UnconvertedPart {
+    match canonical {
+        Err(_) => UnconvertedPart::All,
+        Ok(_) if lost.is_empty() => UnconvertedPart::Nothing,
+        Ok(_) => UnconvertedPart::Fields,
     }
 }
 
 /// Whether Anthropic's API would refuse the call as it stands, for what the mesh did: earlier turns are another family's, or the
 /// `cap` is within its budget of thoughts.
-fn needs_mending(call: &canon::Call, cap: Option<u64>) -> bool {
-    let is_foreign = |part: &Part| match part {
-        Part::Thought { signature, .. } => signature.is_none(),
-        Part::ToolCall(call) => {
+fn is_invalid_for_anthropic(call: &canon::ChatCall, cap: Option<u64>) -> bool {
+    let is_foreign = |part: &ContentPart| match part {
+        ContentPart::Reasoning { signature, .. } => signature.is_none(),
+        ContentPart::ToolCall(call) => {
             !call.id.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"_-".contains(&byte))
         }
         _any_family => false,
     };
-    matches!((call.thinking, cap), (Some(Thinking::Budget(budget)), Some(cap)) if budget >= cap)
+    matches!((call.thinking, cap), (Some(ReasoningConfig::Budget(budget)), Some(cap)) if budget >= cap)
         || call.turns.iter().flat_map(|turn| &turn.parts).any(is_foreign)
 }
 
 /// Leaves out the features that are off.
-fn leave_out(call: &mut canon::Call, off: &BTreeSet<Feature>) {
+fn remove_features(call: &mut canon::ChatCall, off: &BTreeSet<CallFeature>) {
     for feature in off {
         match feature {
-            Feature::Tools => {
+            CallFeature::Tools => {
                 call.tools.clear();
                 (call.tool_choice, call.parallel_tools) = (None, None);
             }
-            Feature::Choices => call.answers = 1,
-            Feature::Reasoning => call.thinking = None,
+            CallFeature::Choices => call.choice_count = 1,
+            CallFeature::Reasoning => call.thinking = None,
             // A call that has them needs them.
-            Feature::Images | Feature::Audio => {}
+            CallFeature::Images | CallFeature::Audio => {}
         }
     }
 }

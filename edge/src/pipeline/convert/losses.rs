@@ -2,29 +2,30 @@
 //!
 //! Fields are named as the caller wrote them, so that their names are bounded here; what they held is never told.
 
-use dialect::canon::Losses;
+use dialect::canon::LossReport;
 use http::HeaderValue;
 
 /// Longest header in bytes.
-const LONGEST: usize = 1_024;
+const MAX_HEADER_BYTES: usize = 1_024;
 
 /// Longest name of one field, and what became of it, in characters.
-const LONGEST_OF_ONE: usize = 120;
+const MAX_ENTRY_CHARS: usize = 120;
 
 /// One by one, and how many more there are than are told.
-pub(crate) fn words(losses: &Losses) -> Vec<String> {
-    let one = |loss: &dialect::canon::Loss| loss.to_string().chars().take(LONGEST_OF_ONE).collect();
-    let more = (losses.more() > 0).then(|| more(losses.more()));
-    losses.told().iter().map(one).chain(more).collect()
+pub(crate) fn describe(losses: &LossReport) -> Vec<String> {
+    let one = |loss: &dialect::canon::FieldLoss| loss.to_string().chars().take(MAX_ENTRY_CHARS).collect();
+    let more = (losses.unlisted() > 0).then(|| more(losses.unlisted()));
+    losses.listed().iter().map(one).chain(more).collect()
 }
 
 /// As a header's value; `None` when nothing was lost. Characters that a header or a list cannot hold become `?`.
-pub(crate) fn header(losses: &Losses) -> Option<HeaderValue> {
-    let told: Vec<String> = words(losses).iter().map(|words| words.chars().map(plain).collect()).collect();
+pub(crate) fn header(losses: &LossReport) -> Option<HeaderValue> {
+    let entries: Vec<String> =
+        describe(losses).iter().map(|entry| entry.chars().map(sanitize).collect()).collect();
     let mut value = String::new();
-    for (at, one) in told.iter().enumerate() {
-        let left = more(told.len() - at);
-        if value.len() + one.len() + left.len() + 4 > LONGEST {
+    for (at, one) in entries.iter().enumerate() {
+        let left = more(entries.len() - at);
+        if value.len() + one.len() + left.len() + 4 > MAX_HEADER_BYTES {
             value.push_str("; ");
             value.push_str(&left);
             break;
@@ -41,7 +42,7 @@ fn more(count: usize) -> String {
     format!("and {count} more")
 }
 
-fn plain(character: char) -> char {
+fn sanitize(character: char) -> char {
     match character {
         ';' => ',',
         ' '..='~' => character,
@@ -55,18 +56,21 @@ mod tests {
 
     #[test]
     fn a_header_is_bounded_and_plain_whatever_fields_are_called() {
-        let mut losses = Losses::of(|_facet| "");
+        let mut losses = LossReport::new(|_facet| "");
         assert_eq!(header(&losses), None);
         losses.drop("a\r\nset-cookie: x; é", "");
         losses.drop("top_k", "this API has no such parameter");
-        let told = header(&losses).unwrap();
-        assert_eq!(told, "a??set-cookie: x, ?; top_k (this API has no such parameter)");
+        let entries = header(&losses).unwrap();
+        assert_eq!(entries, "a??set-cookie: x, ?; top_k (this API has no such parameter)");
         for field in 0..40 {
             losses.drop(format!("{field}{}", "é".repeat(500)), "");
         }
-        let told = header(&losses).unwrap();
-        assert!(told.len() <= LONGEST && told.to_str().unwrap().ends_with(" more"), "{told:?}");
-        assert!(words(&losses).iter().all(|words| words.chars().count() <= LONGEST_OF_ONE));
-        assert_eq!(words(&losses).last().unwrap(), "and 26 more");
+        let entries = header(&losses).unwrap();
+        assert!(
+            entries.len() <= MAX_HEADER_BYTES && entries.to_str().unwrap().ends_with(" more"),
+            "{entries:?}"
+        );
+        assert!(describe(&losses).iter().all(|words| words.chars().count() <= MAX_ENTRY_CHARS));
+        assert_eq!(describe(&losses).last().unwrap(), "and 26 more");
     }
 }

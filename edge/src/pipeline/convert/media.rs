@@ -2,46 +2,47 @@
 //! pass as they came, a recording in the sample format that its model declares.
 
 use bytes::Bytes;
-use dialect::canon::Unfit;
+use dialect::canon::ConversionError;
 use dialect::framing::multipart;
-use dialect::openai::{Facts, Sounds};
-use dialect::{Api, wav};
+use dialect::openai::{AudioInput, InputSize};
+use dialect::{ClientApi, wav};
 use egress::Payload;
 use futures_util::{StreamExt as _, TryStreamExt as _};
 use serde_json::{Value, json};
 use wire::catalog::{Mapping, Model, Operation};
 
-use super::{Unreadable, Written};
-use crate::pipeline::upload::{Multipart, Part};
+use super::{ParseError, SerializedCall};
+use crate::pipeline::upload::{FormPart, MultipartForm};
 use crate::rejection::Rejection;
 
 /// The field of a recording.
-const FILE: &str = "file";
+const AUDIO_FIELD: &str = "file";
 
 /// Samples of each channel that are converted at once.
-const FRAMES: usize = 4 * 1024;
+const FRAMES_PER_CHUNK: usize = 4 * 1024;
 
 #[derive(Debug)]
-pub(super) struct Files {
-    form: Multipart,
+pub(super) struct UploadedFiles {
+    form: MultipartForm,
     /// The first bytes of its recording, and how many that has.
     recording: Option<(Bytes, u64)>,
 }
 
-impl Files {
-    pub(super) async fn read(operation: Operation, form: Multipart) -> Result<Self, Rejection> {
+impl UploadedFiles {
+    pub(super) async fn read(operation: Operation, form: MultipartForm) -> Result<Self, Rejection> {
         for name in ["model", "stream", "n", "prompt"] {
             form.text(name)?;
         }
-        if !operation.hears() {
+        if !operation.takes_audio() {
             form.parts
                 .iter()
                 .find(|part| part.text.is_none())
-                .ok_or_else(|| Unfit::new("image", "is missing; send it as a file"))?;
+                .ok_or_else(|| ConversionError::new("image", "is missing; send it as a file"))?;
             return Ok(Self { form, recording: None });
         }
-        let file = form.file(FILE)?;
-        let (head, size) = (form.stored.start(file.range.clone(), wav::HEAD).await?, file.size());
+        let file = form.file(AUDIO_FIELD)?;
+        let (head, size) =
+            (form.stored.read_prefix(file.range.clone(), wav::MAX_HEADER_BYTES).await?, file.size());
 
         Ok(Self { form, recording: Some((head, size)) })
     }
@@ -66,30 +67,35 @@ impl Files {
     }
 
     /// Adds its files to what bounds the call.
-    pub(super) fn bound(&self, facts: &mut Facts) {
+    pub(super) fn add_to_facts(&self, facts: &mut InputSize) {
         match &self.recording {
-            Some((head, size)) => facts.sounds = Sounds::of_file(head, wav::sound_len(head, *size)),
+            Some((head, size)) => {
+                facts.audio = AudioInput::from_file(head, wav::max_audio_bytes(head, *size))
+            }
             None => facts.images = self.form.parts.iter().filter(|part| part.text.is_none()).count(),
         }
     }
 
-    pub(super) fn written(&self, model: &Model) -> Result<Written, Unreadable> {
+    pub(super) fn serialize(&self, model: &Model) -> Result<SerializedCall, ParseError> {
         if let Some(mapping) = &model.mapping {
             return self.mapped(model, mapping);
         }
-        let (boundary, mut pieces) = (&self.form.boundary, Vec::new());
+        let (boundary, mut chunks) = (&self.form.boundary, Vec::new());
         for part in &self.form.parts {
-            pieces.push(part.head.write(boundary, pieces.is_empty()).into());
-            pieces.push(self.content(part, model)?);
+            chunks.push(part.head.write(boundary, chunks.is_empty()).into());
+            chunks.push(self.content(part, model)?);
         }
-        pieces.push(multipart::closing(boundary).into());
-        let labels = vec![("content-type", format!("multipart/form-data; boundary={boundary}"))];
-        Ok(Written { labels, ..Written::of(Payload::concat(pieces), Api::Openai.losses()) })
+        chunks.push(multipart::closing_boundary(boundary).into());
+        let content_headers = vec![("content-type", format!("multipart/form-data; boundary={boundary}"))];
+        Ok(SerializedCall {
+            content_headers,
+            ..SerializedCall::new(Payload::concat(chunks), ClientApi::Openai.losses())
+        })
     }
 
     /// The boundary, which nothing else holds, keeps the recording's place in the JSON.
-    fn mapped(&self, model: &Model, mapping: &Mapping) -> Result<Written, Unreadable> {
-        let (mut fields, mut losses) = (self.fields(), Api::Openai.losses());
+    fn mapped(&self, model: &Model, mapping: &Mapping) -> Result<SerializedCall, ParseError> {
+        let (mut fields, mut losses) = (self.fields(), ClientApi::Openai.losses());
         if let Some(members) = fields.as_object_mut() {
             members.extend([
                 ("model".to_owned(), json!(model.upstream_name())),
@@ -98,14 +104,14 @@ impl Files {
         }
         let json = dialect::write_fields(mapping, &fields, &mut losses)?.to_string();
         let (before, after) = json.split_once(&self.form.boundary).unwrap_or_default();
-        let audio = self.content(self.form.file(FILE)?, model)?.base64();
-        Ok(Written::of(Payload::concat([text(before), audio, text(after)]), losses))
+        let audio = self.content(self.form.file(AUDIO_FIELD)?, model)?.base64();
+        Ok(SerializedCall::new(Payload::concat([text(before), audio, text(after)]), losses))
     }
 
-    fn content(&self, part: &Part, model: &Model) -> Result<Payload, Unreadable> {
+    fn content(&self, part: &FormPart, model: &Model) -> Result<Payload, ParseError> {
         let conversion = match (part.head.name.as_str(), &self.recording) {
             ("model", _) => return Ok(text(model.upstream_name())),
-            (FILE, Some((head, size))) => wav::conform(head, *size, model.schema.wav)?,
+            (AUDIO_FIELD, Some((head, size))) => wav::plan_conversion(head, *size, model.schema.wav)?,
             _other => None,
         };
         let Some(conversion) = conversion else { return Ok(self.form.stored.payload(part.range.clone())) };
@@ -115,7 +121,7 @@ impl Files {
             let conversion = conversion.clone();
             let frames = stored.read(
                 start + conversion.data.start..start + conversion.data.end,
-                FRAMES * conversion.frame(),
+                FRAMES_PER_CHUNK * conversion.frame_bytes(),
             );
             frames.map_ok(move |frames| conversion.convert(&frames).into()).boxed()
         });

@@ -1,27 +1,27 @@
 //! The smallest call of a model, written as a caller's would be (RES-5).
 
 use base::WallMs;
-use edge_core::bound::Bound;
-use egress::Probe;
+use edge_core::bound::CostBound;
+use egress::HealthProbe;
 use serde_json::json;
 use wire::catalog::{Model, Operation};
 
-use crate::ingress::{Asks, Verb};
+use crate::ingress::{CallKind, CallTarget};
 
 /// `None` where probes are off, or the model takes only what cannot be made up here: sound, images, tensors.
-pub(crate) fn probe(model: &Model) -> Option<Probe> {
+pub(crate) fn probe(model: &Model) -> Option<HealthProbe> {
     model.operations.iter().filter(|_| model.serving.probe).find_map(|&operation| {
         let (verb, body) = match operation {
-            Operation::Chat => (Verb::Answer, json!({"model": model.name, "messages": [{"role": "user", "content": "Hi"}], "max_tokens": 1})),
-            Operation::Embeddings => (Verb::Embed, json!({"model": model.name, "input": "Hi"})),
-            Operation::Completions => (Verb::Other(operation), json!({"model": model.name, "prompt": "Hi", "max_tokens": 1})),
-            Operation::Moderations => (Verb::Other(operation), json!({"model": model.name, "input": "Hi"})),
-            Operation::Rerank => (Verb::Other(operation), json!({"model": model.name, "query": "Hi", "documents": ["Hi"]})),
+            Operation::Chat => (CallKind::Chat, json!({"model": model.name, "messages": [{"role": "user", "content": "Hi"}], "max_tokens": 1})),
+            Operation::Embeddings => (CallKind::Embed, json!({"model": model.name, "input": "Hi"})),
+            Operation::Completions => (CallKind::Other(operation), json!({"model": model.name, "prompt": "Hi", "max_tokens": 1})),
+            Operation::Moderations => (CallKind::Other(operation), json!({"model": model.name, "input": "Hi"})),
+            Operation::Rerank => (CallKind::Other(operation), json!({"model": model.name, "query": "Hi", "documents": ["Hi"]})),
             _of_media => return None,
         };
-        let call = super::read(&Asks { verb, ..Asks::default() }, body.to_string().into()).ok()?;
-        let bound = Bound::of(&call.size(model), operation, model, false, WallMs::default());
-        let written = call.written((model, &bound)).ok().filter(|written| written.labels.is_empty())?;
-        Some(Probe { operation, body: written.body.at_hand()?.clone(), timeouts: model.timeouts })
+        let call = super::read(&CallTarget { verb, ..CallTarget::default() }, body.to_string().into()).ok()?;
+        let bound = CostBound::of(&call.size(model), operation, model, false, WallMs::default());
+        let written = call.serialize((model, &bound)).ok().filter(|written| written.content_headers.is_empty())?;
+        Some(HealthProbe { operation, body: written.body.as_bytes()?.clone(), timeouts: model.timeouts })
     })
 }

@@ -2,39 +2,46 @@
 //! event by event. An answer in the caller's own API never comes here.
 
 use bytes::Bytes;
-use dialect::gemini::{self, Batch};
-use dialect::openai::{BadReply, Encoding, write_embeddings};
-use dialect::{Api, Form, MAX_EVENT, Stamp, Target, Translator, Untold};
+use dialect::gemini::{self, EmbedMethod};
+use dialect::openai::{BadResponseError, VectorEncoding, write_embeddings};
+use dialect::{
+    ClientApi, ClientFormat, MAX_EVENT, ResponseDefaults, StreamTranslator, TranslationError, UpstreamApi,
+};
 use wire::catalog::Operation;
 
 use crate::pipeline::arrival::Arrival;
-use crate::pipeline::convert::Call;
+use crate::pipeline::convert::ParsedCall;
 
 /// Longest whole answer that is translated, in bytes; egress lets none pass that is longer.
-pub(crate) const MAX_WHOLE: usize = 32 << 20;
+pub(crate) const MAX_TRANSLATED_BYTES: usize = 32 << 20;
 
 /// How one answer is told to its caller.
 #[derive(Clone, Debug)]
-pub(crate) struct Telling {
-    target: Target,
+pub(crate) struct ResponseTranslator {
+    target: UpstreamApi,
     operation: Operation,
-    form: Form,
-    encoding: Encoding,
-    batch: Batch,
-    stamp: Stamp,
+    form: ClientFormat,
+    encoding: VectorEncoding,
+    batch: EmbedMethod,
+    stamp: ResponseDefaults,
 }
 
-impl Telling {
+impl ResponseTranslator {
     /// Of the answer of a target to `call`, whose vectors are wanted in an `encoding`.
-    pub(crate) fn of(target: Target, arrival: &Arrival, call: &Call, encoding: Encoding) -> Self {
+    pub(crate) fn of(
+        target: UpstreamApi,
+        arrival: &Arrival,
+        call: &ParsedCall,
+        encoding: VectorEncoding,
+    ) -> Self {
         let form = call.form();
         let prefix = match form.api {
-            Api::Openai => "chatcmpl-",
-            Api::Anthropic => "msg_",
-            Api::Gemini => "",
-            Api::Responses => "resp_",
+            ClientApi::Openai => "chatcmpl-",
+            ClientApi::Anthropic => "msg_",
+            ClientApi::Gemini => "",
+            ClientApi::Responses => "resp_",
         };
-        let stamp = Stamp {
+        let stamp = ResponseDefaults {
             id: format!("{prefix}{}", arrival.request),
             created: arrival.at.as_millis() / 1_000,
             model: call.model().to_owned(),
@@ -46,34 +53,34 @@ impl Telling {
     /// A whole answer.
     ///
     /// # Errors
-    /// [`BadReply`] when it is none.
-    pub(crate) fn whole(&self, body: &[u8]) -> Result<Bytes, BadReply> {
-        let told = match self.operation {
-            Operation::Chat => self.form.api.write_answer(&self.target.read_answer(body)?, &self.stamp),
+    /// [`BadResponseError`] when it is none.
+    pub(crate) fn translate_body(&self, body: &[u8]) -> Result<Bytes, BadResponseError> {
+        let translated = match self.operation {
+            Operation::Chat => self.form.api.write_response(&self.target.read_response(body)?, &self.stamp),
             _embeddings => {
                 let vectors = self.target.read_embeddings(body)?;
                 match self.form.api {
-                    Api::Gemini => gemini::write_embeddings(&vectors, self.batch),
-                    Api::Openai | Api::Anthropic | Api::Responses => {
+                    ClientApi::Gemini => gemini::write_embeddings(&vectors, self.batch),
+                    ClientApi::Openai | ClientApi::Anthropic | ClientApi::Responses => {
                         write_embeddings(&vectors, self.encoding, &self.stamp.model)
                     }
                 }
             }
         };
-        Ok(told.into())
+        Ok(translated.into())
     }
 
     /// A stream that is all at hand.
     ///
     /// # Errors
-    /// [`Untold`] when it is none of its kind.
-    pub(crate) fn at_once(&self, events: &Bytes) -> Result<Bytes, Untold> {
+    /// [`TranslationError`] when it is none of its kind.
+    pub(crate) fn translate_events(&self, events: &Bytes) -> Result<Bytes, TranslationError> {
         let mut stream = self.stream();
         Ok([stream.push(events)?, stream.finish()?].concat().into())
     }
 
     /// A stream as it comes.
-    pub(crate) fn stream(&self) -> Translator {
-        Translator::new(self.target, self.form, &self.stamp, MAX_EVENT)
+    pub(crate) fn stream(&self) -> StreamTranslator {
+        StreamTranslator::new(self.target, self.form, &self.stamp, MAX_EVENT)
     }
 }

@@ -1,42 +1,46 @@
 //! A request of KServe V2. A server that takes it in the form in which it came is sent the caller's bytes.
 
 use bytes::Bytes;
-use dialect::Api;
-use dialect::canon::{Losses, Unfit};
-use dialect::kserve::{self, Message, Side, grpc, rest};
+use dialect::ClientApi;
+use dialect::canon::{ConversionError, LossReport};
+use dialect::kserve::{self, InferDirection, InferMessage, grpc, rest};
 use egress::Payload;
 use http::{HeaderMap, HeaderValue};
 use wire::catalog::{Dialect, Model};
 
-use super::Written;
-use crate::ingress::{Asks, Verb};
+use super::SerializedCall;
+use crate::ingress::{CallKind, CallTarget};
 
 #[derive(Debug)]
-pub(super) struct Tensors {
-    request: Message,
+pub(super) struct TensorRequest {
+    request: InferMessage,
     /// What of the body that lacks.
-    losses: Losses,
+    losses: LossReport,
     body: Bytes,
     is_grpc: bool,
     /// Where tensors follow JSON.
     json_length: Option<usize>,
 }
 
-impl Tensors {
+impl TensorRequest {
     /// Reads a request, and gives the fields that route it as JSON.
-    pub(super) fn read(asks: &Asks, headers: &HeaderMap, body: Bytes) -> Result<(Self, Bytes), Unfit> {
+    pub(super) fn read(
+        target: &CallTarget,
+        headers: &HeaderMap,
+        body: Bytes,
+    ) -> Result<(Self, Bytes), ConversionError> {
         let (is_grpc, mut losses) =
-            (matches!(asks.verb, Verb::Grpc | Verb::GrpcStream), Api::Openai.losses());
-        let told = headers.get(rest::JSON_LENGTH);
+            (matches!(target.verb, CallKind::Grpc | CallKind::GrpcStream), ClientApi::Openai.losses());
+        let length_header = headers.get(rest::JSON_LENGTH_HEADER);
         let request = if is_grpc {
-            grpc::read(Side::Request, &body)?
+            grpc::read(InferDirection::Request, &body)?
         } else {
-            rest::read(Side::Request, &body, told.map(HeaderValue::as_bytes), &mut losses)?
+            rest::read(InferDirection::Request, &body, length_header.map(HeaderValue::as_bytes), &mut losses)?
         };
         let model =
-            if is_grpc { kserve::join_name(&request.model, &request.version) } else { asks.model.clone() };
-        let fields = serde_json::json!({"model": model, "stream": asks.verb == Verb::GrpcStream});
-        let json_length = told.and_then(|length| length.to_str().ok()?.parse().ok());
+            if is_grpc { kserve::join_name(&request.model, &request.version) } else { target.model.clone() };
+        let fields = serde_json::json!({"model": model, "stream": target.verb == CallKind::GrpcStream});
+        let json_length = length_header.and_then(|length| length.to_str().ok()?.parse().ok());
         Ok((Self { request, losses, body, is_grpc, json_length }, fields.to_string().into()))
     }
 
@@ -44,29 +48,32 @@ impl Tensors {
         self.body.len()
     }
 
-    pub(super) fn written(&self, model: &Model, stream: bool) -> Result<Written, Unfit> {
-        self.request.conform(Side::Request, &model.schema.inputs)?;
+    pub(super) fn serialize(&self, model: &Model, stream: bool) -> Result<SerializedCall, ConversionError> {
+        self.request.check_against(InferDirection::Request, &model.schema.inputs)?;
         if model.dialect.is_grpc() {
-            let mut pieces = if self.is_grpc {
+            let mut chunks = if self.is_grpc {
                 vec![self.body.clone()]
             } else {
-                grpc::write(Side::Request, &self.request)
+                grpc::write(InferDirection::Request, &self.request)
             };
-            pieces
-                .push(grpc::addressed(model.upstream_name(), stream && model.dialect == Dialect::TritonGrpc));
-            return Ok(Written::of(Payload::concat(pieces), self.losses.clone()));
+            chunks.push(grpc::model_override(
+                model.upstream_name(),
+                stream && model.dialect == Dialect::TritonGrpc,
+            ));
+            return Ok(SerializedCall::new(Payload::concat(chunks), self.losses.clone()));
         }
         let binary = model.dialect == Dialect::Triton;
         let (body, losses) = if !self.is_grpc && (binary || self.json_length.is_none()) {
             (
-                rest::Written { pieces: vec![self.body.clone()], json_length: self.json_length },
-                Api::Openai.losses(),
+                rest::RestBody { pieces: vec![self.body.clone()], json_length: self.json_length },
+                ClientApi::Openai.losses(),
             )
         } else {
             (rest::write_request(&self.request, binary)?, self.losses.clone())
         };
-        let length = body.json_length.map(|length| (rest::JSON_LENGTH, length.to_string()));
-        let labels = length.into_iter().chain([("content-type", body.media_type().to_owned())]).collect();
-        Ok(Written { labels, ..Written::of(Payload::concat(body.pieces), losses) })
+        let length = body.json_length.map(|length| (rest::JSON_LENGTH_HEADER, length.to_string()));
+        let content_headers =
+            length.into_iter().chain([("content-type", body.media_type().to_owned())]).collect();
+        Ok(SerializedCall { content_headers, ..SerializedCall::new(Payload::concat(body.pieces), losses) })
     }
 }

@@ -1,66 +1,71 @@
 //! A call in the API of one model.
 
 use bytes::Bytes;
-use dialect::canon::{self, Embed, Losses, Unfit};
-use dialect::openai::{self, Encoding, Off, Patch};
-use dialect::{Adapter, Api, Destination, Place, wav};
-use edge_core::bound::Bound;
+use dialect::canon::{self, ConversionError, EmbeddingsCall, LossReport};
+use dialect::openai::{self, DisabledFeatures, RequestPatch, VectorEncoding};
+use dialect::{ApiAdapter, ClientApi, DestinationModel, UrlParams, wav};
+use edge_core::bound::CostBound;
 use egress::Payload;
-use wire::catalog::{Dialect, Feature, Model, Operation};
+use wire::catalog::{CallFeature, Dialect, Model, Operation};
 
-use super::foreign::Foreign;
-use super::{Attached, Call, Unreadable};
+use super::foreign::ForeignCall;
+use super::{Attachment, ParseError, ParsedCall};
 
 /// A call in the API of its target.
-pub(super) struct Written {
+pub(super) struct SerializedCall {
     pub(super) body: Payload,
     /// What its caller said and the target does not get.
-    pub(super) losses: Losses,
+    pub(super) losses: LossReport,
     /// How its caller wants vectors.
-    pub(super) encoding: Encoding,
+    pub(super) encoding: VectorEncoding,
     /// Headers that say what the body is, where it is not JSON.
-    pub(super) labels: Vec<(&'static str, String)>,
+    pub(super) content_headers: Vec<(&'static str, String)>,
 }
 
-impl Written {
-    pub(super) fn of(body: impl Into<Payload>, losses: Losses) -> Self {
-        Self { body: body.into(), losses, encoding: Encoding::default(), labels: Vec::new() }
+impl SerializedCall {
+    pub(super) fn new(body: impl Into<Payload>, losses: LossReport) -> Self {
+        Self { body: body.into(), losses, encoding: VectorEncoding::default(), content_headers: Vec::new() }
     }
 }
 
-impl Call {
-    pub(super) fn written(&self, (model, bound): (&Model, &Bound)) -> Result<Written, Unreadable> {
-        let mut written = match self.attached.as_deref() {
-            Some(Attached::Files(files)) => return files.written(model),
-            Some(Attached::Tensors(tensors)) => return Ok(tensors.written(model, self.stream())?),
-            None => self.written_json((model, bound))?,
+impl ParsedCall {
+    pub(super) fn serialize(
+        &self,
+        (model, bound): (&Model, &CostBound),
+    ) -> Result<SerializedCall, ParseError> {
+        let mut written = match self.attachment.as_deref() {
+            Some(Attachment::Files(files)) => return files.serialize(model),
+            Some(Attachment::Tensors(tensors)) => return Ok(tensors.serialize(model, self.stream())?),
+            None => self.serialize_json((model, bound))?,
         };
-        let recordings = self.ask.facts.sounds.parts;
-        if let Some(json) = written.body.at_hand().filter(|_json| recordings > 0) {
-            written.body = wav::conform_inline(json, recordings, model.schema.wav)?.into();
+        let recordings = self.scanned.facts.audio.parts;
+        if let Some(json) = written.body.as_bytes().filter(|_json| recordings > 0) {
+            written.body = wav::convert_inline_audio(json, recordings, model.schema.wav)?.into();
         }
         Ok(written)
     }
 
     /// A JSON call in the API of `model`, without the fields that have no price there.
-    fn written_json(&self, (model, bound): (&Model, &Bound)) -> Result<Written, Unreadable> {
-        let is_mended = |foreign: &Foreign| foreign.is_mended((model, bound), &self.off);
-        let passes = self.may_pass(model) && !self.foreign.as_ref().is_some_and(is_mended);
+    fn serialize_json(&self, (model, bound): (&Model, &CostBound)) -> Result<SerializedCall, ParseError> {
+        let needs_rewrite =
+            |foreign: &ForeignCall| foreign.needs_rewrite((model, bound), &self.disabled_features);
+        let passthrough = self.can_pass_through(model) && !self.foreign.as_ref().is_some_and(needs_rewrite);
         let (to, mut losses) =
-            (Destination { model, price: bound.price(model), passes }, Api::Openai.losses());
-        let body = self.foreign.as_ref().map_or(&self.body, Foreign::body);
+            (DestinationModel { model, price: bound.price(model), passthrough }, ClientApi::Openai.losses());
+        let body = self.foreign.as_ref().map_or(&self.body, ForeignCall::body);
         let filtered = self.priced().filter(body, to, &mut losses)?;
         let mut written = match &self.foreign {
             None => self.converted(self.patched(filtered.as_ref(), model, bound)?, model, losses)?,
-            Some(foreign) if passes => {
-                Written::of(foreign.patched(self.form.api, filtered.as_ref(), (model, bound))?, losses)
-            }
+            Some(foreign) if passthrough => SerializedCall::new(
+                foreign.patched(self.form.api, filtered.as_ref(), (model, bound))?,
+                losses,
+            ),
             Some(foreign) if model.dialect == Dialect::Openai => {
-                Written::of(self.patched(None, model, bound)?, foreign.lost()?)
+                SerializedCall::new(self.patched(None, model, bound)?, foreign.losses_for_openai()?)
             }
-            Some(foreign) => foreign.written((model, bound), &self.off)?,
+            Some(foreign) => foreign.serialize((model, bound), &self.disabled_features)?,
         };
-        if let Some(json) = written.body.at_hand().filter(|_json| self.operation == Operation::Chat)
+        if let Some(json) = written.body.as_bytes().filter(|_json| self.operation == Operation::Chat)
             && let Some(json) = self.priced().with_tier(json, to, &mut written.losses)
         {
             written.body = json.into();
@@ -69,53 +74,70 @@ impl Call {
     }
 
     /// The caller's bytes, or the `filtered` ones, with what differs at `model`.
-    fn patched(&self, filtered: Option<&Bytes>, model: &Model, bound: &Bound) -> Result<Bytes, Unreadable> {
-        let is_off = |feature| self.off.contains(&feature);
-        let off = Off {
-            tools: is_off(Feature::Tools),
-            choices: is_off(Feature::Choices),
-            reasoning: is_off(Feature::Reasoning),
+    fn patched(
+        &self,
+        filtered: Option<&Bytes>,
+        model: &Model,
+        bound: &CostBound,
+    ) -> Result<Bytes, ParseError> {
+        let is_off = |feature| self.disabled_features.contains(&feature);
+        let off = DisabledFeatures {
+            tools: is_off(CallFeature::Tools),
+            choices: is_off(CallFeature::Choices),
+            reasoning: is_off(CallFeature::Reasoning),
         };
         let name = Some(model.upstream_name());
         let include_usage = model.dialect == Dialect::Openai;
-        let patch = Patch { model: name, include_usage, cap: bound.wire_cap, off };
+        let patch = RequestPatch { model: name, include_usage, cap: bound.wire_cap, off };
         Ok(match filtered {
             Some(body) => {
-                openai::scan_call(self.operation, body).map_err(Unreadable::Body)?.patch(body, &patch)
+                openai::scan_call(self.operation, body).map_err(ParseError::Body)?.patch(body, &patch)
             }
-            None => self.ask.patch(&self.body, &patch),
+            None => self.scanned.patch(&self.body, &patch),
         })
     }
 
     /// A call of OpenAI's API in that of `model`.
-    fn converted(&self, form: Bytes, model: &Model, mut losses: Losses) -> Result<Written, Unfit> {
-        let mut encoding = Encoding::default();
+    fn converted(
+        &self,
+        form: Bytes,
+        model: &Model,
+        mut losses: LossReport,
+    ) -> Result<SerializedCall, ConversionError> {
+        let mut encoding = VectorEncoding::default();
         let body = match (self.operation, &model.mapping) {
             (Operation::Realtime, _) => Bytes::new(),
             _any if model.dialect == Dialect::Openai => form,
-            (Operation::Chat, _) => {
-                write_call(model, &Api::Openai.read_call(Place::default(), &form, &mut losses)?, &mut losses)?
-                    .into()
-            }
+            (Operation::Chat, _) => write_call(
+                model,
+                &ClientApi::Openai.read_call(UrlParams::default(), &form, &mut losses)?,
+                &mut losses,
+            )?
+            .into(),
             (Operation::Embeddings, _) => {
                 let embed;
                 (embed, encoding) = openai::read_embeddings_call(&form, &mut losses)?;
                 write_embed(model, &embed, &mut losses)?.into()
             }
             (_other, Some(mapping)) => {
-                let fields = serde_json::from_slice(&form)
-                    .map_err(|error| Unfit::new("", format!("the body is not valid JSON: {error}")))?;
+                let fields = serde_json::from_slice(&form).map_err(|error| {
+                    ConversionError::new("", format!("the body is not valid JSON: {error}"))
+                })?;
                 dialect::write_fields(mapping, &fields, &mut losses)?.to_string().into()
             }
             (_alike, None) => form,
         };
-        Ok(Written { encoding, ..Written::of(body, losses) })
+        Ok(SerializedCall { encoding, ..SerializedCall::new(body, losses) })
     }
 }
 
 /// A conversation in the API of `model`.
-pub(super) fn write_call(model: &Model, call: &canon::Call, losses: &mut Losses) -> Result<Vec<u8>, Unfit> {
-    match Adapter::of(model.dialect, model.mapping.as_ref()) {
+pub(super) fn write_call(
+    model: &Model,
+    call: &canon::ChatCall,
+    losses: &mut LossReport,
+) -> Result<Vec<u8>, ConversionError> {
+    match ApiAdapter::for_dialect(model.dialect, model.mapping.as_ref()) {
         Some(adapter) => adapter.write_call(call, losses),
         None => {
             egress::target_of(model.dialect).write_call(call, model.output_cap.map(|most| most.0), losses)
@@ -124,8 +146,12 @@ pub(super) fn write_call(model: &Model, call: &canon::Call, losses: &mut Losses)
 }
 
 /// Texts to be embedded, in the API of `model`.
-pub(super) fn write_embed(model: &Model, embed: &Embed, losses: &mut Losses) -> Result<Vec<u8>, Unfit> {
-    match Adapter::of(model.dialect, model.mapping.as_ref()) {
+pub(super) fn write_embed(
+    model: &Model,
+    embed: &EmbeddingsCall,
+    losses: &mut LossReport,
+) -> Result<Vec<u8>, ConversionError> {
+    match ApiAdapter::for_dialect(model.dialect, model.mapping.as_ref()) {
         Some(adapter) => adapter.write_embeddings_call(embed, losses),
         None => egress::target_of(model.dialect).write_embeddings_call(embed, losses),
     }

@@ -2,50 +2,50 @@
 
 use base::{Code, Tokens};
 use bytes::Bytes;
-use dialect::Translator;
-use egress::{Failed, Left, Reply, ReplyBody, Room};
+use dialect::StreamTranslator;
+use egress::{CallError, CallProgress, MemoryBudget, UpstreamBody, UpstreamResponse};
 use http::HeaderMap;
-use wire::call::{Failure, Tail};
+use wire::call::{CallFailure, CallTail};
 use wire::ledger::Outcome;
 
-use crate::pipeline::convert::response::{MAX_WHOLE, Telling};
+use crate::pipeline::convert::response::{MAX_TRANSLATED_BYTES, ResponseTranslator};
 use crate::pipeline::respond::is_event_stream;
 
 /// An answer that is no stream is read to this size before a byte of it is sent on: until then another target may
 /// still answer, and its length is known.
-const GATHERED: usize = 1024 * 1024;
+const MAX_BUFFERED_BYTES: usize = 1024 * 1024;
 
 /// An answer of which nothing has reached the caller.
 #[derive(Debug)]
-pub(crate) struct Begun {
+pub(crate) struct StartedResponse {
     pub(crate) status: u16,
     pub(crate) headers: HeaderMap,
     /// What is at hand, in the caller's API.
     pub(crate) start: Bytes,
-    pub(crate) rest: Rest,
+    pub(crate) rest: RemainingBody,
     /// Makes what follows into the caller's API, where the target speaks another.
-    pub(crate) translator: Option<Box<Translator>>,
+    pub(crate) translator: Option<Box<StreamTranslator>>,
 }
 
 /// What follows what is at hand.
 #[derive(Debug)]
-pub(crate) enum Rest {
+pub(crate) enum RemainingBody {
     /// Nothing: the call ended.
-    Ended(Tail),
+    Ended(CallTail),
     /// More.
-    Flowing(ReplyBody),
+    Streaming(UpstreamBody),
 }
 
 /// A body that is being read. Dropped unfinished, it goes to `left`, so that its usage can still be learned.
-struct Reading<'a> {
-    body: ReplyBody,
-    left: Option<&'a mut Left>,
+struct BodyGuard<'a> {
+    body: UpstreamBody,
+    progress: Option<&'a mut CallProgress>,
 }
 
-impl Drop for Reading<'_> {
+impl Drop for BodyGuard<'_> {
     fn drop(&mut self) {
-        if let Some(left) = self.left.take() {
-            *left = Left::Answering(Box::new(self.body.take()));
+        if let Some(progress) = self.progress.take() {
+            *progress = CallProgress::Responding(Box::new(self.body.take()));
         }
     }
 }
@@ -55,113 +55,118 @@ impl Drop for Reading<'_> {
 ///
 /// # Errors
 /// [`Failed`] when it broke off within that, or cannot be told.
-pub(super) async fn begin(
-    reply: Reply,
+pub(super) async fn read_start(
+    reply: UpstreamResponse,
     stream: bool,
-    telling: Option<&Telling>,
-    room: &Room,
-    left: Option<&mut Left>,
-) -> Result<Begun, Box<Failed>> {
-    let Reply { status, headers, body, provider_key: _told, notes: _noted } = reply;
-    let mut reading = Reading { body, left };
-    let begun = read(status, headers, &mut reading.body, stream, telling, room).await;
-    reading.left = None;
-    begun
+    translation: Option<&ResponseTranslator>,
+    memory: &MemoryBudget,
+    progress: Option<&mut CallProgress>,
+) -> Result<StartedResponse, Box<CallError>> {
+    let UpstreamResponse { status, headers, body, provider_key: _unused, notes: _noted } = reply;
+    let mut guard = BodyGuard { body, progress };
+    let started = read(status, headers, &mut guard.body, stream, translation, memory).await;
+    guard.progress = None;
+    started
 }
 
 async fn read(
     status: u16,
     headers: HeaderMap,
-    body: &mut ReplyBody,
+    body: &mut UpstreamBody,
     stream: bool,
-    telling: Option<&Telling>,
-    room: &Room,
-) -> Result<Begun, Box<Failed>> {
+    translation: Option<&ResponseTranslator>,
+    memory: &MemoryBudget,
+) -> Result<StartedResponse, Box<CallError>> {
     // Events without usage are relayed as a stream even if all are at hand, because the relay counts their text.
-    let lacks_usage = |tail: Tail| tail.usage.is_none_or(|usage| usage.input == Tokens(0));
+    let lacks_usage = |tail: CallTail| tail.usage.is_none_or(|usage| usage.input == Tokens(0));
     let is_counted = stream && body.is_final() && is_event_stream(&headers) && lacks_usage(body.tail());
-    let begun = |start, rest| Begun { status, headers, start, rest, translator: None };
-    if !is_counted && let Some(start) = body.take_whole() {
-        return ended(start, stream, telling, body.tail()).map(|(start, rest)| begun(start, rest));
+    let started = |start, rest| StartedResponse { status, headers, start, rest, translator: None };
+    if !is_counted && let Some(start) = body.take_buffered() {
+        return translate_complete(start, stream, translation, body.tail())
+            .map(|(start, rest)| started(start, rest));
     }
     if stream {
-        let translator = telling.map(|telling| Box::new(telling.stream()));
-        return Ok(Begun { translator, ..begun(Bytes::new(), Rest::Flowing(body.take())) });
+        let translator = translation.map(|translation| Box::new(translation.stream()));
+        return Ok(StartedResponse {
+            translator,
+            ..started(Bytes::new(), RemainingBody::Streaming(body.take()))
+        });
     }
-    let most = telling.map_or(GATHERED, |_told| MAX_WHOLE);
-    let mut start = room.gather();
-    while start.len() <= most {
+    let limit = translation.map_or(MAX_BUFFERED_BYTES, |_unused| MAX_TRANSLATED_BYTES);
+    let mut start = memory.buffer();
+    while start.len() <= limit {
         match body.next().await {
-            Some(piece) => {
-                if start.push(piece.clone()).is_err() {
-                    if telling.is_some() {
-                        return Err(untold(Code::Overloaded, body.tail()));
+            Some(chunk) => {
+                if start.push(chunk.clone()).is_err() {
+                    if translation.is_some() {
+                        return Err(translation_failure(Code::Overloaded, body.tail()));
                     }
-                    let start = [start.finish(), piece].concat().into();
-                    return Ok(begun(start, Rest::Flowing(body.take())));
+                    let start = [start.finish(), chunk].concat().into();
+                    return Ok(started(start, RemainingBody::Streaming(body.take())));
                 }
             }
             None => {
                 let tail = body.tail();
                 return match tail.outcome {
-                    Outcome::Complete => {
-                        ended(start.finish(), stream, telling, tail).map(|(start, rest)| begun(start, rest))
+                    Outcome::Complete => translate_complete(start.finish(), stream, translation, tail)
+                        .map(|(start, rest)| started(start, rest)),
+                    Outcome::CallerGone | Outcome::Cut | Outcome::Failed | Outcome::Lost => {
+                        Err(truncation_failure(tail))
                     }
-                    Outcome::CallerGone | Outcome::Cut | Outcome::Failed | Outcome::Lost => Err(broke(tail)),
                 };
             }
         }
     }
-    match telling {
-        Some(_told) => Err(untold(Code::UpstreamInvalid, body.tail())),
-        None => Ok(begun(start.finish(), Rest::Flowing(body.take()))),
+    match translation {
+        Some(_unused) => Err(translation_failure(Code::UpstreamInvalid, body.tail())),
+        None => Ok(started(start.finish(), RemainingBody::Streaming(body.take()))),
     }
 }
 
 /// An answer that is all at hand, as its caller reads it.
-fn ended(
+fn translate_complete(
     body: Bytes,
     stream: bool,
-    telling: Option<&Telling>,
-    tail: Tail,
-) -> Result<(Bytes, Rest), Box<Failed>> {
-    let told = match telling {
+    translation: Option<&ResponseTranslator>,
+    tail: CallTail,
+) -> Result<(Bytes, RemainingBody), Box<CallError>> {
+    let translated = match translation {
         None => Some(body),
-        Some(telling) if stream => telling.at_once(&body).ok(),
-        Some(telling) => telling.whole(&body).ok(),
+        Some(translation) if stream => translation.translate_events(&body).ok(),
+        Some(translation) => translation.translate_body(&body).ok(),
     };
-    match told {
-        Some(told) => Ok((told, Rest::Ended(tail))),
-        None => Err(untold(Code::UpstreamInvalid, tail)),
+    match translated {
+        Some(translated) => Ok((translated, RemainingBody::Ended(tail))),
+        None => Err(translation_failure(Code::UpstreamInvalid, tail)),
     }
 }
 
 /// An answer that its caller's API cannot be made of. The upstream did its work.
-fn untold(code: Code, tail: Tail) -> Box<Failed> {
-    let failure = Failure {
+fn translation_failure(code: Code, tail: CallTail) -> Box<CallError> {
+    let failure = CallFailure {
         code,
         message: "The model's answer could not be converted to the API that it was asked for in.".to_owned(),
         upstream_status: None,
         body: None,
         retry_after_ms: None,
     };
-    let tail = Tail { outcome: Outcome::Failed, code: Some(code), ..tail };
-    Box::new(Failed { failure, tail, notes: Vec::new() })
+    let tail = CallTail { outcome: Outcome::Failed, code: Some(code), ..tail };
+    Box::new(CallError { failure, tail, notes: Vec::new() })
 }
 
 /// An answer that broke off is a link that did: nothing of it was used, so that it may be asked for elsewhere.
-fn broke(tail: Tail) -> Box<Failed> {
+fn truncation_failure(tail: CallTail) -> Box<CallError> {
     let code = match tail.code {
         Some(Code::UpstreamCut) | None => Code::UpstreamInvalid,
         Some(other) => other,
     };
-    let failure = Failure {
+    let failure = CallFailure {
         code,
         message: "The model's answer broke off.".to_owned(),
         upstream_status: None,
         body: None,
         retry_after_ms: None,
     };
-    let tail = Tail { outcome: Outcome::Failed, code: Some(code), ..tail };
-    Box::new(Failed { failure, tail, notes: Vec::new() })
+    let tail = CallTail { outcome: Outcome::Failed, code: Some(code), ..tail };
+    Box::new(CallError { failure, tail, notes: Vec::new() })
 }

@@ -2,22 +2,22 @@
 
 use http::HeaderMap;
 use ring::digest::{Context, SHA256};
-use wire::idempotency::Digest;
+use wire::idempotency::ShortDigest;
 
-use crate::ingress::Asks;
-use crate::ingress::headers::BadHeader;
+use crate::ingress::CallTarget;
+use crate::ingress::headers::InvalidHeaderError;
 
 /// Carries the key.
 pub(crate) const HEADER: &str = "idempotency-key";
 
 /// The longest key in bytes, as in Stripe's API.
-const LONGEST: usize = 255;
+const MAX_KEY_BYTES: usize = 255;
 
 /// The hash of a request's key, if it has one. The IETF draft puts the key in quotes and most clients do not; it is the same key.
 ///
 /// # Errors
-/// [`BadHeader`] unless it is 1 to 255 printable ASCII characters, sent once.
-pub(crate) fn key(headers: &HeaderMap) -> Result<Option<Digest>, BadHeader> {
+/// [`InvalidHeaderError`] unless it is 1 to 255 printable ASCII characters, sent once.
+pub(crate) fn key(headers: &HeaderMap) -> Result<Option<ShortDigest>, InvalidHeaderError> {
     let mut values = headers.get_all(HEADER).iter();
     let Some(value) = values.next() else { return Ok(None) };
     let key = match value.as_bytes().trim_ascii() {
@@ -25,30 +25,30 @@ pub(crate) fn key(headers: &HeaderMap) -> Result<Option<Digest>, BadHeader> {
         bare => bare,
     };
     let is_printable = key.iter().all(|byte| (b' '..=b'~').contains(byte));
-    if !(1..=LONGEST).contains(&key.len()) || !is_printable || values.next().is_some() {
-        return Err(BadHeader(HEADER));
+    if !(1..=MAX_KEY_BYTES).contains(&key.len()) || !is_printable || values.next().is_some() {
+        return Err(InvalidHeaderError(HEADER));
     }
     Ok(Some(digest(&[key])))
 }
 
 /// The hash of what a request's path says and of its body, byte for byte. Edges of different builds must agree on it.
-pub(crate) fn fingerprint(asks: &Asks, body: &[u8]) -> Digest {
-    let path = [asks.form.api as u8, asks.form.framing as u8, asks.verb.number()];
-    digest(&[&path, &(asks.model.len() as u64).to_be_bytes(), asks.model.as_bytes(), body])
+pub(crate) fn fingerprint(target: &CallTarget, body: &[u8]) -> ShortDigest {
+    let path = [target.form.api as u8, target.form.framing as u8, target.verb.fingerprint_byte()];
+    digest(&[&path, &(target.model.len() as u64).to_be_bytes(), target.model.as_bytes(), body])
 }
 
-fn digest(parts: &[&[u8]]) -> Digest {
+fn digest(parts: &[&[u8]]) -> ShortDigest {
     let mut context = Context::new(&SHA256);
     for part in parts {
         context.update(part);
     }
-    Digest(context.finish().as_ref().first_chunk().copied().unwrap_or_default())
+    ShortDigest(context.finish().as_ref().first_chunk().copied().unwrap_or_default())
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::ingress::Verb;
+    use crate::ingress::CallKind;
 
     #[test]
     fn a_key_is_short_printable_and_sent_once_with_or_without_quotes() {
@@ -58,20 +58,21 @@ mod tests {
         assert_eq!(of(&[]), Ok(None));
         assert_eq!(of(&["abc"]).unwrap().unwrap().to_string(), "ba7816bf8f01cfea414140de5dae2223");
         assert_eq!(of(&["\"abc\""]), of(&["abc"]));
-        assert!(of(&[&"k".repeat(LONGEST)]).is_ok());
-        for bad in [&[""][..], &["\"\""], &["a\tb"], &["é"], &["a", "a"], &[&"k".repeat(LONGEST + 1)]] {
-            assert_eq!(of(bad), Err(BadHeader(HEADER)), "{bad:?}");
+        assert!(of(&[&"k".repeat(MAX_KEY_BYTES)]).is_ok());
+        for bad in [&[""][..], &["\"\""], &["a\tb"], &["é"], &["a", "a"], &[&"k".repeat(MAX_KEY_BYTES + 1)]]
+        {
+            assert_eq!(of(bad), Err(InvalidHeaderError(HEADER)), "{bad:?}");
         }
     }
 
     #[test]
     fn another_path_or_body_is_another_request() {
         let of = |verb, model: &str, body| {
-            fingerprint(&Asks { verb, model: model.to_owned(), ..Asks::default() }, body)
+            fingerprint(&CallTarget { verb, model: model.to_owned(), ..CallTarget::default() }, body)
         };
-        let first = of(Verb::Answer, "m", b"{}");
-        assert_ne!(first, of(Verb::Stream, "m", b"{}"));
-        assert_ne!(first, of(Verb::Answer, "m", b"{ }"));
-        assert_ne!(first, of(Verb::Answer, "", b"m{}"));
+        let first = of(CallKind::Chat, "m", b"{}");
+        assert_ne!(first, of(CallKind::ChatStream, "m", b"{}"));
+        assert_ne!(first, of(CallKind::Chat, "m", b"{ }"));
+        assert_ne!(first, of(CallKind::Chat, "", b"m{}"));
     }
 }

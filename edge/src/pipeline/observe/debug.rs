@@ -3,20 +3,20 @@
 
 use base::Mono;
 use bytes::Bytes;
-use dialect::Api;
+use dialect::ClientApi;
 use http::HeaderValue;
 use serde::Serialize;
-use telemetry::record::Attempt;
-use wire::call::Tail;
+use telemetry::record::AttemptRecord;
+use wire::call::CallTail;
 
 use crate::identity::Caller;
 use crate::pipeline::arrival::Arrival;
 use crate::pipeline::observe;
 use crate::pipeline::services::Edge;
-use crate::pipeline::settle::{Account, Times};
+use crate::pipeline::settle::{CallState, CallTimes};
 
 #[derive(Serialize)]
-struct Told<'a> {
+struct DebugInfo<'a> {
     node: &'a str,
     region: &'a str,
     model: Option<&'a str>,
@@ -25,51 +25,56 @@ struct Told<'a> {
     identified_us: Option<u64>,
     admitted_us: Option<u64>,
     head_us: Option<u64>,
-    hops: Vec<Attempt>,
+    hops: Vec<AttemptRecord>,
 }
 
 /// The header's value, when it is asked for and the account is open.
-pub(crate) fn header(edge: &Edge, account: &Account, tail: Option<&Tail>) -> Option<HeaderValue> {
-    HeaderValue::try_from(of_call(edge, account, tail)?).ok()
+pub(crate) fn header(edge: &Edge, state: &CallState, tail: Option<&CallTail>) -> Option<HeaderValue> {
+    HeaderValue::try_from(call_json(edge, state, tail)?).ok()
 }
 
 /// The comment's text, when it is asked for and the account is open. JSON has no line breaks of its own.
 /// The streams of Gemini's API have no comments.
-pub(crate) fn comment(edge: &Edge, account: &Account, tail: Option<&Tail>) -> Option<Bytes> {
-    account.view().filter(|open| open.arrival.asks.form.api != Api::Gemini)?;
-    let told = of_call(edge, account, tail)?;
-    Some([b": portolan ", told.as_slice(), b"\n\n"].concat().into())
+pub(crate) fn comment(edge: &Edge, state: &CallState, tail: Option<&CallTail>) -> Option<Bytes> {
+    state.view().filter(|open| open.arrival.target.form.api != ClientApi::Gemini)?;
+    let info = call_json(edge, state, tail)?;
+    Some([b": portolan ", info.as_slice(), b"\n\n"].concat().into())
 }
 
 /// The header's value for a call that was not admitted, when it is asked for.
-pub(crate) fn refused(edge: &Edge, arrival: &Arrival, caller: &Caller, times: &Times) -> Option<HeaderValue> {
-    is_asked(edge, arrival, caller).then_some(())?;
-    HeaderValue::try_from(serde_json::to_vec(&Told::new(edge, arrival, times)).ok()?).ok()
+pub(crate) fn rejection_header(
+    edge: &Edge,
+    arrival: &Arrival,
+    caller: &Caller,
+    times: &CallTimes,
+) -> Option<HeaderValue> {
+    is_requested(edge, arrival, caller).then_some(())?;
+    HeaderValue::try_from(serde_json::to_vec(&DebugInfo::new(edge, arrival, times)).ok()?).ok()
 }
 
 /// Whether the call's key may debug and its caller asked for it.
-fn is_asked(edge: &Edge, arrival: &Arrival, caller: &Caller) -> bool {
+fn is_requested(edge: &Edge, arrival: &Arrival, caller: &Caller) -> bool {
     edge.debug && arrival.debug && caller.principal().debug
 }
 
-fn of_call(edge: &Edge, account: &Account, tail: Option<&Tail>) -> Option<Vec<u8>> {
-    let open = account.view().filter(|open| is_asked(edge, &open.arrival, &open.caller))?;
-    let untold = tail.and_then(|tail| open.untold(tail, edge.host.now()));
-    let hops = open.hops.iter().chain(tail.into_iter().flat_map(|tail| &tail.hops)).chain(&untold);
+fn call_json(edge: &Edge, state: &CallState, tail: Option<&CallTail>) -> Option<Vec<u8>> {
+    let open = state.view().filter(|open| is_requested(edge, &open.arrival, &open.caller))?;
+    let local_hop = tail.and_then(|tail| open.local_hop(tail, edge.host.now()));
+    let hops = open.hops.iter().chain(tail.into_iter().flat_map(|tail| &tail.hops)).chain(&local_hop);
     let attempt = open.attempt.as_ref().map(|(attempt, _)| attempt);
-    let told = Told {
+    let info = DebugInfo {
         model: attempt.map(|attempt| attempt.candidate.model.name.as_str()),
         served_by: attempt.map(|attempt| observe::served_by(&attempt.path)),
         attempts: open.attempts,
-        hops: open.told(hops).into_iter().map(Attempt::without_words).collect(),
-        ..Told::new(edge, &open.arrival, &open.times)
+        hops: open.hop_reports(hops).into_iter().map(AttemptRecord::without_message).collect(),
+        ..DebugInfo::new(edge, &open.arrival, &open.times)
     };
-    serde_json::to_vec(&told).ok()
+    serde_json::to_vec(&info).ok()
 }
 
-impl<'a> Told<'a> {
+impl<'a> DebugInfo<'a> {
     /// What is known of a call before its first attempt.
-    fn new(edge: &'a Edge, arrival: &Arrival, times: &Times) -> Self {
+    fn new(edge: &'a Edge, arrival: &Arrival, times: &CallTimes) -> Self {
         let since = |at: Option<Mono>| {
             at.map(|at| u64::try_from(at.since(arrival.started).as_micros()).unwrap_or(u64::MAX))
         };

@@ -5,50 +5,50 @@ use std::sync::Arc;
 
 use arc_swap::ArcSwap;
 use base::{Amount, BudgetId, Code, ModelName, Mono, SharedMap, TenantName, Tokens};
-use edge_core::bound::Bound;
-use edge_core::deviation::Deviation;
-use edge_core::plan::Path;
-use egress::Failed;
+use edge_core::bound::CostBound;
+use edge_core::deviation::DeviationTracker;
+use edge_core::plan::UpstreamPath;
+use egress::CallError;
 use runtime::Lock;
-use telemetry::metrics::{EdgeMetrics, ModelMetrics, Path as Route, TenantMetrics};
+use telemetry::metrics::{AttemptPath as Route, EdgeMetrics, ModelMetrics, TenantMetrics};
 use wire::catalog::{Budget, Catalog, Operation};
 use wire::ledger::{Outcome, Receipt};
 
-use crate::budget::Refusal;
+use crate::budget::BudgetError;
 use crate::identity::Caller;
-use crate::pipeline::admission::{Denied, Permit};
-use crate::pipeline::observe::Known;
+use crate::pipeline::admission::{AdmissionError, AdmissionPermit};
+use crate::pipeline::observe::RequestDetails;
 use crate::pipeline::services::Edge;
-use crate::pipeline::settle::Closed;
+use crate::pipeline::settle::SettledCall;
 
 /// An edge's counters.
 #[derive(Debug)]
-pub(crate) struct Counters {
+pub(crate) struct CallMetrics {
     edge: EdgeMetrics,
     /// Only configured names become labels; callers can make up others.
     catalog: ArcSwap<Catalog>,
     /// By model and operation; without a model for calls that came to none.
-    models: Handles<(Option<ModelName>, Operation), ModelMetrics>,
-    tenants: Handles<TenantName, TenantMetrics>,
+    models: HandleCache<(Option<ModelName>, Operation), ModelMetrics>,
+    tenants: HandleCache<TenantName, TenantMetrics>,
     /// The budgets that have gauges.
     budgets: Lock<BTreeSet<BudgetId>>,
     /// How far what is thought of models' input is from what they bill; of models that are configured.
-    deviations: Lock<BTreeMap<ModelName, Deviation>>,
+    deviations: Lock<BTreeMap<ModelName, DeviationTracker>>,
 }
 
 /// Handles that are read without a lock and created at first use.
 #[derive(Debug)]
-struct Handles<K, V>(ArcSwap<SharedMap<K, Arc<V>>>);
+struct HandleCache<K, V>(ArcSwap<SharedMap<K, Arc<V>>>);
 
-impl<K: Ord + Clone, V> Handles<K, V> {
+impl<K: Ord + Clone, V> HandleCache<K, V> {
     /// The handle for `key`. Racing calls of `create` give handles to the same series.
     fn get_or_create(&self, key: &K, create: impl FnOnce() -> Option<V>) -> Option<Arc<V>> {
         if let Some(handle) = self.0.load().get(key) {
             return Some(Arc::clone(handle));
         }
         let handle = Arc::new(create()?);
-        self.0.rcu(|known| {
-            let mut next = SharedMap::clone(known);
+        self.0.rcu(|details| {
+            let mut next = SharedMap::clone(details);
             next.insert(key.clone(), Arc::clone(&handle));
             next
         });
@@ -56,13 +56,13 @@ impl<K: Ord + Clone, V> Handles<K, V> {
     }
 }
 
-impl Counters {
+impl CallMetrics {
     pub(crate) fn new(edge: EdgeMetrics) -> Self {
         Self {
             edge,
             catalog: ArcSwap::default(),
-            models: Handles(ArcSwap::default()),
-            tenants: Handles(ArcSwap::default()),
+            models: HandleCache(ArcSwap::default()),
+            tenants: HandleCache(ArcSwap::default()),
             budgets: Lock::default(),
             deviations: Lock::default(),
         }
@@ -93,51 +93,54 @@ impl Counters {
     }
 
     /// A call came to no attempt.
-    fn unattempted(&self, asked: Option<&ModelName>, operation: Operation, outcome: Outcome) {
+    fn record_unattempted(&self, asked: Option<&ModelName>, operation: Operation, outcome: Outcome) {
         let nowhere =
             || self.models.get_or_create(&(None, operation), || Some(self.edge.no_model(operation)));
         if let Some(model) = asked.and_then(|model| self.model(model, operation)).or_else(nowhere) {
-            model.refused(outcome);
+            model.record_refusal(outcome);
         }
     }
 
     /// Sets what is only looked at when somebody asks.
-    pub(crate) fn look(&self, edge: &Edge) {
-        let (calls, streams) = edge.gate.lock().in_progress();
+    pub(crate) fn update_gauges(&self, edge: &Edge) {
+        let (calls, streams) = edge.limiter.lock().in_progress();
         self.edge.in_flight.set(i64::from(calls));
         self.edge.streams.set(i64::from(streams));
         let snapshot = edge.snapshots.load();
         self.edge.epoch.set(signed(snapshot.epoch().0));
         self.edge.config_age.set(signed(edge.snapshots.age(edge.host.now()).as_secs()));
         for (node, rtt) in edge.dispatcher.rtts() {
-            self.edge.link(&node, rtt);
+            self.edge.set_link_rtt(&node, rtt);
         }
-        self.edge.instances_out.set(signed(edge.dispatcher.instances_out()));
-        let (budgets, receipts) = edge.purse.standing();
+        self.edge.instances_ejected.set(signed(edge.dispatcher.ejected_instances()));
+        let (budgets, receipts) = edge.budgets.balances();
         self.edge.spool_pending.set(signed(receipts as u64));
-        let (recalls, mut shown) = (edge.purse.take_recalls(), self.budgets.lock());
+        let (recalls, mut shown) = (edge.budgets.take_recalls(), self.budgets.lock());
         shown.extend(
             budgets.iter().filter(|(_id, amounts)| *amounts != [Amount::ZERO; 3]).map(|(id, _amounts)| *id),
         );
-        let standing: BTreeMap<_, _> =
+        let balances: BTreeMap<_, _> =
             budgets.into_iter().filter(|(id, _amounts)| shown.contains(id)).collect();
         let is_wanted = |budget: &&Budget| shown.contains(&budget.id) || recalls.contains_key(&budget.id);
         for budget in snapshot.budgets().values().filter(is_wanted) {
-            let [granted, spent, held] = standing.get(&budget.id).copied().unwrap_or_default();
+            let [granted, spent, held] = balances.get(&budget.id).copied().unwrap_or_default();
             self.edge.budget(&budget.name).set(granted, spent, held);
             if let Some(recalls) = recalls.get(&budget.id) {
                 let of = (budget.scope.level(), budget.unit);
-                self.edge.recalls.recalled(of, recalls.times, recalls.credit);
+                self.edge.recalls.record_recalls(of, recalls.times, recalls.credit);
             }
         }
     }
 
     /// A call was admitted or not, perhaps after waiting for credit.
-    pub(crate) fn admitted(&self, admitted: &Result<Permit, Denied>) {
+    pub(crate) fn admitted(&self, admitted: &Result<AdmissionPermit, AdmissionError>) {
         match admitted {
-            Ok(permit) if permit.waited() => self.edge.waited_for_credit(true),
-            Err(Denied::Budget(Refusal::Exceeded { waited: true, .. } | Refusal::Busy { .. }, _)) => {
-                self.edge.waited_for_credit(false);
+            Ok(permit) if permit.waited() => self.edge.record_credit_wait(true),
+            Err(AdmissionError::Budget(
+                BudgetError::Exceeded { waited: true, .. } | BudgetError::Busy { .. },
+                _,
+            )) => {
+                self.edge.record_credit_wait(false);
             }
             Ok(_) | Err(_) => {}
         }
@@ -147,24 +150,24 @@ impl Counters {
     }
 
     /// A limit or a budget refused a call.
-    pub(crate) fn denied(&self, denied: &Denied) {
-        let (level, what) = denied.level_and_want();
-        self.edge.refused(level, what);
+    pub(crate) fn denied(&self, denied: &AdmissionError) {
+        let (level, what) = denied.level_and_resource();
+        self.edge.record_refusal(level, what);
     }
 
     /// A call got an error of ours.
     pub(crate) fn rejected(&self, code: Code) {
-        self.edge.rejected(code);
+        self.edge.record_rejection(code);
     }
 
     /// An attempt was answered.
-    pub(crate) fn answered(&self, path: &Path) {
-        self.edge.attempted(route(path), Ok(()));
+    pub(crate) fn answered(&self, path: &UpstreamPath) {
+        self.edge.record_attempt(route(path), Ok(()));
     }
 
     /// An attempt failed.
-    pub(crate) fn failed(&self, path: &Path, failed: &Failed) {
-        self.edge.attempted(route(path), Err(failed.failure.code));
+    pub(crate) fn failed(&self, path: &UpstreamPath, failed: &CallError) {
+        self.edge.record_attempt(route(path), Err(failed.failure.code));
         if failed.tail.reached_upstream {
             self.edge.overhead(route(path));
         }
@@ -175,45 +178,52 @@ impl Counters {
         &self,
         operation: Operation,
         caller: Option<&Caller>,
-        known: &Known,
+        details: &RequestDetails,
         outcome: Outcome,
     ) {
-        self.unattempted(known.asked.as_ref(), operation, outcome);
+        self.record_unattempted(details.requested_model.as_ref(), operation, outcome);
         if let Some(tenant) = caller.and_then(|caller| self.tenant(&caller.principal().tenant)) {
-            tenant.refused(outcome);
+            tenant.record_refusal(outcome);
         }
     }
 
     /// A call's account was closed.
-    pub(crate) fn closed(&self, closed: &Closed<'_>) {
+    pub(crate) fn closed(&self, closed: &SettledCall<'_>) {
         let (open, receipt) = (closed.open, closed.receipt);
         if let Some(tenant) = self.tenant(&receipt.tenant) {
-            tenant.ended(receipt.outcome, receipt.usage, receipt.cost);
+            tenant.record_end(receipt.outcome, receipt.usage, receipt.cost);
         }
         let attempted = open.attempt.as_ref().map(|(attempt, _)| &attempt.candidate.model.name);
         let operation = open.arrival.operation;
         let Some(model) = attempted.and_then(|model| self.model(model, operation)) else {
-            self.unattempted(open.asked.as_ref(), operation, receipt.outcome);
+            self.record_unattempted(open.requested_model.as_ref(), operation, receipt.outcome);
             return;
         };
         let started = open.arrival.started;
         let first_byte = open.times.first_byte.map(|at| at.since(started));
-        model.ended(receipt.outcome, closed.ended.since(started), first_byte, open.times.longest_gap);
-        model.settled(receipt.usage, receipt.cost);
+        model.record_end(receipt.outcome, closed.ended.since(started), first_byte, open.times.longest_gap);
+        model.record_settlement(receipt.usage, receipt.cost);
         if let Some((attempt, bound)) = &open.attempt {
-            self.billed(&attempt.candidate.model.name, &model, bound, receipt, closed.ended);
+            self.compare_input_estimate(&attempt.candidate.model.name, &model, bound, receipt, closed.ended);
         }
     }
 
     /// Compares what a call was thought to say with what its upstream reported.
-    fn billed(&self, name: &ModelName, model: &ModelMetrics, bound: &Bound, receipt: &Receipt, now: Mono) {
+    fn compare_input_estimate(
+        &self,
+        name: &ModelName,
+        model: &ModelMetrics,
+        bound: &CostBound,
+        receipt: &Receipt,
+        now: Mono,
+    ) {
         let (likely, billed) = (bound.likely, receipt.usage.input);
-        if receipt.estimated || !bound.likely_is_whole || billed == Tokens(0) {
+        if receipt.estimated || !bound.likely_is_complete || billed == Tokens(0) {
             return;
         }
-        let standing = self.deviations.lock().entry(name.clone()).or_default().billed(likely, billed, now);
-        model.billed(likely, billed, standing.deviates);
-        if let Some(per_mille) = standing.per_mille.filter(|_| standing.tell) {
+        let status = self.deviations.lock().entry(name.clone()).or_default().billed(likely, billed, now);
+        model.record_input_estimate(likely, billed, status.deviates);
+        if let Some(per_mille) = status.per_mille.filter(|_| status.should_alert) {
             tracing::warn!(model = %name, per_mille, "a model bills other input tokens than its calls are thought to have");
         }
     }
@@ -223,12 +233,12 @@ fn signed(number: u64) -> i64 {
     i64::try_from(number).unwrap_or(i64::MAX)
 }
 
-const fn route(path: &Path) -> Route {
+const fn route(path: &UpstreamPath) -> Route {
     match path {
-        Path::Local => Route::Local,
-        Path::Peer(_) => Route::Peer,
-        Path::Central(_) => Route::Relay,
-        Path::Direct => Route::Direct,
+        UpstreamPath::Local => Route::Local,
+        UpstreamPath::Peer(_) => Route::Peer,
+        UpstreamPath::Central(_) => Route::Relay,
+        UpstreamPath::Direct => Route::Direct,
     }
 }
 
@@ -239,12 +249,12 @@ mod tests {
 
     #[test]
     fn a_series_appears_with_its_first_use_and_made_up_names_become_no_label() {
-        let counters = Counters::new(EdgeMetrics::new());
-        let page = || counters.edge().exposition().render(None).unwrap().text;
+        let counters = CallMetrics::new(EdgeMetrics::new());
+        let page = || counters.edge().exporter().render(None).unwrap().text;
         counters.configure(&fixtures::catalog());
         assert!(!page().contains("model=") && !page().contains("tenant="), "{}", page());
         for asked in ["tiny", "tiny", "made-up"] {
-            counters.unattempted(asked.parse().ok().as_ref(), Operation::Chat, Outcome::Failed);
+            counters.record_unattempted(asked.parse().ok().as_ref(), Operation::Chat, Outcome::Failed);
         }
         let page = page();
         assert!(page.contains(r#"calls_total{model="tiny",operation="chat",outcome="failed"} 2"#), "{page}");

@@ -1,40 +1,40 @@
 //! The calls that this edge refused last, kept in memory for operators who ask why. Only known callers' calls are kept, so
 //! that nobody unknown pushes them out.
 //!
-//! [`refused`] and [`ended`] also emit the record, spans and metrics of a call that was not admitted.
+//! [`refused`] and [`observe_rejection`] also emit the record, spans and metrics of a call that was not admitted.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
 
 use base::{Code, RequestId, Role};
-use mesh::{Connection, MeshError, Receiver, Sender};
+use mesh::{FrameReceiver, FrameSender, MeshConnection, MeshError};
 use runtime::Lock;
-use wire::frame::Kind;
-use wire::refusal::Refusal;
+use wire::frame::FrameKind;
+use wire::refusal::RefusalRecord;
 
 use crate::identity::Caller;
 use crate::pipeline::arrival::Arrival;
-use crate::pipeline::observe::{self, Known, debug, spans};
+use crate::pipeline::observe::{self, RequestDetails, debug, spans};
 use crate::pipeline::services::Edge;
-use crate::pipeline::settle::Times;
+use crate::pipeline::settle::CallTimes;
 use crate::rejection::Rejection;
 
 /// Refusals kept; the oldest goes first. One takes less than a kilobyte, and a few bytes for each budget of the call.
-const KEPT: usize = 4_096;
+const MAX_REFUSALS: usize = 4_096;
 
 /// The last refusals. Cheap to clone.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Refusals {
-    kept: Arc<Lock<VecDeque<Refusal>>>,
+pub(crate) struct RefusalLog {
+    entries: Arc<Lock<VecDeque<RefusalRecord>>>,
 }
 
-impl Refusals {
+impl RefusalLog {
     /// Keeps the refusal of a known caller's call.
-    pub(crate) fn keep(
+    pub(crate) fn record(
         &self,
         arrival: &Arrival,
         caller: &Caller,
-        known: &Known,
+        details: &RequestDetails,
         rejection: &Rejection,
         attached: bool,
     ) {
@@ -42,80 +42,80 @@ impl Refusals {
             return;
         }
         let principal = caller.principal();
-        let refusal = Refusal {
+        let refusal = RefusalRecord {
             request: arrival.request,
             at: arrival.at,
             tenant: principal.tenant.clone(),
             app: principal.app.clone(),
             key: principal.key.clone(),
-            asked: known.asked.clone(),
+            requested_model: details.requested_model.clone(),
             code: rejection.code(),
-            told: rejection.message().to_owned(),
-            limit: known.limit.clone(),
-            budget: known.budget.clone(),
+            message: rejection.message().to_owned(),
+            limit: details.limit.clone(),
+            budget: details.budget.clone(),
             attached,
-            budgets: known.stood.clone(),
+            budgets: details.budget_statuses.clone(),
         };
         self.push(refusal);
     }
 
-    fn push(&self, refusal: Refusal) {
-        let mut kept = self.kept.lock();
-        if kept.len() >= KEPT {
-            kept.pop_front();
+    fn push(&self, refusal: RefusalRecord) {
+        let mut entries = self.entries.lock();
+        if entries.len() >= MAX_REFUSALS {
+            entries.pop_front();
         }
-        kept.push_back(refusal);
+        entries.push_back(refusal);
     }
 
-    fn find(&self, request: RequestId) -> Option<Refusal> {
-        self.kept.lock().iter().rev().find(|refusal| refusal.request == request).cloned()
+    fn find(&self, request: RequestId) -> Option<RefusalRecord> {
+        self.entries.lock().iter().rev().find(|refusal| refusal.request == request).cloned()
     }
 
     /// Answers a central node that asks for one refusal.
-    pub(crate) async fn answer(
+    pub(crate) async fn serve_lookup(
         &self,
-        connection: &Connection,
-        mut sender: Sender,
-        mut receiver: Receiver,
+        connection: &MeshConnection,
+        mut sender: FrameSender,
+        mut receiver: FrameReceiver,
     ) -> Result<(), MeshError> {
         if connection.peer().role != Role::Central {
             tracing::warn!(peer = %connection.peer(), "a node that is not central asked for a refusal");
             return Ok(());
         }
-        let request: RequestId = receiver.expect(Kind::RPC_REQUEST).await?;
-        sender.send(Kind::RPC_REPLY, &self.find(request)).await?;
+        let request: RequestId = receiver.expect(FrameKind::RPC_REQUEST).await?;
+        sender.send(FrameKind::RPC_REPLY, &self.find(request)).await?;
         sender.finish()
     }
 }
 
 /// A call that was not admitted is recorded, counted and traced, and told of when it may be.
-pub(crate) fn refused(
+pub(crate) fn record_rejection(
     edge: &Edge,
     arrival: &Arrival,
     caller: Option<&Caller>,
-    known: &Known,
+    details: &RequestDetails,
     rejection: Rejection,
 ) -> Rejection {
-    ended(edge, arrival, caller, known, (rejection.code(), rejection.status()));
+    observe_rejection(edge, arrival, caller, details, (rejection.code(), rejection.status()));
     if let Some(caller) = caller {
-        edge.refusals.keep(arrival, caller, known, &rejection, edge.purse.is_attached());
+        edge.refusals.record(arrival, caller, details, &rejection, edge.budgets.is_attached());
     }
-    let times = Times { identified: known.identified, ..Times::default() };
-    let told = caller.and_then(|caller| debug::refused(edge, arrival, caller, &times));
-    rejection.debugged(told)
+    let times = CallTimes { identified: details.identified, ..CallTimes::default() };
+    let debug_header = caller.and_then(|caller| debug::rejection_header(edge, arrival, caller, &times));
+    rejection.with_debug_header(debug_header)
 }
 
 /// What operators see of a call that was not admitted.
-pub(crate) fn ended(
+pub(crate) fn observe_rejection(
     edge: &Edge,
     arrival: &Arrival,
     caller: Option<&Caller>,
-    known: &Known,
+    details: &RequestDetails,
     end: (Code, u16),
 ) {
-    observe::refused(edge, arrival, caller, known, end);
-    spans::refused(edge, arrival, known, end);
-    edge.metrics.refused(arrival.operation, caller, known, observe::outcome(end.0));
+    observe::record_rejected(edge, arrival, caller, details, end);
+    spans::refused(edge, arrival, details, end);
+    edge.metrics.refused(arrival.operation, caller, details, observe::outcome(end.0));
 }
 
 #[cfg(test)]
@@ -124,16 +124,16 @@ mod tests {
 
     use super::*;
 
-    fn refusal(request: RequestId) -> Refusal {
-        Refusal {
+    fn refusal(request: RequestId) -> RefusalRecord {
+        RefusalRecord {
             request,
             at: WallMs::default(),
             tenant: "acme".parse().unwrap(),
             app: "chat".parse().unwrap(),
             key: "k1".parse().unwrap(),
-            asked: None,
+            requested_model: None,
             code: Code::RateLimited,
-            told: String::new(),
+            message: String::new(),
             limit: None,
             budget: None,
             attached: true,
@@ -143,12 +143,12 @@ mod tests {
 
     #[test]
     fn the_last_refusals_are_remembered_and_no_more() {
-        let refusals = Refusals::default();
+        let refusals = RefusalLog::default();
         let request = |at: usize| RequestId(at.try_into().unwrap());
-        (0..=KEPT).for_each(|at| refusals.push(refusal(request(at))));
+        (0..=MAX_REFUSALS).for_each(|at| refusals.push(refusal(request(at))));
         assert_eq!(refusals.find(request(0)), None);
         assert_eq!(refusals.find(request(1)), Some(refusal(request(1))));
-        assert_eq!(refusals.find(request(KEPT)), Some(refusal(request(KEPT))));
-        assert_eq!(refusals.kept.lock().len(), KEPT);
+        assert_eq!(refusals.find(request(MAX_REFUSALS)), Some(refusal(request(MAX_REFUSALS))));
+        assert_eq!(refusals.entries.lock().len(), MAX_REFUSALS);
     }
 }

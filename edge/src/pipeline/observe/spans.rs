@@ -2,21 +2,21 @@
 //! anyway. What an attempt does beyond, here or at another node, is told by `egress` there, below the attempt's span.
 
 use base::{Code, ModelName, Mono};
-use edge_core::plan::Path;
-use telemetry::trace::{Side, Span};
+use edge_core::plan::UpstreamPath;
+use telemetry::trace::{FinishedSpan, SpanRole};
 
 use crate::pipeline::arrival::Arrival;
-use crate::pipeline::observe::Known;
+use crate::pipeline::observe::RequestDetails;
 use crate::pipeline::services::Edge;
-use crate::pipeline::settle::{Closed, Open};
+use crate::pipeline::settle::{OpenCall, SettledCall};
 
 /// A call is over.
-pub(crate) fn call(edge: &Edge, closed: &Closed<'_>) {
+pub(crate) fn call(edge: &Edge, closed: &SettledCall<'_>) {
     let (open, receipt) = (closed.open, closed.receipt);
-    if !edge.tracer.traces(open.arrival.trace) {
+    if !edge.tracer.is_exported(open.arrival.trace) {
         return;
     }
-    let mut span = served(&open.arrival, open.asked.as_ref(), open.status, receipt.code);
+    let mut span = server_span(&open.arrival, open.requested_model.as_ref(), open.status, receipt.code);
     span.ended = closed.ended;
     span.attributes.extend([
         ("gen_ai.usage.input_tokens", signed(receipt.usage.input.0).into()),
@@ -27,27 +27,32 @@ pub(crate) fn call(edge: &Edge, closed: &Closed<'_>) {
 }
 
 /// A call is over that was not admitted.
-pub(crate) fn refused(edge: &Edge, arrival: &Arrival, known: &Known, (code, status): (Code, u16)) {
-    if edge.tracer.traces(arrival.trace) {
-        let span = served(arrival, known.asked.as_ref(), status, Some(code));
-        edge.tracer.finish(Span { ended: edge.host.now(), ..span });
+pub(crate) fn refused(edge: &Edge, arrival: &Arrival, details: &RequestDetails, (code, status): (Code, u16)) {
+    if edge.tracer.is_exported(arrival.trace) {
+        let span = server_span(arrival, details.requested_model.as_ref(), status, Some(code));
+        edge.tracer.finish(FinishedSpan { ended: edge.host.now(), ..span });
     }
 }
 
 /// What the spans of all calls have in common; it ends when the caller says.
-fn served(arrival: &Arrival, asked: Option<&ModelName>, status: u16, code: Option<Code>) -> Span {
+fn server_span(
+    arrival: &Arrival,
+    requested_model: Option<&ModelName>,
+    status: u16,
+    code: Option<Code>,
+) -> FinishedSpan {
     let mut attributes = vec![
         ("gen_ai.operation.name", arrival.operation.as_str().into()),
         ("http.response.status_code", i64::from(status).into()),
         ("portolan.request_id", arrival.request.to_string().into()),
     ];
-    attributes.extend(asked.map(|name| ("gen_ai.request.model", name.to_string().into())));
-    Span {
+    attributes.extend(requested_model.map(|name| ("gen_ai.request.model", name.to_string().into())));
+    FinishedSpan {
         context: arrival.trace,
         parent: arrival.parent,
         name: arrival.operation.as_str(),
-        side: Side::Server,
-        begun: arrival.started,
+        role: SpanRole::Server,
+        started: arrival.started,
         ended: arrival.started,
         attributes,
         error: code.map(Code::as_str),
@@ -55,27 +60,27 @@ fn served(arrival: &Arrival, asked: Option<&ModelName>, status: u16, code: Optio
 }
 
 /// The last attempt of a call is over.
-pub(crate) fn attempt(edge: &Edge, open: &Open, begun: Mono, code: Option<Code>, ended: Mono) {
+pub(crate) fn attempt(edge: &Edge, open: &OpenCall, started: Mono, code: Option<Code>, ended: Mono) {
     let call = open.arrival.trace;
-    let traced = open.attempt.as_ref().filter(|_| edge.tracer.traces(call));
+    let traced = open.attempt.as_ref().filter(|_| edge.tracer.is_exported(call));
     let Some((attempt, _)) = traced else { return };
-    let (path, side) = match attempt.path {
-        Path::Local => ("local", Side::Inner),
-        Path::Peer(_) => ("peer", Side::Client),
-        Path::Central(_) => ("relay", Side::Client),
-        Path::Direct => ("direct", Side::Inner),
+    let (path, role) = match attempt.path {
+        UpstreamPath::Local => ("local", SpanRole::Internal),
+        UpstreamPath::Peer(_) => ("peer", SpanRole::Client),
+        UpstreamPath::Central(_) => ("relay", SpanRole::Client),
+        UpstreamPath::Direct => ("direct", SpanRole::Internal),
     };
-    edge.tracer.finish(Span {
+    edge.tracer.finish(FinishedSpan {
         context: open.span_of(open.attempts),
         parent: Some(call.span),
         name: "attempt",
-        side,
-        begun,
+        role,
+        started,
         ended,
         attributes: vec![
             ("gen_ai.request.model", attempt.candidate.model.name.to_string().into()),
             ("portolan.attempt", i64::from(open.attempts).into()),
-            ("portolan.node", open.asked_node(&attempt.path).to_string().into()),
+            ("portolan.node", open.target_node(&attempt.path).to_string().into()),
             ("portolan.path", path.into()),
         ],
         error: code.map(Code::as_str),

@@ -5,28 +5,28 @@ use std::mem;
 
 use base::Usage;
 use bytes::Bytes;
-use dialect::{Api, Target, estimated};
+use dialect::{ClientApi, UpstreamApi, estimated};
 
-use crate::pipeline::settle::Account;
+use crate::pipeline::settle::CallState;
 
 /// Bytes of delayed events above which they are sent anyway, as when one choice of several finished early.
 const MAX_DELAYED: usize = 64 * 1024;
 
 /// The closing events of one stream.
 #[derive(Debug, Default)]
-pub(super) struct Closing {
+pub(super) struct ClosingEvents {
     /// The model's and the client's API, while the client expects usage and the model has reported none.
-    awaited: Option<(Target, Api)>,
+    awaited: Option<(UpstreamApi, ClientApi)>,
     /// The events sent last.
     earlier: Bytes,
     delayed: Vec<u8>,
 }
 
-impl Closing {
-    pub(super) fn of(account: &Account) -> Self {
+impl ClosingEvents {
+    pub(super) fn of(account: &CallState) -> Self {
         let awaited = account.view().and_then(|open| {
             let (attempt, _bound) = open.attempt.as_ref().filter(|_| open.expects_usage)?;
-            Some((egress::target_of(attempt.candidate.model.dialect), open.arrival.asks.form.api))
+            Some((egress::target_of(attempt.candidate.model.dialect), open.arrival.target.form.api))
         });
         Self { awaited, ..Self::default() }
     }
@@ -41,7 +41,7 @@ impl Closing {
         if self.delayed.len() > MAX_DELAYED {
             return self.flush(translated);
         }
-        if self.delayed.is_empty() && !estimated::closes(api, &translated) {
+        if self.delayed.is_empty() && !estimated::has_closing_event(api, &translated) {
             self.earlier = translated.clone();
             return translated;
         }

@@ -1,15 +1,15 @@
 //! The hold of a route at a lower output cap.
 
 use base::{Amount, Tokens};
-use edge_core::bound::{Bound, Size};
+use edge_core::bound::{CallSize, CostBound};
 
-use super::Route;
-use crate::pipeline::convert::Call;
-use crate::snapshot::budgets::Payer;
+use super::CallRoute;
+use crate::pipeline::convert::ParsedCall;
+use crate::snapshot::budgets::PayingBudget;
 
-impl Route {
+impl CallRoute {
     /// The most output tokens that any of its models may write; zero if the call takes no output cap.
-    pub(crate) fn most_output(&self, call: &Call) -> Tokens {
+    pub(crate) fn max_output(&self, call: &ParsedCall) -> Tokens {
         let outputs = self.bounds.iter().filter_map(|(_model, bound)| bound.output);
         outputs.max().filter(|_most| call.operation().is_capped()).unwrap_or_default()
     }
@@ -20,8 +20,8 @@ impl Route {
     }
 
     /// The largest output cap at which `payer` holds no more than `most`; zero if there is none.
-    pub(crate) fn largest_cap(&self, call: &Call, payer: &Payer, most: Amount) -> Tokens {
-        let (mut fits, mut too_large) = (0, self.most_output(call).0.saturating_add(1));
+    pub(crate) fn largest_cap(&self, call: &ParsedCall, payer: &PayingBudget, most: Amount) -> Tokens {
+        let (mut fits, mut too_large) = (0, self.max_output(call).0.saturating_add(1));
         while too_large - fits > 1 {
             let middle = fits + (too_large - fits) / 2;
             if self.hold_at(call, payer, Tokens(middle)).is_some_and(|hold| hold <= most) {
@@ -34,12 +34,12 @@ impl Route {
     }
 
     /// The amount that `payer` holds if the output cap is lowered to `cap`.
-    pub(crate) fn hold_at(&self, call: &Call, payer: &Payer, cap: Tokens) -> Option<Amount> {
+    pub(crate) fn hold_at(&self, call: &ParsedCall, payer: &PayingBudget, cap: Tokens) -> Option<Amount> {
         let paid = self.offer.candidates().filter(|model| self.may_use(model) && payer.pays_for(model.index));
         let holds = paid.filter_map(|candidate| {
             let size = call.size(&candidate.model);
-            let size = Size { cap: Some(size.cap.map_or(cap, |given| given.min(cap))), ..size };
-            Bound::of(&size, call.operation(), &candidate.model, true, self.at).amount(payer.budget.unit)
+            let size = CallSize { cap: Some(size.cap.map_or(cap, |given| given.min(cap))), ..size };
+            CostBound::of(&size, call.operation(), &candidate.model, true, self.at).amount(payer.budget.unit)
         });
         holds.max()
     }

@@ -8,35 +8,35 @@ use std::time::Duration;
 
 use base::{Name, RegionName, Role};
 use edge_core::plan::Detour;
-use mesh::Links;
-use runtime::{Bound, Host, Stop};
+use mesh::PeerLinks;
+use runtime::{AbortOnDrop, Host, StopToken};
 use wire::control::NodeAddr;
 
 use crate::pipeline::services::Edge;
-use crate::regions::reachability::View;
+use crate::regions::reachability::LinkView;
 
 /// The format level from which nodes forward streams.
-const LEVEL: u16 = 2;
+const MIN_LEVEL: u16 = 2;
 /// Time for the links of a starting edge to open before a missing one counts as cut.
-const STARTUP: Duration = Duration::from_secs(2);
+const STARTUP_DELAY: Duration = Duration::from_secs(2);
 /// Interval between checks of which links are closed.
-const CHECK: Duration = Duration::from_millis(250);
-/// Interval between pings of one detour; it doubles with each failure, up to [`LONGEST_INTERVAL`].
-const INTERVAL: Duration = Duration::from_millis(250);
-const LONGEST_INTERVAL: Duration = Duration::from_secs(2);
+const CHECK_INTERVAL: Duration = Duration::from_millis(250);
+/// Interval between pings of one detour; it doubles with each failure, up to [`MAX_PING_INTERVAL`].
+const PING_INTERVAL: Duration = Duration::from_millis(250);
+const MAX_PING_INTERVAL: Duration = Duration::from_secs(2);
 /// A ping crosses two wide-area links, and the middle node may have to dial first.
 const PING_TIMEOUT: Duration = Duration::from_millis(1_500);
 /// Most detours tried for one destination, nearest middle node first.
 const MAX_DETOURS: usize = 16;
 
 /// Keeps the detours in `view` up to date until `stop`.
-pub(crate) async fn maintain(edge: Arc<Edge>, view: View, stop: Stop) {
+pub(crate) async fn maintain(edge: Arc<Edge>, view: LinkView, stop: StopToken) {
     let (host, links) = (&edge.host, edge.dispatcher.mesh());
-    let mut silences = edge.dispatcher.regions().silences();
-    let mut pingers: BTreeMap<Detour, Bound<()>> = BTreeMap::new();
-    let _early_stop = host.timeout(STARTUP, stop.wanted()).await;
-    while !stop.is_wanted() {
-        if host.formats().in_force() >= LEVEL {
+    let mut silences = edge.dispatcher.regions().watch_silent_nodes();
+    let mut pingers: BTreeMap<Detour, AbortOnDrop<()>> = BTreeMap::new();
+    let _early_stop = host.timeout(STARTUP_DELAY, stop.requested()).await;
+    while !stop.is_requested() {
+        if host.formats().in_force() >= MIN_LEVEL {
             let silent = Arc::clone(&silences.borrow_and_update());
             let mut reachable = links.rtts();
             reachable.retain(|(node, _)| !silent.contains(node));
@@ -50,11 +50,11 @@ pub(crate) async fn maintain(edge: Arc<Edge>, view: View, stop: Stop) {
             for detour in wanted {
                 pingers.entry(detour).or_insert_with_key(|detour| {
                     host.spawn("detour", ping(host.clone(), links.clone(), view.clone(), detour.clone()))
-                        .bound()
+                        .abort_on_drop()
                 });
             }
         }
-        let _changed_or_due = host.timeout(CHECK, silences.changed()).await;
+        let _changed_or_due = host.timeout(CHECK_INTERVAL, silences.changed()).await;
     }
 }
 
@@ -81,8 +81,8 @@ fn candidates(
     detours
 }
 
-async fn ping(host: Host, links: Links, view: View, detour: Detour) {
-    let mut interval = INTERVAL;
+async fn ping(host: Host, links: PeerLinks, view: LinkView, detour: Detour) {
+    let mut interval = PING_INTERVAL;
     loop {
         let rtt = round_trip(&host, &links, &detour).await;
         view.detours.send_if_modified(|working| {
@@ -95,12 +95,12 @@ async fn ping(host: Host, links: Links, view: View, detour: Detour) {
             }
             before.is_some() != rtt.is_some()
         });
-        interval = if rtt.is_some() { INTERVAL } else { LONGEST_INTERVAL.min(interval * 2) };
+        interval = if rtt.is_some() { PING_INTERVAL } else { MAX_PING_INTERVAL.min(interval * 2) };
         host.sleep(interval).await;
     }
 }
 
-async fn round_trip(host: &Host, links: &Links, detour: &Detour) -> Option<Duration> {
+async fn round_trip(host: &Host, links: &PeerLinks, detour: &Detour) -> Option<Duration> {
     let (connection, sent) = (links.live(&detour.via)?.toward(detour.to.clone()), host.now());
     host.timeout(PING_TIMEOUT, connection.ping()).await.ok()?.ok()?;
     Some(host.now().since(sent))

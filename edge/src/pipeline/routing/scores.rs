@@ -5,143 +5,151 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use base::{Elsewhere, ModelName, Mono, NanoUsd, TenantName, Tokens, Usage};
-use edge_core::bound::Bound;
-use edge_core::plan::Candidate;
-use edge_core::score::{self, Ending, Entrant, Seen, USUAL_OUTPUT};
-use egress::Failed;
+use edge_core::bound::CostBound;
+use edge_core::plan::ModelCandidate;
+use edge_core::score::{self, ModelStats, REFERENCE_OUTPUT, ScoreInput, WaitOutcome};
+use egress::CallError;
 use runtime::{Host, Lock};
-use upstream::{Affinity, Witnesses};
-use wire::catalog::{Emphasis, Scoring};
+use upstream::{AffinityTable, TenantFailureFilter};
+use wire::catalog::{GroupScoring, ScoreWeights};
 
-use crate::pipeline::dispatch::{Begun, Rest};
-use crate::rng::Dice;
+use crate::pipeline::dispatch::{RemainingBody, StartedResponse};
+use crate::rng::Rng;
 
 /// Conversations whose model is remembered.
-const SESSIONS: usize = 4_096;
+const MAX_SESSIONS: usize = 4_096;
 /// How long a call is taken to last where its time has a price, in milliseconds.
-const USUAL_MS: u32 = 1_000;
+const ASSUMED_DURATION_MS: u32 = 1_000;
 
 #[derive(Debug)]
-pub(crate) struct Scores {
+pub(crate) struct ModelScores {
     host: Host,
-    dice: Dice,
-    seen: Lock<BTreeMap<ModelName, (Seen, Witnesses)>>,
+    rng: Rng,
+    seen: Lock<BTreeMap<ModelName, (ModelStats, TenantFailureFilter)>>,
     /// Models by a hash of their names, which outlasts a configuration.
-    sessions: Lock<Affinity<u32>>,
+    sessions: Lock<AffinityTable<u32>>,
 }
 
 /// What of a call its models' scores depend on.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Asking {
+pub(crate) struct ScoreContext {
     pub(crate) stream: bool,
     pub(crate) session: Option<u64>,
 }
 
 /// An attempt that waits for its first byte, until this is dropped.
 #[derive(Debug)]
-pub(crate) struct Waiting<'a> {
-    scores: &'a Scores,
+pub(crate) struct ScoredAttempt<'a> {
+    scores: &'a ModelScores,
     model: ModelName,
     tenant: TenantName,
-    asking: Asking,
+    context: ScoreContext,
     began: Mono,
-    ending: Ending,
+    ending: WaitOutcome,
 }
 
-impl Scores {
+impl ModelScores {
     pub(crate) fn new(host: &Host) -> Self {
-        let sessions = Lock::new(Affinity::new(SESSIONS));
-        Self { host: host.clone(), dice: Dice::new(host), seen: Lock::default(), sessions }
+        let sessions = Lock::new(AffinityTable::new(MAX_SESSIONS));
+        Self { host: host.clone(), rng: Rng::new(host), seen: Lock::default(), sessions }
     }
 
     /// The models of a group that a call may use, each with its bound there, in the order to try them.
     pub(crate) fn rank(
         &self,
-        models: &[(&Arc<Candidate>, &Bound)],
-        scoring: &Scoring,
-        own: Option<&Emphasis>,
-        asking: Asking,
-    ) -> Vec<Arc<Candidate>> {
+        models: &[(&Arc<ModelCandidate>, &CostBound)],
+        scoring: &GroupScoring,
+        own: Option<&ScoreWeights>,
+        context: ScoreContext,
+    ) -> Vec<Arc<ModelCandidate>> {
         let now = self.host.now();
-        let warm = asking.session.and_then(|key| self.sessions.lock().get(key, now));
-        let entrant = |(candidate, bound): &(&Arc<Candidate>, &Bound)| {
+        let warm = context.session.and_then(|key| self.sessions.lock().get(key, now));
+        let entrant = |(candidate, bound): &(&Arc<ModelCandidate>, &CostBound)| {
             let name = &candidate.model.name;
-            Entrant {
+            ScoreInput {
                 rating: scoring.ratings.get(name).copied().unwrap_or_default(),
-                seen: self.seen.lock().get(name).map(|(seen, _)| *seen).unwrap_or_default(),
-                cost: expected(candidate, bound),
+                stats: self.seen.lock().get(name).map(|(seen, _)| *seen).unwrap_or_default(),
+                cost: expected_cost(candidate, bound),
                 is_warm: warm.is_some_and(|(model, _)| model == hash(name)),
             }
         };
         let entrants: Vec<_> = models.iter().map(entrant).collect();
-        let (emphasis, drawn) = (own.unwrap_or(&scoring.emphasis), (self.dice.draw() >> 32) as u32);
-        let ranked = score::rank(&entrants, emphasis, asking.stream, now, drawn);
+        let (emphasis, random) = (own.unwrap_or(&scoring.score_weights), (self.rng.next_u64() >> 32) as u32);
+        let ranked = score::rank(&entrants, emphasis, context.stream, now, random);
         ranked.into_iter().filter_map(|position| Some(Arc::clone(models.get(position)?.0))).collect()
     }
 
     /// An attempt is sent; `None` where no score depends on it.
     pub(crate) fn begin(
         &self,
-        candidate: &Candidate,
+        candidate: &ModelCandidate,
         tenant: &TenantName,
-        asking: Asking,
-    ) -> Option<Waiting<'_>> {
+        context: ScoreContext,
+    ) -> Option<ScoredAttempt<'_>> {
         let model = candidate.is_scored.then(|| candidate.model.name.clone())?;
         let (began, mut seen) = (self.host.now(), self.seen.lock());
         if !seen.contains_key(&model) {
             // So models that are configured no more go.
-            seen.retain(|_, (seen, _)| !seen.is_forgotten(began));
+            seen.retain(|_, (seen, _)| !seen.is_expired(began));
         }
-        seen.entry(model.clone()).or_default().0.begin(asking.stream, began);
-        Some(Waiting { scores: self, model, tenant: tenant.clone(), asking, began, ending: Ending::Unjudged })
+        seen.entry(model.clone()).or_default().0.begin(context.stream, began);
+        Some(ScoredAttempt {
+            scores: self,
+            model,
+            tenant: tenant.clone(),
+            context,
+            began,
+            ending: WaitOutcome::Neutral,
+        })
     }
 
     /// An answer that had begun broke off.
-    pub(crate) fn broke(&self, candidate: &Candidate, tenant: &TenantName) {
+    pub(crate) fn record_truncation(&self, candidate: &ModelCandidate, tenant: &TenantName) {
         let now = self.host.now();
         if candidate.is_scored
             && let Some((seen, witnesses)) = self.seen.lock().get_mut(&candidate.model.name)
-            && witnesses.accuses(0, tenant, now)
+            && witnesses.record_failure(0, tenant, now)
         {
-            seen.broke(now);
+            seen.record_broken_response(now);
         }
     }
 }
 
-impl Waiting<'_> {
+impl ScoredAttempt<'_> {
     /// It has come to this.
-    pub(crate) fn end(mut self, begun: &Result<Begun, Box<Failed>>) {
-        self.ending = match begun {
-            Ok(Begun { rest: Rest::Ended(tail), .. }) => {
-                Ending::Answered(tail.usage.map(|usage| usage.output))
+    pub(crate) fn end(mut self, started: &Result<StartedResponse, Box<CallError>>) {
+        self.ending = match started {
+            Ok(StartedResponse { rest: RemainingBody::Ended(tail), .. }) => {
+                WaitOutcome::Responded(tail.usage.map(|usage| usage.output))
             }
-            Ok(_flowing) => Ending::Answered(None),
-            Err(failed) if failed.failure.code.elsewhere() == Elsewhere::Yes => Ending::Failed,
-            Err(_of_the_call) => Ending::Unjudged,
+            Ok(_streaming) => WaitOutcome::Responded(None),
+            Err(failed) if failed.failure.code.elsewhere() == Elsewhere::Yes => WaitOutcome::Failed,
+            Err(_of_the_call) => WaitOutcome::Neutral,
         };
     }
 }
 
-impl Drop for Waiting<'_> {
+impl Drop for ScoredAttempt<'_> {
     fn drop(&mut self) {
-        let Self { scores, model, tenant, asking, began, ending } = &*self;
-        let (now, is_answered) = (scores.host.now(), matches!(ending, Ending::Answered(_)));
+        let Self { scores, model, tenant, context, began, ending } = &*self;
+        let (now, is_answered) = (scores.host.now(), matches!(ending, WaitOutcome::Responded(_)));
         if let Some((seen, witnesses)) = scores.seen.lock().get_mut(model) {
             if is_answered {
-                witnesses.answered(tenant, now);
+                witnesses.served(tenant, now);
             }
-            let is_excused = *ending == Ending::Failed && !witnesses.accuses(0, tenant, now);
-            seen.end(asking.stream, if is_excused { Ending::Unjudged } else { *ending }, *began, now);
+            let is_excused = *ending == WaitOutcome::Failed && !witnesses.record_failure(0, tenant, now);
+            seen.end(context.stream, if is_excused { WaitOutcome::Neutral } else { *ending }, *began, now);
         }
-        if let Some(key) = asking.session.filter(|_| is_answered) {
+        if let Some(key) = context.session.filter(|_| is_answered) {
             scores.sessions.lock().insert(key, hash(model), Tokens(0), now);
         }
     }
 }
 
-fn expected(candidate: &Candidate, bound: &Bound) -> Option<NanoUsd> {
-    let output = bound.output.map_or(USUAL_OUTPUT, |most| most.min(USUAL_OUTPUT));
-    let usage = Usage { images: bound.images, busy_ms: USUAL_MS, ..Usage::of_text(bound.likely, output) };
+fn expected_cost(candidate: &ModelCandidate, bound: &CostBound) -> Option<NanoUsd> {
+    let output = bound.output.map_or(REFERENCE_OUTPUT, |most| most.min(REFERENCE_OUTPUT));
+    let usage =
+        Usage { images: bound.images, busy_ms: ASSUMED_DURATION_MS, ..Usage::of_text(bound.likely, output) };
     Some(bound.price(&candidate.model)?.cost(&usage))
 }
 

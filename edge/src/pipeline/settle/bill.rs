@@ -1,15 +1,15 @@
 //! The bill of a call: its reported usage or an estimate, at the price that its hold was computed with.
 
 use base::{Amount, BudgetId, Code, Mono, NanoUsd, PriceVersion, Unit, Usage, WallMs};
-use wire::call::Tail;
+use wire::call::CallTail;
 use wire::catalog::Operation;
 use wire::ledger::Outcome;
 
-use super::Open;
+use super::OpenCall;
 
 /// What a call comes to.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Bill {
+pub(super) struct CallBill {
     /// What it used, reported or estimated.
     pub(super) usage: Usage,
     /// Whether `usage` is an estimate.
@@ -22,9 +22,9 @@ pub(super) struct Bill {
     pub(super) actual: Vec<(BudgetId, Amount)>,
 }
 
-impl Bill {
+impl CallBill {
     /// The bill of a call that ended at `ended` as `tail` says.
-    pub(super) fn of(open: &Open, tail: &Tail, ended: Mono) -> Self {
+    pub(super) fn of(open: &OpenCall, tail: &CallTail, ended: Mono) -> Self {
         let operation = open.arrival.operation;
         let worked = match tail.outcome {
             Outcome::Complete | Outcome::Cut => true,
@@ -38,15 +38,15 @@ impl Bill {
         }
         let reported = open.final_usage(tail);
         let usage = reported.unwrap_or_else(|| open.estimated_usage(tail, ended));
-        Self::of_usage(open, open.with_pieces(usage, ended), reported.is_none(), true)
+        Self::of_usage(open, open.complete_usage(usage, ended), reported.is_none(), true)
     }
 
     /// The bill of an attempt that failed at `ended` and that its upstream may charge for: its reported usage, or else the
     /// worst case.
-    pub(super) fn of_overhead(open: &Open, tail: &Tail, ended: Mono) -> Option<Self> {
+    pub(super) fn of_overhead(open: &OpenCall, tail: &CallTail, ended: Mono) -> Option<Self> {
         let (attempt, _bound) = open.attempt.as_ref()?;
         let mut bill = match tail.usage {
-            Some(reported) => Self::of_usage(open, open.with_pieces(reported, ended), false, true),
+            Some(reported) => Self::of_usage(open, open.complete_usage(reported, ended), false, true),
             None => {
                 let stops = open.stream || tail.code == Some(Code::UpstreamUnreachable);
                 let (usage, cost) = open.worst_case(tail, stops, ended)?;
@@ -59,7 +59,7 @@ impl Bill {
         Some(bill)
     }
 
-    fn of_usage(open: &Open, usage: Usage, estimated: bool, worked: bool) -> Self {
+    fn of_usage(open: &OpenCall, usage: Usage, estimated: bool, worked: bool) -> Self {
         let price = open.price();
         let cost = price.filter(|_| worked).map_or(NanoUsd(0), |price| price.cost(&usage));
         let pays = |unit| if worked { amount(unit, &usage, cost) } else { Amount::ZERO };
@@ -79,7 +79,7 @@ pub(super) const fn amount(unit: Unit, usage: &Usage, cost: NanoUsd) -> Amount {
     }
 }
 
-impl Open {
+impl OpenCall {
     /// The version of the model's price that the last attempt is held and charged by.
     pub(super) fn price(&self) -> Option<&PriceVersion> {
         let (attempt, bound) = self.attempt.as_ref()?;
@@ -88,12 +88,12 @@ impl Open {
 
     /// What an upstream reported, and what it cannot know: the call's images, and how long the attempt took where that
     /// costs, which is no longer than the call may.
-    pub(super) fn with_pieces(&self, usage: Usage, ended: Mono) -> Usage {
+    pub(super) fn complete_usage(&self, usage: Usage, ended: Mono) -> Usage {
         let Some((attempt, bound)) = &self.attempt else { return usage };
-        let timed = self.trying.filter(|_| self.price().is_some_and(PriceVersion::counts_seconds));
-        let most = attempt.candidate.model.timeouts.total_ms;
+        let timed = self.current_attempt.filter(|_| self.price().is_some_and(PriceVersion::counts_seconds));
+        let limit = attempt.candidate.model.timeouts.total_ms;
         let busy_ms =
-            timed.map_or(0, |trying| trying.busy_ms(ended).min(most).saturating_sub(self.paid.busy_ms));
+            timed.map_or(0, |timer| timer.busy_ms(ended).min(limit).saturating_sub(self.paid.busy_ms));
         bound.extras.complete(Usage { images: bound.images, busy_ms, ..usage })
     }
 }

@@ -6,31 +6,31 @@
 use std::time::Duration;
 
 use base::{Mono, Tokens, Usage};
-use edge_core::bound::Bound;
+use edge_core::bound::CostBound;
 use edge_core::estimate::Calibration;
-use wire::call::Tail;
+use wire::call::CallTail;
 use wire::catalog::{Dialect, Operation};
 use wire::ledger::Outcome;
 
-use super::Open;
+use super::OpenCall;
 use super::output::OutputText;
 
-impl Open {
+impl OpenCall {
     /// The usage in `tail`, if it covers the whole request.
-    pub(super) fn final_usage(&self, tail: &Tail) -> Option<Usage> {
+    pub(super) fn final_usage(&self, tail: &CallTail) -> Option<Usage> {
         let reports_early = self.stream && self.dialect().is_some_and(|dialect| dialect != Dialect::Openai);
         tail.usage.filter(|usage| !self.lacks_input(usage) && (!reports_early || self.is_finished(tail)))
     }
 
     /// Whether the upstream finished its answer, whether or not the client stayed for it.
-    pub(super) fn is_finished(&self, tail: &Tail) -> bool {
+    pub(super) fn is_finished(&self, tail: &CallTail) -> bool {
         tail.outcome == Outcome::Complete || self.finished_after_leaving
     }
 
     /// The usage of an attempt that ended at `ended` without a final report.
-    pub(super) fn estimated_usage(&self, tail: &Tail, ended: Mono) -> Usage {
+    pub(super) fn estimated_usage(&self, tail: &CallTail, ended: Mono) -> Usage {
         let Some((attempt, bound)) = &self.attempt else { return tail.usage.unwrap_or_default() };
-        let calibration = self.edge.counting.calibration(&attempt.candidate.model.name);
+        let calibration = self.edge.token_counter.calibration(&attempt.candidate.model.name);
         let (elapsed, input) = match self.paid.last {
             Some((at, input)) => (ended.since(at), input),
             None => (self.upstream_time(tail, ended), estimated_input(bound, &calibration)),
@@ -43,7 +43,7 @@ impl Open {
             (None, None) => calibration.output_after(elapsed),
         };
         let capped = bound.output.map_or(output, |cap| cap.min(output));
-        let output = self.stopped.as_ref().map_or(capped, |stopped| stopped.written.max(capped));
+        let output = self.budget_stop.as_ref().map_or(capped, |stopped| stopped.written.max(capped));
         match tail.usage.filter(|partial| !self.lacks_input(partial)) {
             Some(partial) => Usage { output, reasoning: partial.reasoning.min(output), ..partial },
             None => Usage::of_text(input, output),
@@ -51,7 +51,7 @@ impl Open {
     }
 
     /// Calibrates the model's estimates by a complete answer with reported usage.
-    pub(super) fn calibrate(&self, tail: &Tail, ended: Mono) {
+    pub(super) fn calibrate(&self, tail: &CallTail, ended: Mono) {
         let Some((attempt, bound)) = &self.attempt else { return };
         let is_sample = self.is_finished(tail) && self.arrival.operation != Operation::Realtime;
         let Some(usage) = self.final_usage(tail).filter(|usage| is_sample && usage.input > Tokens(0)) else {
@@ -61,8 +61,8 @@ impl Open {
         let is_visible = usage.reasoning == Tokens(0) && tail.outcome == Outcome::Complete;
         let text = self.output.as_ref().filter(|_| is_visible).map(OutputText::estimate);
         let elapsed = self.upstream_time(tail, ended);
-        self.edge.counting.calibrate(&attempt.candidate.model.name, |calibration| {
-            if bound.likely_is_whole && bound.images == 0 {
+        self.edge.token_counter.calibrate(&attempt.candidate.model.name, |calibration| {
+            if bound.likely_is_complete && bound.images == 0 {
                 calibration.observe_input(bound.likely, usage.input);
             }
             if let Some(estimated) = text {
@@ -76,25 +76,25 @@ impl Open {
 
     /// An empty count of the answer's text.
     pub(super) fn new_output(&self) -> OutputText {
-        let counting = &self.edge.counting;
+        let counting = &self.edge.token_counter;
         let tokenizer =
             self.attempt.as_ref().and_then(|(attempt, _)| counting.tokenizer(&attempt.candidate.model));
         OutputText::new(tokenizer.filter(|tokenizer| counting.is_built(tokenizer)))
     }
 
     /// How long the upstream had the request: by the serving node's last hop, which excludes queueing, else by this node.
-    pub(super) fn upstream_time(&self, tail: &Tail, ended: Mono) -> Duration {
+    pub(super) fn upstream_time(&self, tail: &CallTail, ended: Mono) -> Duration {
         match tail.hops.last() {
             Some(hop) => Duration::from_micros(hop.total_us.saturating_sub(hop.connected_us).into()),
             None => {
-                let busy_ms = self.trying.map_or(0, |trying| trying.busy_ms(ended));
+                let busy_ms = self.current_attempt.map_or(0, |timer| timer.busy_ms(ended));
                 Duration::from_millis(busy_ms.into())
             }
         }
     }
 
     /// The last reported output plus the tokens of the text after that report.
-    fn output_since(&self, partial: &Usage, tail: &Tail, calibration: &Calibration) -> Tokens {
+    fn output_since(&self, partial: &Usage, tail: &CallTail, calibration: &Calibration) -> Tokens {
         let empty = OutputText::new(None);
         let text = self.output.as_ref().unwrap_or(&empty);
         // A mesh at level 1 does not carry the number. Anthropic's API reports only before and after all text.
@@ -116,8 +116,8 @@ impl Open {
 }
 
 /// Calibration applies to text only: speech is priced by exact characters, and media by configured sizes.
-pub(super) fn estimated_input(bound: &Bound, calibration: &Calibration) -> Tokens {
-    let is_text = bound.likely_is_whole && bound.images == 0;
+pub(super) fn estimated_input(bound: &CostBound, calibration: &Calibration) -> Tokens {
+    let is_text = bound.likely_is_complete && bound.images == 0;
     let input = if is_text { calibration.input(bound.likely) } else { bound.likely };
     bound.input.map_or(input, |most| most.min(input))
 }

@@ -1,30 +1,30 @@
 //! A session pays response by response: each gets a receipt of its own, and the budgets hold anew for the next.
 
 use base::{Mono, RequestId, Tokens, Usage};
-use wire::call::Tail;
+use wire::call::CallTail;
 use wire::ledger::{Outcome, Receipt};
 
-use super::{Account, Bill, Closed};
+use super::{CallBill, CallState, SettledCall};
 use crate::pipeline::admission::thresholds;
-use crate::pipeline::convert::Call;
+use crate::pipeline::convert::ParsedCall;
 use crate::pipeline::observe;
 
 /// What a session's earlier receipts cover.
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) struct Paid {
+pub(super) struct PaidInstalments {
     pub(super) tokens: Tokens,
     pub(super) busy_ms: u32,
     /// When the last response ended, and its input, which the next one reads again.
     pub(super) last: Option<(Mono, Tokens)>,
 }
 
-impl Account {
+impl CallState {
     /// Pays for one response, by an estimate where it reported no `usage`. Says whether the budgets hold for another.
-    pub(crate) async fn instalment(&mut self, call: &Call, usage: Option<Usage>) -> bool {
+    pub(crate) async fn settle_instalment(&mut self, call: &ParsedCall, usage: Option<Usage>) -> bool {
         let Some(open) = self.0.as_deref_mut() else { return false };
         let (edge, ended) = (&open.edge, open.edge.host.now());
-        let tail = Tail { usage, ..Tail::without_usage(Outcome::Complete, None, true, Vec::new()) };
-        let mut bill = Bill::of(open, &tail, ended);
+        let tail = CallTail { usage, ..CallTail::without_usage(Outcome::Complete, None, true, Vec::new()) };
+        let mut bill = CallBill::of(open, &tail, ended);
         // Budgets for overhead alone hold once for the whole session, so only those that pay for answers take the risk.
         for (budget, worst) in
             open.remaining_risk(&bill, &tail, ended).into_iter().flat_map(|risk| risk.actual)
@@ -35,19 +35,19 @@ impl Account {
                 .for_each(|(_, amount)| *amount = worst);
         }
         let receipt = Receipt {
-            request: RequestId::new(edge.host.wall(), edge.dice.draw_wide()),
+            request: RequestId::new(edge.host.wall(), edge.rng.next_u128()),
             ..open.receipt(&bill, Outcome::Complete, None)
         };
-        let closed = Closed { open, receipt: &receipt, ended };
-        edge.metrics.closed(&closed);
-        observe::keep(edge, &closed);
+        let settled = SettledCall { open, receipt: &receipt, ended };
+        edge.metrics.closed(&settled);
+        observe::record_settled(edge, &settled);
         open.paid.tokens =
             open.paid.tokens.saturating_add(bill.usage.input).saturating_add(bill.usage.output);
         open.paid.last = Some((ended, bill.usage.input));
         open.paid.busy_ms = open.paid.busy_ms.saturating_add(bill.usage.busy_ms);
         let payers: Vec<_> = open.payers().cloned().collect();
-        let asks: Vec<_> = open
-            .asks()
+        let amounts: Vec<_> = open
+            .hold_amounts()
             .iter()
             .copied()
             .filter(|(id, _most)| payers.iter().any(|payer| payer.id() == *id))
@@ -55,8 +55,8 @@ impl Account {
         open.end_intent();
         let Some(hold) = &mut open.permit.hold else { return false };
         hold.settle_part(receipt, &bill.actual);
-        thresholds::reached(call, &payers, open.caller.principal(), &edge.purse).refused.is_none()
-            && (asks.is_empty() || hold.renew(&asks).await)
+        thresholds::evaluate(call, &payers, open.caller.principal(), &edge.budgets).refused.is_none()
+            && (amounts.is_empty() || hold.renew(&amounts).await)
             && open.record_intent(true)
     }
 }

@@ -3,15 +3,15 @@
 use std::time::Duration;
 
 use base::{Mono, NanoUsd, Tokens, Usage};
-use edge_core::wallet::{Part, Wallet};
+use edge_core::wallet::{HoldPart, Wallet};
 use wire::catalog::Operation;
 use wire::ledger::{Outcome, Receipt, ReceiptKind};
 
 use super::estimate::estimated_input;
-use super::{Account, Bill, Open};
-use crate::budget::spool::intents::{HeldBudget, Intent, PROGRESS_EACH, millis};
+use super::{CallBill, CallState, OpenCall};
+use crate::budget::spool::intents::{AttemptIntent, HeldBudget, PROGRESS_INTERVAL, millis};
 
-impl Account {
+impl CallState {
     /// Records the attempt that is about to be dispatched; `queued` says that it may wait for a place at its upstream.
     /// Returns whether it may be dispatched.
     pub(crate) fn record_intent(&mut self, queued: bool) -> bool {
@@ -19,33 +19,33 @@ impl Account {
     }
 }
 
-impl Open {
+impl OpenCall {
     pub(super) fn record_intent(&mut self, queued: bool) -> bool {
         self.progress_due = Mono::ZERO;
-        let intents = self.edge.purse.intents();
-        !intents.is_kept() || self.intent(queued).is_none_or(|intent| intents.begin(intent))
+        let intents = self.edge.budgets.intents();
+        !intents.is_enabled() || self.intent(queued).is_none_or(|intent| intents.begin(intent))
     }
 
-    /// Records a stream's output so far, at its first text and then at most every [`PROGRESS_EACH`].
+    /// Records a stream's output so far, at its first text and then at most every [`PROGRESS_INTERVAL`].
     pub(super) fn record_progress(&mut self, now: Mono) {
         let Some(((attempt, _bound), text)) = self.attempt.as_ref().zip(self.output.as_ref()) else { return };
         if now >= self.progress_due && text.bytes() > 0 {
             // The estimate from characters: a tokenizer would cost too much each second.
             let output =
-                self.edge.counting.calibration(&attempt.candidate.model.name).output(text.estimate());
-            self.edge.purse.intents().progress(self.arrival.request, output, now);
-            self.progress_due = now + PROGRESS_EACH;
+                self.edge.token_counter.calibration(&attempt.candidate.model.name).output(text.estimate());
+            self.edge.budgets.intents().progress(self.arrival.request, output, now);
+            self.progress_due = now + PROGRESS_INTERVAL;
         }
     }
 
     /// No attempt is in flight any more.
     pub(super) fn end_intent(&self) {
-        self.edge.purse.intents().attempt_ended(self.arrival.request);
+        self.edge.budgets.intents().attempt_ended(self.arrival.request);
     }
 
-    fn intent(&self, queued: bool) -> Option<Intent> {
+    fn intent(&self, queued: bool) -> Option<AttemptIntent> {
         let ((attempt, bound), held) = (self.attempt.as_ref()?, self.permit.hold.as_ref()?.held()?);
-        let held_budget = |part: &Part| {
+        let held_budget = |part: &HoldPart| {
             let payer = self.permit.payers.iter().find(|payer| payer.id() == part.budget)?;
             Some(HeldBudget {
                 budget: part.budget,
@@ -57,15 +57,15 @@ impl Open {
             })
         };
         let (now, price) = (self.edge.host.now(), self.price());
-        let calibration = self.edge.counting.calibration(&attempt.candidate.model.name);
-        let bill = Bill {
-            usage: self.with_pieces(Usage::of_text(estimated_input(bound, &calibration), Tokens(0)), now),
+        let calibration = self.edge.token_counter.calibration(&attempt.candidate.model.name);
+        let bill = CallBill {
+            usage: self.complete_usage(Usage::of_text(estimated_input(bound, &calibration), Tokens(0)), now),
             estimated: true,
             price_from: price.map(|price| price.from),
             cost: NanoUsd(0),
             actual: Vec::new(),
         };
-        Some(Intent {
+        Some(AttemptIntent {
             incarnation: held.incarnation(),
             receipt: Receipt { kind: ReceiptKind::Crash, ..self.receipt(&bill, Outcome::Lost, None) },
             begun_ms: millis(now),

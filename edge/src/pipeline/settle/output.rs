@@ -2,7 +2,7 @@
 
 use base::Tokens;
 use edge_core::estimate::Calibration;
-use tokens::{Estimate, Tokenizer};
+use tokens::{TokenEstimator, Tokenizer};
 
 /// Bytes at the start of the text that a built-in tokenizer counts, in about 0.1 ms.
 const SAMPLE: usize = 4 * 1024;
@@ -12,7 +12,7 @@ const SAMPLE_BY_FILE: usize = 1024;
 /// The text of one answer. Only its start is retained, and that is tokenized only on demand.
 #[derive(Debug)]
 pub(super) struct OutputText {
-    estimate: Estimate,
+    estimate: TokenEstimator,
     bytes: u64,
     tokenizer: Option<Tokenizer>,
     sample: String,
@@ -21,7 +21,7 @@ pub(super) struct OutputText {
 impl OutputText {
     /// An empty text. The `tokenizer`'s vocabulary must be built.
     pub(super) fn new(tokenizer: Option<Tokenizer>) -> Self {
-        Self { estimate: Estimate::default(), bytes: 0, tokenizer, sample: String::new() }
+        Self { estimate: TokenEstimator::default(), bytes: 0, tokenizer, sample: String::new() }
     }
 
     pub(super) fn add(&mut self, text: &str) {
@@ -53,7 +53,10 @@ impl OutputText {
     pub(super) fn tokens(&self, calibration: &Calibration) -> Tokens {
         let counted = self.tokenizer.as_ref().and_then(|tokenizer| {
             let count = tokenizer.count(&self.sample)?;
-            count.0.saturating_mul(self.estimate().0).checked_div(Estimate::of(&self.sample).0)
+            count
+                .0
+                .saturating_mul(self.estimate().0)
+                .checked_div(TokenEstimator::estimate_text(&self.sample).0)
         });
         Tokens(counted.unwrap_or_else(|| calibration.output(self.estimate()).0).min(self.bytes))
     }

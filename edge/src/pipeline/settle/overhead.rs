@@ -3,42 +3,43 @@
 //! and must hold anew before that provider is asked again. Without this, retries would overspend them.
 
 use base::{Code, Mono, Name, TenantName, Usage};
-use edge_core::plan::Attempt;
-use egress::Failed;
-use telemetry::record::Overhead;
+use edge_core::plan::TargetAttempt;
+use egress::CallError;
+use telemetry::record::OverheadRecord;
 use wire::ledger::{Outcome, Receipt, ReceiptKind};
 
-use super::{Account, Bill, Open};
+use super::{CallBill, CallState, OpenCall};
 
-impl Account {
+impl CallState {
     /// Has the budgets of the attempt's provider hold for it, where an earlier attempt used up what they held. Says
     /// whether the attempt is covered.
-    pub(crate) async fn cover(&mut self, attempt: &Attempt) -> bool {
+    pub(crate) async fn renew_provider_holds(&mut self, attempt: &TargetAttempt) -> bool {
         let Some(open) = self.0.as_mut().filter(|open| !open.overhead.is_empty()) else { return true };
         let permit = &mut open.permit;
         let Some(hold) = &mut permit.hold else { return false };
         let held = hold.amounts();
-        let mut asks = permit.asks.clone();
-        asks.retain(|(budget, most)| {
+        let mut amounts = permit.hold_amounts.clone();
+        amounts.retain(|(budget, most)| {
             let pays =
                 permit.payers.iter().any(|payer| payer.id() == *budget && payer.pays_overhead(attempt));
             pays && most.0 > 0 && held.iter().all(|(holding, _amount)| holding != budget)
         });
         // Boxed, so that calls without a retry do not carry its state.
-        asks.is_empty() || Box::pin(hold.renew(&asks)).await
+        amounts.is_empty() || Box::pin(hold.renew(&amounts)).await
     }
 }
 
-impl Open {
+impl OpenCall {
     /// The bill of the attempt in progress, which failed; `None` when it reported no usage and no provider can charge for it.
-    pub(super) fn overhead_bill(&self, failed: &Failed, now: Mono) -> Option<Bill> {
+    pub(super) fn overhead_bill(&self, failed: &CallError, now: Mono) -> Option<CallBill> {
         let is_reported = failed.tail.usage.is_some_and(|usage| usage != Usage::default());
         let is_billable = is_reported || (self.provider().is_some() && may_be_billed(failed));
-        Bill::of_overhead(self, &failed.tail, now).filter(|_| is_billable && !base::mutant!(OverheadUnpaid))
+        CallBill::of_overhead(self, &failed.tail, now)
+            .filter(|_| is_billable && !base::mutant!(OverheadUnpaid))
     }
 
     /// Charges overhead of the last attempt to its provider's budgets, with a receipt of its own.
-    pub(super) fn pay_overhead(&mut self, bill: &Bill, outcome: Outcome, code: Option<Code>) {
+    pub(super) fn pay_overhead(&mut self, bill: &CallBill, outcome: Outcome, code: Option<Code>) {
         let receipt = Receipt {
             kind: ReceiptKind::Overhead,
             tenant: TenantName::mesh(),
@@ -51,7 +52,12 @@ impl Open {
         };
         let tokens = bill.usage.input.saturating_add(bill.usage.output);
         let (cost, remainder) = (bill.cost, outcome != Outcome::Failed);
-        self.overhead.extend(self.provider().map(|provider| Overhead { provider, tokens, cost, remainder }));
+        self.overhead.extend(self.provider().map(|provider| OverheadRecord {
+            provider,
+            tokens,
+            cost,
+            remainder,
+        }));
         if let Some(hold) = &mut self.permit.hold {
             hold.settle_part(receipt, &bill.actual);
         }
@@ -59,7 +65,7 @@ impl Open {
 }
 
 /// Providers do not bill what they refuse, by an error status or by an error in a success that says as much.
-fn may_be_billed(failed: &Failed) -> bool {
+fn may_be_billed(failed: &CallError) -> bool {
     let failure = &failed.failure;
     let refused = failure.upstream_status.is_some_and(|status| status >= 300)
         || matches!(failure.code, Code::UpstreamRateLimited | Code::UpstreamAuth | Code::ModelOverloaded)

@@ -7,22 +7,22 @@ use std::time::Duration;
 
 use base::{Mono, NanoUsd, Tokens, Usage};
 use edge_core::generation::max_output;
-use wire::call::Tail;
+use wire::call::CallTail;
 
 use super::bill::amount;
 use super::output::OutputText;
-use super::{Bill, Open};
+use super::{CallBill, OpenCall};
 
 /// Time that a model may keep generating after its stream was closed.
-const CANCELLED_WITHIN: Duration = Duration::from_secs(2);
+const CANCELLATION_DELAY: Duration = Duration::from_secs(2);
 
-impl Open {
+impl OpenCall {
     /// The worst-case usage and cost of the last attempt. `stops`: the upstream stops generating when its connection closes,
     /// which a provider need not do for a request that does not stream.
-    pub(super) fn worst_case(&self, tail: &Tail, stops: bool, ended: Mono) -> Option<(Usage, NanoUsd)> {
+    pub(super) fn worst_case(&self, tail: &CallTail, stops: bool, ended: Mono) -> Option<(Usage, NanoUsd)> {
         let (_attempt, bound) = self.attempt.as_ref()?;
         let text = self.output.as_ref().map(OutputText::bytes).map(Tokens);
-        let in_time = max_output(self.upstream_time(tail, ended) + CANCELLED_WITHIN);
+        let in_time = max_output(self.upstream_time(tail, ended) + CANCELLATION_DELAY);
         let output = match text {
             Some(text) if self.is_finished(tail) => text,
             _ if stops => in_time.max(text.unwrap_or_default()),
@@ -32,7 +32,7 @@ impl Open {
         let reported = tail.usage.map(|usage| usage.input).filter(|input| *input > Tokens(0));
         let is_one_pass = bound.extras.input_passes(bound.input) == 1;
         let input = reported.filter(|_| is_one_pass).or(bound.input).unwrap_or(bound.likely);
-        let usage = self.with_pieces(Usage::of_text(input, output), ended);
+        let usage = self.complete_usage(Usage::of_text(input, output), ended);
         let costs = bound.extras.worst_cases(usage).filter_map(|most| Some(self.price()?.upper_bound(&most)));
         let cost = costs.max().unwrap_or(NanoUsd(0));
         Some((usage, bound.cost.map_or(cost, |held| held.min(cost))))
@@ -41,7 +41,7 @@ impl Open {
     /// The overhead of an estimated `bill`: the worst case beyond it. `None` when no provider's budget pays.
     ///
     /// A budget's hold is settled once, so a budget that pays for answers too is charged its whole amount here.
-    pub(super) fn remaining_risk(&self, bill: &Bill, tail: &Tail, ended: Mono) -> Option<Bill> {
+    pub(super) fn remaining_risk(&self, bill: &CallBill, tail: &CallTail, ended: Mono) -> Option<CallBill> {
         let (attempt, _bound) = self.attempt.as_ref().filter(|_| bill.estimated)?;
         let mut payers = self.permit.payers.iter().filter(|payer| payer.pays_overhead(attempt)).peekable();
         payers.peek()?;
@@ -59,6 +59,6 @@ impl Open {
                 if payer.pays(attempt) { (&total, worst_cost.max(bill.cost)) } else { (&usage, cost) };
             (payer.id(), amount(payer.budget.unit, usage, cost))
         });
-        Some(Bill { actual: actual.collect(), usage, estimated: true, price_from: bill.price_from, cost })
+        Some(CallBill { actual: actual.collect(), usage, estimated: true, price_from: bill.price_from, cost })
     }
 }

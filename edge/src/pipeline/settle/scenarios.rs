@@ -8,41 +8,46 @@ use base::{Mono, Name, TenantName};
 use runtime::Lock;
 
 /// Scenarios of one tenant that are told within an hour.
-const MOST: usize = 1_000;
+const MAX_PER_HOUR: usize = 1_000;
 /// Stands for all scenarios beyond.
-const MORE: &str = "_more";
+const OVERFLOW_NAME: &str = "_more";
 const HOUR: Duration = Duration::from_secs(3_600);
 
 /// The scenarios told since an hour began.
 #[derive(Debug, Default)]
-pub(crate) struct Scenarios(Lock<Told>);
+pub(crate) struct ScenarioLimiter(Lock<HourlyScenarios>);
 
 #[derive(Debug, Default)]
-struct Told {
+struct HourlyScenarios {
     began: Mono,
-    of: BTreeMap<TenantName, BTreeSet<Name>>,
+    by_tenant: BTreeMap<TenantName, BTreeSet<Name>>,
 }
 
-impl Scenarios {
+impl ScenarioLimiter {
     /// What the receipt of a call tells that said it belongs to `said`.
-    pub(crate) fn told(&self, tenant: &TenantName, said: Option<&Name>, now: Mono) -> Option<Name> {
-        let said = said?;
-        let mut told = self.0.lock();
-        if now.since(told.began) >= HOUR {
-            *told = Told { began: now, of: BTreeMap::new() };
+    pub(crate) fn receipt_name(
+        &self,
+        tenant: &TenantName,
+        requested: Option<&Name>,
+        now: Mono,
+    ) -> Option<Name> {
+        let requested = requested?;
+        let mut seen = self.0.lock();
+        if now.since(seen.began) >= HOUR {
+            *seen = HourlyScenarios { began: now, by_tenant: BTreeMap::new() };
         }
-        let of_tenant = told.of.entry(tenant.clone()).or_default();
-        if of_tenant.contains(said) {
-            return Some(said.clone());
+        let of_tenant = seen.by_tenant.entry(tenant.clone()).or_default();
+        if of_tenant.contains(requested) {
+            return Some(requested.clone());
         }
-        if of_tenant.len() < MOST {
-            of_tenant.insert(said.clone());
-            if of_tenant.len() == MOST {
-                tracing::warn!(%tenant, most = MOST, "receipts of this hour tell no more scenarios of a tenant");
+        if of_tenant.len() < MAX_PER_HOUR {
+            of_tenant.insert(requested.clone());
+            if of_tenant.len() == MAX_PER_HOUR {
+                tracing::warn!(%tenant, most = MAX_PER_HOUR, "receipts of this hour tell no more scenarios of a tenant");
             }
-            return Some(said.clone());
+            return Some(requested.clone());
         }
-        MORE.parse().ok()
+        OVERFLOW_NAME.parse().ok()
     }
 }
 
@@ -52,19 +57,23 @@ mod tests {
 
     #[test]
     fn a_tenant_that_names_ever_new_scenarios_fills_neither_memory_nor_another_tenants_share() {
-        let scenarios = Scenarios::default();
-        let tell = |tenant: &str, said: &str, now: Mono| {
-            let told = scenarios.told(&tenant.parse().unwrap(), Some(&said.parse().unwrap()), now);
+        let scenarios = ScenarioLimiter::default();
+        let tell = |tenant: &str, requested: &str, now: Mono| {
+            let told =
+                scenarios.receipt_name(&tenant.parse().unwrap(), Some(&requested.parse().unwrap()), now);
             told.unwrap().to_string()
         };
         let start = Mono::default() + HOUR;
-        for n in 0..2 * MOST {
-            let said = format!("s-{n}");
-            assert_eq!(tell("acme", &said, start), if n < MOST { said.as_str() } else { MORE });
+        for n in 0..2 * MAX_PER_HOUR {
+            let requested = format!("s-{n}");
+            assert_eq!(
+                tell("acme", &requested, start),
+                if n < MAX_PER_HOUR { requested.as_str() } else { OVERFLOW_NAME }
+            );
         }
         assert_eq!(tell("acme", "s-7", start), "s-7");
         assert_eq!(tell("globex", "support", start), "support");
         assert_eq!(tell("acme", "late", start + HOUR), "late");
-        assert_eq!(scenarios.told(&"acme".parse().unwrap(), None, start), None);
+        assert_eq!(scenarios.receipt_name(&"acme".parse().unwrap(), None, start), None);
     }
 }

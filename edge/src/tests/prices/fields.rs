@@ -1,11 +1,11 @@
 //! Request fields that affect the price: what the server is sent, what the caller is told, and what is held and charged.
 
 use base::{NanoUsd, ServiceTier};
-use edge_core::plan::Offers;
+use edge_core::plan::RouteTable;
 use serde_json::{Value, json};
 use wire::catalog::Model;
 
-use crate::tests::stage::{EVENTS, JSON, PRICE, Stage, catalog};
+use crate::tests::stage::{EVENTS, JSON, PRICE, TwoEdgeSetup, catalog};
 
 const CHAT: &str = "/v1/chat/completions";
 const MESSAGES: &str = "/v1/messages";
@@ -192,7 +192,7 @@ async fn each_extra_is_held_before_the_request_is_sent() {
         (json!({"tools": [{"type": "web_search_20250305", "max_uses": 1}]}), false),
     ] {
         let model = format!("{price}, {LIMITS}, dialect: anthropic");
-        let stage = Stage::with(&model, "http", 1_500, |_config| {}).await;
+        let stage = TwoEdgeSetup::with(&model, "http", 1_500, |_config| {}).await;
         let body = request(MESSAGES, &merged(fields.clone(), &long)).to_string();
         let answer = match fits {
             true => stage.exchange(stage.post(MESSAGES, body), JSON, message(&json!({})).to_string()).await.0,
@@ -230,13 +230,13 @@ fn hosted(preset: &str, fields: &str) -> Model {
     let catalog = catalog(&format!(
         "providers: [{{name: p, preset: {preset}, base_url: 'http://127.0.0.1:1'}}]\nmodels: [{{name: m, provider: p, {fields}}}]"
     ));
-    let offers = Offers::compile(&catalog, &"here".parse().unwrap());
+    let offers = RouteTable::compile(&catalog, &"here".parse().unwrap());
     offers.find("m").unwrap().candidates().next().unwrap().model.clone()
 }
 
 /// A model, and the number of its receipts.
 struct Rig {
-    stage: Stage,
+    stage: TwoEdgeSetup,
     receipts: usize,
 }
 
@@ -251,7 +251,7 @@ struct Seen {
 
 impl Rig {
     async fn start(model: &str) -> Self {
-        let stage = Stage::start(&format!("{model}, {LIMITS}")).await;
+        let stage = TwoEdgeSetup::start(&format!("{model}, {LIMITS}")).await;
         // Below level 2 a peer's report has no tier, searches or cache lifetimes.
         for world in [&stage.here, &stage.there] {
             world.host.formats().raise(2);

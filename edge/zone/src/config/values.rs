@@ -5,33 +5,36 @@ use std::fmt::Display;
 use std::net::IpAddr;
 use std::ops::RangeInclusive;
 
-use geo::Point;
-use settings::{Broken, Fault, Fields, Kind, Node, Read, Value, number, text, whole};
+use geo::GeoPoint;
+use settings::{
+    FieldReader, SettingError, SettingNode, SettingValue, SyntaxError, ValueKind, ValueParser, number, text,
+    whole,
+};
 
-use super::Second;
-use crate::Domain;
+use super::SecondAddress;
+use crate::DomainName;
 
 /// Bytes of a text; a name's all fit one message.
-const LONGEST_TEXT: usize = 2_048;
+const MAX_TEXT_BYTES: usize = 2_048;
 
 /// Reads a whole TOML file.
 pub(crate) fn parse<T>(
     file: &str,
     contents: &str,
-    read: impl FnOnce(&mut Fields<'_, '_>) -> Option<T>,
-) -> Result<T, Vec<Fault>> {
-    let fault = |Broken { at, what }| Fault {
+    read: impl FnOnce(&mut FieldReader<'_, '_>) -> Option<T>,
+) -> Result<T, Vec<SettingError>> {
+    let fault = |SyntaxError { at, message }| SettingError {
         file: file.to_owned(),
         line: at.line,
         column: at.column,
         field: String::new(),
-        what,
+        what: message,
     };
     let tree =
         settings::toml(contents).map_err(|broken| broken.into_iter().map(fault).collect::<Vec<_>>())?;
     let mut faults = Vec::new();
-    let node = Node { file, path: String::new(), value: &tree };
-    let read = Fields::open(&node, &mut faults).and_then(|mut fields| {
+    let node = SettingNode { file, path: String::new(), value: &tree };
+    let read = FieldReader::open(&node, &mut faults).and_then(|mut fields| {
         let read = read(&mut fields);
         fields.finish();
         read
@@ -42,9 +45,9 @@ pub(crate) fn parse<T>(
 
 /// A list of an `allowed` length; one that is absent is empty.
 pub(super) fn list<T>(
-    fields: &mut Fields<'_, '_>,
+    fields: &mut FieldReader<'_, '_>,
     name: &'static str,
-    read: Read<T>,
+    read: ValueParser<T>,
     allowed: RangeInclusive<usize>,
 ) -> Option<Vec<T>> {
     let items = fields.list(name, read)?.unwrap_or_default();
@@ -52,7 +55,7 @@ pub(super) fn list<T>(
 }
 
 pub(crate) fn count<T>(
-    fields: &mut Fields<'_, '_>,
+    fields: &mut FieldReader<'_, '_>,
     name: &str,
     items: Vec<T>,
     allowed: RangeInclusive<usize>,
@@ -60,7 +63,7 @@ pub(crate) fn count<T>(
     if allowed.contains(&items.len()) {
         return Some(items);
     }
-    fields.at_fault(
+    fields.invalid(
         name,
         format!("has {} entries; give from {} to {}", items.len(), allowed.start(), allowed.end()),
     );
@@ -68,24 +71,24 @@ pub(crate) fn count<T>(
 }
 
 pub(super) fn distinct<T: Ord + Display>(
-    fields: &mut Fields<'_, '_>,
+    fields: &mut FieldReader<'_, '_>,
     name: &str,
     items: impl Iterator<Item = T>,
 ) {
     let mut seen = BTreeSet::new();
-    for again in items.filter_map(|item| seen.replace(item)) {
-        fields.at_fault(name, format!("has {again} twice; keep one"));
+    for duplicate in items.filter_map(|item| seen.replace(item)) {
+        fields.invalid(name, format!("has {duplicate} twice; keep one"));
     }
 }
 
-pub(super) fn domain(value: &Value) -> Result<Domain, String> {
+pub(super) fn domain(value: &SettingValue) -> Result<DomainName, String> {
     let text = text(value)?;
-    Domain::new(&text).ok_or_else(|| {
+    DomainName::new(&text).ok_or_else(|| {
         format!("{text:?} is no domain name; write labels of up to 63 letters, digits, - and _ between dots")
     })
 }
 
-pub(super) fn ip(value: &Value) -> Result<IpAddr, String> {
+pub(super) fn ip(value: &SettingValue) -> Result<IpAddr, String> {
     let text = text(value)?;
     let address = text.parse().ok().filter(|address: &IpAddr| !address.is_unspecified());
     address.ok_or_else(|| {
@@ -93,45 +96,45 @@ pub(super) fn ip(value: &Value) -> Result<IpAddr, String> {
     })
 }
 
-pub(crate) fn point(value: &Value) -> Result<Point, String> {
-    if let Kind::List(degrees) = &value.kind
+pub(crate) fn point(value: &SettingValue) -> Result<GeoPoint, String> {
+    if let ValueKind::List(degrees) = &value.kind
         && let [north, east] = degrees.as_slice()
-        && let Some(point) = decimal(north).and_then(|north| Point::new(north, decimal(east)?))
+        && let Some(point) = decimal(north).and_then(|north| GeoPoint::new(north, decimal(east)?))
     {
         return Ok(point);
     }
     Err("must be degrees of latitude (±90) and longitude (±180), such as [50.1, 8.7]".to_owned())
 }
 
-pub(crate) fn decimal(value: &Value) -> Option<f64> {
+pub(crate) fn decimal(value: &SettingValue) -> Option<f64> {
     number(value).ok()?.parse().ok()
 }
 
 /// Below 5 seconds resolvers have floors of their own.
-pub(super) fn ttl(value: &Value) -> Result<u32, String> {
+pub(super) fn ttl(value: &SettingValue) -> Result<u32, String> {
     let seconds = whole(value).ok().filter(|seconds| (5..=86_400).contains(seconds));
     seconds.ok_or_else(|| "must be seconds from 5 to 86400".to_owned())
 }
 
-pub(super) fn port(value: &Value) -> Result<u16, String> {
+pub(super) fn port(value: &SettingValue) -> Result<u16, String> {
     whole(value).ok().filter(|port| *port > 0).ok_or_else(|| "must be from 1 to 65535".to_owned())
 }
 
-pub(super) fn second(value: &Value) -> Result<Second, String> {
+pub(super) fn second(value: &SettingValue) -> Result<SecondAddress, String> {
     match text(value)?.as_str() {
-        "always" => Ok(Second::Always),
-        "near" => Ok(Second::Near),
-        "never" => Ok(Second::Never),
+        "always" => Ok(SecondAddress::Always),
+        "near" => Ok(SecondAddress::Near),
+        "never" => Ok(SecondAddress::Never),
         other => Err(format!("must be always, near or never, not {other:?}")),
     }
 }
 
-pub(super) fn short_text(value: &Value) -> Result<String, String> {
-    let text = Some(text(value)?).filter(|text| (1..=LONGEST_TEXT).contains(&text.len()));
-    text.ok_or_else(|| format!("must have from 1 to {LONGEST_TEXT} bytes"))
+pub(super) fn short_text(value: &SettingValue) -> Result<String, String> {
+    let text = Some(text(value)?).filter(|text| (1..=MAX_TEXT_BYTES).contains(&text.len()));
+    text.ok_or_else(|| format!("must have from 1 to {MAX_TEXT_BYTES} bytes"))
 }
 
-pub(super) fn issuer(value: &Value) -> Result<(String, String), String> {
+pub(super) fn issuer(value: &SettingValue) -> Result<(String, String), String> {
     match short_text(value)?.split_once(' ') {
         Some((tag @ ("issue" | "issuewild" | "iodef"), value)) if !value.contains('"') => {
             Ok((tag.to_owned(), value.to_owned()))

@@ -45,7 +45,7 @@ fn pieces_and_time_cost_beside_tokens() {
 #[test]
 fn a_tier_prices_the_whole_call_of_a_longer_input() {
     let rates = |each| Rates { input: NanoUsd(each), output: NanoUsd(each), ..Rates::default() };
-    let tier = |above, each| Tier { above: Tokens(above), rates: rates(each) };
+    let tier = |above, each| LongInputTier { above: Tokens(above), rates: rates(each) };
     let version = PriceVersion {
         rates: rates(1_000_000),
         tiers: vec![tier(1_000, 3_000_000), tier(200, 2_000_000)],
@@ -80,7 +80,7 @@ fn a_one_hour_cache_write_costs_twice_the_input_and_is_held_only_when_requested(
 #[test]
 fn a_service_tier_scales_tokens_and_leaves_fees() {
     let rates = Rates { input: NanoUsd(10_000_000), call: NanoUsd(1), ..Rates::default() };
-    let long = Tier { above: Tokens(100), rates: Rates { input: NanoUsd(20_000_000), ..rates } };
+    let long = LongInputTier { above: Tokens(100), rates: Rates { input: NanoUsd(20_000_000), ..rates } };
     let mut price = PriceVersion { rates, tiers: vec![long], ..PriceVersion::default() };
     price.service_tiers.0 =
         vec![price.scaled(ServiceTier::Flex, 500), price.scaled(ServiceTier::Priority, 1_800)];
@@ -191,8 +191,9 @@ fn version() -> impl Strategy<Value = PriceVersion> {
     })
 }
 
-fn tiers() -> impl Strategy<Value = Vec<Tier>> {
-    let tier = (0u64..1 << 24, rates()).prop_map(|(above, rates)| Tier { above: Tokens(above), rates });
+fn tiers() -> impl Strategy<Value = Vec<LongInputTier>> {
+    let tier =
+        (0u64..1 << 24, rates()).prop_map(|(above, rates)| LongInputTier { above: Tokens(above), rates });
     proptest::collection::vec(tier, 0..3)
 }
 

@@ -50,5 +50,5 @@ fn a_diff_compares_only_the_chunk_that_was_written() {
     let mut new = old.clone();
     new.insert(777, Counted(&compared));
     assert_eq!(old.diff(&new).map(|one| *one.key).collect::<Vec<_>>(), [777]);
-    assert!(compared.get() <= CHUNK, "{}", compared.get());
+    assert!(compared.get() <= MAX_CHUNK_LEN, "{}", compared.get());
 }

@@ -5,18 +5,22 @@ use serde::Deserialize as _;
 use serde_json::{Value, json};
 
 use super::json::{count, object, parse};
-use super::{Adapter, error_member};
-use crate::canon::{Embed, EmbedInput, Embeddings, Losses, Unfit};
-use crate::openai::chat::Stamp;
-use crate::openai::{BadReply, Encoding, write_embeddings};
+use super::{ApiAdapter, embedded_error};
+use crate::canon::{ConversionError, EmbedInput, EmbeddingsCall, EmbeddingsResponse, LossReport};
+use crate::openai::chat::OpenaiResponseDefaults;
+use crate::openai::{BadResponseError, VectorEncoding, write_embeddings};
 use crate::{cohere, mapped};
 
-impl Adapter {
+impl ApiAdapter {
     /// Writes texts to be embedded. A text that is too long is to be refused, not cut.
     ///
     /// # Errors
-    /// [`Unfit`] names what the API cannot express.
-    pub fn write_embeddings_call(&self, embed: &Embed, losses: &mut Losses) -> Result<Vec<u8>, Unfit> {
+    /// [`ConversionError`] names what the API cannot express.
+    pub fn write_embeddings_call(
+        &self,
+        embed: &EmbeddingsCall,
+        losses: &mut LossReport,
+    ) -> Result<Vec<u8>, ConversionError> {
         let texts = embed.inputs.iter().map(|input| text(input, losses)).collect::<Result<Value, _>>()?;
         for (name, lost) in
             [("user", embed.user.is_some()), ("taskType", embed.task.is_some() && *self != Self::Cohere)]
@@ -33,39 +37,49 @@ impl Adapter {
                 mapped::write_fields(mapping, &object([model, ("input", texts), dimensions]), losses)?
             }
             Self::Responses | Self::Bedrock => {
-                return Err(Unfit::new("model", "speaks an API without embeddings; name one that embeds"));
+                return Err(ConversionError::new(
+                    "model",
+                    "speaks an API without embeddings; name one that embeds",
+                ));
             }
         };
         Ok(body.to_string().into_bytes())
     }
 
-    pub(super) fn vectors(&self, body: &[u8], stamp: &Stamp<'_>) -> Result<Bytes, BadReply> {
+    pub(super) fn to_openai_embeddings(
+        &self,
+        body: &[u8],
+        stamp: &OpenaiResponseDefaults<'_>,
+    ) -> Result<Bytes, BadResponseError> {
         let body = parse(body)?;
         if let Some(error) =
-            self.mapping().map_or_else(|| error_member(&body), |mapping| mapped::error(mapping, &body))
+            self.mapping().map_or_else(|| embedded_error(&body), |mapping| mapped::error(mapping, &body))
         {
-            return Err(BadReply::Error(error));
+            return Err(BadResponseError::Error(error));
         }
         let (vectors, tokens) = match self {
             Self::Cohere => ("/embeddings/float", Some("/meta/billed_units/input_tokens")),
             Self::Ollama => ("/embeddings", Some("/prompt_eval_count")),
             Self::Mapped(mapping) => (mapping.answer.text.as_str(), mapping.answer.input_tokens.as_deref()),
-            Self::Responses | Self::Bedrock => return Err(BadReply::Malformed),
+            Self::Responses | Self::Bedrock => return Err(BadResponseError::Malformed),
         };
-        let vectors = Vec::deserialize(body.pointer(vectors).ok_or(BadReply::Empty)?)
-            .map_err(|_other_shape| BadReply::Malformed)?;
-        let embeddings = Embeddings {
+        let vectors = Vec::deserialize(body.pointer(vectors).ok_or(BadResponseError::Empty)?)
+            .map_err(|_other_shape| BadResponseError::Malformed)?;
+        let embeddings = EmbeddingsResponse {
             model: String::new(),
             vectors,
             input_tokens: tokens.and_then(|at| count(&body, at)),
         };
-        Ok(write_embeddings(&embeddings, Encoding::Float, stamp.model).into())
+        Ok(write_embeddings(&embeddings, VectorEncoding::Float, stamp.model).into())
     }
 }
 
-fn text(input: &EmbedInput, losses: &mut Losses) -> Result<Value, Unfit> {
+fn text(input: &EmbedInput, losses: &mut LossReport) -> Result<Value, ConversionError> {
     let EmbedInput::Text { text, title } = input else {
-        return Err(Unfit::new("input", "holds tokens, which this model's API does not take; send texts"));
+        return Err(ConversionError::new(
+            "input",
+            "holds tokens, which this model's API does not take; send texts",
+        ));
     };
     if title.is_some() {
         losses.drop("title", "");

@@ -2,10 +2,10 @@
 
 use serde_json::Value;
 
-use crate::openai::StreamFault;
+use crate::openai::StreamReadError;
 
-pub(crate) fn parse(bytes: &[u8]) -> Result<Value, StreamFault> {
-    serde_json::from_slice(bytes).map_err(|_no_json| StreamFault::Malformed)
+pub(crate) fn parse(bytes: &[u8]) -> Result<Value, StreamReadError> {
+    serde_json::from_slice(bytes).map_err(|_no_json| StreamReadError::Malformed)
 }
 
 /// Empty where no string is.
@@ -42,7 +42,7 @@ pub(crate) fn list<T: Into<Value>>(items: Vec<T>) -> Value {
 }
 
 /// Whether it is none of the ways in which APIs say "no error".
-pub(crate) fn says_something(value: &Value) -> bool {
+pub(crate) fn is_truthy(value: &Value) -> bool {
     match value {
         Value::Null => false,
         Value::Bool(flag) => *flag,

@@ -1,17 +1,19 @@
 //! Adapted APIs: what they are sent, and what comes of their streams however the network cuts them.
 
-mod alikes;
-mod asking;
+mod cohere_ollama;
 mod fuzz;
+mod requests;
 
 use serde_json::json;
-use wire::catalog::mapping::{Encoding, Errors, Finish, Framing, Pointers, Stream};
+use wire::catalog::mapping::{
+    ErrorMapping, MappedFinish, MappedFraming, PayloadEncoding, ResponsePointers, StreamMapping,
+};
 
 use super::*;
-use crate::Target;
-use crate::canon::{Answer, Part, Stop, ToolCall};
+use crate::UpstreamApi;
+use crate::canon::{ChatResponse, ContentPart, StopReason, ToolCall};
 
-const STAMP: Stamp<'_> = Stamp { id: "c", created: 1, model: "m" };
+const STAMP: OpenaiResponseDefaults<'_> = OpenaiResponseDefaults { id: "c", created: 1, model: "m" };
 const LINES: &str = "{\"t\":\"Kö\",\"in\":7}\r\n\n{\"t\":\"</s>\",\"special\":true,\"no\":0}\n{\"t\":[\"l\",\"n\"],\"why\":2}\n{\"out\":\"3\"}";
 
 #[test]
@@ -31,7 +33,7 @@ fn a_stream_cut_at_any_byte_says_all_or_does_not_say_that_it_is_whole() {
         let all = answer(&adapter, &stream).choices;
         for at in 0..stream.len() {
             let (chunks, _fault) = transcoded(&adapter, &[&stream[..at]], true);
-            if Target::Openai.ends(&chunks.into()) {
+            if UpstreamApi::Openai.has_stop_reason(&chunks.into()) {
                 assert_eq!(answer(&adapter, &stream[..at]).choices, all, "{at}");
             }
         }
@@ -43,7 +45,7 @@ fn a_mapped_stream_gathers_its_counts_from_several_events() {
     let answer = answer(&mapped(|_stream| ()), LINES.as_bytes());
     assert_eq!(
         (&answer.choices[0].parts, &answer.choices[0].stop),
-        (&vec![Part::text("Köln")], &Some(Stop::Length))
+        (&vec![ContentPart::text("Köln")], &Some(StopReason::Length))
     );
     assert_eq!(answer.usage.map(|usage| (usage.input, usage.output)), Some((7, 3)));
 }
@@ -52,10 +54,10 @@ fn a_mapped_stream_gathers_its_counts_from_several_events() {
 fn text_that_is_repeated_is_told_once_and_never_taken_back() {
     let adapter = mapped(|stream| stream.cumulative = true);
     let told = answer(&adapter, b"{\"t\":\"a\"}\n{}\n{\"t\":\"ab\",\"why\":1}");
-    assert_eq!(told.choices[0].parts, [Part::text("ab")]);
+    assert_eq!(told.choices[0].parts, [ContentPart::text("ab")]);
     assert_eq!(
         transcoded(&adapter, &[b"{\"t\":\"a\"}\n{\"t\":\"b\"}"], true).1,
-        Some(StreamFault::Malformed)
+        Some(StreamReadError::Malformed)
     );
 }
 
@@ -77,19 +79,24 @@ fn errors_and_unknown_reasons_fail_a_stream() {
         (mapped(|_stream| ()), br#"{"no":17,"msg":"busy"}"#.to_vec(), Some(503), "busy"),
         (mapped(|_stream| ()), br#"{"t":"a","why":"abort"}"#.to_vec(), None, "\"abort\""),
         (
-            Adapter::Bedrock,
+            ApiAdapter::Bedrock,
             aws("exception", "throttlingException", &json!({"message": "busy"})),
             Some(429),
             "busy",
         ),
-        (Adapter::Bedrock, aws("event", "messageStop", &json!({"stopReason": "aborted"})), None, "aborted"),
-        (Adapter::Responses, sse(&[failed]), Some(429), "busy"),
+        (
+            ApiAdapter::Bedrock,
+            aws("event", "messageStop", &json!({"stopReason": "aborted"})),
+            None,
+            "aborted",
+        ),
+        (ApiAdapter::Responses, sse(&[failed]), Some(429), "busy"),
     ] {
-        let (chunks, Some(StreamFault::Error(error))) = transcoded(&adapter, &[&stream], true) else {
+        let (chunks, Some(StreamReadError::Error(error))) = transcoded(&adapter, &[&stream], true) else {
             panic!("{words}")
         };
         assert!(error.status == status && error.message.contains(words), "{error:?}");
-        assert!(!Target::Openai.ends(&chunks.into()));
+        assert!(!UpstreamApi::Openai.has_stop_reason(&chunks.into()));
     }
 }
 
@@ -102,10 +109,12 @@ fn bedrock_tells_signed_thoughts_calls_and_cached_tokens_whole_as_in_a_stream() 
     ]);
     let body =
         json!({"output": {"message": {"content": content}}, "stopReason": "tool_use", "usage": aws_usage()});
-    let whole = Adapter::Bedrock.completion(body.to_string().as_bytes(), &STAMP).unwrap();
-    for told in [Target::Openai.read_answer(&whole).unwrap(), answer(&Adapter::Bedrock, &converse())] {
-        let thought = Part::Thought { text: "hm".into(), signature: Some("sig".into()) };
-        assert_eq!(told.choices[0].parts, [thought, Part::text("Köln"), ls()]);
+    let whole = ApiAdapter::Bedrock.to_chat_completion(body.to_string().as_bytes(), &STAMP).unwrap();
+    for told in
+        [UpstreamApi::Openai.read_response(&whole).unwrap(), answer(&ApiAdapter::Bedrock, &converse())]
+    {
+        let thought = ContentPart::Reasoning { text: "hm".into(), signature: Some("sig".into()) };
+        assert_eq!(told.choices[0].parts, [thought, ContentPart::text("Köln"), ls()]);
         let usage = told.usage.unwrap();
         assert_eq!((usage.input, usage.cached, usage.cache_written, usage.output), (10, Some(5), Some(2), 9));
     }
@@ -116,7 +125,11 @@ fn any_flipped_bit_of_an_aws_stream_is_noticed() {
     for at in 0..converse().len() {
         let mut stream = converse();
         stream[at] ^= 1;
-        assert_eq!(transcoded(&Adapter::Bedrock, &[&stream], true).1, Some(StreamFault::Malformed), "{at}");
+        assert_eq!(
+            transcoded(&ApiAdapter::Bedrock, &[&stream], true).1,
+            Some(StreamReadError::Malformed),
+            "{at}"
+        );
     }
 }
 
@@ -125,10 +138,10 @@ fn b033_what_a_response_repeats_counts_once_whether_pieces_came_or_not() {
     for left_out in [&[][..], &["delta"], &["delta", "arguments.done"], &["delta", "done", "added"]] {
         let mut events = response();
         events.retain(|event| !left_out.iter().any(|end| event["type"].as_str().unwrap().ends_with(end)));
-        let told = answer(&Adapter::Responses, &sse(&events)).choices.remove(0);
+        let told = answer(&ApiAdapter::Responses, &sse(&events)).choices.remove(0);
         assert_eq!(
             (told.parts, told.stop),
-            (vec![Part::text("Köln"), ls()], Some(Stop::Tools)),
+            (vec![ContentPart::text("Köln"), ls()], Some(StopReason::ToolCalls)),
             "{left_out:?}"
         );
     }
@@ -136,7 +149,7 @@ fn b033_what_a_response_repeats_counts_once_whether_pieces_came_or_not() {
 
 #[test]
 fn an_empty_text_is_an_answer_and_a_missing_one_is_none() {
-    let is_answer = |body: &str| mapped(|_stream| ()).completion(body.as_bytes(), &STAMP).is_ok();
+    let is_answer = |body: &str| mapped(|_stream| ()).to_chat_completion(body.as_bytes(), &STAMP).is_ok();
     assert_eq!(
         [r#"{"t":"","why":1,"msg":false}"#, r#"{"text":"a","why":1}"#, r#"{"t":"a"}"#].map(is_answer),
         [true, false, false]
@@ -145,53 +158,54 @@ fn an_empty_text_is_an_answer_and_a_missing_one_is_none() {
 
 #[test]
 fn a_stream_that_is_left_has_used_what_was_reported_and_what_came_since() {
-    let mut transcoder = Transcoder::new(&mapped(|_stream| ()), false, &STAMP, 99).unwrap();
+    let mut transcoder = StreamTranscoder::new(&mapped(|_stream| ()), false, &STAMP, 99).unwrap();
     transcoder.push(&"{\"t\":\"covered\",\"in\":7,\"out\":2}\n{\"t\":\"abc\"}\n".into());
     assert_eq!(transcoder.usage().map(|usage| (usage.input.0, usage.output.0)), Some((7, 2 + 3)));
 }
 
-fn transcoded(adapter: &Adapter, reads: &[&[u8]], in_order: bool) -> (String, Option<StreamFault>) {
-    let mut transcoder = Transcoder::new(adapter, false, &STAMP, 1 << 20).unwrap();
+fn transcoded(adapter: &ApiAdapter, reads: &[&[u8]], in_order: bool) -> (String, Option<StreamReadError>) {
+    let mut transcoder = StreamTranscoder::new(adapter, false, &STAMP, 1 << 20).unwrap();
     let mut chunks: Vec<_> = reads.iter().map(|read| transcoder.push(&read.to_vec().into())).collect();
     chunks.push(transcoder.close(in_order));
     (String::from_utf8(chunks.concat()).unwrap(), transcoder.fault().cloned())
 }
 
 /// As a caller of another API would have it.
-fn answer(adapter: &Adapter, stream: &[u8]) -> Answer {
+fn answer(adapter: &ApiAdapter, stream: &[u8]) -> ChatResponse {
     let (mut reader, mut events, mut gather) =
-        (crate::Reader::of(Target::Openai), Vec::new(), Gather::default());
+        (crate::UpstreamStreamReader::new(UpstreamApi::Openai), Vec::new(), ResponseAssembler::default());
     for data in transcoded(adapter, &[stream], true).0.lines().filter_map(|line| line.strip_prefix("data: "))
     {
         reader.read(None, data.as_bytes(), &mut events).unwrap();
     }
     reader.close(&mut events).unwrap();
     events.into_iter().for_each(|event| gather.add(event).unwrap());
-    gather.answer()
+    gather.response()
 }
 
-fn streams() -> Vec<(Adapter, Vec<u8>)> {
-    let marked = mapped(|stream| (stream.framing, stream.end_mark) = (Framing::Sse, Some("END".into())));
-    let array = mapped(|stream| (stream.framing, stream.ends_with_body) = (Framing::JsonArray, true));
+fn streams() -> Vec<(ApiAdapter, Vec<u8>)> {
+    let marked =
+        mapped(|stream| (stream.framing, stream.end_mark) = (MappedFraming::Sse, Some("END".into())));
+    let array = mapped(|stream| (stream.framing, stream.ends_with_body) = (MappedFraming::JsonArray, true));
     vec![
         (mapped(|_stream| ()), LINES.into()),
         (marked, ": hi\r\n\r\ndata: {\"t\":\ndata: \"Kö\"}\n\ndata:{\"t\":\"ln\"}\n\ndata: END".into()),
         (array, r#"[{"t":"Kö"}, {"t":"l]n"}]"#.into()),
-        (Adapter::Bedrock, converse()),
-        (Adapter::Responses, sse(&response())),
-        (Adapter::Ollama, alikes::OLLAMA.into()),
-        (Adapter::Cohere, alikes::cohere("TOOL_CALL")),
+        (ApiAdapter::Bedrock, converse()),
+        (ApiAdapter::Responses, sse(&response())),
+        (ApiAdapter::Ollama, cohere_ollama::OLLAMA.into()),
+        (ApiAdapter::Cohere, cohere_ollama::cohere("TOOL_CALL")),
     ]
 }
 
 fn mapping() -> Mapping {
     let at = |pointer: &str| Some(pointer.to_owned());
-    let event = Pointers {
+    let event = ResponsePointers {
         text: "/t".into(),
         finish: at("/why"),
         input_tokens: at("/in"),
         output_tokens: at("/out"),
-        ..Pointers::default()
+        ..ResponsePointers::default()
     };
     Mapping {
         call: json!({"dialog": "{{messages}}", "o": {"n": "{{max_tokens}}", "k": "{{top_k}}"}, "v": "v-{{model}}"}).to_string(),
@@ -199,20 +213,20 @@ fn mapping() -> Mapping {
         turn: "<{{role}}>{{text}}".into(),
         roles: [("system".into(), "instruction".into())].into(),
         answer: event.clone(),
-        stream: Some(Stream { always: false, framing: Framing::Ndjson, event, skip: at("/special"), cumulative: false, end_mark: None, ends_with_body: false }),
-        finish: [("1".into(), Finish::Stop), ("2".into(), Finish::Length)].into(),
-        encoding: Encoding::Json, error: Some(Errors { message: "/msg".into(), code: at("/no"), status: [("0".into(), 200), ("17".into(), 503)].into() }),
+        stream: Some(StreamMapping { always: false, framing: MappedFraming::Ndjson, event, skip: at("/special"), cumulative: false, end_mark: None, ends_with_body: false }),
+        finish: [("1".into(), MappedFinish::Stop), ("2".into(), MappedFinish::Length)].into(),
+        encoding: PayloadEncoding::Json, error: Some(ErrorMapping { message: "/msg".into(), code: at("/no"), status: [("0".into(), 200), ("17".into(), 503)].into() }),
     }
 }
 
-fn mapped(change: impl FnOnce(&mut Stream)) -> Adapter {
+fn mapped(change: impl FnOnce(&mut StreamMapping)) -> ApiAdapter {
     let mut mapping = mapping();
     change(mapping.stream.as_mut().unwrap());
-    Adapter::Mapped(mapping.into())
+    ApiAdapter::Mapped(mapping.into())
 }
 
-fn ls() -> Part {
-    Part::ToolCall(ToolCall {
+fn ls() -> ContentPart {
+    ContentPart::ToolCall(ToolCall {
         id: "k1".into(),
         name: "ls".into(),
         arguments: r#"{"dir":"/"}"#.into(),

@@ -2,113 +2,122 @@
 //! the answer is whole.
 
 use bytes::Bytes;
-use wire::catalog::mapping::Framing;
+use wire::catalog::mapping::MappedFraming;
 
-use super::sound::Decoder;
-use super::{Adapter, json, responses};
-use crate::canon::{Delta, Event, Sequence, Tally};
-use crate::framing::eventstream::Message;
-use crate::framing::sse::{Judged, read_event};
+use super::audio::Base64Decoder;
+use super::{ApiAdapter, json, responses};
+use crate::canon::{ChatEvent, EventBuilder, PartDelta, UsageTracker};
+use crate::framing::eventstream::EventStreamMessage;
+use crate::framing::sse::{EventAction, read_event};
 use crate::framing::{array, eventstream, lines, sse};
-use crate::openai::StreamFault;
-use crate::openai::chat::{Stamp, Writer};
+use crate::openai::StreamReadError;
+use crate::openai::chat::{OpenaiResponseDefaults, OpenaiStreamWriter};
 use crate::{bedrock, cohere, mapped, ollama};
 
 /// Transcodes one stream.
 #[derive(Debug)]
-pub struct Transcoder {
-    frames: Frames,
-    reader: Reader,
-    said: Sequence,
-    tally: Tally,
-    writer: Writer,
+pub struct StreamTranscoder {
+    frames: FrameSplitter,
+    reader: AdapterReader,
+    builder: EventBuilder,
+    tally: UsageTracker,
+    writer: OpenaiStreamWriter,
     /// Where the text is a recording, and no chunks are written.
-    sound: Option<Decoder>,
-    fault: Option<StreamFault>,
+    audio: Option<Base64Decoder>,
+    fault: Option<StreamReadError>,
 }
 
 #[derive(Debug)]
-enum Frames {
-    Sse(sse::Splitter),
-    Lines(lines::Splitter),
-    Array(array::Splitter),
-    Aws(eventstream::Splitter),
+enum FrameSplitter {
+    Sse(sse::SseSplitter),
+    Lines(lines::LineSplitter),
+    Array(array::JsonArraySplitter),
+    Aws(eventstream::AwsEventStreamSplitter),
 }
 
 #[derive(Debug)]
-enum Reader {
-    Responses(responses::Reader),
+enum AdapterReader {
+    Responses(responses::ResponsesStreamReader),
     Bedrock,
-    Mapped(mapped::Reader),
+    Mapped(mapped::MappedStreamReader),
     Cohere,
-    Ollama(ollama::Reader),
+    Ollama(ollama::OllamaReader),
 }
 
-impl Transcoder {
+impl StreamTranscoder {
     /// Of the answer to a call for a stream; `limit` bounds an event in bytes. `None` when it is a whole answer: the API has
     /// no streams, or they are no JSON and the answer is `labelled_json`.
     #[must_use]
-    pub fn new(adapter: &Adapter, labelled_json: bool, stamp: &Stamp<'_>, limit: usize) -> Option<Self> {
+    pub fn new(
+        adapter: &ApiAdapter,
+        labelled_json: bool,
+        stamp: &OpenaiResponseDefaults<'_>,
+        limit: usize,
+    ) -> Option<Self> {
         let (frames, reader) = match adapter {
-            Adapter::Responses => {
-                (Frames::of(Framing::Sse, limit), Reader::Responses(responses::Reader::default()))
+            ApiAdapter::Responses => (
+                FrameSplitter::of(MappedFraming::Sse, limit),
+                AdapterReader::Responses(responses::ResponsesStreamReader::default()),
+            ),
+            ApiAdapter::Bedrock => {
+                (FrameSplitter::Aws(eventstream::AwsEventStreamSplitter::new(limit)), AdapterReader::Bedrock)
             }
-            Adapter::Bedrock => (Frames::Aws(eventstream::Splitter::new(limit)), Reader::Bedrock),
-            Adapter::Cohere => (Frames::of(Framing::Sse, limit), Reader::Cohere),
-            Adapter::Ollama => {
-                (Frames::of(Framing::Ndjson, limit), Reader::Ollama(ollama::Reader::new(stamp.id)))
-            }
-            Adapter::Mapped(mapping) => (
-                Frames::of(mapping.stream.as_ref()?.framing, limit),
-                Reader::Mapped(mapped::Reader::new(mapping)),
+            ApiAdapter::Cohere => (FrameSplitter::of(MappedFraming::Sse, limit), AdapterReader::Cohere),
+            ApiAdapter::Ollama => (
+                FrameSplitter::of(MappedFraming::Ndjson, limit),
+                AdapterReader::Ollama(ollama::OllamaReader::new(stamp.id)),
+            ),
+            ApiAdapter::Mapped(mapping) => (
+                FrameSplitter::of(mapping.stream.as_ref()?.framing, limit),
+                AdapterReader::Mapped(mapped::MappedStreamReader::new(mapping)),
             ),
         };
-        let whole = labelled_json && matches!(frames, Frames::Sse(_) | Frames::Aws(_));
-        (!whole).then(|| Self {
+        let non_streaming = labelled_json && matches!(frames, FrameSplitter::Sse(_) | FrameSplitter::Aws(_));
+        (!non_streaming).then(|| Self {
             frames,
             reader,
-            said: Sequence::default(),
-            tally: Tally::default(),
-            writer: Writer::new(stamp, true),
-            sound: None,
+            builder: EventBuilder::default(),
+            tally: UsageTracker::default(),
+            writer: OpenaiStreamWriter::new(stamp, true),
+            audio: None,
             fault: None,
         })
     }
 
     /// The same for speech: it gives the recording's bytes, not chunks.
     #[must_use]
-    pub fn of_sound(self) -> Self {
-        Self { sound: Some(Decoder::default()), ..self }
+    pub fn into_audio(self) -> Self {
+        Self { audio: Some(Base64Decoder::default()), ..self }
     }
 
     /// Whether the API said why the answer ended.
     #[must_use]
-    pub const fn is_whole(&self) -> bool {
-        self.said.is_stopped() && self.fault.is_none()
+    pub const fn is_complete(&self) -> bool {
+        self.builder.is_stopped() && self.fault.is_none()
     }
 
     /// The whole chunks that the next bytes come to, up to a [fault](Self::fault).
     pub fn push(&mut self, read: &Bytes) -> Bytes {
         self.read(read);
-        self.written()
+        self.drain_output()
     }
 
     /// The last chunks. `in_order`: the body ended as HTTP has it end, and did not break off.
-    pub fn close(&mut self, in_order: bool) -> Bytes {
-        if in_order {
+    pub fn close(&mut self, clean_end: bool) -> Bytes {
+        if clean_end {
             // The last event may lack its line ends.
-            if !matches!(self.frames, Frames::Aws(_)) {
+            if !matches!(self.frames, FrameSplitter::Aws(_)) {
                 self.read(&Bytes::from_static(b"\n\n"));
             }
-            let closed = !matches!(&self.frames, Frames::Array(array) if array.close().is_err());
-            if let (Reader::Mapped(reader), true, None) = (&self.reader, closed, &self.fault) {
-                reader.body_ended(&mut self.said);
+            let closed = !matches!(&self.frames, FrameSplitter::Array(array) if array.close().is_err());
+            if let (AdapterReader::Mapped(reader), true, None) = (&self.reader, closed, &self.fault) {
+                reader.on_body_end(&mut self.builder);
             }
         }
         if self.fault.is_none() {
-            self.said.end();
+            self.builder.end();
         }
-        self.written()
+        self.drain_output()
     }
 
     /// Of a stream that has not ended well: the latest report, and a token for each byte written since.
@@ -125,33 +134,35 @@ impl Transcoder {
 
     /// Why nothing more is read.
     #[must_use]
-    pub const fn fault(&self) -> Option<&StreamFault> {
+    pub const fn fault(&self) -> Option<&StreamReadError> {
         self.fault.as_ref()
     }
 
     fn read(&mut self, read: &Bytes) {
-        let Self { frames, reader, said, fault, .. } = self;
-        if fault.is_some() || said.is_ended() {
+        let Self { frames, reader, builder, fault, .. } = self;
+        if fault.is_some() || builder.is_ended() {
             return;
         }
         let framed = frames.push(read, |message| {
-            if fault.is_none() && !said.is_ended() {
-                *fault = reader.read(&message, said).err();
+            if fault.is_none() && !builder.is_ended() {
+                *fault = reader.read(&message, builder).err();
             }
         });
-        if !framed && !said.is_ended() {
-            fault.get_or_insert(StreamFault::Malformed);
+        if !framed && !builder.is_ended() {
+            fault.get_or_insert(StreamReadError::Malformed);
         }
     }
 
-    fn written(&mut self) -> Bytes {
+    fn drain_output(&mut self) -> Bytes {
         let mut out = Vec::new();
-        for event in self.said.events.drain(..) {
+        for event in self.builder.events.drain(..) {
             self.tally.add(&event);
-            let decoded = match (&mut self.sound, &event) {
-                (Some(sound), Event::Piece { delta: Delta::Text(text), .. }) => sound.push(text, &mut out),
-                (Some(sound), Event::Stop { .. }) => sound.finish(&mut out),
-                (Some(_sound), _silent) => continue,
+            let decoded = match (&mut self.audio, &event) {
+                (Some(audio), ChatEvent::Delta { delta: PartDelta::Text(text), .. }) => {
+                    audio.push(text, &mut out)
+                }
+                (Some(audio), ChatEvent::Stop { .. }) => audio.finish(&mut out),
+                (Some(_audio), _silent) => continue,
                 (None, _any) => {
                     self.writer.write(&event, &mut out);
                     continue;
@@ -166,24 +177,24 @@ impl Transcoder {
     }
 }
 
-impl Frames {
-    fn of(framing: Framing, limit: usize) -> Self {
+impl FrameSplitter {
+    fn of(framing: MappedFraming, limit: usize) -> Self {
         match framing {
-            Framing::Sse => Self::Sse(sse::Splitter::new(limit)),
-            Framing::Ndjson | Framing::Messages => Self::Lines(lines::Splitter::new(limit)),
-            Framing::JsonArray => Self::Array(array::Splitter::new(limit)),
+            MappedFraming::Sse => Self::Sse(sse::SseSplitter::new(limit)),
+            MappedFraming::Ndjson | MappedFraming::Messages => Self::Lines(lines::LineSplitter::new(limit)),
+            MappedFraming::JsonArray => Self::Array(array::JsonArraySplitter::new(limit)),
         }
     }
 
     /// Whether the framing holds.
-    fn push(&mut self, read: &Bytes, mut take: impl FnMut(Message<'_>)) -> bool {
-        let mut plain = |payload: &[u8], failed| take(Message { kind: b"", failed, payload });
+    fn push(&mut self, read: &Bytes, mut take: impl FnMut(EventStreamMessage<'_>)) -> bool {
+        let mut plain = |payload: &[u8], failed| take(EventStreamMessage { kind: b"", failed, payload });
         match self {
             Self::Sse(splitter) => {
                 let each = |event: &[u8]| {
                     let event = read_event(event);
                     plain(event.data.lines().join(&b'\n').trim_ascii(), event.kind == Some(b"error"));
-                    Judged::Drop
+                    EventAction::Drop
                 };
                 splitter.push(read, each, drop).is_ok()
             }
@@ -194,15 +205,19 @@ impl Frames {
     }
 }
 
-impl Reader {
-    fn read(&mut self, message: &Message<'_>, said: &mut Sequence) -> Result<(), StreamFault> {
+impl AdapterReader {
+    fn read(
+        &mut self,
+        message: &EventStreamMessage<'_>,
+        builder: &mut EventBuilder,
+    ) -> Result<(), StreamReadError> {
         match self {
             _any if message.payload.is_empty() && !message.failed => Ok(()),
-            Self::Responses(reader) => reader.read(&json::parse(message.payload)?, said),
-            Self::Bedrock => bedrock::read_event(message, said),
-            Self::Cohere => cohere::read_event(&json::parse(message.payload)?, said),
-            Self::Ollama(reader) => reader.read(&json::parse(message.payload)?, said),
-            Self::Mapped(reader) => reader.read(message, said),
+            Self::Responses(reader) => reader.read(&json::parse(message.payload)?, builder),
+            Self::Bedrock => bedrock::read_event(message, builder),
+            Self::Cohere => cohere::read_event(&json::parse(message.payload)?, builder),
+            Self::Ollama(reader) => reader.read(&json::parse(message.payload)?, builder),
+            Self::Mapped(reader) => reader.read(message, builder),
         }
     }
 }

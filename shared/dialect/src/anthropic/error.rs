@@ -6,7 +6,7 @@ use serde::Serialize;
 
 use crate::openai::{self, UpstreamError};
 
-/// Reads an error body, or the payload of an `error` event; `None` when it is not one. [`UpstreamError::meaning`] knows the
+/// Reads an error body, or the payload of an `error` event; `None` when it is not one. [`UpstreamError::error_code`] knows the
 /// types of this API.
 #[must_use]
 pub fn upstream_error(body: &[u8]) -> Option<UpstreamError> {
@@ -14,13 +14,13 @@ pub fn upstream_error(body: &[u8]) -> Option<UpstreamError> {
 }
 
 #[derive(Serialize)]
-struct Body<'a> {
+struct AnthropicErrorBody<'a> {
     r#type: &'static str,
-    error: Inner<'a>,
+    error: AnthropicErrorDetail<'a>,
 }
 
 #[derive(Serialize)]
-struct Inner<'a> {
+struct AnthropicErrorDetail<'a> {
     r#type: &'static str,
     message: &'a str,
     /// Which of the gateway's errors it is; no member of the API's own.
@@ -33,10 +33,10 @@ struct Inner<'a> {
 /// An error body for the caller.
 #[must_use]
 pub fn error_body(code: Code, message: &str, param: Option<&str>) -> Bytes {
-    let message = worded(code, message);
-    let inner = Inner { r#type: kind(code), message: &message, code: code.as_str(), param };
+    let message = client_message(code, message);
+    let inner = AnthropicErrorDetail { r#type: kind(code), message: &message, code: code.as_str(), param };
     // Texts only: writing them cannot fail.
-    Bytes::from(serde_json::to_vec(&Body { r#type: "error", error: inner }).unwrap_or_default())
+    Bytes::from(serde_json::to_vec(&AnthropicErrorBody { r#type: "error", error: inner }).unwrap_or_default())
 }
 
 /// The event that ends a stream in failure. No `message_stop` follows: it would say that the answer is whole.
@@ -47,7 +47,7 @@ pub fn error_event(code: Code, message: &str) -> Bytes {
 }
 
 /// Callers of this API know an overflow by its words: agents compact on these only.
-fn worded(code: Code, message: &str) -> String {
+fn client_message(code: Code, message: &str) -> String {
     let known = message.to_ascii_lowercase().contains("prompt is too long");
     match code {
         Code::ContextTooLong if !known => format!("prompt is too long: {message}"),
@@ -87,7 +87,7 @@ mod tests {
             let body = format!(
                 r#"{{"type":"error","error":{{"type":"{kind}","message":"{message}"}},"request_id":"r"}}"#
             );
-            upstream_error(body.as_bytes()).unwrap().meaning()
+            upstream_error(body.as_bytes()).unwrap().error_code()
         };
         assert_eq!(meaning("overloaded_error", "x"), Some(Code::ModelOverloaded));
         assert_eq!(meaning("rate_limit_error", "x"), Some(Code::UpstreamRateLimited));

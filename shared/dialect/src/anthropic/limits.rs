@@ -2,38 +2,38 @@
 
 use base::WallMs;
 
-use crate::openai::Allowance;
+use crate::openai::RateLimitInfo;
 
 /// Names and values of the headers; `now` is what the times of day are counted from.
 #[must_use]
 pub fn rate_headers(
-    requests: Option<Allowance>,
-    tokens: Option<Allowance>,
+    requests: Option<RateLimitInfo>,
+    tokens: Option<RateLimitInfo>,
     now: WallMs,
 ) -> Vec<(&'static str, String)> {
-    const OF_REQUESTS: [&str; 3] = [
+    const REQUEST_HEADERS: [&str; 3] = [
         "anthropic-ratelimit-requests-limit",
         "anthropic-ratelimit-requests-remaining",
         "anthropic-ratelimit-requests-reset",
     ];
-    const OF_TOKENS: [&str; 3] = [
+    const TOKEN_HEADERS: [&str; 3] = [
         "anthropic-ratelimit-tokens-limit",
         "anthropic-ratelimit-tokens-remaining",
         "anthropic-ratelimit-tokens-reset",
     ];
-    let told = |names: [&'static str; 3], rate: Option<Allowance>| {
+    let headers = |names: [&'static str; 3], rate: Option<RateLimitInfo>| {
         let values = rate.map(|rate| {
             let wait = u64::try_from(rate.reset.as_nanos().div_ceil(1_000_000)).unwrap_or(u64::MAX);
             let at = now.as_millis().saturating_add(wait).div_ceil(1_000);
-            [rate.limit.to_string(), rate.left.to_string(), time(at)]
+            [rate.limit.to_string(), rate.remaining.to_string(), format_rfc3339(at)]
         });
         values.into_iter().flat_map(move |values| names.into_iter().zip(values))
     };
-    told(OF_REQUESTS, requests).chain(told(OF_TOKENS, tokens)).collect()
+    headers(REQUEST_HEADERS, requests).chain(headers(TOKEN_HEADERS, tokens)).collect()
 }
 
 /// Seconds since 1970 as RFC 3339 writes them.
-fn time(seconds: u64) -> String {
+fn format_rfc3339(seconds: u64) -> String {
     let (days, of_day) = (seconds / 86_400, seconds % 86_400);
     // Days to civil date: years begin in March, eras of 400 years have 146,097 days.
     let shifted = days + 719_468;
@@ -56,15 +56,15 @@ mod tests {
 
     #[test]
     fn a_rate_is_told_with_the_time_of_day_at_which_it_is_whole() {
-        let rate = Allowance { limit: 60, left: 59, reset: Duration::from_millis(1_001) };
-        let told = rate_headers(None, Some(rate), WallMs::from_millis(951_782_399_000));
-        let told: Vec<_> = told.iter().map(|(name, value)| format!("{name}: {value}")).collect();
+        let rate = RateLimitInfo { limit: 60, remaining: 59, reset: Duration::from_millis(1_001) };
+        let headers = rate_headers(None, Some(rate), WallMs::from_millis(951_782_399_000));
+        let headers: Vec<_> = headers.iter().map(|(name, value)| format!("{name}: {value}")).collect();
         let expected = [
             "anthropic-ratelimit-tokens-limit: 60",
             "anthropic-ratelimit-tokens-remaining: 59",
             "anthropic-ratelimit-tokens-reset: 2000-02-29T00:00:01Z",
         ];
-        assert_eq!(told, expected);
+        assert_eq!(headers, expected);
         assert_eq!(rate_headers(None, None, WallMs::default()), []);
     }
 }

@@ -9,77 +9,78 @@ use std::collections::BTreeMap;
 
 use serde_json::Value;
 
-use self::block::Block;
+use self::block::IncomingBlock;
 use super::error::upstream_error;
 use super::stop;
-use super::usage::Reports;
-use crate::canon::{Event, Members, Unfit};
-use crate::openai::StreamFault;
+use super::usage::UsageReports;
+use crate::canon::{ChatEvent, ConversionError, ObjectReader};
+use crate::openai::StreamReadError;
 
 /// Most blocks that are open at once; the API itself opens one after the other.
-const MOST_OPEN: usize = 128;
+const MAX_OPEN_BLOCKS: usize = 128;
 
 /// Reads one stream.
 #[derive(Debug, Default)]
-pub struct Reader {
+pub struct AnthropicStreamReader {
     started: bool,
     stopped: bool,
     ended: bool,
-    usage: Reports,
-    open: BTreeMap<u64, Block>,
+    usage: UsageReports,
+    open: BTreeMap<u64, IncomingBlock>,
     /// How many parts began.
     parts: u32,
 }
 
-impl Reader {
+impl AnthropicStreamReader {
     /// Reads the payload of one event; `kind` is its type outside of the payload.
     ///
     /// # Errors
-    /// [`StreamFault`] when it is an error, or no event of this API. Nothing more is to be read then.
+    /// [`StreamReadError`] when it is an error, or no event of this API. Nothing more is to be read then.
     pub fn read(
         &mut self,
         kind: Option<&[u8]>,
         data: &[u8],
-        events: &mut Vec<Event>,
-    ) -> Result<(), StreamFault> {
+        events: &mut Vec<ChatEvent>,
+    ) -> Result<(), StreamReadError> {
         let data = data.trim_ascii();
         // Some servers that speak like it end as chat completions do; that mark proves nothing here.
         if self.ended || data.is_empty() || data == b"[DONE]" {
             return Ok(());
         }
-        let said = || StreamFault::Error(upstream_error(data).unwrap_or_default());
+        let upstream_failure = || StreamReadError::Error(upstream_error(data).unwrap_or_default());
         let payload: Value = match serde_json::from_slice(data) {
             Ok(payload) => payload,
-            Err(_not_json) if kind == Some(b"error") => return Err(said()),
-            Err(_not_json) => return Err(StreamFault::Malformed),
+            Err(_not_json) if kind == Some(b"error") => return Err(upstream_failure()),
+            Err(_not_json) => return Err(StreamReadError::Malformed),
         };
-        let mut payload = Members::of("", payload).map_err(malformed)?;
-        let named = payload.text("type").map_err(malformed)?;
-        let named = named.unwrap_or_else(|| String::from_utf8_lossy(kind.unwrap_or_default()).into_owned());
-        if named == "error" || payload.has("error") {
-            return Err(said());
+        let mut payload = ObjectReader::new("", payload).map_err(malformed)?;
+        let event_type = payload.string("type").map_err(malformed)?;
+        let event_type =
+            event_type.unwrap_or_else(|| String::from_utf8_lossy(kind.unwrap_or_default()).into_owned());
+        if event_type == "error" || payload.has("error") {
+            return Err(upstream_failure());
         }
-        self.event(&named, &mut payload, events).map_err(malformed)
+        self.event(&event_type, &mut payload, events).map_err(malformed)
     }
 
     /// The stream's body ended.
     ///
     /// # Errors
-    /// [`StreamFault::Cut`] when the answer is not whole.
-    pub fn close(&mut self, events: &mut Vec<Event>) -> Result<(), StreamFault> {
+    /// [`StreamReadError::Truncated`] when the answer is not whole.
+    pub fn close(&mut self, events: &mut Vec<ChatEvent>) -> Result<(), StreamReadError> {
         match (self.ended, self.stopped) {
             (true, _) => Ok(()),
             (false, true) => {
                 self.end(events);
                 Ok(())
             }
-            (false, false) => Err(StreamFault::Cut),
+            (false, false) => Err(StreamReadError::Truncated),
         }
     }
 
     /// Whether the answer is whole: it said why it ended.
     #[must_use]
-    pub const fn is_whole(&self) -> bool {
+    pub const fn is_complete(&self) -> bool {
         self.stopped
     }
 
@@ -88,8 +89,13 @@ impl Reader {
         self.open.contains_key(&index)
     }
 
-    fn event(&mut self, named: &str, payload: &mut Members, events: &mut Vec<Event>) -> Result<(), Unfit> {
-        match named {
+    fn event(
+        &mut self,
+        event_type: &str,
+        payload: &mut ObjectReader,
+        events: &mut Vec<ChatEvent>,
+    ) -> Result<(), ConversionError> {
+        match event_type {
             "message_start" => self.start(payload, events),
             "content_block_start" => self.open(payload, events),
             "content_block_delta" => self.delta(payload, events),
@@ -99,61 +105,83 @@ impl Reader {
                 self.end(events);
                 Ok(())
             }
-            "message_stop" => Err(Unfit::new("type", "ends a message that never said why")),
+            "message_stop" => Err(ConversionError::new("type", "ends a message that never said why")),
             "ping" => {
-                events.push(Event::Ping);
+                events.push(ChatEvent::Ping);
                 Ok(())
             }
             _newer => Ok(()),
         }
     }
 
-    fn start(&mut self, payload: &mut Members, events: &mut Vec<Event>) -> Result<(), Unfit> {
+    fn start(
+        &mut self,
+        payload: &mut ObjectReader,
+        events: &mut Vec<ChatEvent>,
+    ) -> Result<(), ConversionError> {
         if std::mem::replace(&mut self.started, true) {
-            return Err(Unfit::new("type", "starts a second message"));
+            return Err(ConversionError::new("type", "starts a second message"));
         }
-        let mut message = payload.object("message")?.ok_or_else(|| Unfit::new("message", "is missing"))?;
-        let (id, model) = (message.text("id")?, message.text("model")?);
-        events.push(Event::Start {
+        let mut message =
+            payload.object("message")?.ok_or_else(|| ConversionError::new("message", "is missing"))?;
+        let (id, model) = (message.string("id")?, message.string("model")?);
+        events.push(ChatEvent::Start {
             id: id.unwrap_or_default(),
             model: model.unwrap_or_default(),
             created: None,
         });
-        self.report(&mut message, events);
+        self.read_usage(&mut message, events);
         Ok(())
     }
 
-    fn report(&mut self, of: &mut Members, events: &mut Vec<Event>) {
+    fn read_usage(&mut self, of: &mut ObjectReader, events: &mut Vec<ChatEvent>) {
         if let Some(usage) = of.take("usage") {
             self.usage.add(&usage);
-            events.extend(self.usage.usage().map(Event::Usage));
+            events.extend(self.usage.usage().map(ChatEvent::Usage));
         }
     }
 
-    fn open(&mut self, payload: &mut Members, events: &mut Vec<Event>) -> Result<(), Unfit> {
+    fn open(
+        &mut self,
+        payload: &mut ObjectReader,
+        events: &mut Vec<ChatEvent>,
+    ) -> Result<(), ConversionError> {
         let index = index(payload)?;
-        if !self.started || self.stopped || self.open.len() >= MOST_OPEN || self.open.contains_key(&index) {
-            return Err(Unfit::new("index", "opens a block that cannot be opened"));
+        if !self.started
+            || self.stopped
+            || self.open.len() >= MAX_OPEN_BLOCKS
+            || self.open.contains_key(&index)
+        {
+            return Err(ConversionError::new("index", "opens a block that cannot be opened"));
         }
         let mut content = payload.object("content_block")?;
-        let content = content.as_mut().ok_or_else(|| Unfit::new("content_block", "is missing"))?;
-        let block = Block::open(self.parts, content, events)?;
-        if block.is_carried() {
+        let content = content.as_mut().ok_or_else(|| ConversionError::new("content_block", "is missing"))?;
+        let block = IncomingBlock::open(self.parts, content, events)?;
+        if block.has_part() {
             self.parts = self.parts.saturating_add(1);
         }
         self.open.insert(index, block);
         Ok(())
     }
 
-    fn delta(&mut self, payload: &mut Members, events: &mut Vec<Event>) -> Result<(), Unfit> {
+    fn delta(
+        &mut self,
+        payload: &mut ObjectReader,
+        events: &mut Vec<ChatEvent>,
+    ) -> Result<(), ConversionError> {
         let index = index(payload)?;
-        let block = self.open.get_mut(&index).ok_or_else(|| Unfit::new("index", "names no open block"))?;
+        let block =
+            self.open.get_mut(&index).ok_or_else(|| ConversionError::new("index", "names no open block"))?;
         let mut delta = payload.object("delta")?;
-        let delta = delta.as_mut().ok_or_else(|| Unfit::new("delta", "is missing"))?;
-        block.grow(delta, events)
+        let delta = delta.as_mut().ok_or_else(|| ConversionError::new("delta", "is missing"))?;
+        block.apply_delta(delta, events)
     }
 
-    fn close_block(&mut self, payload: &mut Members, events: &mut Vec<Event>) -> Result<(), Unfit> {
+    fn close_block(
+        &mut self,
+        payload: &mut ObjectReader,
+        events: &mut Vec<ChatEvent>,
+    ) -> Result<(), ConversionError> {
         let index = index(payload)?;
         match self.open.remove(&index) {
             Some(block) => {
@@ -162,44 +190,48 @@ impl Reader {
             }
             // It ended with the message, which some servers close first.
             None if self.stopped => Ok(()),
-            None => Err(Unfit::new("index", "names no open block")),
+            None => Err(ConversionError::new("index", "names no open block")),
         }
     }
 
     /// What is said of the whole message: what it used, and at last why it ended.
-    fn message(&mut self, payload: &mut Members, events: &mut Vec<Event>) -> Result<(), Unfit> {
+    fn message(
+        &mut self,
+        payload: &mut ObjectReader,
+        events: &mut Vec<ChatEvent>,
+    ) -> Result<(), ConversionError> {
         if !self.started {
-            return Err(Unfit::new("type", "comes before the message starts"));
+            return Err(ConversionError::new("type", "comes before the message starts"));
         }
-        self.report(payload, events);
+        self.read_usage(payload, events);
         let Some(mut delta) = payload.object("delta")? else { return Ok(()) };
-        let sequence = delta.text("stop_sequence")?;
-        if let Some(reason) = delta.text("stop_reason")?.filter(|reason| !reason.is_empty())
+        let sequence = delta.string("stop_sequence")?;
+        if let Some(reason) = delta.string("stop_reason")?.filter(|reason| !reason.is_empty())
             && !std::mem::replace(&mut self.stopped, true)
         {
             self.close_all(events);
-            events.push(Event::Stop { choice: 0, stop: stop::read(&reason, sequence) });
+            events.push(ChatEvent::Stop { choice: 0, stop: stop::read(&reason, sequence) });
         }
         Ok(())
     }
 
     /// Blocks that the target forgot to close ended with the message.
-    fn close_all(&mut self, events: &mut Vec<Event>) {
+    fn close_all(&mut self, events: &mut Vec<ChatEvent>) {
         for block in std::mem::take(&mut self.open).into_values() {
             block.close(events);
         }
     }
 
-    fn end(&mut self, events: &mut Vec<Event>) {
+    fn end(&mut self, events: &mut Vec<ChatEvent>) {
         self.ended = true;
-        events.push(Event::End);
+        events.push(ChatEvent::End);
     }
 }
 
-fn index(payload: &mut Members) -> Result<u64, Unfit> {
-    payload.count("index")?.ok_or_else(|| Unfit::new("index", "is missing"))
+fn index(payload: &mut ObjectReader) -> Result<u64, ConversionError> {
+    payload.count("index")?.ok_or_else(|| ConversionError::new("index", "is missing"))
 }
 
-fn malformed(_unfit: Unfit) -> StreamFault {
-    StreamFault::Malformed
+fn malformed(_error: ConversionError) -> StreamReadError {
+    StreamReadError::Malformed
 }

@@ -1,43 +1,46 @@
 //! Inputs and right outputs of faults seen in real gateways, and what must hold for all.
 
-mod answering;
-mod asking;
 mod properties;
+mod requests;
+mod responses;
 mod streaming;
 mod thinking;
 
 use serde_json::{Value, json};
 
 use super::*;
-use crate::canon::{Answer, Call, Event, Gather, Losses, Part, Role, Turn, Unfit};
-use crate::framing::sse::{Data, Judged, Splitter, read_event};
-use crate::openai::StreamFault;
+use crate::canon::{
+    ChatCall, ChatEvent, ChatResponse, ChatRole, ChatTurn, ContentPart, ConversionError, LossReport,
+    ResponseAssembler,
+};
+use crate::framing::sse::{EventAction, SseData, SseSplitter, read_event};
+use crate::openai::StreamReadError;
 
-const STAMP: Stamp<'_> = Stamp { id: "msg_1", model: "m" };
+const STAMP: AnthropicResponseDefaults<'_> = AnthropicResponseDefaults { id: "msg_1", model: "m" };
 
 /// A caller of chat completions, in some of its words.
-const CHAT: crate::canon::Fields = |facet| match facet {
-    crate::canon::Facet::SystemMidway => "messages[].role",
-    crate::canon::Facet::Stops => "stop",
-    crate::canon::Facet::ThinkingEffort => "reasoning_effort",
-    crate::canon::Facet::Temperature => "temperature",
-    crate::canon::Facet::JsonObject | crate::canon::Facet::JsonSchema => "response_format",
-    crate::canon::Facet::Answers => "n",
-    crate::canon::Facet::ToolChoiceAny => "tool_choice",
-    crate::canon::Facet::Seed => "seed",
-    crate::canon::Facet::ServiceTier => "service_tier",
+const CHAT: crate::canon::FieldPaths = |facet| match facet {
+    crate::canon::ApiFeature::SystemMidway => "messages[].role",
+    crate::canon::ApiFeature::Stops => "stop",
+    crate::canon::ApiFeature::ThinkingEffort => "reasoning_effort",
+    crate::canon::ApiFeature::Temperature => "temperature",
+    crate::canon::ApiFeature::JsonObject | crate::canon::ApiFeature::JsonSchema => "response_format",
+    crate::canon::ApiFeature::Answers => "n",
+    crate::canon::ApiFeature::ToolChoiceAny => "tool_choice",
+    crate::canon::ApiFeature::Seed => "seed",
+    crate::canon::ApiFeature::ServiceTier => "service_tier",
     _other => "other",
 };
 
-fn read(body: &Value) -> Result<Call, Unfit> {
-    read_call(body.to_string().as_bytes(), &mut Losses::of(field))
+fn read(body: &Value) -> Result<ChatCall, ConversionError> {
+    read_call(body.to_string().as_bytes(), &mut LossReport::new(field_path))
 }
 
 /// What is sent for a call, and the losses that are told.
-fn sent_to(call: &Call, target: Target) -> Result<(Value, Vec<String>), Unfit> {
-    let mut losses = Losses::of(CHAT);
+fn sent_to(call: &ChatCall, target: AnthropicModelProfile) -> Result<(Value, Vec<String>), ConversionError> {
+    let mut losses = LossReport::new(CHAT);
     let body = write_call(call, target, &mut losses)?;
-    let told = losses.told().iter().map(ToString::to_string).collect();
+    let told = losses.listed().iter().map(ToString::to_string).collect();
     Ok((parsed(&body), told))
 }
 
@@ -45,47 +48,47 @@ fn parsed(body: &[u8]) -> Value {
     serde_json::from_slice(body).unwrap()
 }
 
-fn sent(call: &Call) -> Result<(Value, Vec<String>), Unfit> {
-    sent_to(call, Target { max_tokens: Some(64_000), thinks: Thinks::ByEffort })
+fn sent(call: &ChatCall) -> Result<(Value, Vec<String>), ConversionError> {
+    sent_to(call, AnthropicModelProfile { max_tokens: Some(64_000), thinking_mode: ThinkingMode::ByEffort })
 }
 
 /// What is sent for a call that loses nothing.
-fn written(call: &Call) -> Value {
+fn written(call: &ChatCall) -> Value {
     let (body, told) = sent(call).unwrap();
     assert_eq!(told, [""; 0]);
     body
 }
 
-fn turn(role: Role, parts: Vec<Part>) -> Turn {
-    Turn { role, name: None, parts }
+fn turn(role: ChatRole, parts: Vec<ContentPart>) -> ChatTurn {
+    ChatTurn { role, name: None, parts }
 }
 
-fn call_of(turns: Vec<Turn>) -> Call {
-    Call { model: "m".to_owned(), turns, ..Call::default() }
+fn call_of(turns: Vec<ChatTurn>) -> ChatCall {
+    ChatCall { model: "m".to_owned(), turns, ..ChatCall::default() }
 }
 
-fn asking() -> Call {
-    call_of(vec![turn(Role::User, vec![Part::text("hi")])])
+fn asking() -> ChatCall {
+    call_of(vec![turn(ChatRole::User, vec![ContentPart::text("hi")])])
 }
 
 /// The events of a stream that arrives in `pieces`, and the fault that ended it.
-fn followed<'a>(pieces: impl IntoIterator<Item = &'a [u8]>) -> (Vec<Event>, Option<StreamFault>) {
-    let mut reader = Reader::default();
+fn followed<'a>(pieces: impl IntoIterator<Item = &'a [u8]>) -> (Vec<ChatEvent>, Option<StreamReadError>) {
+    let mut reader = AnthropicStreamReader::default();
     let mut events = Vec::new();
-    let mut splitter = Splitter::new(1 << 20);
+    let mut splitter = SseSplitter::new(1 << 20);
     let mut fault = None;
     for piece in pieces {
         let read = |event: &[u8]| {
             let event = read_event(event);
             let data = match event.data {
-                Data::Absent => return Judged::Drop,
-                Data::One(data) => data.to_vec(),
-                Data::Many(lines) => lines.join(&b'\n'),
+                SseData::Absent => return EventAction::Drop,
+                SseData::One(data) => data.to_vec(),
+                SseData::Many(lines) => lines.join(&b'\n'),
             };
             if fault.is_none() {
                 fault = reader.read(event.kind, &data, &mut events).err();
             }
-            Judged::Drop
+            EventAction::Drop
         };
         assert_eq!(splitter.push(&piece.to_vec().into(), read, drop), Ok(()));
     }
@@ -101,24 +104,24 @@ fn sse(payloads: &[Value]) -> Vec<u8> {
     payloads.iter().flat_map(event).collect()
 }
 
-fn events(payloads: &[Value]) -> Vec<Event> {
+fn events(payloads: &[Value]) -> Vec<ChatEvent> {
     let (events, fault) = followed([&sse(payloads)[..]]);
     assert_eq!(fault, None);
     events
 }
 
-fn gathered(events: Vec<Event>) -> Answer {
-    let mut gather = Gather::default();
+fn gathered(events: Vec<ChatEvent>) -> ChatResponse {
+    let mut gather = ResponseAssembler::default();
     for event in events {
         gather.add(event).unwrap();
     }
-    assert!(gather.is_whole());
-    gather.answer()
+    assert!(gather.is_complete());
+    gather.response()
 }
 
 /// What a caller gets of these events, each payload parsed. Every event is whole and named as its payload is.
-fn told(events: &[Event]) -> Vec<Value> {
-    let mut writer = Writer::new(&STAMP);
+fn told(events: &[ChatEvent]) -> Vec<Value> {
+    let mut writer = AnthropicStreamWriter::new(&STAMP);
     let mut out = Vec::new();
     for event in events {
         writer.write(event, &mut out);

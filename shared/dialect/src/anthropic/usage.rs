@@ -3,33 +3,33 @@
 use base::ServiceTier;
 use serde_json::{Map, Value, json};
 
-use crate::canon::Usage;
+use crate::canon::ReportedUsage;
 use crate::extras::tier;
 
 /// No call uses so many tokens. Servers that lost count report such numbers, which would empty any budget.
-const SENSELESS: u64 = 1_000_000_000;
+const MAX_PLAUSIBLE_TOKENS: u64 = 1_000_000_000;
 
 /// Reports of one answer so far. Each is of all until then, so that the latest of each count is the one that counts; a count
 /// that a later report lacks, or gives as 0, stays.
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) struct Reports {
-    outer: Counts,
+pub(super) struct UsageReports {
+    top_level: UsageCounters,
     /// The sum of the iterations that write the message. It exceeds `outer` after a fallback.
-    messages: Counts,
+    messages: UsageCounters,
     /// The sum of the other iterations, such as compactions, which `outer` leaves out.
-    beside: Counts,
+    other_iterations: UsageCounters,
     thinking: Option<u64>,
     searches: Option<u64>,
     tier: Option<ServiceTier>,
     is_fast: bool,
     /// A count was none: what is known is not to be billed.
-    spoilt: bool,
+    invalid: bool,
 }
 
-/// Token counts in the order of [`COUNTS`].
-type Counts = [Option<u64>; COUNTS.len()];
+/// Token counts in the order of [`COUNT_POINTERS`].
+type UsageCounters = [Option<u64>; COUNT_POINTERS.len()];
 
-const COUNTS: [&str; 5] = [
+const COUNT_POINTERS: [&str; 5] = [
     "/input_tokens",
     "/cache_read_input_tokens",
     "/cache_creation_input_tokens",
@@ -37,22 +37,22 @@ const COUNTS: [&str; 5] = [
     "/output_tokens",
 ];
 
-impl Reports {
+impl UsageReports {
     /// Takes a `usage` object.
     pub(super) fn add(&mut self, usage: &Value) {
         let word = |name| usage.get(name).and_then(Value::as_str);
-        self.tier = word("service_tier").and_then(tier::served).or(self.tier);
+        self.tier = word("service_tier").and_then(tier::parse_served_tier).or(self.tier);
         if let Some(speed) = word("speed") {
             self.is_fast = speed == "fast";
             self.tier = self.tier.or(Some(ServiceTier::Standard));
         }
-        self.spoilt |= ![
-            latest_of_each(&mut self.outer, usage),
-            latest(&mut self.thinking, usage.pointer("/output_tokens_details/thinking_tokens")),
-            latest(&mut self.searches, usage.pointer("/server_tool_use/web_search_requests")),
+        self.invalid |= ![
+            update_counts(&mut self.top_level, usage),
+            update_count(&mut self.thinking, usage.pointer("/output_tokens_details/thinking_tokens")),
+            update_count(&mut self.searches, usage.pointer("/server_tool_use/web_search_requests")),
         ]
         .into_iter()
-        .all(|sound| sound);
+        .all(|is_valid| is_valid);
         if let Some(iterations) =
             usage.get("iterations").and_then(Value::as_array).filter(|all| !all.is_empty())
         {
@@ -61,38 +61,38 @@ impl Reports {
     }
 
     fn add_iterations(&mut self, iterations: &[Value]) {
-        (self.messages, self.beside) = Default::default();
+        (self.messages, self.other_iterations) = Default::default();
         for iteration in iterations {
-            let mut counts = Counts::default();
-            self.spoilt |= !latest_of_each(&mut counts, iteration);
+            let mut counts = UsageCounters::default();
+            self.invalid |= !update_counts(&mut counts, iteration);
             let kind = iteration.get("type").and_then(Value::as_str);
             let is_message = matches!(kind, None | Some("message" | "fallback_message"));
-            let total = if is_message { &mut self.messages } else { &mut self.beside };
+            let total = if is_message { &mut self.messages } else { &mut self.other_iterations };
             total.iter_mut().zip(counts).for_each(|(total, count)| *total = sum(*total, count));
         }
     }
 
     /// What they say in all; `None`: nothing that can be trusted.
-    pub(super) fn usage(&self) -> Option<Usage> {
-        let mut total = self.outer;
-        for ((total, messages), beside) in total.iter_mut().zip(self.messages).zip(self.beside) {
-            *total = sum((*total).max(messages), beside);
+    pub(super) fn usage(&self) -> Option<ReportedUsage> {
+        let mut total = self.top_level;
+        for ((total, messages), other) in total.iter_mut().zip(self.messages).zip(self.other_iterations) {
+            *total = sum((*total).max(messages), other);
         }
-        let [plain, read, written, for_an_hour, output] = total;
-        if self.spoilt || (plain.is_none() && output.is_none()) {
+        let [plain, read, written, written_1h, output] = total;
+        if self.invalid || (plain.is_none() && output.is_none()) {
             return None;
         }
         let output = output.unwrap_or(0);
-        Some(Usage {
+        Some(ReportedUsage {
             input: sum(sum(plain, read), written).unwrap_or(0),
             cached: read,
             cache_written: written,
-            cache_written_1h: for_an_hour.filter(|count| *count > 0),
+            cache_written_1h: written_1h.filter(|count| *count > 0),
             output,
             thinking: self.thinking.map(|thinking| thinking.min(output)),
             web_searches: self.searches.filter(|count| *count > 0),
             service_tier: if self.is_fast { Some(ServiceTier::Fast) } else { self.tier },
-            ..Usage::default()
+            ..ReportedUsage::default()
         })
     }
 }
@@ -101,16 +101,16 @@ fn sum(one: Option<u64>, other: Option<u64>) -> Option<u64> {
     one.into_iter().chain(other).reduce(u64::saturating_add)
 }
 
-/// As [`latest`], for every count of a usage or an iteration.
-fn latest_of_each(known: &mut Counts, usage: &Value) -> bool {
-    known.iter_mut().zip(COUNTS).all(|(known, name)| latest(known, usage.pointer(name)))
+/// As [`update_count`], for every count of a usage or an iteration.
+fn update_counts(known: &mut UsageCounters, usage: &Value) -> bool {
+    known.iter_mut().zip(COUNT_POINTERS).all(|(known, name)| update_count(known, usage.pointer(name)))
 }
 
 /// Gives whether the count is one, or is not there.
-fn latest(known: &mut Option<u64>, count: Option<&Value>) -> bool {
+fn update_count(known: &mut Option<u64>, count: Option<&Value>) -> bool {
     match count {
         None | Some(Value::Null) => true,
-        Some(value) => match value.as_u64().filter(|count| *count < SENSELESS) {
+        Some(value) => match value.as_u64().filter(|count| *count < MAX_PLAUSIBLE_TOKENS) {
             Some(count) => {
                 *known = if count > 0 { Some(count) } else { known.or(Some(0)) };
                 true
@@ -121,16 +121,16 @@ fn latest(known: &mut Option<u64>, count: Option<&Value>) -> bool {
 }
 
 /// Reads the `usage` of a whole answer.
-pub(super) fn read(usage: &Value) -> Option<Usage> {
-    let mut reports = Reports::default();
+pub(super) fn read(usage: &Value) -> Option<ReportedUsage> {
+    let mut reports = UsageReports::default();
     reports.add(usage);
     reports.usage()
 }
 
 /// Writes a `usage` object. Callers' SDKs demand one: nothing reported is written as zeros.
-pub(super) fn write(usage: Option<&Usage>) -> Map<String, Value> {
+pub(super) fn write(usage: Option<&ReportedUsage>) -> Map<String, Value> {
     let usage = usage.copied().unwrap_or_default();
-    let Usage { input, cached, cache_written, output, thinking, .. } = usage;
+    let ReportedUsage { input, cached, cache_written, output, thinking, .. } = usage;
     let parts = cached.unwrap_or(0).saturating_add(cache_written.unwrap_or(0));
     let mut object = Map::new();
     object.insert("input_tokens".to_owned(), input.saturating_sub(parts).into());
@@ -146,7 +146,7 @@ pub(super) fn write(usage: Option<&Usage>) -> Map<String, Value> {
 }
 
 /// The members that change the price of the counts.
-fn priced_details(usage: &Usage) -> impl Iterator<Item = (&'static str, Value)> {
+fn priced_details(usage: &ReportedUsage) -> impl Iterator<Item = (&'static str, Value)> {
     let lifetimes = usage.cache_written_1h.map(|long| {
         let short = usage.cache_written.unwrap_or(0).saturating_sub(long);
         ("cache_creation", json!({"ephemeral_5m_input_tokens": short, "ephemeral_1h_input_tokens": long}))
@@ -177,7 +177,7 @@ mod tests {
             (json!([step("advisor_message", 7, 1)]), (107, 11)),
         ] {
             let report = json!({"input_tokens": 100, "output_tokens": 10, "iterations": iterations});
-            let mut reports = Reports::default();
+            let mut reports = UsageReports::default();
             reports.add(&report);
             reports.add(&report);
             assert_eq!(
@@ -195,7 +195,7 @@ mod tests {
             "cache_creation": {"ephemeral_5m_input_tokens": 2, "ephemeral_1h_input_tokens": 7},
             "server_tool_use": {"web_search_requests": 3, "web_fetch_requests": 0}});
         let usage = read(&reported).unwrap();
-        let billed = usage.as_billed();
+        let billed = usage.to_billable();
         assert_eq!(
             (billed.cache_write_1h.0.0, billed.web_searches.0, billed.service_tier.0),
             (7, 3, Some(ServiceTier::Fast))

@@ -9,73 +9,73 @@ use std::collections::BTreeMap;
 
 use serde_json::{Map, Value, json};
 
-use self::block::Block;
-use super::answer::{Stamp, envelope, stopped};
+use self::block::OutgoingBlock;
+use super::response::{AnthropicResponseDefaults, envelope, stop_fields};
 use super::{error, usage};
-use crate::canon::{Delta, Event, Opening, Stop, Usage};
+use crate::canon::{ChatEvent, PartDelta, PartStart, ReportedUsage, StopReason};
 
 /// Most bytes that wait.
-const MOST_WAITING: usize = 1 << 20;
+const MAX_BUFFERED_BYTES: usize = 1 << 20;
 
 /// Writes one stream.
 #[derive(Debug)]
-pub struct Writer {
+pub struct AnthropicStreamWriter {
     id: String,
     model: String,
-    usage: Option<Usage>,
-    begun: bool,
-    over: bool,
-    stop: Option<Stop>,
+    usage: Option<ReportedUsage>,
+    started: bool,
+    ended: bool,
+    stop: Option<StopReason>,
     /// The index of the next block.
-    next: u32,
-    open: BTreeMap<u32, Block>,
-    waiting: Vec<(u32, Block)>,
-    waiting_bytes: usize,
+    next_index: u32,
+    open: BTreeMap<u32, OutgoingBlock>,
+    buffered: Vec<(u32, OutgoingBlock)>,
+    buffered_bytes: usize,
 }
 
-impl Writer {
+impl AnthropicStreamWriter {
     /// A writer for one stream.
     #[must_use]
-    pub fn new(stamp: &Stamp<'_>) -> Self {
+    pub fn new(stamp: &AnthropicResponseDefaults<'_>) -> Self {
         Self {
             id: stamp.id.to_owned(),
             model: stamp.model.to_owned(),
             usage: None,
-            begun: false,
-            over: false,
+            started: false,
+            ended: false,
             stop: None,
-            next: 0,
+            next_index: 0,
             open: BTreeMap::new(),
-            waiting: Vec::new(),
-            waiting_bytes: 0,
+            buffered: Vec::new(),
+            buffered_bytes: 0,
         }
     }
 
     /// Writes what an event says, as whole events. Of several answers the first is told: no call of this API asks for more.
-    pub fn write(&mut self, event: &Event, out: &mut Vec<u8>) {
-        if self.over {
+    pub fn write(&mut self, event: &ChatEvent, out: &mut Vec<u8>) {
+        if self.ended {
             return;
         }
         match event {
-            Event::Start { id, model, created: _ } => self.start(id, model),
-            Event::Open { choice: 0, part, opening } => self.open(*part, opening, out),
-            Event::Piece { choice: 0, part, delta } => self.piece(*part, delta, out),
-            Event::Close { choice: 0, part } => self.close(*part, out),
-            Event::Stop { choice: 0, stop } => self.stop = Some(stop.clone()),
-            Event::Usage(usage) => self.usage = Some(*usage),
-            Event::Ping => self.ping(out),
-            Event::End => self.end(out),
-            Event::Logprobs { .. }
-            | Event::Open { .. }
-            | Event::Piece { .. }
-            | Event::Close { .. }
-            | Event::Stop { .. } => {}
+            ChatEvent::Start { id, model, created: _ } => self.start(id, model),
+            ChatEvent::Open { choice: 0, part, opening } => self.open(*part, opening, out),
+            ChatEvent::Delta { choice: 0, part, delta } => self.write_delta(*part, delta, out),
+            ChatEvent::Close { choice: 0, part } => self.close(*part, out),
+            ChatEvent::Stop { choice: 0, stop } => self.stop = Some(stop.clone()),
+            ChatEvent::Usage(usage) => self.usage = Some(*usage),
+            ChatEvent::Ping => self.ping(out),
+            ChatEvent::End => self.end(out),
+            ChatEvent::Logprobs { .. }
+            | ChatEvent::Open { .. }
+            | ChatEvent::Delta { .. }
+            | ChatEvent::Close { .. }
+            | ChatEvent::Stop { .. } => {}
         }
     }
 
     /// Ends the stream in failure. Blocks stay open, and no `message_stop` follows: either would say that something is whole.
     pub fn fail(&mut self, code: base::Code, message: &str, out: &mut Vec<u8>) {
-        if !std::mem::replace(&mut self.over, true) {
+        if !std::mem::replace(&mut self.ended, true) {
             out.extend_from_slice(&error::error_event(code, message));
         }
     }
@@ -91,7 +91,7 @@ impl Writer {
 
     /// Says once that the message starts: as late as that, so that it tells what is known of the usage by then.
     fn begin(&mut self, out: &mut Vec<u8>) {
-        if !std::mem::replace(&mut self.begun, true) {
+        if !std::mem::replace(&mut self.started, true) {
             let mut message = envelope(&self.id, &self.model);
             message.insert("usage".to_owned(), usage::write(self.usage.as_ref()).into());
             event("message_start", fields([("message", message.into())]), out);
@@ -103,25 +103,25 @@ impl Writer {
         event("ping", Map::new(), out);
     }
 
-    fn open(&mut self, part: u32, opening: &Opening, out: &mut Vec<u8>) {
+    fn open(&mut self, part: u32, opening: &PartStart, out: &mut Vec<u8>) {
         self.begin(out);
-        let mut block = Block::of(opening);
-        if self.open.is_empty() || self.waiting_bytes > MOST_WAITING {
-            block.begin(&mut self.next, out);
+        let mut block = OutgoingBlock::new(opening);
+        if self.open.is_empty() || self.buffered_bytes > MAX_BUFFERED_BYTES {
+            block.begin(&mut self.next_index, out);
             self.open.insert(part, block);
         } else {
-            self.waiting.push((part, block));
+            self.buffered.push((part, block));
         }
     }
 
-    fn piece(&mut self, part: u32, delta: &Delta, out: &mut Vec<u8>) {
+    fn write_delta(&mut self, part: u32, delta: &PartDelta, out: &mut Vec<u8>) {
         if let Some(block) = self.open.get_mut(&part) {
-            block.write(delta, &mut self.next, out);
+            block.write(delta, &mut self.next_index, out);
         } else if let Some((_part, block)) =
-            self.waiting.iter_mut().find(|(waiting, _block)| *waiting == part)
+            self.buffered.iter_mut().find(|(waiting, _block)| *waiting == part)
         {
-            self.waiting_bytes = self.waiting_bytes.saturating_add(block.hold(delta));
-            if self.waiting_bytes > MOST_WAITING {
+            self.buffered_bytes = self.buffered_bytes.saturating_add(block.buffer(delta));
+            if self.buffered_bytes > MAX_BUFFERED_BYTES {
                 self.open_all(out);
             }
         }
@@ -129,47 +129,47 @@ impl Writer {
 
     fn close(&mut self, part: u32, out: &mut Vec<u8>) {
         if let Some(block) = self.open.remove(&part) {
-            block.close(&mut self.next, out);
+            block.close(&mut self.next_index, out);
         } else if let Some((_part, block)) =
-            self.waiting.iter_mut().find(|(waiting, _block)| *waiting == part)
+            self.buffered.iter_mut().find(|(waiting, _block)| *waiting == part)
         {
             block.closed = true;
         }
-        while self.open.is_empty() && !self.waiting.is_empty() {
+        while self.open.is_empty() && !self.buffered.is_empty() {
             self.open_next(out);
         }
     }
 
     /// Writes what waits of the next part, which is open then unless it is whole.
     fn open_next(&mut self, out: &mut Vec<u8>) {
-        let (part, mut block) = self.waiting.remove(0);
-        self.waiting_bytes = self.waiting_bytes.saturating_sub(block.release(&mut self.next, out));
+        let (part, mut block) = self.buffered.remove(0);
+        self.buffered_bytes = self.buffered_bytes.saturating_sub(block.flush(&mut self.next_index, out));
         if block.closed {
-            block.close(&mut self.next, out);
+            block.close(&mut self.next_index, out);
         } else {
             self.open.insert(part, block);
         }
     }
 
     fn open_all(&mut self, out: &mut Vec<u8>) {
-        while !self.waiting.is_empty() {
+        while !self.buffered.is_empty() {
             self.open_next(out);
         }
         // From now on nothing waits.
-        self.waiting_bytes = usize::MAX;
+        self.buffered_bytes = usize::MAX;
     }
 
     fn end(&mut self, out: &mut Vec<u8>) {
         self.begin(out);
         self.open_all(out);
         for block in std::mem::take(&mut self.open).into_values() {
-            block.close(&mut self.next, out);
+            block.close(&mut self.next_index, out);
         }
         let usage = usage::write(self.usage.as_ref());
-        let delta = stopped(self.stop.as_ref());
+        let delta = stop_fields(self.stop.as_ref());
         event("message_delta", fields([("delta", delta.into()), ("usage", usage.into())]), out);
         event("message_stop", Map::new(), out);
-        self.over = true;
+        self.ended = true;
     }
 }
 

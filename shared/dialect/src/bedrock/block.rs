@@ -5,7 +5,10 @@ use base64::engine::general_purpose::STANDARD;
 use serde_json::{Value, json};
 
 use crate::adapter::json::object;
-use crate::canon::{Facet, Losses, Media, MediaKind, Part, Source, ToolCall, ToolResult, Unfit, of_media};
+use crate::canon::{
+    ApiFeature, ContentPart, ConversionError, LossReport, Media, MediaKind, MediaSource, ToolCall,
+    ToolResult, media_feature,
+};
 
 pub(super) const SEND_BYTES: &str = "is not fetched by this model's API; send the bytes";
 
@@ -25,8 +28,8 @@ const FORMATS: [(&str, &str); 11] = [
 ];
 
 /// Writes the blocks of one call.
-pub(super) struct Blocks<'a> {
-    pub(super) losses: &'a mut Losses,
+pub(super) struct BedrockBlockWriter<'a> {
+    pub(super) losses: &'a mut LossReport,
     /// So far; each needs a name of its own.
     pub(super) documents: usize,
 }
@@ -35,8 +38,8 @@ pub(super) fn cache_point() -> Value {
     json!({"cachePoint": {"type": "default"}})
 }
 
-impl Blocks<'_> {
-    pub(super) fn of(&mut self, parts: &[Part]) -> Result<Vec<Value>, Unfit> {
+impl BedrockBlockWriter<'_> {
+    pub(super) fn write_parts(&mut self, parts: &[ContentPart]) -> Result<Vec<Value>, ConversionError> {
         let mut blocks = Vec::new();
         for part in parts {
             if let Some(block) = self.block(part)? {
@@ -47,32 +50,36 @@ impl Blocks<'_> {
         Ok(blocks)
     }
 
-    fn block(&mut self, part: &Part) -> Result<Option<Value>, Unfit> {
+    fn block(&mut self, part: &ContentPart) -> Result<Option<Value>, ConversionError> {
         Ok(Some(match part {
             // The API refuses blank text.
-            Part::Text { text, .. } | Part::Refusal { text } if text.trim().is_empty() => return Ok(None),
-            Part::Text { text, .. } | Part::Refusal { text } => json!({"text": text}),
-            Part::Media(media) => self.media(media)?,
-            Part::ToolCall(call) => self.tool_use(call)?,
-            Part::ToolResult(result) => self.tool_result(result)?,
-            Part::Thought { signature: None, .. } => return Ok(None),
-            Part::Thought { text, signature } => {
+            ContentPart::Text { text, .. } | ContentPart::Refusal { text } if text.trim().is_empty() => {
+                return Ok(None);
+            }
+            ContentPart::Text { text, .. } | ContentPart::Refusal { text } => json!({"text": text}),
+            ContentPart::Media(media) => self.media(media)?,
+            ContentPart::ToolCall(call) => self.tool_use(call)?,
+            ContentPart::ToolResult(result) => self.tool_result(result)?,
+            ContentPart::Reasoning { signature: None, .. } => return Ok(None),
+            ContentPart::Reasoning { text, signature } => {
                 json!({"reasoningContent": {"reasoningText": {"text": text, "signature": signature}}})
             }
-            Part::SealedThought { data } => json!({"reasoningContent": {"redactedContent": data}}),
+            ContentPart::EncryptedReasoning { data } => {
+                json!({"reasoningContent": {"redactedContent": data}})
+            }
         }))
     }
 
-    fn media(&mut self, media: &Media) -> Result<Value, Unfit> {
-        let unfit = |why| Unfit::new(self.losses.field(of_media(media)), why);
+    fn media(&mut self, media: &Media) -> Result<Value, ConversionError> {
+        let invalid = |why| ConversionError::new(self.losses.field_path(media_feature(media)), why);
         let source = match &media.source {
-            Source::Bytes(bytes) => object([("bytes", STANDARD.encode(bytes).into())]),
-            Source::Text(text) => return Ok(json!({"text": text})),
-            Source::Url(_) | Source::Stored(_) => return Err(unfit(SEND_BYTES)),
+            MediaSource::Bytes(bytes) => object([("bytes", STANDARD.encode(bytes).into())]),
+            MediaSource::Text(text) => return Ok(json!({"text": text})),
+            MediaSource::Url(_) | MediaSource::Stored(_) => return Err(invalid(SEND_BYTES)),
         };
         let subtype = media.media_type.as_ref().and_then(|kind| kind.split(['/', ';']).nth(1));
         let subtype =
-            subtype.ok_or_else(|| unfit("has no media type, which this model's API needs; give one"))?;
+            subtype.ok_or_else(|| invalid("has no media type, which this model's API needs; give one"))?;
         let format =
             FORMATS.iter().find(|(of, _format)| *of == subtype).map_or(subtype, |(_of, format)| format);
         let (kind, name) = match media.kind {
@@ -93,22 +100,24 @@ impl Blocks<'_> {
         format!("{name}-{}", self.documents)
     }
 
-    fn tool_use(&mut self, call: &ToolCall) -> Result<Value, Unfit> {
+    fn tool_use(&mut self, call: &ToolCall) -> Result<Value, ConversionError> {
         if call.signature.is_some() {
-            self.losses
-                .drop(self.losses.field(Facet::ThoughtSignature), "calls of tools have none in this API");
+            self.losses.drop(
+                self.losses.field_path(ApiFeature::ThoughtSignature),
+                "calls of tools have none in this API",
+            );
         }
-        let unfit = |_no_json| {
-            Unfit::new(
-                self.losses.field(Facet::Tools),
+        let invalid = |_no_json| {
+            ConversionError::new(
+                self.losses.field_path(ApiFeature::Tools),
                 "were called with arguments that are no JSON; mend that turn",
             )
         };
-        let input: Value = serde_json::from_str(&call.arguments).map_err(unfit)?;
+        let input: Value = serde_json::from_str(&call.arguments).map_err(invalid)?;
         Ok(json!({"toolUse": {"toolUseId": call.id, "name": call.name, "input": input}}))
     }
 
-    fn tool_result(&mut self, result: &ToolResult) -> Result<Value, Unfit> {
+    fn tool_result(&mut self, result: &ToolResult) -> Result<Value, ConversionError> {
         let content =
             result.parts.iter().filter_map(|part| self.block(part).transpose()).collect::<Result<_, _>>()?;
         let status = (result.failed == Some(true)).then_some("error");

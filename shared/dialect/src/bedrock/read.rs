@@ -2,30 +2,33 @@
 
 use serde_json::Value;
 
-use crate::adapter::failure;
 use crate::adapter::json::{count, items, parse, text};
-use crate::canon::{Opening, Sequence, Stop, Usage};
+use crate::adapter::upstream_failure;
+use crate::canon::{EventBuilder, PartStart, ReportedUsage, StopReason};
 use crate::extras::tier;
-use crate::framing::eventstream::Message;
-use crate::openai::StreamFault;
+use crate::framing::eventstream::EventStreamMessage;
+use crate::openai::StreamReadError;
 
-pub(crate) fn read_answer(body: &Value, said: &mut Sequence) -> Result<(), StreamFault> {
+pub(crate) fn read_response(body: &Value, builder: &mut EventBuilder) -> Result<(), StreamReadError> {
     for (index, block) in items(body, "/output/message/content").iter().enumerate() {
         let key = index.to_string();
         if let Some(call) = block.get("toolUse") {
-            said.call(&key, text(call, "/toolUseId"), text(call, "/name"))?;
-            said.arguments(&key, &call.get("input").map(Value::to_string).unwrap_or_default())?;
+            builder.start_tool_call(&key, text(call, "/toolUseId"), text(call, "/name"))?;
+            builder.push_arguments(&key, &call.get("input").map(Value::to_string).unwrap_or_default())?;
         } else {
-            prose(block, said)?;
+            read_text_block(block, builder)?;
         }
-        said.close(&key);
+        builder.close(&key);
     }
-    said.used(usage(body));
-    said.stop(stop(body)?);
+    builder.push_usage(usage(body));
+    builder.stop(stop(body)?);
     Ok(())
 }
 
-pub(crate) fn read_event(message: &Message<'_>, said: &mut Sequence) -> Result<(), StreamFault> {
+pub(crate) fn read_event(
+    message: &EventStreamMessage<'_>,
+    builder: &mut EventBuilder,
+) -> Result<(), StreamReadError> {
     if message.failed {
         return Err(exception(message));
     }
@@ -33,17 +36,17 @@ pub(crate) fn read_event(message: &Message<'_>, said: &mut Sequence) -> Result<(
     let key = count(&event, "/contentBlockIndex").unwrap_or_default().to_string();
     match (message.kind, event.pointer("/start/toolUse"), event.get("delta")) {
         (b"contentBlockStart", Some(call), _) => {
-            said.call(&key, text(call, "/toolUseId"), text(call, "/name"))?;
+            builder.start_tool_call(&key, text(call, "/toolUseId"), text(call, "/name"))?;
         }
         (b"contentBlockDelta", _, Some(delta)) => match delta.get("toolUse") {
-            Some(call) => said.arguments(&key, text(call, "/input"))?,
-            None => prose(delta, said)?,
+            Some(call) => builder.push_arguments(&key, text(call, "/input"))?,
+            None => read_text_block(delta, builder)?,
         },
-        (b"contentBlockStop", ..) => said.close(&key),
-        (b"messageStop", ..) => said.stop(stop(&event)?),
+        (b"contentBlockStop", ..) => builder.close(&key),
+        (b"messageStop", ..) => builder.stop(stop(&event)?),
         (b"metadata", ..) => {
-            said.used(usage(&event));
-            said.end();
+            builder.push_usage(usage(&event));
+            builder.end();
         }
         _other => {}
     }
@@ -51,63 +54,63 @@ pub(crate) fn read_event(message: &Message<'_>, said: &mut Sequence) -> Result<(
 }
 
 /// A block of text or thoughts, or a piece of one.
-fn prose(block: &Value, said: &mut Sequence) -> Result<(), StreamFault> {
+fn read_text_block(block: &Value, builder: &mut EventBuilder) -> Result<(), StreamReadError> {
     if let Some(Value::String(text)) = block.get("text") {
-        return said.say(Opening::Text, text);
+        return builder.push_text(PartStart::Text, text);
     }
-    let reasoning = block.get("reasoningContent").ok_or(StreamFault::Malformed)?;
+    let reasoning = block.get("reasoningContent").ok_or(StreamReadError::Malformed)?;
     if let Some(Value::String(data)) = reasoning.get("redactedContent") {
-        return said.seal(data);
+        return builder.push_encrypted(data);
     }
-    let thought = reasoning.get("reasoningText").unwrap_or(reasoning);
-    said.say(Opening::Thought, text(thought, "/text"))?;
-    match text(thought, "/signature") {
+    let reasoning_text = reasoning.get("reasoningText").unwrap_or(reasoning);
+    builder.push_text(PartStart::Reasoning, text(reasoning_text, "/text"))?;
+    match text(reasoning_text, "/signature") {
         "" => Ok(()),
-        signature => said.sign(signature),
+        signature => builder.push_signature(signature),
     }
 }
 
-fn stop(body: &Value) -> Result<Stop, StreamFault> {
+fn stop(body: &Value) -> Result<StopReason, StreamReadError> {
     match text(body, "/stopReason") {
-        "end_turn" => Ok(Stop::End),
-        "tool_use" => Ok(Stop::Tools),
-        "max_tokens" => Ok(Stop::Length),
-        "stop_sequence" => Ok(Stop::Sequence(None)),
-        "guardrail_intervened" | "content_filtered" => Ok(Stop::Filter),
-        "model_context_window_exceeded" => Ok(Stop::Context),
+        "end_turn" => Ok(StopReason::End),
+        "tool_use" => Ok(StopReason::ToolCalls),
+        "max_tokens" => Ok(StopReason::Length),
+        "stop_sequence" => Ok(StopReason::Sequence(None)),
+        "guardrail_intervened" | "content_filtered" => Ok(StopReason::ContentFilter),
+        "model_context_window_exceeded" => Ok(StopReason::ContextWindow),
         // The server did its work, and bills it.
-        word @ ("malformed_tool_use" | "malformed_model_output") => Ok(Stop::Other(word.to_owned())),
-        "" => Err(StreamFault::Malformed),
-        other => Err(failure(format!("the model stopped with {other}"), None)),
+        word @ ("malformed_tool_use" | "malformed_model_output") => Ok(StopReason::Other(word.to_owned())),
+        "" => Err(StreamReadError::Malformed),
+        other => Err(upstream_failure(format!("the model stopped with {other}"), None)),
     }
 }
 
 /// `inputTokens` leaves out what was read from a cache and written to one.
-fn usage(body: &Value) -> Option<Usage> {
+fn usage(body: &Value) -> Option<ReportedUsage> {
     let (cached, cache_written) =
         (count(body, "/usage/cacheReadInputTokens"), count(body, "/usage/cacheWriteInputTokens"));
     let input =
         cached.into_iter().chain(cache_written).fold(count(body, "/usage/inputTokens")?, u64::saturating_add);
-    let for_an_hour = items(body, "/usage/cacheDetails").iter().filter(|detail| text(detail, "/ttl") == "1h");
-    Some(Usage {
-        cache_written_1h: for_an_hour
+    let written_1h = items(body, "/usage/cacheDetails").iter().filter(|detail| text(detail, "/ttl") == "1h");
+    Some(ReportedUsage {
+        cache_written_1h: written_1h
             .filter_map(|detail| count(detail, "/inputTokens"))
             .reduce(u64::saturating_add),
-        service_tier: tier::served(text(body, "/serviceTier/type")),
+        service_tier: tier::parse_served_tier(text(body, "/serviceTier/type")),
         input,
         cached,
         cache_written,
         output: count(body, "/usage/outputTokens")?,
-        ..Usage::default()
+        ..ReportedUsage::default()
     })
 }
 
-fn exception(message: &Message<'_>) -> StreamFault {
+fn exception(message: &EventStreamMessage<'_>) -> StreamReadError {
     let status = match message.kind {
         b"validationException" => 400,
         b"throttlingException" => 429,
         b"serviceUnavailableException" => 503,
         _other => 500,
     };
-    failure(text(&parse(message.payload).unwrap_or_default(), "/message"), Some(status))
+    upstream_failure(text(&parse(message.payload).unwrap_or_default(), "/message"), Some(status))
 }

@@ -2,17 +2,20 @@
 
 use serde_json::{Value, json};
 
-use super::block::{Blocks, cache_point};
-use super::fidelity;
+use super::block::{BedrockBlockWriter, cache_point};
+use super::feature_support;
 use crate::adapter::json::{list, object};
-use crate::canon::{Call, Facet, Format, Losses, Part, Role, Thinking, Tool, ToolChoice, Unfit, of_thinking};
+use crate::canon::{
+    ApiFeature, ChatCall, ChatRole, ContentPart, ConversionError, LossReport, ReasoningConfig,
+    ResponseFormat, ToolChoice, ToolDefinition, reasoning_feature,
+};
 
 /// The least tokens that Claude thinks with.
-const LEAST_BUDGET: u64 = 1_024;
+const MIN_THINKING_BUDGET: u64 = 1_024;
 
-pub(crate) fn write_call(call: &Call, losses: &mut Losses) -> Result<Value, Unfit> {
-    call.meet(fidelity, losses)?;
-    let (system, messages) = conversation(call, &mut Blocks { losses, documents: 0 })?;
+pub(crate) fn write_call(call: &ChatCall, losses: &mut LossReport) -> Result<Value, ConversionError> {
+    call.check_features(feature_support, losses)?;
+    let (system, messages) = conversation(call, &mut BedrockBlockWriter { losses, documents: 0 })?;
     let inference = object([
         ("maxTokens", json!(call.max_tokens)),
         ("temperature", json!(call.sampling.temperature)),
@@ -30,41 +33,51 @@ pub(crate) fn write_call(call: &Call, losses: &mut Losses) -> Result<Value, Unfi
 }
 
 /// Instructions, and messages whose roles take turns.
-fn conversation(call: &Call, blocks: &mut Blocks<'_>) -> Result<(Value, Value), Unfit> {
-    let (mut system, mut turns) = (blocks.of(&call.system)?, Vec::<(Role, Vec<Value>)>::new());
+fn conversation(
+    call: &ChatCall,
+    blocks: &mut BedrockBlockWriter<'_>,
+) -> Result<(Value, Value), ConversionError> {
+    let (mut system, mut turns) = (blocks.write_parts(&call.system)?, Vec::<(ChatRole, Vec<Value>)>::new());
     for turn in &call.turns {
-        let content = blocks.of(&turn.parts)?;
+        let content = blocks.write_parts(&turn.parts)?;
         match turns.last_mut() {
-            _any if turn.role == Role::System => system.extend(content),
+            _any if turn.role == ChatRole::System => system.extend(content),
             _any if content.is_empty() => {}
             Some((role, before)) if *role == turn.role => before.extend(content),
             Some(_) | None => turns.push((turn.role, content)),
         }
     }
-    let message = |(role, content): (Role, Vec<Value>)| {
+    let message = |(role, content): (ChatRole, Vec<Value>)| {
         object([("role", role.as_str().into()), ("content", content.into())])
     };
     Ok((list(system), turns.into_iter().map(message).collect()))
 }
 
-fn tools(call: &Call, losses: &Losses) -> Result<Value, Unfit> {
+fn tools(call: &ChatCall, losses: &LossReport) -> Result<Value, ConversionError> {
     if call.tools.is_empty() || call.tool_choice == Some(ToolChoice::None) {
-        let used =
-            call.turns.iter().flat_map(|turn| &turn.parts).any(|part| matches!(part, Part::ToolCall(_)));
+        let used = call
+            .turns
+            .iter()
+            .flat_map(|turn| &turn.parts)
+            .any(|part| matches!(part, ContentPart::ToolCall(_)));
         let why =
             "must be offered, and not forbidden, to this model's API once the conversation has used some";
-        return if used { Err(Unfit::new(losses.field(Facet::Tools), why)) } else { Ok(Value::Null) };
+        return if used {
+            Err(ConversionError::new(losses.field_path(ApiFeature::Tools), why))
+        } else {
+            Ok(Value::Null)
+        };
     }
     let choice = match &call.tool_choice {
         None | Some(ToolChoice::Auto | ToolChoice::None) => Value::Null,
         Some(ToolChoice::Named(names)) if names.len() == 1 => json!({"tool": {"name": names.first()}}),
         Some(ToolChoice::Any | ToolChoice::Named(_)) => json!({"any": {}}),
     };
-    let tools = call.offered().flat_map(|one| [Some(tool(one)), one.cache.then(cache_point)]).flatten();
+    let tools = call.offered_tools().flat_map(|one| [Some(tool(one)), one.cache.then(cache_point)]).flatten();
     Ok(object([("tools", tools.collect()), ("toolChoice", choice)]))
 }
 
-fn tool(tool: &Tool) -> Value {
+fn tool(tool: &ToolDefinition) -> Value {
     let schema = tool.schema.clone().unwrap_or_else(|| json!({"type": "object", "properties": {}}));
     let spec = object([
         ("name", json!(tool.name)),
@@ -75,8 +88,8 @@ fn tool(tool: &Tool) -> Value {
     object([("toolSpec", spec)])
 }
 
-fn format(format: &Format) -> Value {
-    let Format::Schema(schema) = format else { return Value::Null };
+fn format(format: &ResponseFormat) -> Value {
+    let ResponseFormat::Schema(schema) = format else { return Value::Null };
     let name = Some(&schema.name).filter(|name| !name.is_empty());
     let schema = object([
         ("schema", schema.schema.to_string().into()),
@@ -87,18 +100,21 @@ fn format(format: &Format) -> Value {
 }
 
 /// The API has no word for thinking, and passes Claude its own.
-fn thinking(call: &Call, losses: &mut Losses) -> Value {
+fn thinking(call: &ChatCall, losses: &mut LossReport) -> Value {
     let Some(thinking) = call.thinking else { return Value::Null };
-    let room = call.max_tokens.unwrap_or(u64::MAX).saturating_sub(1);
+    let max_budget = call.max_tokens.unwrap_or(u64::MAX).saturating_sub(1);
     match (thinking, call.model.contains("anthropic.")) {
-        (Thinking::Effort(_), _) => Value::Null,
-        (Thinking::Off, true) => json!({"type": "disabled"}),
-        (Thinking::Adaptive, true) => json!({"type": "adaptive"}),
-        (Thinking::Budget(tokens), true) if tokens.min(room) >= LEAST_BUDGET => {
-            json!({"type": "enabled", "budget_tokens": tokens.min(room)})
+        (ReasoningConfig::Effort(_), _) => Value::Null,
+        (ReasoningConfig::Off, true) => json!({"type": "disabled"}),
+        (ReasoningConfig::Adaptive, true) => json!({"type": "adaptive"}),
+        (ReasoningConfig::Budget(tokens), true) if tokens.min(max_budget) >= MIN_THINKING_BUDGET => {
+            json!({"type": "enabled", "budget_tokens": tokens.min(max_budget)})
         }
-        (Thinking::Off | Thinking::Adaptive | Thinking::Budget(_), _) => {
-            losses.drop(losses.field(of_thinking(thinking)), "the model thinks as it does by itself");
+        (ReasoningConfig::Off | ReasoningConfig::Adaptive | ReasoningConfig::Budget(_), _) => {
+            losses.drop(
+                losses.field_path(reasoning_feature(thinking)),
+                "the model thinks as it does by itself",
+            );
             Value::Null
         }
     }

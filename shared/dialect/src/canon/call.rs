@@ -4,21 +4,21 @@ use std::collections::BTreeSet;
 
 use serde_json::{Map, Number, Value};
 
-use super::{Facet, Part};
+use super::{ApiFeature, ContentPart};
 
 /// What is asked.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub struct Call {
+pub struct ChatCall {
     /// The model's name, as the caller wrote it or as the target knows it.
     pub model: String,
     /// Whether the answer shall be a stream.
     pub stream: bool,
     /// Instructions that stand before the conversation, in order.
-    pub system: Vec<Part>,
+    pub system: Vec<ContentPart>,
     /// The conversation, oldest first.
-    pub turns: Vec<Turn>,
+    pub turns: Vec<ChatTurn>,
     /// Functions that the model may call.
-    pub tools: Vec<Tool>,
+    pub tools: Vec<ToolDefinition>,
     /// Which of them it may or must call; `None`: as the target does by itself.
     pub tool_choice: Option<ToolChoice>,
     /// Whether it may call several in one turn; `None`: as the target does by itself.
@@ -28,13 +28,13 @@ pub struct Call {
     /// Texts before which an answer stops.
     pub stops: Vec<String>,
     /// How tokens are drawn.
-    pub sampling: Sampling,
+    pub sampling: SamplingParams,
     /// Whether and how much the model thinks first; `None`: as the target does by itself.
-    pub thinking: Option<Thinking>,
+    pub thinking: Option<ReasoningConfig>,
     /// What the answer's text must be.
-    pub format: Format,
+    pub format: ResponseFormat,
     /// Answers asked for at once; 0 and 1 are one.
-    pub answers: u32,
+    pub choice_count: u32,
     /// How many likeliest tokens to give with each token's own probability; `None`: no probabilities.
     pub logprobs: Option<u8>,
     /// Who the end user is, in the caller's words.
@@ -45,9 +45,9 @@ pub struct Call {
     pub service_tier: Option<String>,
 }
 
-impl Call {
+impl ChatCall {
     /// Its tools; where one of several must be called, those alone.
-    pub(crate) fn offered(&self) -> impl Iterator<Item = &Tool> {
+    pub(crate) fn offered_tools(&self) -> impl Iterator<Item = &ToolDefinition> {
         let only: Option<BTreeSet<_>> = match &self.tool_choice {
             Some(ToolChoice::Named(names)) if names.len() > 1 => Some(names.iter().collect()),
             Some(_) | None => None,
@@ -58,18 +58,18 @@ impl Call {
 
 /// One turn of the conversation.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Turn {
+pub struct ChatTurn {
     /// Who speaks.
-    pub role: Role,
+    pub role: ChatRole,
     /// The speaker's name, where several share a role.
     pub name: Option<String>,
     /// What is said, in order. Never empty.
-    pub parts: Vec<Part>,
+    pub parts: Vec<ContentPart>,
 }
 
 /// Who speaks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Role {
+pub enum ChatRole {
     /// Whoever runs the application, in the middle of the conversation.
     System,
     /// The user, or a tool whose result is given.
@@ -78,7 +78,7 @@ pub enum Role {
     Assistant,
 }
 
-impl Role {
+impl ChatRole {
     /// As most APIs call it.
     pub(crate) const fn as_str(self) -> &'static str {
         match self {
@@ -91,7 +91,7 @@ impl Role {
 
 /// A function that the model may call.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Tool {
+pub struct ToolDefinition {
     /// Its name.
     pub name: String,
     /// What it does, for the model.
@@ -119,7 +119,7 @@ pub enum ToolChoice {
 
 /// How tokens are drawn. Numbers as the caller wrote them; `None`: as the target does by itself.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Sampling {
+pub struct SamplingParams {
     /// 0 takes the likeliest; the upper bound is the dialect's.
     pub temperature: Option<Number>,
     /// Share of probability that is drawn from, 0 to 1.
@@ -140,25 +140,25 @@ pub struct Sampling {
     pub logit_bias: Map<String, Value>,
 }
 
-impl Sampling {
+impl SamplingParams {
     /// Each number with its facet and its usual name.
-    pub(crate) const fn numbers(&self) -> [(Facet, &'static str, &Option<Number>); 8] {
+    pub(crate) const fn numbers(&self) -> [(ApiFeature, &'static str, &Option<Number>); 8] {
         [
-            (Facet::Temperature, "temperature", &self.temperature),
-            (Facet::TopP, "top_p", &self.top_p),
-            (Facet::TopK, "top_k", &self.top_k),
-            (Facet::MinP, "min_p", &self.min_p),
-            (Facet::Seed, "seed", &self.seed),
-            (Facet::FrequencyPenalty, "frequency_penalty", &self.frequency_penalty),
-            (Facet::PresencePenalty, "presence_penalty", &self.presence_penalty),
-            (Facet::RepetitionPenalty, "repetition_penalty", &self.repetition_penalty),
+            (ApiFeature::Temperature, "temperature", &self.temperature),
+            (ApiFeature::TopP, "top_p", &self.top_p),
+            (ApiFeature::TopK, "top_k", &self.top_k),
+            (ApiFeature::MinP, "min_p", &self.min_p),
+            (ApiFeature::Seed, "seed", &self.seed),
+            (ApiFeature::FrequencyPenalty, "frequency_penalty", &self.frequency_penalty),
+            (ApiFeature::PresencePenalty, "presence_penalty", &self.presence_penalty),
+            (ApiFeature::RepetitionPenalty, "repetition_penalty", &self.repetition_penalty),
         ]
     }
 }
 
 /// How much the model thinks before it answers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Thinking {
+pub enum ReasoningConfig {
     /// Not at all.
     Off,
     /// As much as it likes.
@@ -186,7 +186,7 @@ pub enum Effort {
 
 /// What an answer's text must be.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub enum Format {
+pub enum ResponseFormat {
     /// Any text.
     #[default]
     Text,

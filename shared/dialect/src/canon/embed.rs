@@ -2,7 +2,7 @@
 
 /// What is asked.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Embed {
+pub struct EmbeddingsCall {
     /// The model's name.
     pub model: String,
     /// What is embedded, each by itself, in order. Never empty.
@@ -31,7 +31,7 @@ pub enum EmbedInput {
 
 /// The vectors.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub struct Embeddings {
+pub struct EmbeddingsResponse {
     /// The model that made them, in the provider's words; empty where it did not say.
     pub model: String,
     /// One for each input, in their order.

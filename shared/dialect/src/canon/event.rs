@@ -1,17 +1,17 @@
 //! An answer that comes in pieces.
 //!
-//! The order of a stream: [`Event::Start`]; then for each part [`Event::Open`], any number of [`Event::Piece`] and
-//! [`Event::Close`]; then for each choice [`Event::Stop`]; then [`Event::End`]. Parts of different choices may interleave, and
-//! so may calls of tools within one choice. [`Event::Usage`] may come at any time, the latest counts. A stream that lacks
-//! its [`Event::End`] was cut.
+//! The order of a stream: [`ChatEvent::Start`]; then for each part [`ChatEvent::Open`], any number of [`ChatEvent::Delta`] and
+//! [`ChatEvent::Close`]; then for each choice [`ChatEvent::Stop`]; then [`ChatEvent::End`]. Parts of different choices may interleave, and
+//! so may calls of tools within one choice. [`ChatEvent::Usage`] may come at any time, the latest counts. A stream that lacks
+//! its [`ChatEvent::End`] was cut.
 
 use serde_json::Value;
 
-use super::{Stop, Usage};
+use super::{ReportedUsage, StopReason};
 
 /// One piece of a stream.
 #[derive(Clone, Debug, PartialEq)]
-pub enum Event {
+pub enum ChatEvent {
     /// The answer begins.
     Start {
         /// The provider's id of it; empty where it gave none.
@@ -28,16 +28,16 @@ pub enum Event {
         /// Its number among the parts of the choice, from 0.
         part: u32,
         /// What it is.
-        opening: Opening,
+        opening: PartStart,
     },
     /// A part goes on.
-    Piece {
+    Delta {
         /// Of which choice.
         choice: u32,
         /// Its number.
         part: u32,
         /// What is added.
-        delta: Delta,
+        delta: PartDelta,
     },
     /// A part is whole.
     Close {
@@ -58,10 +58,10 @@ pub enum Event {
         /// Which.
         choice: u32,
         /// Why.
-        stop: Stop,
+        stop: StopReason,
     },
     /// What was used so far, in all.
-    Usage(Usage),
+    Usage(ReportedUsage),
     /// Nothing, so that the connection stays.
     Ping,
     /// The answer is whole.
@@ -70,13 +70,13 @@ pub enum Event {
 
 /// What kind of part begins.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Opening {
+pub enum PartStart {
     /// Text.
     Text,
     /// Thoughts.
-    Thought,
+    Reasoning,
     /// Thoughts that only the provider can read, whole.
-    SealedThought(String),
+    EncryptedReasoning(String),
     /// A refusal.
     Refusal,
     /// A call of a tool.
@@ -92,7 +92,7 @@ pub enum Opening {
 
 /// What is added to a part.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Delta {
+pub enum PartDelta {
     /// Text, to text, thoughts and refusals.
     Text(String),
     /// The signature of thoughts.

@@ -3,11 +3,11 @@
 use std::fmt;
 
 /// Most losses of one call that are told one by one.
-const TOLD: usize = 16;
+const MAX_LISTED_LOSSES: usize = 16;
 
 /// What a call can say and not every dialect can. The order is that of the printed tables.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Facet {
+pub enum ApiFeature {
     /// Instructions in the middle of the conversation.
     SystemMidway,
     /// The name of a speaker.
@@ -104,7 +104,7 @@ pub enum Facet {
     ServiceTier,
 }
 
-impl Facet {
+impl ApiFeature {
     /// All of them, in the order of their declaration.
     pub const ALL: [Self; 47] = [
         Self::SystemMidway,
@@ -159,7 +159,7 @@ impl Facet {
 
 /// How a dialect carries a facet.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Fidelity {
+pub enum FeatureSupport {
     /// As it is.
     Kept,
     /// In other words that mean the same for the answer; how.
@@ -173,14 +173,14 @@ pub enum Fidelity {
 /// A call that the target's dialect cannot express, or that is no call of its own dialect.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("`{param}` {message}")]
-pub struct Unfit {
+pub struct ConversionError {
     /// The field at fault, as a path in the caller's body, such as `messages[2].content[0]`.
     pub param: String,
     /// What is wrong and how to mend it.
     pub message: String,
 }
 
-impl Unfit {
+impl ConversionError {
     /// `param` is at fault.
     #[must_use]
     pub fn new(param: impl Into<String>, message: impl Into<String>) -> Self {
@@ -190,90 +190,98 @@ impl Unfit {
 
 /// One thing that was not carried over.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Loss {
+pub struct FieldLoss {
     /// The field, as a path in the caller's body.
     pub path: String,
     /// What became of it; empty: the target has nothing like it.
-    pub became: &'static str,
+    pub note: &'static str,
 }
 
-impl fmt::Display for Loss {
+impl fmt::Display for FieldLoss {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self.became {
+        match self.note {
             "" => f.write_str(&self.path),
-            became => write!(f, "{} ({became})", self.path),
+            note => write!(f, "{} ({note})", self.path),
         }
     }
 }
 
 /// What a caller's dialect calls a facet: the path of the field in its body, with `[]` for a place in a list.
-pub type Fields = fn(Facet) -> &'static str;
+pub type FieldPaths = fn(ApiFeature) -> &'static str;
 
 /// What one conversion did not carry over. Bounded: the first few are told, the others counted.
 #[derive(Clone, Debug)]
-pub struct Losses {
-    fields: Fields,
-    told: Vec<Loss>,
-    more: usize,
+pub struct LossReport {
+    fields: FieldPaths,
+    listed: Vec<FieldLoss>,
+    unlisted: usize,
 }
 
-impl Losses {
+impl LossReport {
     /// Of a call whose dialect has these names.
     #[must_use]
-    pub const fn of(fields: Fields) -> Self {
-        Self { fields, told: Vec::new(), more: 0 }
+    pub const fn new(fields: FieldPaths) -> Self {
+        Self { fields, listed: Vec::new(), unlisted: 0 }
     }
 
     /// What the caller's dialect calls a facet; empty where it cannot say it.
     #[must_use]
-    pub fn field(&self, facet: Facet) -> &'static str {
-        (self.fields)(facet)
+    pub fn field_path(&self, feature: ApiFeature) -> &'static str {
+        (self.fields)(feature)
     }
 
     /// What is told one by one, in the order met.
     #[must_use]
-    pub fn told(&self) -> &[Loss] {
-        &self.told
+    pub fn listed(&self) -> &[FieldLoss] {
+        &self.listed
     }
 
     /// How many others there are.
     #[must_use]
-    pub const fn more(&self) -> usize {
-        self.more
+    pub const fn unlisted(&self) -> usize {
+        self.unlisted
     }
 
     /// Whether nothing was lost.
     #[must_use]
     pub const fn is_empty(&self) -> bool {
-        self.told.is_empty()
+        self.listed.is_empty()
     }
 
     /// The field at `path` is dropped.
-    pub fn drop(&mut self, path: impl Into<String>, became: &'static str) {
-        let loss = Loss { path: path.into(), became };
-        if self.told.contains(&loss) {
+    pub fn drop(&mut self, path: impl Into<String>, note: &'static str) {
+        let loss = FieldLoss { path: path.into(), note };
+        if self.listed.contains(&loss) {
             return;
         }
-        if self.told.len() < TOLD { self.told.push(loss) } else { self.more = self.more.saturating_add(1) }
+        if self.listed.len() < MAX_LISTED_LOSSES {
+            self.listed.push(loss)
+        } else {
+            self.unlisted = self.unlisted.saturating_add(1)
+        }
     }
 
     /// The field at `path` is carried after all.
     pub fn retract(&mut self, path: &str) {
-        self.told.retain(|loss| loss.path != path);
+        self.listed.retain(|loss| loss.path != path);
     }
 
     /// The call has a facet, which the target carries like this. Gives whether to carry it.
     ///
     /// # Errors
-    /// [`Unfit`] where the target refuses it.
-    pub fn meet(&mut self, facet: Facet, fidelity: Fidelity) -> Result<bool, Unfit> {
-        match fidelity {
-            Fidelity::Kept | Fidelity::Changed(_) => Ok(true),
-            Fidelity::Dropped(became) => {
-                self.drop(self.field(facet), became);
+    /// [`ConversionError`] where the target refuses it.
+    pub fn check_feature(
+        &mut self,
+        feature: ApiFeature,
+        support: FeatureSupport,
+    ) -> Result<bool, ConversionError> {
+        match support {
+            FeatureSupport::Kept | FeatureSupport::Changed(_) => Ok(true),
+            FeatureSupport::Dropped(note) => {
+                self.drop(self.field_path(feature), note);
                 Ok(false)
             }
-            Fidelity::Refused(mend) => Err(Unfit::new(self.field(facet), mend)),
+            FeatureSupport::Refused(hint) => Err(ConversionError::new(self.field_path(feature), hint)),
         }
     }
 }
@@ -284,26 +292,27 @@ mod tests {
 
     #[test]
     fn a_loss_is_told_once_and_the_list_is_bounded() {
-        let mut losses = Losses::of(|_facet| "");
+        let mut losses = LossReport::new(|_facet| "");
         for index in 0..20 {
             losses.drop(format!("messages[{index}].name"), "");
             losses.drop("seed", "");
         }
-        assert_eq!(losses.told().len(), TOLD);
-        assert_eq!(losses.more(), 5, "the seed is told, and fifteen names");
+        assert_eq!(losses.listed().len(), MAX_LISTED_LOSSES);
+        assert_eq!(losses.unlisted(), 5, "the seed is told, and fifteen names");
     }
 
     #[test]
     fn every_facet_is_listed() {
-        let last = Facet::ServiceTier as usize;
-        assert!(Facet::ALL.iter().map(|facet| *facet as usize).eq(0..=last));
+        let last = ApiFeature::ServiceTier as usize;
+        assert!(ApiFeature::ALL.iter().map(|feature| *feature as usize).eq(0..=last));
     }
 
     #[test]
     fn what_a_target_refuses_names_the_field() {
-        let field = |facet| if facet == Facet::Tools { "tools" } else { "" };
-        let mut losses = Losses::of(field);
-        let refused = losses.meet(Facet::Tools, Fidelity::Refused("has no like there; leave it out"));
+        let field = |feature| if feature == ApiFeature::Tools { "tools" } else { "" };
+        let mut losses = LossReport::new(field);
+        let refused = losses
+            .check_feature(ApiFeature::Tools, FeatureSupport::Refused("has no like there; leave it out"));
         assert_eq!(refused.unwrap_err().to_string(), "`tools` has no like there; leave it out");
     }
 }

@@ -4,7 +4,7 @@ use bytes::Bytes;
 
 /// One piece of a turn.
 #[derive(Clone, Debug, PartialEq)]
-pub enum Part {
+pub enum ContentPart {
     /// Text.
     Text {
         /// What is said.
@@ -19,14 +19,14 @@ pub enum Part {
     /// What a tool gave.
     ToolResult(ToolResult),
     /// The model's thoughts. With the signature, and unchanged, they may be given back to the model that had them.
-    Thought {
+    Reasoning {
         /// What it thought, or a summary.
         text: String,
         /// By which the provider knows its own.
         signature: Option<String>,
     },
     /// Thoughts that only the provider can read.
-    SealedThought {
+    EncryptedReasoning {
         /// As the provider gave them.
         data: String,
     },
@@ -37,7 +37,7 @@ pub enum Part {
     },
 }
 
-impl Part {
+impl ContentPart {
     /// Text that nobody marked.
     #[must_use]
     pub fn text(text: impl Into<String>) -> Self {
@@ -51,7 +51,7 @@ impl Part {
             | Self::Media(Media { cache, .. })
             | Self::ToolCall(ToolCall { cache, .. }) => *cache,
             Self::ToolResult(result) => result.cache || result.parts.iter().any(Self::is_cached),
-            Self::Thought { .. } | Self::SealedThought { .. } | Self::Refusal { .. } => false,
+            Self::Reasoning { .. } | Self::EncryptedReasoning { .. } | Self::Refusal { .. } => false,
         }
     }
 
@@ -60,12 +60,12 @@ impl Part {
         match self {
             Self::Text { text, .. }
             | Self::Refusal { text }
-            | Self::Media(Media { source: Source::Text(text), .. }) => Some(text),
+            | Self::Media(Media { source: MediaSource::Text(text), .. }) => Some(text),
             Self::Media(_)
             | Self::ToolCall(_)
             | Self::ToolResult(_)
-            | Self::Thought { .. }
-            | Self::SealedThought { .. } => None,
+            | Self::Reasoning { .. }
+            | Self::EncryptedReasoning { .. } => None,
         }
     }
 }
@@ -76,7 +76,7 @@ pub struct Media {
     /// What it is.
     pub kind: MediaKind,
     /// Where it is.
-    pub source: Source,
+    pub source: MediaSource,
     /// Its media type, such as `image/png`; `None`: not said.
     pub media_type: Option<String>,
     /// Its file's name or its title.
@@ -102,7 +102,7 @@ pub enum MediaKind {
 
 /// Where media are.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Source {
+pub enum MediaSource {
     /// Here.
     Bytes(Bytes),
     /// At an address that the provider fetches.
@@ -136,7 +136,7 @@ pub struct ToolResult {
     /// The tool's name; empty where the dialect does not say and no such call is known.
     pub name: String,
     /// What it gave: texts and media.
-    pub parts: Vec<Part>,
+    pub parts: Vec<ContentPart>,
     /// Whether the tool failed; `None`: not said.
     pub failed: Option<bool>,
     /// Whether the prompt up to here may be kept by the provider.

@@ -5,7 +5,7 @@ use base::{ServiceTier, Since, Tokens};
 /// Tokens. Each is counted once: `input` is all of the prompt, and what was read from or written to a cache is a part of
 /// it; `output` is all that was made, and thinking is a part of it. `None`: not reported.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Usage {
+pub struct ReportedUsage {
     /// Of the whole prompt.
     pub input: u64,
     /// Of these, read from the provider's cache.
@@ -30,7 +30,7 @@ pub struct Usage {
     pub service_tier: Option<ServiceTier>,
 }
 
-impl Usage {
+impl ReportedUsage {
     /// Tokens in all.
     #[must_use]
     pub const fn total(&self) -> u64 {
@@ -39,7 +39,7 @@ impl Usage {
 
     /// The same as it is billed. A part is never larger than what it is part of.
     #[must_use]
-    pub fn as_billed(&self) -> base::Usage {
+    pub fn to_billable(&self) -> base::Usage {
         let part = |count: Option<u64>, of: u64| Tokens(count.unwrap_or(0).min(of));
         let Self { input, cached, cache_written, input_audio, output, thinking, output_audio, .. } = *self;
         base::Usage {

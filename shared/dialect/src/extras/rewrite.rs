@@ -6,79 +6,86 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 use serde_json::value::{RawValue, to_raw_value};
 
-use super::Place;
-use super::find::{items, members};
-use crate::canon::{Losses, Unfit};
+use super::FieldLocation;
+use super::find::{items, object_fields};
+use crate::canon::{ConversionError, LossReport};
 
 /// Members that servers refuse in a request without tools.
-const NEED_TOOLS: [&str; 5] = ["tools", "tool_choice", "parallel_tool_calls", "toolConfig", "tool_config"];
+const TOOL_DEPENDENT_FIELDS: [&str; 5] =
+    ["tools", "tool_choice", "parallel_tool_calls", "toolConfig", "tool_config"];
 
-type Object<'a> = BTreeMap<String, Cow<'a, RawValue>>;
+type RawObject<'a> = BTreeMap<String, Cow<'a, RawValue>>;
 
 /// New values of an object's members; `None` removes the member.
-type Edits<'a> = Vec<(&'a str, Option<u64>)>;
+type FieldEdits<'a> = Vec<(&'a str, Option<u64>)>;
 
 /// The edits of one body.
 #[derive(Debug, Default)]
-pub(super) struct Rewrite<'a> {
-    body: Edits<'a>,
-    extra_body: Edits<'a>,
-    in_tools: BTreeMap<usize, Edits<'a>>,
+pub(super) struct BodyRewrite<'a> {
+    body: FieldEdits<'a>,
+    extra_body: FieldEdits<'a>,
+    in_tools: BTreeMap<usize, FieldEdits<'a>>,
     removed_tools: BTreeSet<usize>,
 }
 
-impl<'a> Rewrite<'a> {
+impl<'a> BodyRewrite<'a> {
     /// Replaces the value at `place` by a number, or removes it.
-    pub(super) fn replace(&mut self, place: &'a Place, value: Option<u64>) {
+    pub(super) fn replace(&mut self, place: &'a FieldLocation, value: Option<u64>) {
         match place {
-            Place::Member(name) => self.body.push((name, value)),
-            Place::ExtraBody(name) => self.extra_body.push((name, value)),
-            Place::Tool(index) => self.removed_tools.extend([*index]),
-            Place::InTool(index, name) => self.in_tools.entry(*index).or_default().push((name, value)),
+            FieldLocation::TopLevel(name) => self.body.push((name, value)),
+            FieldLocation::ExtraBody(name) => self.extra_body.push((name, value)),
+            FieldLocation::Tool(index) => self.removed_tools.extend([*index]),
+            FieldLocation::InTool(index, name) => {
+                self.in_tools.entry(*index).or_default().push((name, value))
+            }
         }
     }
 
     /// Sets `max_uses` of the tool at `place`.
-    pub(super) fn limit(&mut self, place: &Place, max_uses: u32) {
-        if let Place::Tool(index) = place {
+    pub(super) fn limit(&mut self, place: &FieldLocation, max_uses: u32) {
+        if let FieldLocation::Tool(index) = place {
             self.in_tools.entry(*index).or_default().push(("max_uses", Some(max_uses.into())));
         }
     }
 
     /// The edited body; `None` without edits.
-    pub(super) fn apply(&self, body: &[u8], losses: &mut Losses) -> Result<Option<Bytes>, Unfit> {
+    pub(super) fn apply(
+        &self,
+        body: &[u8],
+        losses: &mut LossReport,
+    ) -> Result<Option<Bytes>, ConversionError> {
         if self.body.is_empty() && self.extra_body.is_empty() && !self.edits_tools() {
             return Ok(None);
         }
         let rebuilt = self.rebuild(body, losses);
         rebuilt
             .map(|body| Some(body.into()))
-            .map_err(|error| Unfit::new("", format!("the body is not valid JSON: {error}")))
+            .map_err(|error| ConversionError::new("", format!("the body is not valid JSON: {error}")))
     }
 
     fn edits_tools(&self) -> bool {
         !self.in_tools.is_empty() || !self.removed_tools.is_empty()
     }
 
-    fn rebuild(&self, body: &[u8], losses: &mut Losses) -> serde_json::Result<Vec<u8>> {
+    fn rebuild(&self, body: &[u8], losses: &mut LossReport) -> serde_json::Result<Vec<u8>> {
         let given: BTreeMap<String, &RawValue> = serde_json::from_slice(body)?;
         let [extra_body, tools, choice] =
             ["extra_body", "tools", "tool_choice"].map(|name| given.get(name).copied());
-        let mut body = edited(given, &self.body)?;
+        let mut body = apply_edits(given, &self.body)?;
         if !self.extra_body.is_empty() {
-            let extra_body = edited(members(extra_body), &self.extra_body)?;
+            let extra_body = apply_edits(object_fields(extra_body), &self.extra_body)?;
             body.insert("extra_body".to_owned(), Cow::Owned(to_raw_value(&extra_body)?));
         }
         if self.edits_tools() {
             let tools = items(tools);
-            let is_forced = |index: &usize| tools.get(*index).is_some_and(|tool| forces(choice, tool));
+            let is_forced = |index: &usize| tools.get(*index).is_some_and(|tool| forces_tool(choice, tool));
             if self.removed_tools.iter().any(is_forced) {
                 losses.drop("tool_choice", "its tool was dropped");
                 body.remove("tool_choice");
             }
             let tools = self.tools(&tools)?;
             body.insert("tools".to_owned(), Cow::Owned(to_raw_value(&tools)?));
-            body.retain(|name, _value| !tools.is_empty() || !NEED_TOOLS.contains(&name.as_str()));
+            body.retain(|name, _value| !tools.is_empty() || !TOOL_DEPENDENT_FIELDS.contains(&name.as_str()));
         }
         serde_json::to_vec(&body)
     }
@@ -87,7 +94,12 @@ impl<'a> Rewrite<'a> {
         let mut kept = Vec::new();
         for (index, tool) in tools.iter().enumerate().filter(|(index, _)| !self.removed_tools.contains(index))
         {
-            match self.in_tools.get(&index).map(|edits| edited(members(Some(tool)), edits)).transpose()? {
+            match self
+                .in_tools
+                .get(&index)
+                .map(|edits| apply_edits(object_fields(Some(tool)), edits))
+                .transpose()?
+            {
                 None => kept.push(Cow::Borrowed(*tool)),
                 Some(tool) if tool.is_empty() => {}
                 Some(tool) => kept.push(Cow::Owned(to_raw_value(&tool)?)),
@@ -98,13 +110,16 @@ impl<'a> Rewrite<'a> {
 }
 
 /// `body`, an object with at least one member, with `member` before the others.
-pub(super) fn with_first_member(body: &[u8], member: &str) -> Option<Bytes> {
+pub(super) fn prepend_field(body: &[u8], member: &str) -> Option<Bytes> {
     let (before, after) = body.split_at(memchr::memchr(b'{', body)? + 1);
     Some([before, member.as_bytes(), b",", after].concat().into())
 }
 
-fn edited<'a>(given: BTreeMap<String, &'a RawValue>, edits: &Edits<'_>) -> serde_json::Result<Object<'a>> {
-    let mut object: Object<'_> =
+fn apply_edits<'a>(
+    given: BTreeMap<String, &'a RawValue>,
+    edits: &FieldEdits<'_>,
+) -> serde_json::Result<RawObject<'a>> {
+    let mut object: RawObject<'_> =
         given.into_iter().map(|(name, value)| (name, Cow::Borrowed(value))).collect();
     for (name, value) in edits {
         match value {
@@ -116,8 +131,8 @@ fn edited<'a>(given: BTreeMap<String, &'a RawValue>, edits: &Edits<'_>) -> serde
 }
 
 /// Whether `choice` demands this tool, by its name or its type.
-fn forces(choice: Option<&RawValue>, tool: &RawValue) -> bool {
-    let (choice, tool) = (members(choice), members(Some(tool)));
+fn forces_tool(choice: Option<&RawValue>, tool: &RawValue) -> bool {
+    let (choice, tool) = (object_fields(choice), object_fields(Some(tool)));
     ["name", "type"]
         .into_iter()
         .any(|key| choice.get(key).zip(tool.get(key)).is_some_and(|(a, b)| a.get() == b.get()))

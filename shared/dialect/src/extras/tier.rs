@@ -4,16 +4,16 @@ use base::ServiceTier;
 use serde_json::Value;
 use wire::catalog::{Dialect, Model, TIER_FIELDS};
 
-use super::Destination;
+use super::DestinationModel;
 
 /// The loss of a service tier that a converted request does not carry.
 pub(crate) const ONLY_IF_PRICED: &str = "unless the model's price has that tier";
 
 /// The member that keeps OpenAI from using the project's own default tier.
-pub(super) const PINNED: &str = r#""service_tier":"default""#;
+pub(super) const PINNED_TIER_FIELD: &str = r#""service_tier":"default""#;
 
 /// The tier that a request's or a response's word stands for; `None` if the word is unknown or leaves the choice open.
-pub(crate) fn of_word(word: &str) -> Option<ServiceTier> {
+pub(crate) fn parse_tier(word: &str) -> Option<ServiceTier> {
     match word.to_ascii_lowercase().trim_start_matches("service_tier_") {
         "default" | "standard" | "standard_only" | "on_demand" | "unspecified" => Some(ServiceTier::Standard),
         "flex" | "on_demand_flex" => Some(ServiceTier::Flex),
@@ -24,18 +24,18 @@ pub(crate) fn of_word(word: &str) -> Option<ServiceTier> {
 }
 
 /// The tier that a response names. Prepaid capacity and other unknown tiers are charged as the standard one.
-pub(crate) fn served(word: &str) -> Option<ServiceTier> {
+pub(crate) fn parse_served_tier(word: &str) -> Option<ServiceTier> {
     let is_named = !matches!(word, "" | "auto" | "TRAFFIC_TYPE_UNSPECIFIED");
-    is_named.then(|| of_word(word).unwrap_or(ServiceTier::Standard))
+    is_named.then(|| parse_tier(word).unwrap_or(ServiceTier::Standard))
 }
 
 /// OpenAI's word for a tier.
-pub(crate) const fn openai_word(tier: ServiceTier) -> &'static str {
+pub(crate) const fn openai_name(tier: ServiceTier) -> &'static str {
     if matches!(tier, ServiceTier::Standard) { "default" } else { tier.as_str() }
 }
 
 /// The member by which a request of `dialect` asks for a tier; `None` if the API has no such tier.
-pub(super) const fn member(dialect: Dialect, tier: ServiceTier) -> Option<&'static str> {
+pub(super) const fn request_field(dialect: Dialect, tier: ServiceTier) -> Option<&'static str> {
     use ServiceTier::{Fast, Flex, Priority, Ultrafast};
     Some(match (dialect, tier) {
         (Dialect::Openai | Dialect::Responses, Flex) => r#""service_tier":"flex""#,
@@ -52,7 +52,7 @@ pub(super) const fn member(dialect: Dialect, tier: ServiceTier) -> Option<&'stat
 
 /// Whether a request without a tier must name the standard one: an OpenAI project can default to a dearer tier, which
 /// would be charged and not held.
-pub(super) fn must_pin(to: Destination<'_>) -> bool {
+pub(super) fn must_pin(to: DestinationModel<'_>) -> bool {
     matches!(to.model.dialect, Dialect::Openai | Dialect::Responses)
         && to.price.is_some_and(|price| price.service_tiers.iter().any(|of| of.tier != ServiceTier::Flex))
 }
@@ -63,7 +63,7 @@ pub(super) fn set_by_operator(model: &Model) -> Option<ServiceTier> {
         let value: Value = serde_json::from_str(model.request.set.get(*name)?).ok()?;
         match (*name, value.get("type").unwrap_or(&value).as_str()?) {
             ("speed", "fast") => Some(ServiceTier::Fast),
-            (_, word) => of_word(word),
+            (_, word) => parse_tier(word),
         }
     };
     TIER_FIELDS.iter().filter_map(of_field).max()

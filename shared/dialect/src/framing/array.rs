@@ -7,7 +7,7 @@ use memchr::memchr2;
 
 /// What is wrong with an array.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum Broken {
+pub enum JsonArrayError {
     /// An element exceeds the limit.
     #[error("an element exceeds {limit} bytes")]
     TooLong {
@@ -24,10 +24,10 @@ pub enum Broken {
 
 /// Cuts an array into its elements.
 #[derive(Debug)]
-pub struct Splitter {
+pub struct JsonArraySplitter {
     /// The start of an element whose end did not come yet.
     carry: Vec<u8>,
-    place: Place,
+    state: ArrayScanState,
     /// Brackets open within the element.
     depth: usize,
     limit: usize,
@@ -35,53 +35,53 @@ pub struct Splitter {
 
 /// Where the next byte stands.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Place {
+enum ArrayScanState {
     /// Before the opening bracket.
-    Before,
+    BeforeArray,
     /// After it: an element or the end.
-    First,
+    AfterBracket,
     /// After an element: a comma or the end.
-    After,
+    AfterElement,
     /// After a comma: an element.
-    Next,
+    AfterComma,
     /// Within an element, outside of its strings.
-    Within,
+    InElement,
     /// Within a string of an element.
-    Text,
+    InString,
     /// After a backslash in a string.
     Escape,
     /// After the closing bracket.
     End,
 }
 
-impl Splitter {
+impl JsonArraySplitter {
     /// A splitter for one array; `limit` bounds an element in bytes.
     #[must_use]
     pub const fn new(limit: usize) -> Self {
-        Self { carry: Vec::new(), place: Place::Before, depth: 0, limit }
+        Self { carry: Vec::new(), state: ArrayScanState::BeforeArray, depth: 0, limit }
     }
 
     /// Takes what was read and hands each element that ends in it to `take`.
     ///
     /// # Errors
-    /// [`Broken`]; the elements before have been handed on.
-    pub fn push(&mut self, read: &[u8], mut take: impl FnMut(&[u8])) -> Result<(), Broken> {
+    /// [`JsonArrayError`]; the elements before have been handed on.
+    pub fn push(&mut self, read: &[u8], mut take: impl FnMut(&[u8])) -> Result<(), JsonArrayError> {
         let (mut at, mut start) = (0, 0);
         while let Some(byte) = read.get(at) {
-            if self.within() {
-                at = self.element(read, at);
-                if self.place == Place::After {
-                    self.hand(read.get(start..at).unwrap_or_default(), &mut take)?;
+            if self.is_in_element() {
+                at = self.scan_element(read, at);
+                if self.state == ArrayScanState::AfterElement {
+                    self.emit(read.get(start..at).unwrap_or_default(), &mut take)?;
                 }
             } else {
                 start = at;
-                self.between(*byte)?;
-                at += usize::from(!self.within());
+                self.scan_separator(*byte)?;
+                at += usize::from(!self.is_in_element());
             }
         }
-        if self.within() {
+        if self.is_in_element() {
             self.carry.extend_from_slice(read.get(start..).unwrap_or_default());
-            self.bounded(self.carry.len())?;
+            self.check_length(self.carry.len())?;
         }
         Ok(())
     }
@@ -89,21 +89,21 @@ impl Splitter {
     /// The body ended.
     ///
     /// # Errors
-    /// [`Broken::Unfinished`] when the array did not.
-    pub fn close(&self) -> Result<(), Broken> {
-        if self.place == Place::End { Ok(()) } else { Err(Broken::Unfinished) }
+    /// [`JsonArrayError::Unfinished`] when the array did not.
+    pub fn close(&self) -> Result<(), JsonArrayError> {
+        if self.state == ArrayScanState::End { Ok(()) } else { Err(JsonArrayError::Unfinished) }
     }
 
-    const fn within(&self) -> bool {
-        matches!(self.place, Place::Within | Place::Text | Place::Escape)
+    const fn is_in_element(&self) -> bool {
+        matches!(self.state, ArrayScanState::InElement | ArrayScanState::InString | ArrayScanState::Escape)
     }
 
-    fn bounded(&self, length: usize) -> Result<(), Broken> {
-        if length > self.limit { Err(Broken::TooLong { limit: self.limit }) } else { Ok(()) }
+    fn check_length(&self, length: usize) -> Result<(), JsonArrayError> {
+        if length > self.limit { Err(JsonArrayError::TooLong { limit: self.limit }) } else { Ok(()) }
     }
 
-    fn hand(&mut self, end: &[u8], take: &mut impl FnMut(&[u8])) -> Result<(), Broken> {
-        self.bounded(self.carry.len().saturating_add(end.len()))?;
+    fn emit(&mut self, end: &[u8], take: &mut impl FnMut(&[u8])) -> Result<(), JsonArrayError> {
+        self.check_length(self.carry.len().saturating_add(end.len()))?;
         if self.carry.is_empty() {
             take(end);
         } else {
@@ -115,37 +115,37 @@ impl Splitter {
     }
 
     /// Takes a byte between elements. The brace that opens one is left where it is.
-    fn between(&mut self, byte: u8) -> Result<(), Broken> {
-        self.place = match (self.place, byte) {
+    fn scan_separator(&mut self, byte: u8) -> Result<(), JsonArrayError> {
+        self.state = match (self.state, byte) {
             (place, b' ' | b'\t' | b'\n' | b'\r') => place,
-            (Place::Before, b'[') => Place::First,
-            (Place::First | Place::Next, b'{') => Place::Within,
-            (Place::First | Place::After, b']') => Place::End,
-            (Place::After, b',') => Place::Next,
-            (_place, _byte) => return Err(Broken::NotArray),
+            (ArrayScanState::BeforeArray, b'[') => ArrayScanState::AfterBracket,
+            (ArrayScanState::AfterBracket | ArrayScanState::AfterComma, b'{') => ArrayScanState::InElement,
+            (ArrayScanState::AfterBracket | ArrayScanState::AfterElement, b']') => ArrayScanState::End,
+            (ArrayScanState::AfterElement, b',') => ArrayScanState::AfterComma,
+            (_place, _byte) => return Err(JsonArrayError::NotArray),
         };
         Ok(())
     }
 
     /// Goes on within an element from `at`: to its end, or to the end of what was read.
-    fn element(&mut self, read: &[u8], from: usize) -> usize {
+    fn scan_element(&mut self, read: &[u8], from: usize) -> usize {
         let mut at = from;
         while let Some(byte) = read.get(at) {
-            match (self.place, byte) {
-                (Place::Escape, _) => self.place = Place::Text,
-                (Place::Text, _) => {
+            match (self.state, byte) {
+                (ArrayScanState::Escape, _) => self.state = ArrayScanState::InString,
+                (ArrayScanState::InString, _) => {
                     let rest = read.get(at..).unwrap_or_default();
                     let Some(length) = memchr2(b'"', b'\\', rest) else { return read.len() };
                     at += length;
                     let escape = read.get(at) == Some(&b'\\');
-                    self.place = if escape { Place::Escape } else { Place::Within };
+                    self.state = if escape { ArrayScanState::Escape } else { ArrayScanState::InElement };
                 }
-                (_, b'"') => self.place = Place::Text,
+                (_, b'"') => self.state = ArrayScanState::InString,
                 (_, b'{' | b'[') => self.depth += 1,
                 (_, b'}' | b']') => {
                     self.depth = self.depth.saturating_sub(1);
                     if self.depth == 0 {
-                        self.place = Place::After;
+                        self.state = ArrayScanState::AfterElement;
                         return at + 1;
                     }
                 }
@@ -164,11 +164,11 @@ mod tests {
     const STREAM: &str = "\n[{\"a\": \"]},\\\"{\"}\r\n,\r\n{\"b\":[{},[1,\"\\\\\"]]} , {}\n]\n";
     const ELEMENTS: [&str; 3] = ["{\"a\": \"]},\\\"{\"}", "{\"b\":[{},[1,\"\\\\\"]]}", "{}"];
 
-    fn split(pieces: &[&[u8]], limit: usize) -> (Vec<String>, Result<(), Broken>) {
-        let mut splitter = Splitter::new(limit);
+    fn split(pieces: &[&[u8]], limit: usize) -> (Vec<String>, Result<(), JsonArrayError>) {
+        let mut splitter = JsonArraySplitter::new(limit);
         let mut elements = Vec::new();
         for piece in pieces {
-            let take = |element: &[u8]| elements.push(String::from_utf8(element.to_vec()).unwrap());
+            let take = |scan_element: &[u8]| elements.push(String::from_utf8(scan_element.to_vec()).unwrap());
             if let Err(broken) = splitter.push(piece, take) {
                 return (elements, Err(broken));
             }
@@ -194,7 +194,7 @@ mod tests {
         let end = STREAM.rfind(']').unwrap();
         for at in 0..=end {
             let (_elements, closed) = split(&[&STREAM.as_bytes()[..at]], 64);
-            assert_eq!(closed, Err(Broken::Unfinished), "cut at {at}");
+            assert_eq!(closed, Err(JsonArrayError::Unfinished), "cut at {at}");
         }
         assert_eq!(split(&[b"[ ]"], 1), (vec![], Ok(())));
     }
@@ -204,14 +204,17 @@ mod tests {
         let long = format!("[{{}},{{\"a\":\"{}\"}}]", "x".repeat(64));
         let pieces: Vec<_> = long.as_bytes().chunks(7).collect();
         for pieces in [vec![long.as_bytes()], pieces] {
-            assert_eq!(split(&pieces, 64), (vec!["{}".to_owned()], Err(Broken::TooLong { limit: 64 })));
+            assert_eq!(
+                split(&pieces, 64),
+                (vec!["{}".to_owned()], Err(JsonArrayError::TooLong { limit: 64 }))
+            );
         }
     }
 
     #[test]
     fn other_json_is_no_array_of_objects() {
         for body in ["{\"error\":{}}", "<html>", "[1]", "[{} {}]", "[{},]", "[,{}]", "[] x"] {
-            assert_eq!(split(&[body.as_bytes()], 64).1, Err(Broken::NotArray), "{body}");
+            assert_eq!(split(&[body.as_bytes()], 64).1, Err(JsonArrayError::NotArray), "{body}");
         }
     }
 }

@@ -7,7 +7,7 @@ const PRELUDE: usize = 12;
 
 /// What is wrong with a message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum Broken {
+pub enum AwsEventStreamError {
     /// It exceeds the limit.
     #[error("a message is too long")]
     TooLong,
@@ -18,7 +18,7 @@ pub enum Broken {
 
 /// One message.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Message<'a> {
+pub struct EventStreamMessage<'a> {
     /// Its `:event-type`, `:exception-type` or `:error-code`.
     pub kind: &'a [u8],
     /// Whether its `:message-type` is another than `event`.
@@ -29,12 +29,12 @@ pub struct Message<'a> {
 
 /// Cuts a stream into messages.
 #[derive(Debug)]
-pub struct Splitter {
+pub struct AwsEventStreamSplitter {
     carry: BytesMut,
     limit: usize,
 }
 
-impl Splitter {
+impl AwsEventStreamSplitter {
     /// A splitter for one stream; `limit` bounds a message in bytes.
     #[must_use]
     pub fn new(limit: usize) -> Self {
@@ -44,40 +44,44 @@ impl Splitter {
     /// Hands each message that ends in `read` to `take`.
     ///
     /// # Errors
-    /// [`Broken`]; the messages before have been handed on.
-    pub fn push(&mut self, read: &[u8], mut take: impl FnMut(Message<'_>)) -> Result<(), Broken> {
+    /// [`AwsEventStreamError`]; the messages before have been handed on.
+    pub fn push(
+        &mut self,
+        read: &[u8],
+        mut take: impl FnMut(EventStreamMessage<'_>),
+    ) -> Result<(), AwsEventStreamError> {
         self.carry.extend_from_slice(read);
         while let Some(prelude) = self.carry.get(..PRELUDE) {
-            let (length, headers) = lengths(prelude).ok_or(Broken::Corrupt)?;
+            let (length, headers) = lengths(prelude).ok_or(AwsEventStreamError::Corrupt)?;
             if length > self.limit {
-                return Err(Broken::TooLong);
+                return Err(AwsEventStreamError::TooLong);
             }
             if length > self.carry.len() {
                 break;
             }
-            take(message(&self.carry.split_to(length), headers).ok_or(Broken::Corrupt)?);
+            take(message(&self.carry.split_to(length), headers).ok_or(AwsEventStreamError::Corrupt)?);
         }
         Ok(())
     }
 }
 
 /// What stands before a checksum that fits it.
-fn checked(bytes: &[u8]) -> Option<&[u8]> {
+fn verify_crc(bytes: &[u8]) -> Option<&[u8]> {
     let (before, sum) = bytes.split_last_chunk()?;
     (crc32fast::hash(before) == u32::from_be_bytes(*sum)).then_some(before)
 }
 
 fn lengths(prelude: &[u8]) -> Option<(usize, usize)> {
-    let both = checked(prelude)?;
+    let both = verify_crc(prelude)?;
     Some((
         u32::from_be_bytes(*both.first_chunk()?) as usize,
         u32::from_be_bytes(*both.last_chunk()?) as usize,
     ))
 }
 
-fn message(bytes: &[u8], headers: usize) -> Option<Message<'_>> {
-    let (mut headers, payload) = checked(bytes)?.get(PRELUDE..)?.split_at_checked(headers)?;
-    let mut message = Message { kind: b"", failed: false, payload };
+fn message(bytes: &[u8], headers: usize) -> Option<EventStreamMessage<'_>> {
+    let (mut headers, payload) = verify_crc(bytes)?.get(PRELUDE..)?.split_at_checked(headers)?;
+    let mut message = EventStreamMessage { kind: b"", failed: false, payload };
     while let Some(length) = headers.split_off_first() {
         let name = headers.split_off(..usize::from(*length))?;
         match (name, value(&mut headers)?) {

@@ -5,16 +5,16 @@ use bytes::{Buf as _, Bytes, BytesMut};
 use memchr::memmem;
 
 /// Longest head of a part, in bytes.
-const MAX_HEAD: usize = 8 * 1024;
+const MAX_HEADER_BYTES: usize = 8 * 1024;
 
 /// A body that is no form; the words say how to mend it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
-pub struct BadForm(pub &'static str);
+pub struct MultipartError(pub &'static str);
 
 /// What a part says of itself. No field holds a character that could end it early where it is written.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Head {
+pub struct PartHeader {
     /// Of its field.
     pub name: String,
     /// Where it is a file.
@@ -25,30 +25,30 @@ pub struct Head {
 
 /// What comes next in a form.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Item {
+pub enum MultipartItem {
     /// A part begins.
-    Head(Head),
+    PartHeader(PartHeader),
     /// It goes on.
     Data(Bytes),
 }
 
 /// Reads one form.
 #[derive(Debug)]
-pub struct Parser {
+pub struct MultipartParser {
     delimiter: Vec<u8>,
-    read: BytesMut,
-    place: Place,
+    buffer: BytesMut,
+    state: MultipartState,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Place {
+enum MultipartState {
     Preamble,
-    Head,
+    PartHeader,
     Content,
     Ended,
 }
 
-impl Parser {
+impl MultipartParser {
     /// Of a body with this `Content-Type`; `None` when that names no form with a boundary.
     #[must_use]
     pub fn new(content_type: &str) -> Option<Self> {
@@ -57,63 +57,63 @@ impl Parser {
         // The first boundary needs no line end before it.
         Some(Self {
             delimiter: format!("\r\n--{boundary}").into(),
-            read: "\r\n".into(),
-            place: Place::Preamble,
+            buffer: "\r\n".into(),
+            state: MultipartState::Preamble,
         })
     }
 
     /// Takes what was read; call it when [`Self::pop`] has nothing.
     pub fn push(&mut self, read: &[u8]) {
-        if !self.is_whole() {
-            self.read.extend_from_slice(read);
+        if !self.is_complete() {
+            self.buffer.extend_from_slice(read);
         }
     }
 
     /// The next item, if enough was read.
     ///
     /// # Errors
-    /// [`BadForm`]; nothing more is to be read then.
-    pub fn pop(&mut self) -> Result<Option<Item>, BadForm> {
-        if matches!(self.place, Place::Preamble | Place::Content) {
-            let found = memmem::find(&self.read, &self.delimiter);
+    /// [`MultipartError`]; nothing more is to be read then.
+    pub fn pop(&mut self) -> Result<Option<MultipartItem>, MultipartError> {
+        if matches!(self.state, MultipartState::Preamble | MultipartState::Content) {
+            let found = memmem::find(&self.buffer, &self.delimiter);
             let data = self
-                .read
-                .split_to(found.unwrap_or_else(|| self.read.len().saturating_sub(self.delimiter.len())));
-            if self.place == Place::Content && !data.is_empty() {
-                return Ok(Some(Item::Data(data.freeze())));
+                .buffer
+                .split_to(found.unwrap_or_else(|| self.buffer.len().saturating_sub(self.delimiter.len())));
+            if self.state == MultipartState::Content && !data.is_empty() {
+                return Ok(Some(MultipartItem::Data(data.freeze())));
             }
             if found.is_some() {
-                self.read.advance(self.delimiter.len());
-                self.place = Place::Head;
+                self.buffer.advance(self.delimiter.len());
+                self.state = MultipartState::PartHeader;
             }
         }
-        if self.place == Place::Head { self.head() } else { Ok(None) }
+        if self.state == MultipartState::PartHeader { self.head() } else { Ok(None) }
     }
 
     /// Whether the closing boundary came.
     #[must_use]
-    pub fn is_whole(&self) -> bool {
-        self.place == Place::Ended
+    pub fn is_complete(&self) -> bool {
+        self.state == MultipartState::Ended
     }
 
-    fn head(&mut self) -> Result<Option<Item>, BadForm> {
-        if self.read.starts_with(b"--") {
-            self.place = Place::Ended;
+    fn head(&mut self) -> Result<Option<MultipartItem>, MultipartError> {
+        if self.buffer.starts_with(b"--") {
+            self.state = MultipartState::Ended;
             return Ok(None);
         }
-        match memmem::find(self.read.get(..MAX_HEAD).unwrap_or(&self.read), b"\r\n\r\n") {
-            None if self.read.len() < MAX_HEAD => Ok(None),
-            None => Err(BadForm("a part's headers exceed 8 KiB; end them with an empty line")),
+        match memmem::find(self.buffer.get(..MAX_HEADER_BYTES).unwrap_or(&self.buffer), b"\r\n\r\n") {
+            None if self.buffer.len() < MAX_HEADER_BYTES => Ok(None),
+            None => Err(MultipartError("a part's headers exceed 8 KiB; end them with an empty line")),
             Some(end) => {
-                self.place = Place::Content;
-                Head::read(&String::from_utf8_lossy(&self.read.split_to(end + 4)))
-                    .map(|head| Some(Item::Head(head)))
+                self.state = MultipartState::Content;
+                PartHeader::read(&String::from_utf8_lossy(&self.buffer.split_to(end + 4)))
+                    .map(|head| Some(MultipartItem::PartHeader(head)))
             }
         }
     }
 }
 
-impl Head {
+impl PartHeader {
     /// What stands before the part's content; `first` in its form or not.
     #[must_use]
     pub fn write(&self, boundary: &str, first: bool) -> Bytes {
@@ -128,9 +128,9 @@ impl Head {
         .into()
     }
 
-    fn read(text: &str) -> Result<Self, BadForm> {
+    fn read(text: &str) -> Result<Self, MultipartError> {
         if !text.trim_start_matches([' ', '\t']).starts_with("\r\n") {
-            return Err(BadForm("a part holds the boundary; choose another"));
+            return Err(MultipartError("a part holds the boundary; choose another"));
         }
         let header = |wanted| {
             let mut headers = text.lines().filter_map(|line| line.split_once(':'));
@@ -141,17 +141,17 @@ impl Head {
         if header("content-transfer-encoding")
             .is_some_and(|coding| !["binary", "8bit", "7bit"].contains(&coding))
         {
-            return Err(BadForm("a part has a Content-Transfer-Encoding; send its bytes as they are"));
+            return Err(MultipartError("a part has a Content-Transfer-Encoding; send its bytes as they are"));
         }
-        let told = |name| parameter(header("content-disposition")?, "form-data", name);
+        let disposition = |name| parameter(header("content-disposition")?, "form-data", name);
         let is_plain = |name: &String| {
             !name.is_empty()
                 && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"_-.[]".contains(&byte))
         };
-        let name = told("name").filter(is_plain).ok_or(BadForm(
+        let name = disposition("name").filter(is_plain).ok_or(MultipartError(
             "a part has no plain name; give it `Content-Disposition: form-data; name=\"…\"`",
         ))?;
-        let filename = told("filename")
+        let filename = disposition("filename")
             .map(|name| name.replace(|one: char| one.is_control() || "\"\\;".contains(one), "_"));
         Ok(Self {
             name,
@@ -163,7 +163,7 @@ impl Head {
 
 /// What stands after the last part.
 #[must_use]
-pub fn closing(boundary: &str) -> Bytes {
+pub fn closing_boundary(boundary: &str) -> Bytes {
     format!("\r\n--{boundary}--\r\n").into()
 }
 

@@ -3,14 +3,14 @@
 
 use bytes::{Buf as _, Bytes, BytesMut};
 
-use crate::framing::sse::TooLong;
+use crate::framing::sse::EventTooLongError;
 
 /// The flag of a ZMTP frame whose length takes eight bytes.
-const LONG: u8 = 2;
+const ZMTP_LONG_FLAG: u8 = 2;
 
 /// What stands before a message. Lengths are big-endian.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Prefix {
+pub enum LengthPrefix {
     /// Four bytes of length.
     Length,
     /// A byte that says whether it is compressed, and four of length ("gRPC over HTTP2").
@@ -21,7 +21,7 @@ pub enum Prefix {
 
 /// One message.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Frame {
+pub struct PrefixedFrame {
     /// 0 where its prefix has none.
     pub flags: u8,
     /// Without its prefix.
@@ -30,67 +30,69 @@ pub struct Frame {
 
 /// Cuts a stream into frames.
 #[derive(Debug)]
-pub struct Splitter {
-    prefix: Prefix,
+pub struct PrefixedSplitter {
+    prefix: LengthPrefix,
     limit: usize,
-    read: BytesMut,
+    buffer: BytesMut,
 }
 
-impl Prefix {
+impl LengthPrefix {
     /// The prefix of a message of `len` bytes, less than 4 GiB.
     #[must_use]
-    pub fn of(self, len: u64) -> Vec<u8> {
+    pub fn encode(self, len: u64) -> Vec<u8> {
         let all @ [.., a, b, c, d] = len.to_be_bytes();
         match self {
             Self::Length => vec![a, b, c, d],
             Self::Grpc => vec![0, a, b, c, d],
-            Self::Zmtp => [&[LONG][..], &all].concat(),
+            Self::Zmtp => [&[ZMTP_LONG_FLAG][..], &all].concat(),
         }
     }
 
     /// A message behind its prefix.
     #[must_use]
     pub fn frame(self, payload: &[u8]) -> Bytes {
-        [&self.of(payload.len() as u64), payload].concat().into()
+        [&self.encode(payload.len() as u64), payload].concat().into()
     }
 }
 
-impl Splitter {
+impl PrefixedSplitter {
     /// A splitter for one stream; `limit` bounds a message in bytes.
     #[must_use]
-    pub fn new(prefix: Prefix, limit: usize) -> Self {
-        Self { prefix, limit, read: BytesMut::new() }
+    pub fn new(prefix: LengthPrefix, limit: usize) -> Self {
+        Self { prefix, limit, buffer: BytesMut::new() }
     }
 
     /// Takes what was read; call it when [`Self::pop`] has nothing.
     pub fn push(&mut self, read: &[u8]) {
-        self.read.extend_from_slice(read);
+        self.buffer.extend_from_slice(read);
     }
 
     /// The next frame, if it is whole.
     ///
     /// # Errors
-    /// [`TooLong`] as soon as its length says so.
-    pub fn pop(&mut self) -> Result<Option<Frame>, TooLong> {
-        let Some(&first) = self.read.first() else { return Ok(None) };
+    /// [`EventTooLongError`] as soon as its length says so.
+    pub fn pop(&mut self) -> Result<Option<PrefixedFrame>, EventTooLongError> {
+        let Some(&first) = self.buffer.first() else { return Ok(None) };
         let (flags, length) = match self.prefix {
-            Prefix::Length => (0, 0..4),
-            Prefix::Grpc => (first, 1..5),
-            Prefix::Zmtp => (first & !LONG, 1..if first & LONG == 0 { 2 } else { 9 }),
+            LengthPrefix::Length => (0, 0..4),
+            LengthPrefix::Grpc => (first, 1..5),
+            LengthPrefix::Zmtp => {
+                (first & !ZMTP_LONG_FLAG, 1..if first & ZMTP_LONG_FLAG == 0 { 2 } else { 9 })
+            }
         };
-        let Some(mut digits) = self.read.get(length.clone()) else { return Ok(None) };
+        let Some(mut digits) = self.buffer.get(length.clone()) else { return Ok(None) };
         let len = usize::try_from(digits.get_uint(length.len())).ok().filter(|len| *len <= self.limit);
-        let len = len.ok_or(TooLong { limit: self.limit })?;
-        if self.read.len() - length.end < len {
+        let len = len.ok_or(EventTooLongError { limit: self.limit })?;
+        if self.buffer.len() - length.end < len {
             return Ok(None);
         }
-        self.read.advance(length.end);
-        Ok(Some(Frame { flags, payload: self.read.split_to(len).freeze() }))
+        self.buffer.advance(length.end);
+        Ok(Some(PrefixedFrame { flags, payload: self.buffer.split_to(len).freeze() }))
     }
 
     /// Whether no frame is begun.
     #[must_use]
     pub fn is_empty(&self) -> bool {
-        self.read.is_empty()
+        self.buffer.is_empty()
     }
 }

@@ -11,7 +11,7 @@ use memchr::memchr2;
 
 /// What becomes of an event.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Judged {
+pub enum EventAction {
     /// It goes on as it came.
     Keep,
     /// It does not go on.
@@ -25,82 +25,82 @@ pub enum Judged {
 /// An event exceeds the limit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("an event exceeds {limit} bytes")]
-pub struct TooLong {
+pub struct EventTooLongError {
     /// The limit in bytes.
     pub limit: usize,
 }
 
 /// Cuts a stream into events.
 #[derive(Debug)]
-pub struct Splitter {
+pub struct SseSplitter {
     /// The start of an event whose end did not come yet.
     carry: BytesMut,
-    place: Place,
+    state: LineState,
     limit: usize,
 }
 
 /// Where in its line the next byte stands.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Place {
+enum LineState {
     /// At the start of a line.
     LineStart,
     /// At the start of a line, whose line end was a CR: an LF here still belongs to it.
     AfterCr,
     /// Within a line.
-    Within,
+    InLine,
 }
 
-impl Splitter {
+impl SseSplitter {
     /// A splitter for one stream; `limit` bounds an event in bytes.
     #[must_use]
     pub fn new(limit: usize) -> Self {
-        Self { carry: BytesMut::new(), place: Place::LineStart, limit }
+        Self { carry: BytesMut::new(), state: LineState::LineStart, limit }
     }
 
     /// Takes what was read, asks `judge` about each event that ends in it, and hands what goes on to `out`: adjacent
     /// events in one piece.
     ///
     /// # Errors
-    /// [`TooLong`]; whatever preceded the event has been handed on.
+    /// [`EventTooLongError`]; whatever preceded the event has been handed on.
     pub fn push(
         &mut self,
         read: &Bytes,
-        mut judge: impl FnMut(&[u8]) -> Judged,
+        mut inspect: impl FnMut(&[u8]) -> EventAction,
         mut out: impl FnMut(Bytes),
-    ) -> Result<(), TooLong> {
+    ) -> Result<(), EventTooLongError> {
         // `read[run..start]` are kept events not handed on yet, `read[start..]` begins the current event.
         let (mut run, mut start) = (0, 0);
         while let Some(end) = self.event_end(read, start) {
-            let judged = if self.carry.is_empty() {
-                judge(read.get(start..end).unwrap_or_default())
+            let action = if self.carry.is_empty() {
+                inspect(read.get(start..end).unwrap_or_default())
             } else {
                 self.carry.extend_from_slice(read.get(start..end).unwrap_or_default());
                 let event = mem::take(&mut self.carry).freeze();
                 run = end;
-                match judge(&event) {
-                    Judged::Keep => Judged::Replace(event),
+                match inspect(&event) {
+                    EventAction::Keep => EventAction::Replace(event),
                     other => other,
                 }
             };
-            if judged != Judged::Keep {
-                hand(read, run, start, &mut out);
+            if action != EventAction::Keep {
+                emit(read, run, start, &mut out);
                 run = end;
             }
             start = end;
-            match judged {
-                Judged::Keep | Judged::Drop => {}
-                Judged::Replace(event) => out(event),
-                Judged::Stop => return Ok(()),
+            match action {
+                EventAction::Keep | EventAction::Drop => {}
+                EventAction::Replace(event) => out(event),
+                EventAction::Stop => return Ok(()),
             }
         }
-        hand(read, run, start, &mut out);
+        emit(read, run, start, &mut out);
         self.carry.extend_from_slice(read.get(start..).unwrap_or_default());
-        if self.carry.len() > self.limit { Err(TooLong { limit: self.limit }) } else { Ok(()) }
+        if self.carry.len() > self.limit { Err(EventTooLongError { limit: self.limit }) } else { Ok(()) }
     }
 
     /// What was left of an event when the stream ended.
     #[must_use]
-    pub fn rest(self) -> Bytes {
+    pub fn into_remainder(self) -> Bytes {
         self.carry.freeze()
     }
 
@@ -111,20 +111,22 @@ impl Splitter {
             let rest = read.get(at..).unwrap_or_default();
             let Some(length) = memchr2(b'\n', b'\r', rest) else {
                 if !rest.is_empty() {
-                    self.place = Place::Within;
+                    self.state = LineState::InLine;
                 }
                 return None;
             };
-            let place = if length > 0 { Place::Within } else { self.place };
+            let place = if length > 0 { LineState::InLine } else { self.state };
             let cr = rest.get(length) == Some(&b'\r');
             at += length + 1;
             match (place, cr) {
-                (Place::AfterCr, false) => self.place = Place::LineStart,
-                (Place::Within, _) => self.place = if cr { Place::AfterCr } else { Place::LineStart },
-                (Place::LineStart | Place::AfterCr, _) => {
+                (LineState::AfterCr, false) => self.state = LineState::LineStart,
+                (LineState::InLine, _) => {
+                    self.state = if cr { LineState::AfterCr } else { LineState::LineStart }
+                }
+                (LineState::LineStart | LineState::AfterCr, _) => {
                     let pair = cr && read.get(at) == Some(&b'\n');
                     at += usize::from(pair);
-                    self.place = if cr && !pair { Place::AfterCr } else { Place::LineStart };
+                    self.state = if cr && !pair { LineState::AfterCr } else { LineState::LineStart };
                     return Some(at);
                 }
             }
@@ -132,7 +134,7 @@ impl Splitter {
     }
 }
 
-fn hand(read: &Bytes, from: usize, to: usize, out: &mut impl FnMut(Bytes)) {
+fn emit(read: &Bytes, from: usize, to: usize, out: &mut impl FnMut(Bytes)) {
     if from < to {
         out(read.slice(from..to));
     }
@@ -140,16 +142,16 @@ fn hand(read: &Bytes, from: usize, to: usize, out: &mut impl FnMut(Bytes)) {
 
 /// An event's fields, as slices of it.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Event<'a> {
+pub struct SseEvent<'a> {
     /// The value of its last `event` field.
     pub kind: Option<&'a [u8]>,
     /// The values of its `data` fields.
-    pub data: Data<'a>,
+    pub data: SseData<'a>,
 }
 
 /// The values of an event's `data` fields.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Data<'a> {
+pub enum SseData<'a> {
     /// No such field: a comment, or a bare `event`.
     Absent,
     /// One.
@@ -158,7 +160,7 @@ pub enum Data<'a> {
     Many(Vec<&'a [u8]>),
 }
 
-impl<'a> Data<'a> {
+impl<'a> SseData<'a> {
     /// Each field's value, in order.
     #[must_use]
     pub fn lines(self) -> Vec<&'a [u8]> {
@@ -172,20 +174,20 @@ impl<'a> Data<'a> {
 
 /// Reads an event.
 #[must_use]
-pub fn read_event(event: &[u8]) -> Event<'_> {
+pub fn read_event(event: &[u8]) -> SseEvent<'_> {
     let mut rest = event.strip_prefix(b"\xEF\xBB\xBF").unwrap_or(event);
-    let mut found = Event { kind: None, data: Data::Absent };
+    let mut found = SseEvent { kind: None, data: SseData::Absent };
     while !rest.is_empty() {
         let end = memchr2(b'\n', b'\r', rest).unwrap_or(rest.len());
         let line = rest.get(..end).unwrap_or_default();
         rest = rest.get(end + 1..).unwrap_or_default();
         if let Some(value) = value_of(line, b"data") {
             found.data = match found.data {
-                Data::Absent => Data::One(value),
-                Data::One(first) => Data::Many(vec![first, value]),
-                Data::Many(mut values) => {
+                SseData::Absent => SseData::One(value),
+                SseData::One(first) => SseData::Many(vec![first, value]),
+                SseData::Many(mut values) => {
                     values.push(value);
-                    Data::Many(values)
+                    SseData::Many(values)
                 }
             };
         } else if let Some(value) = value_of(line, b"event") {
@@ -214,7 +216,7 @@ pub fn ends_event(bytes: &[u8]) -> bool {
 /// The payloads of whole events.
 #[must_use]
 pub fn payloads(events: &Bytes) -> Vec<Vec<u8>> {
-    each(events)
+    split_events(events)
         .iter()
         .map(|event| read_event(event).data.lines().join(&b'\n'))
         .filter(|payload| !payload.is_empty())
@@ -223,8 +225,8 @@ pub fn payloads(events: &Bytes) -> Vec<Vec<u8>> {
 
 /// Whole events, one by one.
 #[must_use]
-pub fn each(events: &Bytes) -> Vec<Bytes> {
-    let (mut splitter, mut start, mut all) = (Splitter::new(0), 0, Vec::new());
+pub fn split_events(events: &Bytes) -> Vec<Bytes> {
+    let (mut splitter, mut start, mut all) = (SseSplitter::new(0), 0, Vec::new());
     while let Some(end) = splitter.event_end(events, start) {
         all.push(events.slice(mem::replace(&mut start, end)..end));
     }

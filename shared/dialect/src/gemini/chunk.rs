@@ -4,27 +4,27 @@
 use serde_json::Value;
 
 use super::{finish, logprobs, media, names, usage};
-use crate::canon::{Media, Members, Stop, Unfit, Usage};
+use crate::canon::{ConversionError, Media, ObjectReader, ReportedUsage, StopReason};
 
 /// Most choices of one answer that are followed.
-const MOST_CHOICES: u32 = 128;
+const MAX_CHOICES: u32 = 128;
 
 /// What a response says.
 #[derive(Debug)]
-pub(super) struct Chunk {
+pub(super) struct GeminiChunk {
     pub(super) id: String,
     pub(super) model: String,
-    pub(super) usage: Option<Usage>,
+    pub(super) usage: Option<ReportedUsage>,
     /// Search queries that ground its candidates.
     pub(super) web_searches: Option<u64>,
-    pub(super) candidates: Vec<Candidate>,
+    pub(super) candidates: Vec<GeminiCandidate>,
 }
 
 /// What one candidate says.
 #[derive(Debug)]
-pub(super) struct Candidate {
+pub(super) struct GeminiCandidate {
     pub(super) index: u32,
-    pub(super) steps: Vec<Step>,
+    pub(super) steps: Vec<PartUpdate>,
     /// Why it ended, in this API's words.
     pub(super) reason: Option<String>,
     /// Probabilities in OpenAI's shape.
@@ -33,24 +33,24 @@ pub(super) struct Candidate {
 
 /// What a part does to the answer.
 #[derive(Debug)]
-pub(super) enum Step {
+pub(super) enum PartUpdate {
     /// Text goes on, or begins.
     Text(String),
     /// Thoughts go on, or begin.
-    Thought(String),
+    Reasoning(String),
     /// The thoughts that were open are signed.
-    Signed(String),
+    ReasoningSignature(String),
     /// What came so far is signed, thoughts or not.
-    Sealed(String),
+    StandaloneSignature(String),
     /// A tool is called.
-    Call(Call),
+    FunctionCall(FunctionCall),
     /// Media, which no stream of another API carries.
     Media(Media),
 }
 
 /// A call of a tool.
 #[derive(Debug)]
-pub(super) struct Call {
+pub(super) struct FunctionCall {
     pub(super) id: Option<String>,
     pub(super) name: String,
     pub(super) arguments: String,
@@ -64,20 +64,20 @@ pub(super) fn is_error(payload: &Value) -> bool {
 }
 
 /// Reads a response.
-pub(super) fn read(payload: Value) -> Result<Chunk, Unfit> {
+pub(super) fn read(payload: Value) -> Result<GeminiChunk, ConversionError> {
     let mut body = names::open("", payload)?;
     let (mut candidates, mut searches) = (Vec::new(), 0);
     for (position, mut item) in (0_u64..).zip(names::objects(&mut body, "candidates")?) {
         searches += item.take("groundingMetadata").as_ref().map_or(0, queries);
         candidates.push(candidate(item, position)?);
     }
-    if candidates.is_empty() && blocked(&mut body)? {
+    if candidates.is_empty() && is_prompt_blocked(&mut body)? {
         let reason = Some("SAFETY".to_owned());
-        candidates.push(Candidate { index: 0, steps: Vec::new(), reason, logprobs: None });
+        candidates.push(GeminiCandidate { index: 0, steps: Vec::new(), reason, logprobs: None });
     }
-    Ok(Chunk {
-        id: body.text("responseId")?.unwrap_or_default(),
-        model: body.text("modelVersion")?.unwrap_or_default(),
+    Ok(GeminiChunk {
+        id: body.string("responseId")?.unwrap_or_default(),
+        model: body.string("modelVersion")?.unwrap_or_default(),
         usage: body.take("usageMetadata").as_ref().and_then(usage::read),
         web_searches: (searches > 0).then_some(searches),
         candidates,
@@ -95,56 +95,60 @@ fn queries(grounding: &Value) -> u64 {
 }
 
 /// Whether the prompt was held back: there are no candidates then.
-fn blocked(body: &mut Members) -> Result<bool, Unfit> {
+fn is_prompt_blocked(body: &mut ObjectReader) -> Result<bool, ConversionError> {
     let Some(mut feedback) = names::object(body, "promptFeedback")? else { return Ok(false) };
-    let reason = feedback.text("blockReason")?.unwrap_or_default();
+    let reason = feedback.string("blockReason")?.unwrap_or_default();
     Ok(!matches!(reason.as_str(), "" | "BLOCK_REASON_UNSPECIFIED" | "BLOCKED_REASON_UNSPECIFIED"))
 }
 
 /// A zero is left out of this JSON, so that the first candidate has no index.
-fn candidate(mut item: Members, position: u64) -> Result<Candidate, Unfit> {
+fn candidate(mut item: ObjectReader, position: u64) -> Result<GeminiCandidate, ConversionError> {
     let place = item.path("index");
     let index = u32::try_from(item.count("index")?.unwrap_or(position)).ok();
-    let index = index.filter(|index| *index < MOST_CHOICES);
-    let index = index.ok_or_else(|| Unfit::new(place, "is senseless"))?;
+    let index = index.filter(|index| *index < MAX_CHOICES);
+    let index = index.ok_or_else(|| ConversionError::new(place, "is senseless"))?;
     let mut steps = Vec::new();
     if let Some(mut content) = names::object(&mut item, "content")? {
         for mut part in names::objects(&mut content, "parts")? {
             read_part(&mut part, &mut steps)?;
         }
     }
-    let reason = item.text("finishReason")?.filter(|reason| finish::read(reason, false).is_some());
+    let reason = item.string("finishReason")?.filter(|reason| finish::read(reason, false).is_some());
     let logprobs = item.take("logprobsResult").as_ref().and_then(logprobs::read);
-    Ok(Candidate { index, steps, reason, logprobs })
+    Ok(GeminiCandidate { index, steps, reason, logprobs })
 }
 
 /// Parts of tools that only Google runs are passed over: nobody asks for them through another API.
-fn read_part(part: &mut Members, steps: &mut Vec<Step>) -> Result<(), Unfit> {
+fn read_part(part: &mut ObjectReader, steps: &mut Vec<PartUpdate>) -> Result<(), ConversionError> {
     let thought = part.flag("thought")?.unwrap_or(false);
-    let signature = part.text("thoughtSignature")?.filter(|signature| !signature.is_empty());
+    let signature = part.string("thoughtSignature")?.filter(|signature| !signature.is_empty());
     if let Some(call) = names::object(part, "functionCall")? {
-        steps.push(Step::Call(read_call(call, signature)?));
+        steps.push(PartUpdate::FunctionCall(read_call(call, signature)?));
         return Ok(());
     }
-    if let Some(text) = part.text("text")?.filter(|text| !text.is_empty()) {
-        steps.push(if thought { Step::Thought(text) } else { Step::Text(text) });
+    if let Some(text) = part.string("text")?.filter(|text| !text.is_empty()) {
+        steps.push(if thought { PartUpdate::Reasoning(text) } else { PartUpdate::Text(text) });
     } else if let Some(mut data) = names::object(part, "inlineData")? {
-        steps.push(Step::Media(media::inline(&mut data)?));
+        steps.push(PartUpdate::Media(media::inline(&mut data)?));
     }
-    steps.extend(signature.map(if thought { Step::Signed } else { Step::Sealed }));
+    steps.extend(signature.map(if thought {
+        PartUpdate::ReasoningSignature
+    } else {
+        PartUpdate::StandaloneSignature
+    }));
     Ok(())
 }
 
-fn read_call(mut call: Members, signature: Option<String>) -> Result<Call, Unfit> {
-    let id = call.text("id")?.filter(|id| !id.is_empty());
-    let name = call.need_text("name")?;
-    Ok(Call { id, name, arguments: arguments(&mut call)?, signature })
+fn read_call(mut call: ObjectReader, signature: Option<String>) -> Result<FunctionCall, ConversionError> {
+    let id = call.string("id")?.filter(|id| !id.is_empty());
+    let name = call.require_string("name")?;
+    Ok(FunctionCall { id, name, arguments: arguments(&mut call)?, signature })
 }
 
 /// The `args` of a call, as text.
-pub(super) fn arguments(call: &mut Members) -> Result<String, Unfit> {
+pub(super) fn arguments(call: &mut ObjectReader) -> Result<String, ConversionError> {
     Ok(match call.object("args")? {
-        Some(args) => Value::Object(args.rest()).to_string(),
+        Some(args) => Value::Object(args.into_remaining()).to_string(),
         None => "{}".to_owned(),
     })
 }
@@ -152,20 +156,21 @@ pub(super) fn arguments(call: &mut Members) -> Result<String, Unfit> {
 /// Names the calls of one choice that have no id. The names differ from answer to answer, so that a conversation holds
 /// each once, and are of letters that every API takes.
 #[derive(Clone, Debug)]
-pub(super) struct Ids {
+pub(super) struct ToolCallIdGenerator {
     prefix: String,
     next: u32,
 }
 
-impl Ids {
+impl ToolCallIdGenerator {
     /// Longest piece of an answer's id that is taken into a name; OpenAI allows 40 letters in all.
-    const LONGEST: usize = 24;
+    const MAX_PREFIX_CHARS: usize = 24;
 
-    pub(super) fn of(answer: &str, choice: u32) -> Self {
-        let plain =
-            answer.chars().filter(|letter| letter.is_ascii_alphanumeric() || matches!(letter, '-' | '_'));
+    pub(super) fn new(response_id: &str, choice: u32) -> Self {
+        let plain = response_id
+            .chars()
+            .filter(|letter| letter.is_ascii_alphanumeric() || matches!(letter, '-' | '_'));
         let mut prefix = "call_".to_owned();
-        prefix.extend(plain.take(Self::LONGEST));
+        prefix.extend(plain.take(Self::MAX_PREFIX_CHARS));
         if prefix.len() > "call_".len() {
             prefix.push('_');
         }
@@ -175,7 +180,7 @@ impl Ids {
         Self { prefix, next: 0 }
     }
 
-    pub(super) fn name(&mut self, given: Option<String>) -> String {
+    pub(super) fn next_id(&mut self, given: Option<String>) -> String {
         let number = self.next;
         self.next = number.saturating_add(1);
         given.unwrap_or_else(|| format!("{}{number}", self.prefix))
@@ -183,6 +188,6 @@ impl Ids {
 }
 
 /// Why a choice ended.
-pub(super) fn stop(reason: Option<&str>, called: bool) -> Option<Stop> {
+pub(super) fn stop(reason: Option<&str>, called: bool) -> Option<StopReason> {
     reason.and_then(|reason| finish::read(reason, called))
 }

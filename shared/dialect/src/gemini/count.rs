@@ -5,21 +5,21 @@ use serde_json::{Value, json};
 use super::error::upstream_error;
 use super::read::read_body;
 use super::write::write_body;
-use super::{Target, chunk, names};
-use crate::canon::{Call, Losses, Unfit};
-use crate::openai::BadReply;
+use super::{GeminiModelProfile, chunk, names};
+use crate::canon::{ChatCall, ConversionError, LossReport};
+use crate::openai::BadResponseError;
 
 /// Reads a request: the contents alone, or a whole call in `generateContentRequest`.
 ///
 /// # Errors
-/// [`Unfit`] names the field at fault.
-pub fn read_count(model: &str, body: &[u8], losses: &mut Losses) -> Result<Call, Unfit> {
+/// [`ConversionError`] names the field at fault.
+pub fn read_count(model: &str, body: &[u8], losses: &mut LossReport) -> Result<ChatCall, ConversionError> {
     let mut body = names::body(body)?;
-    let whole = names::object(&mut body, "generateContentRequest")?;
-    match whole {
-        Some(whole) => {
+    let request = names::object(&mut body, "generateContentRequest")?;
+    match request {
+        Some(request) => {
             body.finish(losses);
-            read_body(model, false, whole, losses)
+            read_body(model, false, request, losses)
         }
         None => read_body(model, false, body, losses),
     }
@@ -28,39 +28,43 @@ pub fn read_count(model: &str, body: &[u8], losses: &mut Losses) -> Result<Call,
 /// Writes a request to a target, of the whole call. Vertex takes all that it counts beside each other.
 ///
 /// # Errors
-/// [`Unfit`] names what the API cannot express.
-pub fn write_count(call: &Call, target: Target, losses: &mut Losses) -> Result<Vec<u8>, Unfit> {
-    let mut whole = write_body(call, target, losses)?;
+/// [`ConversionError`] names what the API cannot express.
+pub fn write_count(
+    call: &ChatCall,
+    target: GeminiModelProfile,
+    losses: &mut LossReport,
+) -> Result<Vec<u8>, ConversionError> {
+    let mut request = write_body(call, target, losses)?;
     if target.vertex {
         // Which tool is called has no tokens, and no place there.
-        drop(whole.remove("toolConfig"));
-        return Ok(Value::Object(whole).to_string().into_bytes());
+        drop(request.remove("toolConfig"));
+        return Ok(Value::Object(request).to_string().into_bytes());
     }
     let model = call.model.as_str();
     let model = if model.contains('/') { model.to_owned() } else { format!("models/{model}") };
-    whole.insert("model".to_owned(), model.into());
-    Ok(json!({"generateContentRequest": whole}).to_string().into_bytes())
+    request.insert("model".to_owned(), model.into());
+    Ok(json!({"generateContentRequest": request}).to_string().into_bytes())
 }
 
 /// Reads a target's answer: tokens of the prompt.
 ///
 /// # Errors
-/// [`BadReply`] when it is none.
-pub fn read_counted(body: &[u8]) -> Result<u64, BadReply> {
-    let payload: Value = serde_json::from_slice(body).map_err(|_not_json| BadReply::Malformed)?;
+/// [`BadResponseError`] when it is none.
+pub fn read_token_count(body: &[u8]) -> Result<u64, BadResponseError> {
+    let payload: Value = serde_json::from_slice(body).map_err(|_not_json| BadResponseError::Malformed)?;
     if chunk::is_error(&payload) {
-        return Err(BadReply::Error(upstream_error(body).unwrap_or_default()));
+        return Err(BadResponseError::Error(upstream_error(body).unwrap_or_default()));
     }
     match payload.get("totalTokens") {
         // A zero is left out of this JSON.
         None | Some(Value::Null) if payload.is_object() => Ok(0),
-        Some(count) => count.as_u64().ok_or(BadReply::Malformed),
-        None => Err(BadReply::Malformed),
+        Some(count) => count.as_u64().ok_or(BadResponseError::Malformed),
+        None => Err(BadResponseError::Malformed),
     }
 }
 
 /// Writes an answer for a caller.
 #[must_use]
-pub fn write_counted(tokens: u64) -> Vec<u8> {
+pub fn write_token_count(tokens: u64) -> Vec<u8> {
     json!({"totalTokens": tokens}).to_string().into_bytes()
 }

@@ -13,7 +13,7 @@ const ERROR_INFO: &str = "type.googleapis.com/google.rpc.ErrorInfo";
 const BAD_REQUEST: &str = "type.googleapis.com/google.rpc.BadRequest";
 
 /// Longest wait that an upstream is believed to ask for: a day, after which all of Google's quotas begin anew.
-const LONGEST: Duration = Duration::from_secs(86_400);
+const MAX_RETRY_DELAY: Duration = Duration::from_secs(86_400);
 
 /// Reads an error body; `None` when it is none. Errors of a stream without `alt=sse` stand in an array.
 #[must_use]
@@ -36,15 +36,15 @@ pub fn retry_after(body: &[u8]) -> Option<Duration> {
     let error = error(body)?;
     let delay = detail(&error, RETRY_INFO)?.get("retryDelay")?.as_str()?;
     let seconds: f64 = delay.strip_suffix('s')?.parse().ok()?;
-    Duration::try_from_secs_f64(seconds).ok().map(|delay| delay.min(LONGEST))
+    Duration::try_from_secs_f64(seconds).ok().map(|delay| delay.min(MAX_RETRY_DELAY))
 }
 
 fn error(body: &[u8]) -> Option<Value> {
-    let mut whole: Value = serde_json::from_slice(body).ok()?;
-    let one = whole.as_array_mut().and_then(|items| items.first_mut());
+    let mut root: Value = serde_json::from_slice(body).ok()?;
+    let one = root.as_array_mut().and_then(|items| items.first_mut());
     let one = match one {
         Some(first) => first.take(),
-        None => whole,
+        None => root,
     };
     one.get("error").filter(|error| error.is_object()).cloned()
 }
@@ -67,7 +67,8 @@ pub fn error_body(code: Code, message: &str, param: Option<&str>, retry: Option<
         details.push(json!({"@type": RETRY_INFO, "retryDelay": seconds(retry)}));
     }
     let status = code.status();
-    let error = json!({"code": status, "message": message, "status": word(status), "details": details});
+    let error =
+        json!({"code": status, "message": message, "status": status_name(status), "details": details});
     json!({"error": error}).to_string().into()
 }
 
@@ -81,7 +82,7 @@ fn seconds(time: Duration) -> String {
 }
 
 /// The word of Google's closed set that an HTTP status stands for.
-const fn word(status: u16) -> &'static str {
+const fn status_name(status: u16) -> &'static str {
     match status {
         401 => "UNAUTHENTICATED",
         402 => "FAILED_PRECONDITION",
@@ -103,7 +104,7 @@ mod tests {
     use super::*;
 
     fn meaning(error: &Value) -> Option<Code> {
-        upstream_error(json!({"error": error}).to_string().as_bytes()).and_then(|error| error.meaning())
+        upstream_error(json!({"error": error}).to_string().as_bytes()).and_then(|error| error.error_code())
     }
 
     #[test]

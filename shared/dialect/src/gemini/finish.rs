@@ -1,9 +1,9 @@
 //! Why an answer ended, in the words of this API.
 
-use crate::canon::Stop;
+use crate::canon::StopReason;
 
 /// Reasons that only this API knows, and that mean no filter: written back as they were read.
-const NATIVE: [&str; 11] = [
+const NATIVE_REASONS: [&str; 11] = [
     "RECITATION",
     "LANGUAGE",
     "OTHER",
@@ -21,33 +21,33 @@ const NATIVE: [&str; 11] = [
 pub(super) const MALFORMED_CALL: &str = "MALFORMED_FUNCTION_CALL";
 
 /// Reads a finish reason; `None` where it says nothing. `called`: a tool was called, for which this API has no reason.
-pub(super) fn read(reason: &str, called: bool) -> Option<Stop> {
+pub(super) fn read(reason: &str, called: bool) -> Option<StopReason> {
     Some(match reason {
         "" | "FINISH_REASON_UNSPECIFIED" => return None,
-        "STOP" if called => Stop::Tools,
-        "STOP" => Stop::End,
-        "MAX_TOKENS" => Stop::Length,
+        "STOP" if called => StopReason::ToolCalls,
+        "STOP" => StopReason::End,
+        "MAX_TOKENS" => StopReason::Length,
         "SAFETY"
         | "BLOCKLIST"
         | "PROHIBITED_CONTENT"
         | "SPII"
         | "IMAGE_SAFETY"
         | "IMAGE_PROHIBITED_CONTENT"
-        | "MODEL_ARMOR" => Stop::Filter,
-        other => Stop::Other(other.to_owned()),
+        | "MODEL_ARMOR" => StopReason::ContentFilter,
+        other => StopReason::Other(other.to_owned()),
     })
 }
 
 /// The word of the closed set, and what the target said where that set has no word for it.
-pub(super) fn write(stop: &Stop) -> (&str, Option<&str>) {
+pub(super) fn write(stop: &StopReason) -> (&str, Option<&str>) {
     match stop {
-        Stop::End | Stop::Sequence(_) | Stop::Tools => ("STOP", None),
-        Stop::Length => ("MAX_TOKENS", None),
-        Stop::Context => ("MAX_TOKENS", Some("model_context_window_exceeded")),
-        Stop::Filter => ("SAFETY", None),
-        Stop::Pause => ("OTHER", Some("pause_turn")),
-        Stop::Other(native) if NATIVE.contains(&native.as_str()) => (native, None),
-        Stop::Other(native) => ("OTHER", Some(native)),
+        StopReason::End | StopReason::Sequence(_) | StopReason::ToolCalls => ("STOP", None),
+        StopReason::Length => ("MAX_TOKENS", None),
+        StopReason::ContextWindow => ("MAX_TOKENS", Some("model_context_window_exceeded")),
+        StopReason::ContentFilter => ("SAFETY", None),
+        StopReason::Pause => ("OTHER", Some("pause_turn")),
+        StopReason::Other(native) if NATIVE_REASONS.contains(&native.as_str()) => (native, None),
+        StopReason::Other(native) => ("OTHER", Some(native)),
     }
 }
 
@@ -59,15 +59,15 @@ mod tests {
     #[test]
     fn b069_only_what_is_a_filter_is_told_as_one() {
         for word in ["SAFETY", "BLOCKLIST", "PROHIBITED_CONTENT", "SPII", "IMAGE_SAFETY"] {
-            assert_eq!(read(word, false), Some(Stop::Filter), "{word}");
+            assert_eq!(read(word, false), Some(StopReason::ContentFilter), "{word}");
         }
         for word in ["MALFORMED_FUNCTION_CALL", "RECITATION", "OTHER", "LANGUAGE", "SOMETHING_NEW"] {
             let stop = read(word, true).unwrap();
-            assert_eq!(stop, Stop::Other(word.to_owned()));
+            assert_eq!(stop, StopReason::Other(word.to_owned()));
             let (written, native) = write(&stop);
             assert_eq!(native.unwrap_or(written), word, "the native word is kept");
         }
-        assert_eq!(write(&Stop::Other("SOMETHING_NEW".to_owned())), ("OTHER", Some("SOMETHING_NEW")));
+        assert_eq!(write(&StopReason::Other("SOMETHING_NEW".to_owned())), ("OTHER", Some("SOMETHING_NEW")));
         assert_eq!(read("FINISH_REASON_UNSPECIFIED", false), None);
     }
 }

@@ -9,8 +9,8 @@ pub(super) fn read(result: &Value) -> Option<Value> {
     let top = result.get("topCandidates").and_then(Value::as_array);
     let content = chosen.iter().enumerate().map(|(index, token)| {
         let others = top.and_then(|top| top.get(index)?.get("candidates")?.as_array());
-        let others: Vec<_> = others.into_iter().flatten().map(of_token).collect();
-        let mut entry = of_token(token);
+        let others: Vec<_> = others.into_iter().flatten().map(read_token).collect();
+        let mut entry = read_token(token);
         if let Some(fields) = entry.as_object_mut() {
             fields.insert("top_logprobs".to_owned(), others.into());
         }
@@ -19,7 +19,7 @@ pub(super) fn read(result: &Value) -> Option<Value> {
     Some(json!({"content": content.collect::<Vec<_>>(), "refusal": null}))
 }
 
-fn of_token(token: &Value) -> Value {
+fn read_token(token: &Value) -> Value {
     let text = token.get("token").and_then(Value::as_str).unwrap_or_default();
     json!({"token": text, "logprob": token.get("logProbability"), "bytes": text.as_bytes()})
 }
@@ -27,16 +27,16 @@ fn of_token(token: &Value) -> Value {
 /// Writes OpenAI's shape as a `logprobsResult`; `None` when it holds no tokens.
 pub(super) fn write(logprobs: &Value) -> Option<Value> {
     let content = logprobs.get("content")?.as_array()?;
-    let chosen: Vec<_> = content.iter().map(to_token).collect();
+    let chosen: Vec<_> = content.iter().map(write_token).collect();
     let top = content.iter().map(|entry| {
         let others = entry.get("top_logprobs").and_then(Value::as_array);
-        json!({"candidates": others.into_iter().flatten().map(to_token).collect::<Vec<_>>()})
+        json!({"candidates": others.into_iter().flatten().map(write_token).collect::<Vec<_>>()})
     });
     let top: Vec<_> = top.collect();
     Some(json!({"chosenCandidates": chosen, "topCandidates": top}))
 }
 
-fn to_token(entry: &Value) -> Value {
+fn write_token(entry: &Value) -> Value {
     json!({"token": entry.get("token"), "logProbability": entry.get("logprob")})
 }
 

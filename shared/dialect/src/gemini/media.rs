@@ -3,37 +3,41 @@
 use serde_json::{Map, Value, json};
 
 use super::blob;
-use super::fidelity::fidelity;
-use crate::canon::{Facet, Losses, Media, MediaKind, Members, Source, Unfit};
+use super::support::feature_support;
+use crate::canon::{ApiFeature, ConversionError, LossReport, Media, MediaKind, MediaSource, ObjectReader};
 
 /// Where Google keeps files itself.
-const STORES: [&str; 3] = ["gs://", "https://generativelanguage.googleapis.com/", "files/"];
+const STORE_PREFIXES: [&str; 3] = ["gs://", "https://generativelanguage.googleapis.com/", "files/"];
 
 /// Reads an `inlineData`.
-pub(super) fn inline(data: &mut Members) -> Result<Media, Unfit> {
-    let media_type = data.text("mimeType")?.filter(|kind| !kind.is_empty());
+pub(super) fn inline(data: &mut ObjectReader) -> Result<Media, ConversionError> {
+    let media_type = data.string("mimeType")?.filter(|kind| !kind.is_empty());
     let place = data.path("data");
-    let bytes = blob::decode(&data.need_text("data")?)
-        .ok_or_else(|| Unfit::new(place, "is no base64; send the bytes alone, without `data:`"))?;
+    let bytes = blob::decode(&data.require_string("data")?)
+        .ok_or_else(|| ConversionError::new(place, "is no base64; send the bytes alone, without `data:`"))?;
     let text = media_type.as_deref().is_some_and(|kind| kind.starts_with("text/"));
     let source = match std::str::from_utf8(&bytes) {
-        Ok(said) if text => Source::Text(said.to_owned()),
-        Ok(_) | Err(_) => Source::Bytes(bytes),
+        Ok(decoded) if text => MediaSource::Text(decoded.to_owned()),
+        Ok(_) | Err(_) => MediaSource::Bytes(bytes),
     };
-    named(data, source, media_type)
+    build_media(data, source, media_type)
 }
 
 /// Reads a `fileData`.
-pub(super) fn file(data: &mut Members) -> Result<Media, Unfit> {
-    let media_type = data.text("mimeType")?.filter(|kind| !kind.is_empty());
-    let uri = data.need_text("fileUri")?;
-    let stored = STORES.iter().any(|store| uri.starts_with(store));
-    named(data, if stored { Source::Stored(uri) } else { Source::Url(uri) }, media_type)
+pub(super) fn file(data: &mut ObjectReader) -> Result<Media, ConversionError> {
+    let media_type = data.string("mimeType")?.filter(|kind| !kind.is_empty());
+    let uri = data.require_string("fileUri")?;
+    let stored = STORE_PREFIXES.iter().any(|store| uri.starts_with(store));
+    build_media(data, if stored { MediaSource::Stored(uri) } else { MediaSource::Url(uri) }, media_type)
 }
 
-fn named(data: &mut Members, source: Source, media_type: Option<String>) -> Result<Media, Unfit> {
+fn build_media(
+    data: &mut ObjectReader,
+    source: MediaSource,
+    media_type: Option<String>,
+) -> Result<Media, ConversionError> {
     let kind = kind(media_type.as_deref());
-    Ok(Media { kind, source, media_type, name: data.text("displayName")?, detail: None, cache: false })
+    Ok(Media { kind, source, media_type, name: data.string("displayName")?, detail: None, cache: false })
 }
 
 fn kind(media_type: Option<&str>) -> MediaKind {
@@ -46,32 +50,35 @@ fn kind(media_type: Option<&str>) -> MediaKind {
 }
 
 /// Writes media as a part.
-pub(super) fn write(media: &Media, losses: &mut Losses) -> Result<Value, Unfit> {
+pub(super) fn write(media: &Media, losses: &mut LossReport) -> Result<Value, ConversionError> {
     let Media { kind: _, source, media_type, name, detail, cache } = media;
-    let facet = facet(media);
-    losses.meet(facet, fidelity(facet))?;
+    let feature = facet(media);
+    losses.check_feature(feature, feature_support(feature))?;
     if *cache {
-        losses.meet(Facet::CacheMark, fidelity(Facet::CacheMark))?;
+        losses.check_feature(ApiFeature::CacheMark, feature_support(ApiFeature::CacheMark))?;
     }
     if detail.as_deref().is_some_and(|detail| detail != "auto") {
-        losses.meet(Facet::ImageDetail, fidelity(Facet::ImageDetail))?;
+        losses.check_feature(ApiFeature::ImageDetail, feature_support(ApiFeature::ImageDetail))?;
     }
     if name.is_some() {
-        losses.drop(losses.field(facet), "without its name");
+        losses.drop(losses.field_path(feature), "without its name");
     }
     let known = media_type.as_deref();
     let data = match source {
-        Source::Bytes(bytes) => (known.or_else(|| sniffed(bytes)), blob::encode(bytes)),
-        Source::Text(text) => (known.or(Some("text/plain")), blob::encode(text.as_bytes())),
-        Source::Url(uri) | Source::Stored(uri) => return Ok(at(uri, known)),
+        MediaSource::Bytes(bytes) => (known.or_else(|| sniff_media_type(bytes)), blob::encode(bytes)),
+        MediaSource::Text(text) => (known.or(Some("text/plain")), blob::encode(text.as_bytes())),
+        MediaSource::Url(uri) | MediaSource::Stored(uri) => return Ok(file_part(uri, known)),
     };
     match data {
         (Some(kind), data) => Ok(json!({"inlineData": {"mimeType": kind, "data": data}})),
-        (None, _data) => Err(Unfit::new(losses.field(facet), "has no media type; say it, as in `image/png`")),
+        (None, _data) => Err(ConversionError::new(
+            losses.field_path(feature),
+            "has no media type; say it, as in `image/png`",
+        )),
     }
 }
 
-fn at(uri: &str, media_type: Option<&str>) -> Value {
+fn file_part(uri: &str, media_type: Option<&str>) -> Value {
     let mut data = Map::new();
     data.insert("fileUri".to_owned(), uri.into());
     data.extend(media_type.map(|kind| ("mimeType".to_owned(), kind.into())));
@@ -79,27 +86,31 @@ fn at(uri: &str, media_type: Option<&str>) -> Value {
 }
 
 /// Writes media as an answer's part, where there are bytes.
-pub(super) fn told(media: &Media) -> Option<Value> {
-    let Source::Bytes(bytes) = &media.source else { return None };
-    let kind = media.media_type.as_deref().or_else(|| sniffed(bytes))?;
+pub(super) fn write_output(media: &Media) -> Option<Value> {
+    let MediaSource::Bytes(bytes) = &media.source else { return None };
+    let kind = media.media_type.as_deref().or_else(|| sniff_media_type(bytes))?;
     Some(json!({"inlineData": {"mimeType": kind, "data": blob::encode(bytes)}}))
 }
 
-pub(super) const fn facet(media: &Media) -> Facet {
+pub(super) const fn facet(media: &Media) -> ApiFeature {
     match (media.kind, &media.source) {
-        (_, Source::Stored(_)) => Facet::StoredMedia,
-        (MediaKind::Image, Source::Url(_)) => Facet::ImageUrl,
-        (MediaKind::Image, Source::Bytes(_) | Source::Text(_)) => Facet::ImageBytes,
-        (MediaKind::Audio, Source::Bytes(_) | Source::Text(_) | Source::Url(_)) => Facet::Audio,
-        (MediaKind::Video, Source::Bytes(_) | Source::Text(_) | Source::Url(_)) => Facet::Video,
-        (MediaKind::File, Source::Bytes(_)) => Facet::FileBytes,
-        (MediaKind::File, Source::Text(_)) => Facet::FileText,
-        (MediaKind::File, Source::Url(_)) => Facet::FileUrl,
+        (_, MediaSource::Stored(_)) => ApiFeature::StoredMedia,
+        (MediaKind::Image, MediaSource::Url(_)) => ApiFeature::ImageUrl,
+        (MediaKind::Image, MediaSource::Bytes(_) | MediaSource::Text(_)) => ApiFeature::ImageBytes,
+        (MediaKind::Audio, MediaSource::Bytes(_) | MediaSource::Text(_) | MediaSource::Url(_)) => {
+            ApiFeature::Audio
+        }
+        (MediaKind::Video, MediaSource::Bytes(_) | MediaSource::Text(_) | MediaSource::Url(_)) => {
+            ApiFeature::Video
+        }
+        (MediaKind::File, MediaSource::Bytes(_)) => ApiFeature::FileBytes,
+        (MediaKind::File, MediaSource::Text(_)) => ApiFeature::FileText,
+        (MediaKind::File, MediaSource::Url(_)) => ApiFeature::FileUrl,
     }
 }
 
 /// The media type that the first bytes tell.
-fn sniffed(bytes: &[u8]) -> Option<&'static str> {
+fn sniff_media_type(bytes: &[u8]) -> Option<&'static str> {
     let riff = bytes.starts_with(b"RIFF").then(|| bytes.get(8..12)).flatten();
     match riff {
         Some(b"WEBP") => return Some("image/webp"),
@@ -123,19 +134,19 @@ mod tests {
     use super::*;
     use crate::gemini::names::open;
 
-    fn media(kind: MediaKind, source: Source, media_type: Option<&str>) -> Media {
+    fn media(kind: MediaKind, source: MediaSource, media_type: Option<&str>) -> Media {
         let media_type = media_type.map(str::to_owned);
         Media { kind, source, media_type, name: None, detail: None, cache: false }
     }
 
-    fn written(media: &Media) -> Result<Value, Unfit> {
-        write(media, &mut Losses::of(|_facet| "messages[].content[]"))
+    fn written(media: &Media) -> Result<Value, ConversionError> {
+        write(media, &mut LossReport::new(|_facet| "messages[].content[]"))
     }
 
     /// Case B058: the type is the one that was said, and the data are bare.
     #[test]
     fn b058_media_keep_their_type() {
-        let bytes = Source::Bytes(b"RIFF"[..].into());
+        let bytes = MediaSource::Bytes(b"RIFF"[..].into());
         let part = written(&media(MediaKind::Image, bytes, Some("image/webp"))).unwrap();
         assert_eq!(part, json!({"inlineData": {"mimeType": "image/webp", "data": "UklGRg=="}}));
         let mut data = open("d", part["inlineData"].clone()).unwrap();
@@ -147,12 +158,12 @@ mod tests {
 
     #[test]
     fn a_type_that_was_not_said_is_found_or_asked_for() {
-        let png = Source::Bytes(b"\x89PNG\r\n"[..].into());
+        let png = MediaSource::Bytes(b"\x89PNG\r\n"[..].into());
         assert_eq!(
             written(&media(MediaKind::Image, png, None)).unwrap()["inlineData"]["mimeType"],
             "image/png"
         );
-        let other = Source::Bytes(b"??"[..].into());
+        let other = MediaSource::Bytes(b"??"[..].into());
         let error = written(&media(MediaKind::File, other, None)).unwrap_err();
         assert_eq!(error.param, "messages[].content[]");
     }
@@ -166,7 +177,7 @@ mod tests {
         ] {
             let mut data = open("d", json!({"file_uri": uri, "mime_type": "image/png"})).unwrap();
             let read = file(&mut data).unwrap();
-            assert_eq!(matches!(read.source, Source::Stored(_)), stored, "{uri}");
+            assert_eq!(matches!(read.source, MediaSource::Stored(_)), stored, "{uri}");
         }
     }
 }

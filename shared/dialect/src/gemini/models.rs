@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 
 /// One model.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Listed<'a> {
+pub struct GeminiModelEntry<'a> {
     /// Its name, without the collection it stands in.
     pub name: &'a str,
     /// Whether it answers conversations.
@@ -20,18 +20,18 @@ pub struct Listed<'a> {
 
 /// The whole list, as one page.
 #[must_use]
-pub fn models_list(models: &[Listed<'_>]) -> Bytes {
+pub fn models_list(models: &[GeminiModelEntry<'_>]) -> Bytes {
     let models: Vec<_> = models.iter().map(entry).collect();
     json!({"models": models}).to_string().into()
 }
 
 /// One of them.
 #[must_use]
-pub fn model(model: &Listed<'_>) -> Bytes {
+pub fn model(model: &GeminiModelEntry<'_>) -> Bytes {
     entry(model).to_string().into()
 }
 
-fn entry(model: &Listed<'_>) -> Value {
+fn entry(model: &GeminiModelEntry<'_>) -> Value {
     let chats: &[&str] =
         if model.chats { &["generateContent", "streamGenerateContent", "countTokens"] } else { &[] };
     let embeds: &[&str] = if model.embeds { &["embedContent", "batchEmbedContents"] } else { &[] };
@@ -43,8 +43,8 @@ fn entry(model: &Listed<'_>) -> Value {
         "supportedGenerationMethods": methods,
     });
     if let Some(fields) = entry.as_object_mut() {
-        fields.extend(model.input.map(|most| ("inputTokenLimit".to_owned(), most.into())));
-        fields.extend(model.output.map(|most| ("outputTokenLimit".to_owned(), most.into())));
+        fields.extend(model.input.map(|limit| ("inputTokenLimit".to_owned(), limit.into())));
+        fields.extend(model.output.map(|limit| ("outputTokenLimit".to_owned(), limit.into())));
     }
     entry
 }
@@ -55,7 +55,8 @@ mod tests {
 
     #[test]
     fn a_model_says_what_can_be_asked_of_it() {
-        let listed = Listed { name: "a/b", chats: false, embeds: true, input: Some(512), output: None };
+        let listed =
+            GeminiModelEntry { name: "a/b", chats: false, embeds: true, input: Some(512), output: None };
         let expected = json!({"name": "models/a/b", "baseModelId": "a/b", "displayName": "a/b",
             "supportedGenerationMethods": ["embedContent", "batchEmbedContents"], "inputTokenLimit": 512});
         assert_eq!(serde_json::from_slice::<Value>(&model(&listed)).unwrap(), expected);

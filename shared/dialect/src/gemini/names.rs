@@ -2,40 +2,42 @@
 
 use serde_json::{Map, Value};
 
-use crate::canon::{Members, Unfit};
+use crate::canon::{ConversionError, ObjectReader};
 use crate::openai::scan;
 
 /// The object that a body is.
-pub(super) fn body(bytes: &[u8]) -> Result<Members, Unfit> {
-    let unfit = |bad: crate::openai::BadRequest| Unfit::new(bad.param.unwrap_or_default(), bad.message);
-    let [_contents] = scan::object(bytes, &["contents"]).map_err(unfit)?;
+pub(super) fn body(bytes: &[u8]) -> Result<ObjectReader, ConversionError> {
+    let invalid = |bad: crate::openai::BadRequestError| {
+        ConversionError::new(bad.param.unwrap_or_default(), bad.message)
+    };
+    let [_contents] = scan::object(bytes, &["contents"]).map_err(invalid)?;
     let body = serde_json::from_slice(bytes);
-    open("", body.map_err(|error| Unfit::new("", format!("the body is not valid JSON: {error}")))?)
+    open("", body.map_err(|error| ConversionError::new("", format!("the body is not valid JSON: {error}")))?)
 }
 
 /// The object that `value` is, its fields named in camelCase.
-pub(super) fn open(path: impl Into<String>, value: Value) -> Result<Members, Unfit> {
+pub(super) fn open(path: impl Into<String>, value: Value) -> Result<ObjectReader, ConversionError> {
     let path = path.into();
-    let Value::Object(fields) = value else { return Members::of(path, value) };
+    let Value::Object(fields) = value else { return ObjectReader::new(path, value) };
     let mut named = Map::new();
     for (name, value) in fields {
         let name = camel(name);
         if named.contains_key(&name) {
-            return Err(Unfit::new(join(&path, &name), "is given more than once; send it once"));
+            return Err(ConversionError::new(join(&path, &name), "is given more than once; send it once"));
         }
         named.insert(name, value);
     }
-    Members::of(path, Value::Object(named))
+    ObjectReader::new(path, Value::Object(named))
 }
 
 /// A member that is an object.
-pub(super) fn object(of: &mut Members, name: &str) -> Result<Option<Members>, Unfit> {
+pub(super) fn object(of: &mut ObjectReader, name: &str) -> Result<Option<ObjectReader>, ConversionError> {
     let path = of.path(name);
     of.take(name).map(|value| open(path, value)).transpose()
 }
 
 /// The objects of a list; none when it is absent.
-pub(super) fn objects(of: &mut Members, name: &str) -> Result<Vec<Members>, Unfit> {
+pub(super) fn objects(of: &mut ObjectReader, name: &str) -> Result<Vec<ObjectReader>, ConversionError> {
     let path = of.path(name);
     match of.take(name) {
         None => Ok(Vec::new()),
@@ -44,7 +46,7 @@ pub(super) fn objects(of: &mut Members, name: &str) -> Result<Vec<Members>, Unfi
             numbered.map(|(index, item)| open(format!("{path}[{index}]"), item)).collect()
         }
         Some(Value::Object(one)) => Ok(vec![open(path, Value::Object(one))?]),
-        Some(_other) => Err(Unfit::new(path, "must be an array of objects")),
+        Some(_other) => Err(ConversionError::new(path, "must be an array of objects")),
     }
 }
 
@@ -82,7 +84,7 @@ mod tests {
         let mut body = open("", json!({"system_instruction": {"parts": {"text": "a"}}})).unwrap();
         let mut inner = object(&mut body, "systemInstruction").unwrap().unwrap();
         let mut parts = objects(&mut inner, "parts").unwrap();
-        assert_eq!(parts[0].text("text"), Ok(Some("a".to_owned())));
+        assert_eq!(parts[0].string("text"), Ok(Some("a".to_owned())));
         let twice = open("", json!({"top_p": 1, "topP": 1}));
         assert_eq!(twice.unwrap_err().to_string(), "`topP` is given more than once; send it once");
     }

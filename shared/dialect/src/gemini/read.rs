@@ -5,14 +5,14 @@ mod options;
 mod tools;
 
 use super::names;
-use crate::canon::{Call, Losses, Members, Unfit};
+use crate::canon::{ChatCall, ConversionError, LossReport, ObjectReader};
 
 /// Fields that make another call of it.
-const REFUSED: [(&str, &str); 1] =
+const REJECTED_FIELDS: [(&str, &str); 1] =
     [("cachedContent", "is kept by its own provider only; send the contents themselves")];
 
 /// Fields that only Google's own models heed.
-const SPARE: [(&str, &str); 3] = [
+const DROPPED_FIELDS: [(&str, &str); 3] = [
     ("safetySettings", "the model's own settings hold"),
     ("modelArmorConfig", "the model's own settings hold"),
     ("store", "the answer does not depend on it"),
@@ -21,8 +21,13 @@ const SPARE: [(&str, &str); 3] = [
 /// Reads a request. The model and whether to stream stand in its URL.
 ///
 /// # Errors
-/// [`Unfit`] names the field that is none of this API, or that no other API could carry.
-pub fn read_call(model: &str, stream: bool, body: &[u8], losses: &mut Losses) -> Result<Call, Unfit> {
+/// [`ConversionError`] names the field that is none of this API, or that no other API could carry.
+pub fn read_call(
+    model: &str,
+    stream: bool,
+    body: &[u8],
+    losses: &mut LossReport,
+) -> Result<ChatCall, ConversionError> {
     read_body(model, stream, names::body(body)?, losses)
 }
 
@@ -30,16 +35,16 @@ pub fn read_call(model: &str, stream: bool, body: &[u8], losses: &mut Losses) ->
 pub(super) fn read_body(
     model: &str,
     stream: bool,
-    mut body: Members,
-    losses: &mut Losses,
-) -> Result<Call, Unfit> {
-    for (name, mend) in REFUSED {
+    mut body: ObjectReader,
+    losses: &mut LossReport,
+) -> Result<ChatCall, ConversionError> {
+    for (name, hint) in REJECTED_FIELDS {
         if body.has(name) {
-            return Err(Unfit::new(name, mend));
+            return Err(ConversionError::new(name, hint));
         }
     }
     let name = model.strip_prefix("models/").unwrap_or(model);
-    let mut call = Call { model: name.to_owned(), stream, answers: 1, ..Call::default() };
+    let mut call = ChatCall { model: name.to_owned(), stream, choice_count: 1, ..ChatCall::default() };
     // The URL names the model; some clients repeat it.
     drop(body.take("model"));
     if let Some(content) = names::object(&mut body, "systemInstruction")? {
@@ -51,12 +56,12 @@ pub(super) fn read_body(
         options::generation(config, &mut call, losses)?;
     }
     if let Some(labels) = body.object("labels")? {
-        call.metadata = labels.rest();
+        call.metadata = labels.into_remaining();
     }
-    call.service_tier = body.text("serviceTier")?.map(|tier| tier.to_ascii_lowercase());
-    for (name, became) in SPARE {
+    call.service_tier = body.string("serviceTier")?.map(|tier| tier.to_ascii_lowercase());
+    for (name, note) in DROPPED_FIELDS {
         if body.take(name).is_some() {
-            losses.drop(body.path(name), became);
+            losses.drop(body.path(name), note);
         }
     }
     body.finish(losses);

@@ -7,75 +7,75 @@ use std::collections::BTreeMap;
 
 use serde_json::Value;
 
-use super::chunk::{self, Call, Candidate, Ids, Step, is_error};
+use super::chunk::{self, FunctionCall, GeminiCandidate, PartUpdate, ToolCallIdGenerator, is_error};
 use super::error::upstream_error;
-use crate::canon::{Delta, Event, Opening, Usage};
-use crate::openai::StreamFault;
+use crate::canon::{ChatEvent, PartDelta, PartStart, ReportedUsage};
+use crate::openai::StreamReadError;
 
 /// Reads one stream.
 #[derive(Debug, Default)]
-pub struct Reader {
+pub struct GeminiStreamReader {
     started: bool,
     id: String,
-    usage: Option<Usage>,
+    usage: Option<ReportedUsage>,
     web_searches: Option<u64>,
-    choices: BTreeMap<u32, Growing>,
+    choices: BTreeMap<u32, GeminiChoiceState>,
 }
 
 /// A choice so far.
 #[derive(Debug)]
-struct Growing {
+struct GeminiChoiceState {
     choice: u32,
     parts: u32,
-    open: Option<(Open, u32)>,
-    ids: Ids,
+    open: Option<(OpenTextKind, u32)>,
+    ids: ToolCallIdGenerator,
     called: bool,
     reason: Option<String>,
 }
 
 /// What may go on.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Open {
+enum OpenTextKind {
     Text,
-    Thought,
+    Reasoning,
 }
 
-impl Reader {
+impl GeminiStreamReader {
     /// Reads the payload of one event, or one element of the array.
     ///
     /// # Errors
-    /// [`StreamFault`] when it is an error or no response. Nothing more is to be read then.
+    /// [`StreamReadError`] when it is an error or no response. Nothing more is to be read then.
     pub fn read(
         &mut self,
         kind: Option<&[u8]>,
         data: &[u8],
-        events: &mut Vec<Event>,
-    ) -> Result<(), StreamFault> {
+        events: &mut Vec<ChatEvent>,
+    ) -> Result<(), StreamReadError> {
         let data = data.trim_ascii();
         // Servers that speak OpenAI's API, too, end this one's streams as they end those.
         if data.is_empty() || data == b"[DONE]" {
             return Ok(());
         }
-        let payload: Value = serde_json::from_slice(data).map_err(|_not_json| StreamFault::Malformed)?;
+        let payload: Value = serde_json::from_slice(data).map_err(|_not_json| StreamReadError::Malformed)?;
         if kind == Some(b"error") || is_error(&payload) {
-            return Err(StreamFault::Error(upstream_error(data).unwrap_or_default()));
+            return Err(StreamReadError::Error(upstream_error(data).unwrap_or_default()));
         }
-        let chunk = chunk::read(payload).map_err(|_other_shape| StreamFault::Malformed)?;
+        let chunk = chunk::read(payload).map_err(|_other_shape| StreamReadError::Malformed)?;
         if !self.started {
             self.started = true;
             self.id.clone_from(&chunk.id);
-            events.push(Event::Start { id: chunk.id, model: chunk.model, created: None });
+            events.push(ChatEvent::Start { id: chunk.id, model: chunk.model, created: None });
         }
         for candidate in chunk.candidates {
             let Self { id, choices, .. } = self;
-            let growing = choices.entry(candidate.index);
-            growing.or_insert_with_key(|choice| Growing::new(id, *choice)).take(candidate, events);
+            let state = choices.entry(candidate.index);
+            state.or_insert_with_key(|choice| GeminiChoiceState::new(id, *choice)).take(candidate, events);
         }
         self.web_searches = self.web_searches.max(chunk.web_searches);
-        let usage = chunk.usage.map(|usage| Usage { web_searches: self.web_searches, ..usage });
+        let usage = chunk.usage.map(|usage| ReportedUsage { web_searches: self.web_searches, ..usage });
         if let Some(usage) = usage.filter(|usage| self.usage != Some(*usage)) {
             self.usage = Some(usage);
-            events.push(Event::Usage(usage));
+            events.push(ChatEvent::Usage(usage));
         }
         Ok(())
     }
@@ -83,19 +83,19 @@ impl Reader {
     /// The stream's body ended.
     ///
     /// # Errors
-    /// [`StreamFault::Cut`] when the answer is not whole.
-    pub fn close(&mut self, events: &mut Vec<Event>) -> Result<(), StreamFault> {
-        if !self.is_whole() {
-            return Err(StreamFault::Cut);
+    /// [`StreamReadError::Truncated`] when the answer is not whole.
+    pub fn close(&mut self, events: &mut Vec<ChatEvent>) -> Result<(), StreamReadError> {
+        if !self.is_complete() {
+            return Err(StreamReadError::Truncated);
         }
-        for growing in self.choices.values_mut() {
-            growing.close(events);
+        for state in self.choices.values_mut() {
+            state.close(events);
         }
-        for Growing { choice, called, reason, .. } in self.choices.values() {
+        for GeminiChoiceState { choice, called, reason, .. } in self.choices.values() {
             let stop = chunk::stop(reason.as_deref(), *called);
-            events.extend(stop.map(|stop| Event::Stop { choice: *choice, stop }));
+            events.extend(stop.map(|stop| ChatEvent::Stop { choice: *choice, stop }));
         }
-        events.push(Event::End);
+        events.push(ChatEvent::End);
         Ok(())
     }
 
@@ -106,80 +106,89 @@ impl Reader {
 
     /// Whether the answer is whole so far: every choice said why it ended.
     #[must_use]
-    pub fn is_whole(&self) -> bool {
+    pub fn is_complete(&self) -> bool {
         !self.choices.is_empty() && self.choices.values().all(|choice| choice.reason.is_some())
     }
 }
 
-impl Growing {
+impl GeminiChoiceState {
     fn new(id: &str, choice: u32) -> Self {
-        Self { choice, parts: 0, open: None, ids: Ids::of(id, choice), called: false, reason: None }
+        Self {
+            choice,
+            parts: 0,
+            open: None,
+            ids: ToolCallIdGenerator::new(id, choice),
+            called: false,
+            reason: None,
+        }
     }
 
-    fn take(&mut self, candidate: Candidate, events: &mut Vec<Event>) {
-        let Candidate { index: choice, steps, reason, logprobs } = candidate;
+    fn take(&mut self, candidate: GeminiCandidate, events: &mut Vec<ChatEvent>) {
+        let GeminiCandidate { index: choice, steps, reason, logprobs } = candidate;
         for step in steps {
             self.step(step, events);
         }
-        events.extend(logprobs.map(|logprobs| Event::Logprobs { choice, logprobs }));
+        events.extend(logprobs.map(|logprobs| ChatEvent::Logprobs { choice, logprobs }));
         self.reason = reason.or_else(|| self.reason.take());
     }
 
-    fn step(&mut self, step: Step, events: &mut Vec<Event>) {
+    fn step(&mut self, step: PartUpdate, events: &mut Vec<ChatEvent>) {
         match step {
-            Step::Text(text) => self.grow(Open::Text, Delta::Text(text), events),
-            Step::Thought(text) => self.grow(Open::Thought, Delta::Text(text), events),
-            Step::Signed(signature) => {
-                self.grow(Open::Thought, Delta::Signature(signature), events);
+            PartUpdate::Text(text) => self.append(OpenTextKind::Text, PartDelta::Text(text), events),
+            PartUpdate::Reasoning(text) => {
+                self.append(OpenTextKind::Reasoning, PartDelta::Text(text), events)
+            }
+            PartUpdate::ReasoningSignature(signature) => {
+                self.append(OpenTextKind::Reasoning, PartDelta::Signature(signature), events);
                 self.close(events);
             }
-            Step::Sealed(signature) => {
+            PartUpdate::StandaloneSignature(signature) => {
                 self.close(events);
-                self.grow(Open::Thought, Delta::Signature(signature), events);
+                self.append(OpenTextKind::Reasoning, PartDelta::Signature(signature), events);
                 self.close(events);
             }
-            Step::Call(call) => self.call(call, events),
+            PartUpdate::FunctionCall(call) => self.call(call, events),
             // No stream of another API carries media, and none asks for them.
-            Step::Media(_media) => self.close(events),
+            PartUpdate::Media(_media) => self.close(events),
         }
     }
 
-    fn grow(&mut self, kind: Open, delta: Delta, events: &mut Vec<Event>) {
+    fn append(&mut self, kind: OpenTextKind, delta: PartDelta, events: &mut Vec<ChatEvent>) {
         let choice = self.choice;
         let part = match self.open {
             Some((open, part)) if open == kind => part,
             Some(_) | None => {
                 self.close(events);
-                let opening = if kind == Open::Text { Opening::Text } else { Opening::Thought };
+                let opening = if kind == OpenTextKind::Text { PartStart::Text } else { PartStart::Reasoning };
                 let part = self.begin(opening, events);
                 self.open = Some((kind, part));
                 part
             }
         };
-        events.push(Event::Piece { choice, part, delta });
+        events.push(ChatEvent::Delta { choice, part, delta });
     }
 
-    fn call(&mut self, call: Call, events: &mut Vec<Event>) {
+    fn call(&mut self, call: FunctionCall, events: &mut Vec<ChatEvent>) {
         self.close(events);
         self.called = true;
-        let Call { id, name, arguments, signature } = call;
-        let id = self.ids.name(id);
-        let part = self.begin(Opening::ToolCall { id, name, signature }, events);
+        let FunctionCall { id, name, arguments, signature } = call;
+        let id = self.ids.next_id(id);
+        let part = self.begin(PartStart::ToolCall { id, name, signature }, events);
         let choice = self.choice;
-        events.push(Event::Piece { choice, part, delta: Delta::Arguments(arguments) });
-        events.push(Event::Close { choice, part });
+        events.push(ChatEvent::Delta { choice, part, delta: PartDelta::Arguments(arguments) });
+        events.push(ChatEvent::Close { choice, part });
     }
 
-    fn begin(&mut self, opening: Opening, events: &mut Vec<Event>) -> u32 {
+    fn begin(&mut self, opening: PartStart, events: &mut Vec<ChatEvent>) -> u32 {
         let part = self.parts;
         self.parts = part.saturating_add(1);
-        events.push(Event::Open { choice: self.choice, part, opening });
+        events.push(ChatEvent::Open { choice: self.choice, part, opening });
         part
     }
 
-    fn close(&mut self, events: &mut Vec<Event>) {
+    fn close(&mut self, events: &mut Vec<ChatEvent>) {
         if let Some((_kind, part)) = self.open.take() {
-            events.push(Event::Close { choice: self.choice, part });
+            events.push(ChatEvent::Close { choice: self.choice, part });
         }
     }
 }

@@ -7,21 +7,21 @@ mod read;
 
 use serde_json::{Map, Value, json};
 
-use crate::canon::{Losses, Unfit};
+use crate::canon::{ConversionError, LossReport};
 use crate::shape::MAX_DEPTH;
 
 pub(super) use read::from_subset;
 
 /// What may be written out of references, in values and in pieces of 64 letters of texts. A definition may be referred to
 /// many times, by others that are, too.
-const MOST_COPIED: usize = 65_536;
+const MAX_INLINED_WEIGHT: usize = 65_536;
 
 /// Longest path that is told, and longest key in it, in letters: callers' keys are as long as they like.
-const LONGEST_PLACE: usize = 512;
-const LONGEST_KEY: usize = 64;
+const MAX_PATH_LEN: usize = 512;
+const MAX_KEY_CHARS: usize = 64;
 
 /// Keywords that both have.
-const SHARED: [&str; 15] = [
+const SHARED_KEYWORDS: [&str; 15] = [
     "title",
     "description",
     "required",
@@ -40,7 +40,7 @@ const SHARED: [&str; 15] = [
 ];
 
 /// Keywords that say nothing of a value. Only properties that are named are made anyway.
-const SILENT: [&str; 11] = [
+const IGNORED_KEYWORDS: [&str; 11] = [
     "$schema",
     "$id",
     "$anchor",
@@ -60,65 +60,80 @@ const FORMATS: [&str; 6] = ["date-time", "enum", "int32", "int64", "float", "dou
 /// Writes JSON Schema as the subset. `place` is where it stands in the caller's body.
 ///
 /// # Errors
-/// [`Unfit`] where it refers to itself, to elsewhere, or grows too large.
-pub(super) fn to_subset(schema: &Value, place: &str, losses: &mut Losses) -> Result<Value, Unfit> {
-    let mut writing = Writing { root: schema, losses, within: Vec::new(), depth: 0, left: MOST_COPIED };
-    writing.node(schema, place).map(Value::Object)
+/// [`ConversionError`] where it refers to itself, to elsewhere, or grows too large.
+pub(super) fn to_subset(
+    schema: &Value,
+    path: &str,
+    losses: &mut LossReport,
+) -> Result<Value, ConversionError> {
+    let mut writer = SubsetWriter {
+        root: schema,
+        losses,
+        reference_stack: Vec::new(),
+        depth: 0,
+        remaining_weight: MAX_INLINED_WEIGHT,
+    };
+    writer.node(schema, path).map(Value::Object)
 }
 
-struct Writing<'a> {
+struct SubsetWriter<'a> {
     root: &'a Value,
-    losses: &'a mut Losses,
+    losses: &'a mut LossReport,
     /// References that are being written out.
-    within: Vec<&'a str>,
+    reference_stack: Vec<&'a str>,
     /// How deep the node stands that is being written, references written out.
     depth: usize,
-    left: usize,
+    remaining_weight: usize,
 }
 
-impl<'a> Writing<'a> {
-    fn node(&mut self, schema: &'a Value, place: &str) -> Result<Map<String, Value>, Unfit> {
+impl<'a> SubsetWriter<'a> {
+    fn node(&mut self, schema: &'a Value, path: &str) -> Result<Map<String, Value>, ConversionError> {
         if self.depth >= MAX_DEPTH {
-            return Err(too_large(place));
+            return Err(too_large(path));
         }
         self.depth += 1;
-        let written = self.fields(schema, place);
+        let written = self.fields(schema, path);
         self.depth -= 1;
         written
     }
 
-    fn fields(&mut self, schema: &'a Value, place: &str) -> Result<Map<String, Value>, Unfit> {
+    fn fields(&mut self, schema: &'a Value, path: &str) -> Result<Map<String, Value>, ConversionError> {
         let Value::Object(fields) = schema else {
             if schema != &Value::Bool(true) {
-                self.losses.drop(place, "any value is taken");
+                self.losses.drop(path, "any value is taken");
             }
             return Ok(Map::new());
         };
         let mut out = Map::new();
         if let Some(Value::String(reference)) = fields.get("$ref") {
-            out = self.referred(reference, place)?;
+            out = self.inline_reference(reference, path)?;
         }
         for (name, value) in fields {
-            self.keyword(name, value, fields, place, &mut out)?;
+            self.keyword(name, value, fields, path, &mut out)?;
         }
         infer_type(&mut out);
         Ok(out)
     }
 
-    fn referred(&mut self, reference: &'a str, place: &str) -> Result<Map<String, Value>, Unfit> {
-        if self.within.contains(&reference) {
-            return Err(Unfit::new(
-                place,
+    fn inline_reference(
+        &mut self,
+        reference: &'a str,
+        path: &str,
+    ) -> Result<Map<String, Value>, ConversionError> {
+        if self.reference_stack.contains(&reference) {
+            return Err(ConversionError::new(
+                path,
                 "refers to itself, which this model's API cannot express; unroll it",
             ));
         }
         let target = reference.strip_prefix('#').and_then(|pointer| self.root.pointer(pointer));
-        let target =
-            target.ok_or_else(|| Unfit::new(place, "refers to what is not in this schema; include it"))?;
-        self.left = self.left.checked_sub(weight(target)).ok_or_else(|| too_large(place))?;
-        self.within.push(reference);
-        let written = self.node(target, place);
-        self.within.pop();
+        let target = target
+            .ok_or_else(|| ConversionError::new(path, "refers to what is not in this schema; include it"))?;
+        self.remaining_weight =
+            self.remaining_weight.checked_sub(weight(target)).ok_or_else(|| too_large(path))?;
+        self.reference_stack.push(reference);
+        let written = self.node(target, path);
+        self.reference_stack.pop();
         written
     }
 
@@ -127,22 +142,22 @@ impl<'a> Writing<'a> {
         name: &'a str,
         value: &'a Value,
         fields: &'a Map<String, Value>,
-        place: &str,
+        path: &str,
         out: &mut Map<String, Value>,
-    ) -> Result<(), Unfit> {
-        let inner = inner(place, name);
+    ) -> Result<(), ConversionError> {
+        let inner = child_path(path, name);
         match (name, value) {
             ("$ref", _) => {}
             ("additionalProperties", Value::Object(_)) => self.losses.drop(inner, ""),
-            (name, _) if SILENT.contains(&name) => {}
-            (name, _) if SHARED.contains(&name) => {
+            (name, _) if IGNORED_KEYWORDS.contains(&name) => {}
+            (name, _) if SHARED_KEYWORDS.contains(&name) => {
                 out.insert(name.to_owned(), value.clone());
             }
             ("type", _) => self.types(value, inner, out),
             ("enum", Value::Array(values)) => self.values(values, inner, out),
             ("const", value) => self.values(std::slice::from_ref(value), inner, out),
             ("anyOf" | "oneOf", Value::Array(list)) => self.alternatives(list, inner, out)?,
-            ("allOf", Value::Array(list)) => self.all(list, &inner, out)?,
+            ("allOf", Value::Array(list)) => self.merge_all_of(list, &inner, out)?,
             ("properties", Value::Object(list)) => {
                 out.insert("properties".to_owned(), self.properties(list, &inner)?);
             }
@@ -152,38 +167,42 @@ impl<'a> Writing<'a> {
             ("format", Value::String(format)) if FORMATS.contains(&format.as_str()) => {
                 out.insert("format".to_owned(), value.clone());
             }
-            ("exclusiveMinimum", bound) => self.bound(next(bound, true, fields), "minimum", inner, out),
-            ("exclusiveMaximum", bound) => self.bound(next(bound, false, fields), "maximum", inner, out),
+            ("exclusiveMinimum", bound) => {
+                self.bound(inclusive_bound(bound, true, fields), "minimum", inner, out)
+            }
+            ("exclusiveMaximum", bound) => {
+                self.bound(inclusive_bound(bound, false, fields), "maximum", inner, out)
+            }
             (_other, _) => self.losses.drop(inner, ""),
         }
         Ok(())
     }
 
-    fn properties(&mut self, list: &'a Map<String, Value>, place: &str) -> Result<Value, Unfit> {
-        let written = list
-            .iter()
-            .map(|(key, schema)| Ok((key.clone(), Value::Object(self.node(schema, &inner(place, key))?))));
-        Ok(Value::Object(written.collect::<Result<_, Unfit>>()?))
+    fn properties(&mut self, list: &'a Map<String, Value>, path: &str) -> Result<Value, ConversionError> {
+        let written = list.iter().map(|(key, schema)| {
+            Ok((key.clone(), Value::Object(self.node(schema, &child_path(path, key))?)))
+        });
+        Ok(Value::Object(written.collect::<Result<_, ConversionError>>()?))
     }
 
-    fn bound(&mut self, bound: Option<Value>, name: &str, place: String, out: &mut Map<String, Value>) {
+    fn bound(&mut self, bound: Option<Value>, name: &str, path: String, out: &mut Map<String, Value>) {
         match bound {
-            Some(bound) => self.put(out, name, bound, place),
-            None => self.losses.drop(place, ""),
+            Some(bound) => self.put(out, name, bound, path),
+            None => self.losses.drop(path, ""),
         }
     }
 
     /// Puts a field that something else may have given already.
-    fn put(&mut self, out: &mut Map<String, Value>, name: &str, value: Value, place: String) {
+    fn put(&mut self, out: &mut Map<String, Value>, name: &str, value: Value, path: String) {
         match out.get(name) {
-            Some(other) if *other != value => self.losses.drop(place, ""),
+            Some(other) if *other != value => self.losses.drop(path, ""),
             Some(_) | None => {
                 out.insert(name.to_owned(), value);
             }
         }
     }
 
-    fn types(&mut self, value: &Value, place: String, out: &mut Map<String, Value>) {
+    fn types(&mut self, value: &Value, path: String, out: &mut Map<String, Value>) {
         let named: Vec<&str> = match value {
             Value::String(one) => vec![one],
             Value::Array(several) => several.iter().filter_map(Value::as_str).collect(),
@@ -192,17 +211,17 @@ impl<'a> Writing<'a> {
         let kinds: Vec<_> =
             named.iter().filter(|kind| **kind != "null").map(|kind| kind.to_uppercase()).collect();
         match (kinds.as_slice(), named.len() > kinds.len()) {
-            ([], true) => self.put(out, "type", "NULL".into(), place),
-            ([], false) => self.losses.drop(place, ""),
+            ([], true) => self.put(out, "type", "NULL".into(), path),
+            ([], false) => self.losses.drop(path, ""),
             ([one], null) => {
-                self.put(out, "type", one.as_str().into(), place);
+                self.put(out, "type", one.as_str().into(), path);
                 if null {
                     out.insert("nullable".to_owned(), true.into());
                 }
             }
             (several, null) => {
                 let any: Vec<_> = several.iter().map(|kind| json!({"type": kind})).collect();
-                self.put(out, "anyOf", any.into(), place);
+                self.put(out, "anyOf", any.into(), path);
                 if null {
                     out.insert("nullable".to_owned(), true.into());
                 }
@@ -211,47 +230,52 @@ impl<'a> Writing<'a> {
     }
 
     /// The subset lists texts only.
-    fn values(&mut self, values: &[Value], place: String, out: &mut Map<String, Value>) {
+    fn values(&mut self, values: &[Value], path: String, out: &mut Map<String, Value>) {
         let texts: Vec<_> = values.iter().filter(|value| !value.is_null()).cloned().collect();
         if texts.len() < values.len() {
             out.insert("nullable".to_owned(), true.into());
         }
         if texts.is_empty() || !texts.iter().all(Value::is_string) {
-            self.losses.drop(place, "");
+            self.losses.drop(path, "");
             return;
         }
-        self.put(out, "enum", texts.into(), place);
+        self.put(out, "enum", texts.into(), path);
     }
 
     fn alternatives(
         &mut self,
         list: &'a [Value],
-        place: String,
+        path: String,
         out: &mut Map<String, Value>,
-    ) -> Result<(), Unfit> {
+    ) -> Result<(), ConversionError> {
         let mut written = Vec::new();
         for (index, schema) in list.iter().enumerate() {
             if is_null(schema) {
                 out.insert("nullable".to_owned(), true.into());
             } else {
-                written.push(self.node(schema, &format!("{place}[{index}]"))?);
+                written.push(self.node(schema, &format!("{path}[{index}]"))?);
             }
         }
         if written.len() == 1 {
             for (name, value) in written.into_iter().flatten() {
-                self.put(out, &name, value, format!("{place}[].{name}"));
+                self.put(out, &name, value, format!("{path}[].{name}"));
             }
         } else if !written.is_empty() {
-            self.put(out, "anyOf", written.into(), place);
+            self.put(out, "anyOf", written.into(), path);
         }
         Ok(())
     }
 
     /// All of several schemas become one.
-    fn all(&mut self, list: &'a [Value], place: &str, out: &mut Map<String, Value>) -> Result<(), Unfit> {
+    fn merge_all_of(
+        &mut self,
+        list: &'a [Value],
+        path: &str,
+        out: &mut Map<String, Value>,
+    ) -> Result<(), ConversionError> {
         for (index, schema) in list.iter().enumerate() {
-            let place = format!("{place}[{index}]");
-            for (name, value) in self.node(schema, &place)? {
+            let path = format!("{path}[{index}]");
+            for (name, value) in self.node(schema, &path)? {
                 match (out.get_mut(&name), value) {
                     (Some(Value::Object(known)), Value::Object(more)) if name == "properties" => {
                         known.extend(more);
@@ -259,7 +283,7 @@ impl<'a> Writing<'a> {
                     (Some(Value::Array(known)), Value::Array(more)) if name == "required" => {
                         known.extend(more);
                     }
-                    (_other, value) => self.put(out, &name, value, inner(&place, &name)),
+                    (_other, value) => self.put(out, &name, value, child_path(&path, &name)),
                 }
             }
         }
@@ -268,16 +292,16 @@ impl<'a> Writing<'a> {
 }
 
 /// Where a member of a schema stands.
-fn inner(place: &str, name: &str) -> String {
-    if place.len() > LONGEST_PLACE {
-        return place.to_owned();
+fn child_path(path: &str, name: &str) -> String {
+    if path.len() > MAX_PATH_LEN {
+        return path.to_owned();
     }
-    let end = name.char_indices().nth(LONGEST_KEY).map_or(name.len(), |(end, _letter)| end);
-    format!("{place}.{}", name.get(..end).unwrap_or_default())
+    let end = name.char_indices().nth(MAX_KEY_CHARS).map_or(name.len(), |(end, _letter)| end);
+    format!("{path}.{}", name.get(..end).unwrap_or_default())
 }
 
-fn too_large(place: &str) -> Unfit {
-    Unfit::new(place, "grows too large when its references are written out; make it smaller")
+fn too_large(path: &str) -> ConversionError {
+    ConversionError::new(path, "grows too large when its references are written out; make it smaller")
 }
 
 /// How much a copy of a value is.
@@ -296,13 +320,13 @@ fn is_null(schema: &Value) -> bool {
 }
 
 /// The first whole number past a bound.
-fn next(bound: &Value, up: bool, fields: &Map<String, Value>) -> Option<Value> {
-    let whole = match fields.get("type") {
+fn inclusive_bound(bound: &Value, up: bool, fields: &Map<String, Value>) -> Option<Value> {
+    let is_integer = match fields.get("type") {
         Some(Value::Array(kinds)) => kinds.iter().all(|kind| kind == "integer" || kind == "null"),
         Some(kind) => kind == "integer",
         None => false,
     };
-    let bound = bound.as_i64().filter(|_bound| whole)?;
+    let bound = bound.as_i64().filter(|_bound| is_integer)?;
     if up { bound.checked_add(1) } else { bound.checked_sub(1) }.map(Value::from)
 }
 

@@ -1,48 +1,48 @@
 //! Inputs and right outputs of faults seen in real gateways, and what must hold for all.
 
-mod answering;
-mod asking;
 mod properties;
+mod requests;
+mod responses;
 mod streaming;
 
 use serde_json::Value;
 
 use super::*;
-use crate::canon::{Answer, Call, Event, Gather, Losses, Unfit};
-use crate::framing::sse::{Data, Judged, Splitter, read_event};
-use crate::openai::StreamFault;
+use crate::canon::{ChatCall, ChatEvent, ChatResponse, ConversionError, LossReport, ResponseAssembler};
+use crate::framing::sse::{EventAction, SseData, SseSplitter, read_event};
+use crate::openai::StreamReadError;
 
-const STAMP: Stamp<'_> = Stamp { id: "resp-1", model: "m" };
+const STAMP: GeminiResponseDefaults<'_> = GeminiResponseDefaults { id: "resp-1", model: "m" };
 
-fn read(body: &Value) -> Result<Call, Unfit> {
-    read_call("m", false, body.to_string().as_bytes(), &mut Losses::of(field))
+fn read(body: &Value) -> Result<ChatCall, ConversionError> {
+    read_call("m", false, body.to_string().as_bytes(), &mut LossReport::new(field_path))
 }
 
 /// What is written for a target, and the fields that were lost, in the words of a caller of this API.
-fn written_with(call: &Call, target: Target) -> (Value, Vec<String>) {
-    let mut losses = Losses::of(field);
+fn written_with(call: &ChatCall, target: GeminiModelProfile) -> (Value, Vec<String>) {
+    let mut losses = LossReport::new(field_path);
     let body = write_call(call, target, &mut losses).unwrap();
-    let lost = losses.told().iter().map(|loss| loss.path.clone()).collect();
+    let lost = losses.listed().iter().map(|loss| loss.path.clone()).collect();
     (serde_json::from_slice(&body).unwrap(), lost)
 }
 
-fn written(call: &Call) -> Value {
-    written_with(call, Target { line: Line::Budgets, ..Target::default() }).0
+fn written(call: &ChatCall) -> Value {
+    written_with(call, GeminiModelProfile { family: ModelFamily::Budgets, ..GeminiModelProfile::default() }).0
 }
 
 /// The events of a stream of server-sent events that arrives in `pieces`.
-fn events_of<'a>(pieces: impl IntoIterator<Item = &'a [u8]>) -> Result<Vec<Event>, StreamFault> {
-    let mut reader = Reader::default();
+fn events_of<'a>(pieces: impl IntoIterator<Item = &'a [u8]>) -> Result<Vec<ChatEvent>, StreamReadError> {
+    let mut reader = GeminiStreamReader::default();
     let mut events = Vec::new();
-    let mut splitter = Splitter::new(1 << 20);
+    let mut splitter = SseSplitter::new(1 << 20);
     let mut fault = None;
     for piece in pieces {
         let read = |event: &[u8]| {
             let event = read_event(event);
-            if let (Data::One(data), None) = (event.data, &fault) {
+            if let (SseData::One(data), None) = (event.data, &fault) {
                 fault = reader.read(event.kind, data, &mut events).err();
             }
-            Judged::Drop
+            EventAction::Drop
         };
         assert_eq!(splitter.push(&piece.to_vec().into(), read, drop), Ok(()));
     }
@@ -54,10 +54,12 @@ fn events_of<'a>(pieces: impl IntoIterator<Item = &'a [u8]>) -> Result<Vec<Event
 }
 
 /// The same of a stream that is an array.
-fn events_of_array<'a>(pieces: impl IntoIterator<Item = &'a [u8]>) -> Result<Vec<Event>, StreamFault> {
-    let mut reader = Reader::default();
+fn events_of_array<'a>(
+    pieces: impl IntoIterator<Item = &'a [u8]>,
+) -> Result<Vec<ChatEvent>, StreamReadError> {
+    let mut reader = GeminiStreamReader::default();
     let mut events = Vec::new();
-    let mut splitter = crate::framing::array::Splitter::new(1 << 20);
+    let mut splitter = crate::framing::array::JsonArraySplitter::new(1 << 20);
     let mut fault = None;
     for piece in pieces {
         let read = |element: &[u8]| {
@@ -77,18 +79,18 @@ fn sse(chunks: &[Value]) -> Vec<u8> {
     chunks.iter().flat_map(|chunk| format!("data: {chunk}\r\n\r\n").into_bytes()).collect()
 }
 
-fn gathered(events: Vec<Event>) -> Answer {
-    let mut gather = Gather::default();
+fn gathered(events: Vec<ChatEvent>) -> ChatResponse {
+    let mut gather = ResponseAssembler::default();
     for event in events {
         gather.add(event).unwrap();
     }
-    assert!(gather.is_whole());
-    gather.answer()
+    assert!(gather.is_complete());
+    gather.response()
 }
 
 /// The bytes that a caller gets of these events.
-fn told(events: &[Event], framing: Framing) -> Vec<u8> {
-    let mut writer = Writer::new(&STAMP, framing);
+fn told(events: &[ChatEvent], framing: ResponseFraming) -> Vec<u8> {
+    let mut writer = GeminiStreamWriter::new(&STAMP, framing);
     let mut out = Vec::new();
     for event in events {
         writer.write(event, &mut out);

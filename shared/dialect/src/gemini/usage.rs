@@ -4,50 +4,50 @@
 use base::ServiceTier;
 use serde_json::{Map, Value, json};
 
-use crate::canon::Usage;
+use crate::canon::ReportedUsage;
 use crate::extras::tier;
 
 /// No call uses so many tokens. A server that lost count would empty any budget.
-const SENSELESS: u64 = 1_000_000_000;
+const MAX_PLAUSIBLE_TOKENS: u64 = 1_000_000_000;
 
 /// A count that is no whole number, or a senseless one.
-struct Senseless;
+struct InvalidCountError;
 
 /// Reads a `usageMetadata`; `None` when it counts nothing, or something senselessly: a guess would be billed.
-pub(crate) fn read(value: &Value) -> Option<Usage> {
+pub(crate) fn read(value: &Value) -> Option<ReportedUsage> {
     let fields = value.as_object()?;
     let counted = |name| count(fields, name).ok();
     let (prompt, total) = (counted("promptTokenCount")?, counted("totalTokenCount")?);
     let (candidates, thoughts) = (counted("candidatesTokenCount")?, counted("thoughtsTokenCount")?);
-    let beside = counted("toolUsePromptTokenCount")?.unwrap_or(0);
+    let tool_input = counted("toolUsePromptTokenCount")?.unwrap_or(0);
     if prompt.is_none() && candidates.is_none() && total.is_none() {
         return None;
     }
-    let input = prompt.unwrap_or(0).saturating_add(beside);
+    let input = prompt.unwrap_or(0).saturating_add(tool_input);
     let output = candidates.unwrap_or(0).saturating_add(thoughts.unwrap_or(0));
     // What the total holds beyond its parts was made, and is billed, too.
     let output = output.max(total.unwrap_or(0).saturating_sub(input));
-    Some(Usage {
+    Some(ReportedUsage {
         input,
         cached: counted("cachedContentTokenCount")?.map(|cached| cached.min(input)),
-        input_audio: modality(fields, "promptTokensDetails", "AUDIO").map(|sound| sound.min(input)),
+        input_audio: modality(fields, "promptTokensDetails", "AUDIO").map(|audio| audio.min(input)),
         output,
         thinking: thoughts.map(|thoughts| thoughts.min(output)),
-        output_audio: modality(fields, "candidatesTokensDetails", "AUDIO").map(|sound| sound.min(output)),
+        output_audio: modality(fields, "candidatesTokensDetails", "AUDIO").map(|audio| audio.min(output)),
         output_image: modality(fields, "candidatesTokensDetails", "IMAGE").map(|image| image.min(output)),
         service_tier: ["serviceTier", "trafficType"]
             .into_iter()
-            .find_map(|name| tier::served(fields.get(name)?.as_str()?)),
-        ..Usage::default()
+            .find_map(|name| tier::parse_served_tier(fields.get(name)?.as_str()?)),
+        ..ReportedUsage::default()
     })
 }
 
-fn count(fields: &Map<String, Value>, name: &str) -> Result<Option<u64>, Senseless> {
+fn count(fields: &Map<String, Value>, name: &str) -> Result<Option<u64>, InvalidCountError> {
     match fields.get(name) {
         None | Some(Value::Null) => Ok(None),
         Some(value) => match value.as_u64() {
-            Some(count) if count < SENSELESS => Ok(Some(count)),
-            Some(_) | None => Err(Senseless),
+            Some(count) if count < MAX_PLAUSIBLE_TOKENS => Ok(Some(count)),
+            Some(_) | None => Err(InvalidCountError),
         },
     }
 }
@@ -59,14 +59,15 @@ fn modality(fields: &Map<String, Value>, name: &str, modality: &str) -> Option<u
 }
 
 /// Writes a `usageMetadata`. What was written to a cache has no name here and is a part of the prompt.
-pub(super) fn write(usage: &Usage) -> Value {
-    let Usage { input, cached, input_audio, output, thinking, output_audio, output_image, .. } = usage;
-    let said = output.saturating_sub(thinking.unwrap_or(0));
+pub(super) fn write(usage: &ReportedUsage) -> Value {
+    let ReportedUsage { input, cached, input_audio, output, thinking, output_audio, output_image, .. } =
+        usage;
+    let visible = output.saturating_sub(thinking.unwrap_or(0));
     let mut fields = Map::new();
     let mut put =
         |name: &str, value: Option<Value>| fields.extend(value.map(|value| (name.to_owned(), value)));
     put("promptTokenCount", Some((*input).into()));
-    put("candidatesTokenCount", Some(said.into()));
+    put("candidatesTokenCount", Some(visible.into()));
     put("totalTokenCount", Some(usage.total().into()));
     put("cachedContentTokenCount", cached.map(Value::from));
     put("thoughtsTokenCount", thinking.map(Value::from));
@@ -94,22 +95,28 @@ mod tests {
     fn b077_thoughts_are_a_part_of_what_was_made() {
         let plain = json!({"promptTokenCount": 20, "candidatesTokenCount": 30, "thoughtsTokenCount": 70,
             "totalTokenCount": 120});
-        let expected = Usage { input: 20, output: 100, thinking: Some(70), ..Usage::default() };
+        let expected =
+            ReportedUsage { input: 20, output: 100, thinking: Some(70), ..ReportedUsage::default() };
         assert_eq!(read(&plain), Some(expected));
         assert_eq!(write(&expected), plain);
         let tools = json!({"promptTokenCount": 20, "candidatesTokenCount": 30, "thoughtsTokenCount": 70,
             "toolUsePromptTokenCount": 5, "totalTokenCount": 125});
-        assert_eq!(read(&tools), Some(Usage { input: 25, ..expected }));
+        assert_eq!(read(&tools), Some(ReportedUsage { input: 25, ..expected }));
         assert_eq!(read(&tools).unwrap().total(), 125);
     }
 
     #[test]
     fn parts_are_parts_and_nothing_is_no_usage() {
-        let sound = json!({"promptTokenCount": 9, "cachedContentTokenCount": 90, "totalTokenCount": 11,
+        let audio = json!({"promptTokenCount": 9, "cachedContentTokenCount": 90, "totalTokenCount": 11,
             "promptTokensDetails": [{"modality": "TEXT", "tokenCount": 1}, {"modality": "AUDIO", "tokenCount": 8}]});
-        let expected =
-            Usage { input: 9, cached: Some(9), input_audio: Some(8), output: 2, ..Usage::default() };
-        assert_eq!(read(&sound), Some(expected));
+        let expected = ReportedUsage {
+            input: 9,
+            cached: Some(9),
+            input_audio: Some(8),
+            output: 2,
+            ..ReportedUsage::default()
+        };
+        assert_eq!(read(&audio), Some(expected));
         assert_eq!(read(&json!({"trafficType": "ON_DEMAND"})), None);
         for count in [json!(-5), json!(1e30), json!("12"), json!(1.5), json!(18_446_744_073_709_551_615_u64)]
         {

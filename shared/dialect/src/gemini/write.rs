@@ -6,25 +6,29 @@ mod tools;
 
 use serde_json::{Map, Value, json};
 
-use super::Target;
-use super::fidelity::fidelity;
-use crate::canon::{Call, Facet, Losses, Unfit};
+use super::GeminiModelProfile;
+use super::support::feature_support;
+use crate::canon::{ApiFeature, ChatCall, ConversionError, LossReport};
 
 /// Writes a request. The model and whether to stream stand in its URL.
 ///
 /// # Errors
-/// [`Unfit`] names what the API cannot express.
-pub fn write_call(call: &Call, target: Target, losses: &mut Losses) -> Result<Vec<u8>, Unfit> {
+/// [`ConversionError`] names what the API cannot express.
+pub fn write_call(
+    call: &ChatCall,
+    target: GeminiModelProfile,
+    losses: &mut LossReport,
+) -> Result<Vec<u8>, ConversionError> {
     Ok(Value::Object(write_body(call, target, losses)?).to_string().into_bytes())
 }
 
 /// Writes the body of a request.
 pub(super) fn write_body(
-    call: &Call,
-    target: Target,
-    losses: &mut Losses,
-) -> Result<Map<String, Value>, Unfit> {
-    let Call {
+    call: &ChatCall,
+    target: GeminiModelProfile,
+    losses: &mut LossReport,
+) -> Result<Map<String, Value>, ConversionError> {
+    let ChatCall {
         model: _,
         stream: _,
         system,
@@ -37,7 +41,7 @@ pub(super) fn write_body(
         sampling,
         thinking,
         format,
-        answers,
+        choice_count,
         logprobs,
         user,
         metadata,
@@ -50,8 +54,8 @@ pub(super) fn write_body(
     }
     body.insert("contents".to_owned(), contents);
     body.extend(tools::tools(tools, tool_choice.as_ref(), *parallel_tools, target, losses)?);
-    let mut config = config::Config::new(target, losses);
-    config.limits(*max_tokens, stops, *answers)?;
+    let mut config = config::GenerationConfigBuilder::new(target, losses);
+    config.limits(*max_tokens, stops, *choice_count)?;
     config.sampling(sampling)?;
     config.thinking(*thinking)?;
     config.format(format)?;
@@ -61,9 +65,11 @@ pub(super) fn write_body(
         body.insert("generationConfig".to_owned(), config.into());
     }
     let notes = [user.is_some(), !metadata.is_empty(), service_tier.is_some()];
-    for (facet, given) in [Facet::User, Facet::Metadata, Facet::ServiceTier].into_iter().zip(notes) {
+    for (feature, given) in
+        [ApiFeature::User, ApiFeature::Metadata, ApiFeature::ServiceTier].into_iter().zip(notes)
+    {
         if given {
-            losses.meet(facet, fidelity(facet))?;
+            losses.check_feature(feature, feature_support(feature))?;
         }
     }
     Ok(body)

@@ -7,13 +7,13 @@ use std::collections::BTreeMap;
 
 use serde_json::{Map, Value};
 
-use super::answer::{Stamp, add_finish, content, response};
-use super::{error_body, logprobs, piece};
-use crate::canon::{Delta, Event, Opening, Stop, Usage};
+use super::response::{GeminiResponseDefaults, add_finish, content, response_object};
+use super::{error_body, logprobs, parts};
+use crate::canon::{ChatEvent, PartDelta, PartStart, ReportedUsage, StopReason};
 
 /// How responses are strung together.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Framing {
+pub enum ResponseFraming {
     /// As server-sent events, for `alt=sse`.
     #[default]
     Sse,
@@ -23,68 +23,68 @@ pub enum Framing {
 
 /// Writes one stream.
 #[derive(Debug)]
-pub struct Writer {
-    framing: Framing,
+pub struct GeminiStreamWriter {
+    framing: ResponseFraming,
     id: String,
     model: String,
     /// Whether the array was opened.
-    begun: bool,
-    usage: Option<Usage>,
-    choices: BTreeMap<u32, Said>,
+    started: bool,
+    usage: Option<ReportedUsage>,
+    choices: BTreeMap<u32, GeminiChoiceOutput>,
 }
 
 /// What a choice said so far.
 #[derive(Debug, Default)]
-struct Said {
-    open: BTreeMap<u32, Open>,
-    stop: Option<Stop>,
+struct GeminiChoiceOutput {
+    open: BTreeMap<u32, GeminiOpenPart>,
+    stop: Option<StopReason>,
     /// Arguments of a call that are no JSON object.
     malformed: Option<String>,
 }
 
 /// A part that is open.
 #[derive(Debug)]
-enum Open {
+enum GeminiOpenPart {
     Text,
-    Thought { said: bool, proof: String },
-    Call(Call),
+    Reasoning { said: bool, proof: String },
+    PendingToolCall(PendingToolCall),
 }
 
 /// A call whose arguments are not whole yet.
 #[derive(Debug)]
-struct Call {
+struct PendingToolCall {
     id: String,
     name: String,
     signature: Option<String>,
     arguments: String,
 }
 
-impl Writer {
+impl GeminiStreamWriter {
     /// A writer for one stream.
     #[must_use]
-    pub fn new(stamp: &Stamp<'_>, framing: Framing) -> Self {
+    pub fn new(stamp: &GeminiResponseDefaults<'_>, framing: ResponseFraming) -> Self {
         Self {
             framing,
             id: stamp.id.to_owned(),
             model: stamp.model.to_owned(),
-            begun: false,
+            started: false,
             usage: None,
             choices: BTreeMap::new(),
         }
     }
 
     /// Writes what an event says, as whole events or elements.
-    pub fn write(&mut self, event: &Event, out: &mut Vec<u8>) {
+    pub fn write(&mut self, event: &ChatEvent, out: &mut Vec<u8>) {
         match event {
-            Event::Start { id, model, created: _ } => self.start(id, model),
-            Event::Open { choice, part, opening } => self.open(*choice, *part, opening),
-            Event::Piece { choice, part, delta } => self.piece(*choice, *part, delta, out),
-            Event::Close { choice, part } => self.close(*choice, *part, out),
-            Event::Logprobs { choice, logprobs } => self.logprobs(*choice, logprobs, out),
-            Event::Stop { choice, stop } => self.choice(*choice).stop = Some(stop.clone()),
-            Event::Usage(usage) => self.usage = Some(*usage),
-            Event::Ping => self.ping(out),
-            Event::End => self.end(out),
+            ChatEvent::Start { id, model, created: _ } => self.start(id, model),
+            ChatEvent::Open { choice, part, opening } => self.open(*choice, *part, opening),
+            ChatEvent::Delta { choice, part, delta } => self.write_delta(*choice, *part, delta, out),
+            ChatEvent::Close { choice, part } => self.close(*choice, *part, out),
+            ChatEvent::Logprobs { choice, logprobs } => self.logprobs(*choice, logprobs, out),
+            ChatEvent::Stop { choice, stop } => self.choice(*choice).stop = Some(stop.clone()),
+            ChatEvent::Usage(usage) => self.usage = Some(*usage),
+            ChatEvent::Ping => self.ping(out),
+            ChatEvent::End => self.end(out),
         }
     }
 
@@ -103,43 +103,51 @@ impl Writer {
         }
     }
 
-    fn choice(&mut self, choice: u32) -> &mut Said {
+    fn choice(&mut self, choice: u32) -> &mut GeminiChoiceOutput {
         self.choices.entry(choice).or_default()
     }
 
-    fn open(&mut self, choice: u32, part: u32, opening: &Opening) {
-        let said = self.choice(choice);
+    fn open(&mut self, choice: u32, part: u32, opening: &PartStart) {
+        let state = self.choice(choice);
         let open = match opening {
-            Opening::Text | Opening::Refusal => Open::Text,
-            Opening::Thought => Open::Thought { said: false, proof: String::new() },
-            Opening::ToolCall { id, name, signature } => {
+            PartStart::Text | PartStart::Refusal => GeminiOpenPart::Text,
+            PartStart::Reasoning => GeminiOpenPart::Reasoning { said: false, proof: String::new() },
+            PartStart::ToolCall { id, name, signature } => {
                 let (id, name, signature) = (id.clone(), name.clone(), signature.clone());
-                Open::Call(Call { id, name, signature, arguments: String::new() })
+                GeminiOpenPart::PendingToolCall(PendingToolCall {
+                    id,
+                    name,
+                    signature,
+                    arguments: String::new(),
+                })
             }
             // Only another provider could read them.
-            Opening::SealedThought(_data) => return,
+            PartStart::EncryptedReasoning(_data) => return,
         };
-        said.open.insert(part, open);
+        state.open.insert(part, open);
     }
 
-    fn piece(&mut self, choice: u32, part: u32, delta: &Delta, out: &mut Vec<u8>) {
+    fn write_delta(&mut self, choice: u32, part: u32, delta: &PartDelta, out: &mut Vec<u8>) {
         let Some(open) = self.choice(choice).open.get_mut(&part) else { return };
         let part = match (open, delta) {
-            (_any, Delta::Text(text)) if text.is_empty() => return,
-            (Open::Text, Delta::Text(text)) => piece::text(text),
-            (Open::Thought { said, .. }, Delta::Text(text)) => {
+            (_any, PartDelta::Text(text)) if text.is_empty() => return,
+            (GeminiOpenPart::Text, PartDelta::Text(text)) => parts::text(text),
+            (GeminiOpenPart::Reasoning { said, .. }, PartDelta::Text(text)) => {
                 *said = true;
-                piece::thought(text)
+                parts::reasoning(text)
             }
-            (Open::Thought { proof, .. }, Delta::Signature(more)) => {
-                proof.push_str(more);
+            (GeminiOpenPart::Reasoning { proof: thought_signature, .. }, PartDelta::Signature(more)) => {
+                thought_signature.push_str(more);
                 return;
             }
-            (Open::Call(call), Delta::Arguments(more)) => {
+            (GeminiOpenPart::PendingToolCall(call), PartDelta::Arguments(more)) => {
                 call.arguments.push_str(more);
                 return;
             }
-            (Open::Text | Open::Thought { .. } | Open::Call(_), _other_kind) => return,
+            (
+                GeminiOpenPart::Text | GeminiOpenPart::Reasoning { .. } | GeminiOpenPart::PendingToolCall(_),
+                _other_kind,
+            ) => return,
         };
         self.candidate(content(choice, vec![part]), out);
     }
@@ -147,18 +155,22 @@ impl Writer {
     fn close(&mut self, choice: u32, part: u32, out: &mut Vec<u8>) {
         let said = self.choice(choice);
         let part = match said.open.remove(&part) {
-            None | Some(Open::Text) => return,
-            Some(Open::Thought { proof, .. }) if proof.is_empty() => return,
-            Some(Open::Thought { said, proof }) => {
-                let part = if said { piece::thought("") } else { piece::text("") };
-                piece::signed(part, Some(&proof))
+            None | Some(GeminiOpenPart::Text) => return,
+            Some(GeminiOpenPart::Reasoning { proof: thought_signature, .. })
+                if thought_signature.is_empty() =>
+            {
+                return;
             }
-            Some(Open::Call(Call { id, name, signature, arguments })) => {
-                let Some(part) = piece::call(Some(&id), &name, &arguments) else {
+            Some(GeminiOpenPart::Reasoning { said, proof: thought_signature }) => {
+                let part = if said { parts::reasoning("") } else { parts::text("") };
+                parts::with_signature(part, Some(&thought_signature))
+            }
+            Some(GeminiOpenPart::PendingToolCall(PendingToolCall { id, name, signature, arguments })) => {
+                let Some(part) = parts::call(Some(&id), &name, &arguments) else {
                     said.malformed = Some(arguments);
                     return;
                 };
-                piece::signed(part, signature.as_deref())
+                parts::with_signature(part, signature.as_deref())
             }
         };
         self.candidate(content(choice, vec![part]), out);
@@ -174,37 +186,37 @@ impl Writer {
 
     fn ping(&mut self, out: &mut Vec<u8>) {
         match self.framing {
-            Framing::Sse => out.extend_from_slice(b": ping\n\n"),
+            ResponseFraming::Sse => out.extend_from_slice(b": ping\n\n"),
             // A blank between elements is a part of no value.
-            Framing::Array => out.push(b'\n'),
+            ResponseFraming::Array => out.push(b'\n'),
         }
     }
 
     /// The last response tells why all choices ended, and what was used.
     fn end(&mut self, out: &mut Vec<u8>) {
         let mut candidates = Vec::new();
-        for (choice, said) in &self.choices {
+        for (choice, state) in &self.choices {
             let mut fields = content(*choice, Vec::new());
-            add_finish(&mut fields, said.stop.as_ref(), said.malformed.as_deref());
+            add_finish(&mut fields, state.stop.as_ref(), state.malformed.as_deref());
             candidates.push(Value::Object(fields));
         }
-        let last = response(candidates, self.usage.as_ref(), &self.id, &self.model);
+        let last = response_object(candidates, self.usage.as_ref(), &self.id, &self.model);
         self.frame(last.to_string().as_bytes(), out);
         self.finish(out);
     }
 
     fn candidate(&mut self, fields: Map<String, Value>, out: &mut Vec<u8>) {
-        let chunk = response(vec![Value::Object(fields)], None, &self.id, &self.model);
+        let chunk = response_object(vec![Value::Object(fields)], None, &self.id, &self.model);
         self.frame(chunk.to_string().as_bytes(), out);
     }
 
     pub(crate) fn frame(&mut self, payload: &[u8], out: &mut Vec<u8>) {
-        let (before, after): (&[u8], &[u8]) = match (self.framing, self.begun) {
-            (Framing::Sse, _) => (b"data: ", b"\n\n"),
-            (Framing::Array, false) => (b"[", b""),
-            (Framing::Array, true) => (b",\r\n", b""),
+        let (before, after): (&[u8], &[u8]) = match (self.framing, self.started) {
+            (ResponseFraming::Sse, _) => (b"data: ", b"\n\n"),
+            (ResponseFraming::Array, false) => (b"[", b""),
+            (ResponseFraming::Array, true) => (b",\r\n", b""),
         };
-        self.begun = true;
+        self.started = true;
         out.extend_from_slice(before);
         out.extend_from_slice(payload);
         out.extend_from_slice(after);
@@ -212,8 +224,8 @@ impl Writer {
 
     pub(crate) fn finish(&self, out: &mut Vec<u8>) {
         match self.framing {
-            Framing::Sse => {}
-            Framing::Array => out.extend_from_slice(b"]"),
+            ResponseFraming::Sse => {}
+            ResponseFraming::Array => out.extend_from_slice(b"]"),
         }
     }
 }

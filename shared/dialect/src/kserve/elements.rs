@@ -8,13 +8,13 @@ use wire::catalog::schema::Datatype::{
     self, Bf16, Bool, Bytes, Fp16, Fp32, Fp64, Int8, Int16, Int32, Int64, Uint8, Uint16, Uint32, Uint64,
 };
 
-use super::proto::Contents;
+use super::proto::TensorContents;
 use crate::shape::after_string;
 
 pub(super) fn count(datatype: Datatype, data: &[u8]) -> Option<usize> {
     match datatype.width() {
         Some(width) => data.len().is_multiple_of(width).then(|| data.len() / width),
-        None => each(datatype, data).try_fold(0, |count, element| element.map(|_whole| count + 1)),
+        None => split_elements(datatype, data).try_fold(0, |count, element| element.map(|_whole| count + 1)),
     }
 }
 
@@ -22,23 +22,23 @@ pub(super) fn count(datatype: Datatype, data: &[u8]) -> Option<usize> {
 pub(super) fn from_json(datatype: Datatype, json: &str) -> Option<Vec<u8>> {
     let mut out = Vec::new();
     if datatype == Bytes {
-        put_texts(json.as_bytes(), &mut out)?;
+        put_strings(json.as_bytes(), &mut out)?;
     } else {
         let mut words = json.split(['[', ']', ',']).map(str::trim).filter(|word| !word.is_empty());
-        words.try_for_each(|word| put_word(datatype, word, &mut out))?;
+        words.try_for_each(|word| put_literal(datatype, word, &mut out))?;
     }
     Some(out)
 }
 
-pub(super) fn from_contents(datatype: Datatype, contents: &Contents) -> Option<Vec<u8>> {
+pub(super) fn from_contents(datatype: Datatype, contents: &TensorContents) -> Option<Vec<u8>> {
     let mut out = Vec::new();
-    let mut whole = |number: i128| put_whole(datatype, number, &mut out);
+    let mut put_int = |number: i128| put_integer(datatype, number, &mut out);
     match datatype {
-        Bool => contents.bools.iter().try_for_each(|one| whole((*one).into()))?,
-        Int8 | Int16 | Int32 => contents.ints.iter().try_for_each(|one| whole((*one).into()))?,
-        Int64 => contents.int64s.iter().try_for_each(|one| whole((*one).into()))?,
-        Uint8 | Uint16 | Uint32 => contents.uints.iter().try_for_each(|one| whole((*one).into()))?,
-        Uint64 => contents.uint64s.iter().try_for_each(|one| whole((*one).into()))?,
+        Bool => contents.bools.iter().try_for_each(|one| put_int((*one).into()))?,
+        Int8 | Int16 | Int32 => contents.ints.iter().try_for_each(|one| put_int((*one).into()))?,
+        Int64 => contents.int64s.iter().try_for_each(|one| put_int((*one).into()))?,
+        Uint8 | Uint16 | Uint32 => contents.uints.iter().try_for_each(|one| put_int((*one).into()))?,
+        Uint64 => contents.uint64s.iter().try_for_each(|one| put_int((*one).into()))?,
         Fp32 => contents.fp32s.iter().for_each(|one| out.put_f32_le(*one)),
         Fp64 => contents.fp64s.iter().for_each(|one| out.put_f64_le(*one)),
         Bytes => contents.bytes.iter().try_for_each(|one| put_bytes(one, &mut out))?,
@@ -50,7 +50,7 @@ pub(super) fn from_contents(datatype: Datatype, contents: &Contents) -> Option<V
 /// A flat list; `None` for what JSON cannot hold: numbers that are not finite, and bytes that are no text.
 pub(super) fn to_json(datatype: Datatype, data: &[u8]) -> Option<String> {
     let mut json = "[".to_owned();
-    for element in each(datatype, data) {
+    for element in split_elements(datatype, data) {
         if json.len() > 1 {
             json.push(',');
         }
@@ -60,7 +60,7 @@ pub(super) fn to_json(datatype: Datatype, data: &[u8]) -> Option<String> {
 }
 
 /// Ends after the first element that is not whole.
-fn each(datatype: Datatype, mut data: &[u8]) -> impl Iterator<Item = Option<&[u8]>> {
+fn split_elements(datatype: Datatype, mut data: &[u8]) -> impl Iterator<Item = Option<&[u8]>> {
     std::iter::from_fn(move || {
         data.first()?;
         let len = datatype.width().or_else(|| data.try_get_u32_le().ok().map(|len| len as usize));
@@ -86,11 +86,11 @@ fn word(datatype: Datatype, mut element: &[u8]) -> Option<String> {
     }
 }
 
-fn put_word(datatype: Datatype, word: &str, out: &mut Vec<u8>) -> Option<()> {
+fn put_literal(datatype: Datatype, word: &str, out: &mut Vec<u8>) -> Option<()> {
     match datatype {
         Bool => out.push(word.parse::<bool>().ok()?.into()),
         Uint8 | Uint16 | Uint32 | Uint64 | Int8 | Int16 | Int32 | Int64 => {
-            put_whole(datatype, word.parse().ok()?, out)?;
+            put_integer(datatype, word.parse().ok()?, out)?;
         }
         Fp16 => out.put_u16_le(word.parse().ok().map(f16::from_f64).filter(|one| one.is_finite())?.to_bits()),
         Bf16 => {
@@ -103,16 +103,14 @@ fn put_word(datatype: Datatype, word: &str, out: &mut Vec<u8>) -> Option<()> {
     Some(())
 }
 
-fn put_whole(datatype: Datatype, number: i128, out: &mut Vec<u8>) -> Option<()> {
+fn put_integer(datatype: Datatype, number: i128, out: &mut Vec<u8>) -> Option<()> {
     let width = datatype.width()?;
     let values = 1_i128 << (width * 8);
-    let least = if matches!(datatype, Int8 | Int16 | Int32 | Int64) { -values / 2 } else { 0 };
-    (least..least + values)
-        .contains(&number)
-        .then(|| out.extend(number.to_le_bytes().into_iter().take(width)))
+    let min = if matches!(datatype, Int8 | Int16 | Int32 | Int64) { -values / 2 } else { 0 };
+    (min..min + values).contains(&number).then(|| out.extend(number.to_le_bytes().into_iter().take(width)))
 }
 
-fn put_texts(mut json: &[u8], out: &mut Vec<u8>) -> Option<()> {
+fn put_strings(mut json: &[u8], out: &mut Vec<u8>) -> Option<()> {
     while let Some(start) = json.iter().position(|byte| !b"[], \t\r\n".contains(byte)) {
         let rest = after_string(json.get(start + 1..)?);
         put_bytes(

@@ -3,39 +3,48 @@
 use bytes::Bytes;
 use prost::Message as _;
 
-use super::proto::{self, Envelope, Request, Response, StreamResponse};
-use super::{MOST_TENSORS, Message, Side, Tensor, datatype, elements, flag, split_name};
-use crate::canon::Unfit;
+use super::proto::{self, InferHeader, ModelInferRequest, ModelInferResponse, ModelStreamInferResponse};
+use super::{InferDirection, InferMessage, InferTensor, MAX_TENSORS, datatype, elements, flag, split_name};
+use crate::canon::ConversionError;
 
 /// What the paths of the service's methods begin with.
-pub const SERVICE: &str = "/inference.GRPCInferenceService/";
+pub const SERVICE_PREFIX: &str = "/inference.GRPCInferenceService/";
 
 /// The media type of messages in their frames.
-pub const FRAMED: &str = "application/grpc";
+pub const FRAMED_MEDIA_TYPE: &str = "application/grpc";
 
 /// The media type of one bare message.
-pub const BARE: &str = "application/x-protobuf";
+pub const UNFRAMED_MEDIA_TYPE: &str = "application/x-protobuf";
 
 /// Asks for a last response of a stream even where that has no tensors.
-pub const WANTS_FINAL: &str = "triton_enable_empty_final_response";
+pub const EMPTY_FINAL_RESPONSE_PARAM: &str = "triton_enable_empty_final_response";
 
 /// Marks the last response to a request.
-pub const FINAL: &str = "triton_final_response";
+pub const FINAL_RESPONSE_PARAM: &str = "triton_final_response";
 
 /// Reads a message.
 ///
 /// # Errors
-/// [`Unfit`] names the tensor at fault.
-pub fn read(side: Side, body: &Bytes) -> Result<Message, Unfit> {
-    let Request { model, version, id, parameters, inputs, outputs: wanted, raw } = match side {
-        Side::Request => decode(body)?,
-        Side::Response => {
-            let Response { model, version, id, parameters, outputs, raw } = decode(body)?;
-            Request { model, version, id, parameters, inputs: outputs, outputs: Vec::new(), raw }
-        }
-    };
+/// [`ConversionError`] names the tensor at fault.
+pub fn read(side: InferDirection, body: &Bytes) -> Result<InferMessage, ConversionError> {
+    let ModelInferRequest { model, version, id, parameters, inputs, outputs: requested_outputs, raw } =
+        match side {
+            InferDirection::Request => decode(body)?,
+            InferDirection::Response => {
+                let ModelInferResponse { model, version, id, parameters, outputs, raw } = decode(body)?;
+                ModelInferRequest {
+                    model,
+                    version,
+                    id,
+                    parameters,
+                    inputs: outputs,
+                    outputs: Vec::new(),
+                    raw,
+                }
+            }
+        };
     if !raw.is_empty() && raw.len() != inputs.len() {
-        return Err(Unfit::new(
+        return Err(ConversionError::new(
             side.field(),
             format!("are {}, and have {} raw contents; give each its own", inputs.len(), raw.len()),
         ));
@@ -43,15 +52,24 @@ pub fn read(side: Side, body: &Bytes) -> Result<Message, Unfit> {
     let tensors = inputs
         .into_iter()
         .enumerate()
-        .map(|(at, one)| tensor(one, raw.get(at)).map_err(|what| side.unfit(at, what)));
-    Message { model, version, id, parameters, tensors: tensors.collect::<Result<_, _>>()?, wanted }.checked()
+        .map(|(at, one)| tensor(one, raw.get(at)).map_err(|what| side.tensor_error(at, what)));
+    InferMessage {
+        model,
+        version,
+        id,
+        parameters,
+        tensors: tensors.collect::<Result<_, _>>()?,
+        requested_outputs,
+    }
+    .validate()
 }
 
 /// Writes a message in pieces, of which its tensors' data are some.
 #[must_use]
-pub fn write(side: Side, message: &Message) -> Vec<Bytes> {
-    let Message { model, version, id, parameters, tensors, wanted } = message.clone().without_rest();
-    let head = |Tensor { name, datatype, shape, parameters, data: _raw }| proto::Tensor {
+pub fn write(side: InferDirection, message: &InferMessage) -> Vec<Bytes> {
+    let InferMessage { model, version, id, parameters, tensors, requested_outputs } =
+        message.clone().without_rest_params();
+    let head = |InferTensor { name, datatype, shape, parameters, data: _raw }| proto::ProtoTensor {
         name,
         datatype: datatype.as_str().to_owned(),
         shape,
@@ -59,18 +77,18 @@ pub fn write(side: Side, message: &Message) -> Vec<Bytes> {
         contents: None,
     };
     // Up to its tensors, a response has the field numbers of a request.
-    let head = Request {
+    let head = ModelInferRequest {
         model,
         version,
         id,
         parameters,
         inputs: tensors.into_iter().map(head).collect(),
-        outputs: wanted,
+        outputs: requested_outputs,
         raw: Vec::new(),
     };
     let key: u8 = match side {
-        Side::Request => 7 << 3 | 2,
-        Side::Response => 6 << 3 | 2,
+        InferDirection::Request => 7 << 3 | 2,
+        InferDirection::Response => 6 << 3 | 2,
     };
     let raw = message.tensors.iter().flat_map(|tensor| {
         let mut prefix = vec![key];
@@ -82,23 +100,24 @@ pub fn write(side: Side, message: &Message) -> Vec<Bytes> {
 
 /// What follows a request so that it asks the model `name`, and in a `stream` for its last response.
 #[must_use]
-pub fn addressed(name: &str, stream: bool) -> Bytes {
+pub fn model_override(name: &str, stream: bool) -> Bytes {
     let (model, version) = split_name(name);
-    let parameters = stream.then(|| (WANTS_FINAL.to_owned(), true.into())).into_iter().collect();
-    Envelope { model: Some(model.to_owned()), version: Some(version.to_owned()), id: None, parameters }
+    let parameters =
+        stream.then(|| (EMPTY_FINAL_RESPONSE_PARAM.to_owned(), true.into())).into_iter().collect();
+    InferHeader { model: Some(model.to_owned()), version: Some(version.to_owned()), id: None, parameters }
         .encode_to_vec()
         .into()
 }
 
 /// The last message of a stream about the request `id`: its only `response`, or an `error`.
 #[must_use]
-pub fn last(id: &str, response: &[u8], error: String) -> Bytes {
-    let mark = Envelope {
+pub fn final_message(id: &str, response: &[u8], error: String) -> Bytes {
+    let mark = InferHeader {
         id: Some(id.to_owned()),
-        parameters: [(FINAL.to_owned(), true.into())].into(),
-        ..Envelope::default()
+        parameters: [(FINAL_RESPONSE_PARAM.to_owned(), true.into())].into(),
+        ..InferHeader::default()
     };
-    StreamResponse { error, response: [response, &mark.encode_to_vec()].concat().into() }
+    ModelStreamInferResponse { error, response: [response, &mark.encode_to_vec()].concat().into() }
         .encode_to_vec()
         .into()
 }
@@ -106,12 +125,13 @@ pub fn last(id: &str, response: &[u8], error: String) -> Bytes {
 /// Decodes any message of the service.
 ///
 /// # Errors
-/// [`Unfit`] when it is none, or has more fields than any: two bytes of one become hundreds in memory.
-pub fn decode<T: prost::Message + Default>(body: &Bytes) -> Result<T, Unfit> {
-    let bad =
-        |_error| Unfit::new("", "the message is none of this method's; send it as KServe V2 defines it");
+/// [`ConversionError`] when it is none, or has more fields than any: two bytes of one become hundreds in memory.
+pub fn decode<T: prost::Message + Default>(body: &Bytes) -> Result<T, ConversionError> {
+    let bad = |_error| {
+        ConversionError::new("", "the message is none of this method's; send it as KServe V2 defines it")
+    };
     let mut rest = body.as_ref();
-    for _field in 0..4 * MOST_TENSORS {
+    for _field in 0..4 * MAX_TENSORS {
         if rest.is_empty() {
             return T::decode(body.clone()).map_err(bad);
         }
@@ -119,10 +139,13 @@ pub fn decode<T: prost::Message + Default>(body: &Bytes) -> Result<T, Unfit> {
         prost::encoding::skip_field(kind, tag, &mut rest, prost::encoding::DecodeContext::default())
             .map_err(bad)?;
     }
-    Err(Unfit::new("", format!("the message has too many fields; send at most {MOST_TENSORS} tensors")))
+    Err(ConversionError::new(
+        "",
+        format!("the message has too many fields; send at most {MAX_TENSORS} tensors"),
+    ))
 }
 
-impl Envelope {
+impl InferHeader {
     /// Whether a parameter is `true`.
     #[must_use]
     pub fn flag(&self, name: &str) -> bool {
@@ -136,11 +159,12 @@ impl Envelope {
     }
 }
 
-fn tensor(given: proto::Tensor, raw: Option<&Bytes>) -> Result<Tensor, String> {
+fn tensor(given: proto::ProtoTensor, raw: Option<&Bytes>) -> Result<InferTensor, String> {
     let datatype = datatype(&given.datatype)?;
     let data = raw
         .cloned()
         .or_else(|| elements::from_contents(datatype, &given.contents.unwrap_or_default()).map(Bytes::from));
     let data = data.ok_or("has contents that its datatype cannot hold; send them raw")?;
-    Tensor { name: given.name, datatype, shape: given.shape, parameters: given.parameters, data }.checked()
+    InferTensor { name: given.name, datatype, shape: given.shape, parameters: given.parameters, data }
+        .validate()
 }

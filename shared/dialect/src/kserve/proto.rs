@@ -5,11 +5,11 @@
 
 use bytes::Bytes;
 
-use super::Parameters;
+use super::InferParameters;
 
 /// `ModelInferRequest`.
 #[derive(Clone, PartialEq, prost::Message)]
-pub struct Request {
+pub struct ModelInferRequest {
     #[prost(string, tag = "1")]
     pub model: String,
     #[prost(string, tag = "2")]
@@ -17,18 +17,18 @@ pub struct Request {
     #[prost(string, tag = "3")]
     pub id: String,
     #[prost(btree_map = "string, message", tag = "4")]
-    pub parameters: Parameters,
+    pub parameters: InferParameters,
     #[prost(message, repeated, tag = "5")]
-    pub inputs: Vec<Tensor>,
+    pub inputs: Vec<ProtoTensor>,
     #[prost(message, repeated, tag = "6")]
-    pub outputs: Vec<Wanted>,
+    pub outputs: Vec<RequestedOutput>,
     #[prost(bytes = "bytes", repeated, tag = "7")]
     pub raw: Vec<Bytes>,
 }
 
 /// `ModelInferResponse`.
 #[derive(Clone, PartialEq, prost::Message)]
-pub struct Response {
+pub struct ModelInferResponse {
     #[prost(string, tag = "1")]
     pub model: String,
     #[prost(string, tag = "2")]
@@ -36,16 +36,16 @@ pub struct Response {
     #[prost(string, tag = "3")]
     pub id: String,
     #[prost(btree_map = "string, message", tag = "4")]
-    pub parameters: Parameters,
+    pub parameters: InferParameters,
     #[prost(message, repeated, tag = "5")]
-    pub outputs: Vec<Tensor>,
+    pub outputs: Vec<ProtoTensor>,
     #[prost(bytes = "bytes", repeated, tag = "6")]
     pub raw: Vec<Bytes>,
 }
 
 /// What requests and responses begin with. Put behind one, it replaces the fields that it has.
 #[derive(Clone, PartialEq, prost::Message)]
-pub struct Envelope {
+pub struct InferHeader {
     #[prost(string, optional, tag = "1")]
     pub model: Option<String>,
     #[prost(string, optional, tag = "2")]
@@ -53,12 +53,12 @@ pub struct Envelope {
     #[prost(string, optional, tag = "3")]
     pub id: Option<String>,
     #[prost(btree_map = "string, message", tag = "4")]
-    pub parameters: Parameters,
+    pub parameters: InferParameters,
 }
 
-/// `ModelStreamInferResponse`, its [`Response`] still encoded.
+/// `ModelStreamInferResponse`, its [`ModelInferResponse`] still encoded.
 #[derive(Clone, PartialEq, prost::Message)]
-pub struct StreamResponse {
+pub struct ModelStreamInferResponse {
     #[prost(string, tag = "1")]
     pub error: String,
     #[prost(bytes = "bytes", tag = "2")]
@@ -67,7 +67,7 @@ pub struct StreamResponse {
 
 /// An input or an output; without its contents, its metadata.
 #[derive(Clone, PartialEq, prost::Message)]
-pub struct Tensor {
+pub struct ProtoTensor {
     #[prost(string, tag = "1")]
     pub name: String,
     #[prost(string, tag = "2")]
@@ -75,23 +75,23 @@ pub struct Tensor {
     #[prost(int64, repeated, tag = "3")]
     pub shape: Vec<i64>,
     #[prost(btree_map = "string, message", tag = "4")]
-    pub parameters: Parameters,
+    pub parameters: InferParameters,
     #[prost(message, optional, tag = "5")]
-    pub contents: Option<Contents>,
+    pub contents: Option<TensorContents>,
 }
 
 /// `InferRequestedOutputTensor`.
 #[derive(Clone, PartialEq, prost::Message)]
-pub struct Wanted {
+pub struct RequestedOutput {
     #[prost(string, tag = "1")]
     pub name: String,
     #[prost(btree_map = "string, message", tag = "2")]
-    pub parameters: Parameters,
+    pub parameters: InferParameters,
 }
 
 /// `InferTensorContents`.
 #[derive(Clone, PartialEq, prost::Message)]
-pub struct Contents {
+pub struct TensorContents {
     #[prost(bool, repeated, tag = "1")]
     pub bools: Vec<bool>,
     #[prost(int32, repeated, tag = "2")]
@@ -112,7 +112,7 @@ pub struct Contents {
 
 /// The answer to whether a server or a model is live or ready.
 #[derive(Clone, PartialEq, prost::Message)]
-pub struct Flag {
+pub struct HealthResponse {
     #[prost(bool, tag = "1")]
     pub value: bool,
 }
@@ -138,14 +138,14 @@ pub struct ModelMetadata {
     #[prost(string, tag = "3")]
     pub platform: String,
     #[prost(message, repeated, tag = "4")]
-    pub inputs: Vec<Tensor>,
+    pub inputs: Vec<ProtoTensor>,
     #[prost(message, repeated, tag = "5")]
-    pub outputs: Vec<Tensor>,
+    pub outputs: Vec<ProtoTensor>,
 }
 
 /// `InferParameter`.
 #[derive(Clone, PartialEq, prost::Message)]
-pub struct Parameter {
+pub struct InferParameter {
     #[prost(oneof = "Choice", tags = "1, 2, 3, 4, 5")]
     pub choice: Option<Choice>,
 }
@@ -166,7 +166,7 @@ pub enum Choice {
     Uint(u64),
 }
 
-impl From<bool> for Parameter {
+impl From<bool> for InferParameter {
     fn from(flag: bool) -> Self {
         Self { choice: Some(Choice::Bool(flag)) }
     }

@@ -8,13 +8,15 @@ use base64::engine::general_purpose::STANDARD;
 use serde::Deserialize;
 use serde_json::{Map, Value, json};
 
-use super::reply::{BadReply, check_embeddings};
+use super::response::{BadResponseError, check_embeddings};
 use super::scan;
-use crate::canon::{Embed, EmbedInput, Embeddings, Losses, Members, Unfit};
+use crate::canon::{
+    ConversionError, EmbedInput, EmbeddingsCall, EmbeddingsResponse, LossReport, ObjectReader,
+};
 
 /// How a caller wants vectors written.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Encoding {
+pub enum VectorEncoding {
     /// As numbers.
     #[default]
     Float,
@@ -25,41 +27,45 @@ pub enum Encoding {
 /// Reads a request.
 ///
 /// # Errors
-/// [`Unfit`] names the field that is no embeddings call.
-pub fn read_embeddings_call(body: &[u8], losses: &mut Losses) -> Result<(Embed, Encoding), Unfit> {
-    let unfit = |bad: super::BadRequest| Unfit::new(bad.param.unwrap_or_default(), bad.message);
-    let [_model] = scan::object(body, &["model"]).map_err(unfit)?;
+/// [`ConversionError`] names the field that is no embeddings call.
+pub fn read_embeddings_call(
+    body: &[u8],
+    losses: &mut LossReport,
+) -> Result<(EmbeddingsCall, VectorEncoding), ConversionError> {
+    let invalid =
+        |bad: super::BadRequestError| ConversionError::new(bad.param.unwrap_or_default(), bad.message);
+    let [_model] = scan::object(body, &["model"]).map_err(invalid)?;
     let body: Value = serde_json::from_slice(body)
-        .map_err(|error| Unfit::new("", format!("the body is not valid JSON: {error}")))?;
-    let mut body = Members::of("", body)?;
-    let embed = Embed {
-        model: body.need_text("model")?,
-        inputs: inputs(body.need("input")?)?,
+        .map_err(|error| ConversionError::new("", format!("the body is not valid JSON: {error}")))?;
+    let mut body = ObjectReader::new("", body)?;
+    let embed = EmbeddingsCall {
+        model: body.require_string("model")?,
+        inputs: inputs(body.require("input")?)?,
         dimensions: body.count("dimensions")?,
         task: None,
-        user: body.text("user")?,
+        user: body.string("user")?,
     };
-    let encoding = match body.text("encoding_format")?.as_deref() {
-        None | Some("float") => Encoding::Float,
-        Some("base64") => Encoding::Base64,
-        Some(_other) => return Err(Unfit::new("encoding_format", "must be float or base64")),
+    let encoding = match body.string("encoding_format")?.as_deref() {
+        None | Some("float") => VectorEncoding::Float,
+        Some("base64") => VectorEncoding::Base64,
+        Some(_other) => return Err(ConversionError::new("encoding_format", "must be float or base64")),
     };
     body.finish(losses);
     Ok((embed, encoding))
 }
 
-fn inputs(input: Value) -> Result<Vec<EmbedInput>, Unfit> {
-    let mend = "must be a string, a list of strings, or tokens";
+fn inputs(input: Value) -> Result<Vec<EmbedInput>, ConversionError> {
+    let hint = "must be a string, a list of strings, or tokens";
     let list = match input {
         Value::String(_) => vec![input],
-        Value::Array(list) if list.is_empty() => return Err(Unfit::new("input", "is empty")),
+        Value::Array(list) if list.is_empty() => return Err(ConversionError::new("input", "is empty")),
         Value::Array(list) if list.iter().all(Value::is_number) => vec![Value::Array(list)],
         Value::Array(list) => list,
         Value::Null | Value::Bool(_) | Value::Number(_) | Value::Object(_) => {
-            return Err(Unfit::new("input", mend));
+            return Err(ConversionError::new("input", hint));
         }
     };
-    list.into_iter().map(|one| one_input(one).ok_or_else(|| Unfit::new("input", mend))).collect()
+    list.into_iter().map(|one| one_input(one).ok_or_else(|| ConversionError::new("input", hint))).collect()
 }
 
 fn one_input(one: Value) -> Option<EmbedInput> {
@@ -75,8 +81,8 @@ fn one_input(one: Value) -> Option<EmbedInput> {
 
 /// Writes a request to a target.
 #[must_use]
-pub fn write_embeddings_call(embed: &Embed, losses: &mut Losses) -> Vec<u8> {
-    let Embed { model, inputs, dimensions, task, user } = embed;
+pub fn write_embeddings_call(embed: &EmbeddingsCall, losses: &mut LossReport) -> Vec<u8> {
+    let EmbeddingsCall { model, inputs, dimensions, task, user } = embed;
     let mut body = Map::new();
     body.insert("model".to_owned(), model.as_str().into());
     let mut list = Vec::new();
@@ -101,22 +107,22 @@ pub fn write_embeddings_call(embed: &Embed, losses: &mut Losses) -> Vec<u8> {
 }
 
 #[derive(Deserialize)]
-struct Reply {
+struct OpenaiEmbeddingsBody {
     #[serde(default)]
     model: Option<String>,
-    data: Vec<Item>,
+    data: Vec<EmbeddingItem>,
 }
 
 #[derive(Deserialize)]
-struct Item {
+struct EmbeddingItem {
     #[serde(default)]
     index: Option<usize>,
-    embedding: Written,
+    embedding: EncodedVector,
 }
 
 #[derive(Deserialize)]
 #[serde(untagged)]
-enum Written {
+enum EncodedVector {
     Numbers(Vec<f32>),
     Text(String),
 }
@@ -124,21 +130,22 @@ enum Written {
 /// Reads a target's answer: in the order of the inputs, whatever order it has.
 ///
 /// # Errors
-/// [`BadReply`] when it is no answer.
-pub fn read_embeddings(body: &[u8]) -> Result<Embeddings, BadReply> {
+/// [`BadResponseError`] when it is no answer.
+pub fn read_embeddings(body: &[u8]) -> Result<EmbeddingsResponse, BadResponseError> {
     let usage = check_embeddings(body)?;
-    let mut reply: Reply = serde_json::from_slice(body).map_err(|_other_shape| BadReply::Malformed)?;
+    let mut reply: OpenaiEmbeddingsBody =
+        serde_json::from_slice(body).map_err(|_other_shape| BadResponseError::Malformed)?;
     reply.data.sort_by_key(|item| item.index);
     let vectors = reply.data.into_iter().map(|item| vector(item.embedding));
-    let vectors = vectors.collect::<Option<_>>().ok_or(BadReply::Malformed)?;
+    let vectors = vectors.collect::<Option<_>>().ok_or(BadResponseError::Malformed)?;
     let model = reply.model.unwrap_or_default();
-    Ok(Embeddings { model, vectors, input_tokens: usage.map(|usage| usage.input.0) })
+    Ok(EmbeddingsResponse { model, vectors, input_tokens: usage.map(|usage| usage.input.0) })
 }
 
-fn vector(written: Written) -> Option<Vec<f32>> {
-    let numbers = match written {
-        Written::Numbers(numbers) => numbers,
-        Written::Text(text) => {
+fn vector(encoded: EncodedVector) -> Option<Vec<f32>> {
+    let numbers = match encoded {
+        EncodedVector::Numbers(numbers) => numbers,
+        EncodedVector::Text(text) => {
             let bytes = STANDARD.decode(text).ok().filter(|bytes| bytes.len() % 4 == 0)?;
             bytes.chunks_exact(4).filter_map(|four| four.try_into().ok().map(f32::from_le_bytes)).collect()
         }
@@ -148,12 +155,12 @@ fn vector(written: Written) -> Option<Vec<f32>> {
 
 /// Writes an answer for a caller. `model`: as the caller named it, where the target did not.
 #[must_use]
-pub fn write_embeddings(embeddings: &Embeddings, encoding: Encoding, model: &str) -> Vec<u8> {
-    let Embeddings { model: named, vectors, input_tokens } = embeddings;
+pub fn write_embeddings(embeddings: &EmbeddingsResponse, encoding: VectorEncoding, model: &str) -> Vec<u8> {
+    let EmbeddingsResponse { model: named, vectors, input_tokens } = embeddings;
     let data = vectors.iter().enumerate().map(|(index, vector)| {
         let embedding = match encoding {
-            Encoding::Float => Value::from(vector.as_slice()),
-            Encoding::Base64 => {
+            VectorEncoding::Float => Value::from(vector.as_slice()),
+            VectorEncoding::Base64 => {
                 let bytes: Vec<u8> = vector.iter().flat_map(|number| number.to_le_bytes()).collect();
                 STANDARD.encode(bytes).into()
             }
@@ -173,8 +180,8 @@ pub fn write_embeddings(embeddings: &Embeddings, encoding: Encoding, model: &str
 mod tests {
     use super::*;
 
-    fn losses() -> Losses {
-        Losses::of(|_facet| "")
+    fn losses() -> LossReport {
+        LossReport::new(|_facet| "")
     }
 
     /// Case B084.
@@ -184,10 +191,11 @@ mod tests {
         let (embed, encoding) = read_embeddings_call(call, &mut losses()).unwrap();
         assert_eq!(embed.inputs, [EmbedInput::Text { text: "x".to_owned(), title: None }]);
         let vectors = vec![vec![1.0, -2.0, 0.5]];
-        let answer = Embeddings { model: String::new(), vectors, input_tokens: Some(1) };
+        let answer = EmbeddingsResponse { model: String::new(), vectors, input_tokens: Some(1) };
         let body: Value = serde_json::from_slice(&write_embeddings(&answer, encoding, "e")).unwrap();
         assert_eq!(body["data"][0]["embedding"], "AACAPwAAAMAAAAA/");
-        let body: Value = serde_json::from_slice(&write_embeddings(&answer, Encoding::Float, "e")).unwrap();
+        let body: Value =
+            serde_json::from_slice(&write_embeddings(&answer, VectorEncoding::Float, "e")).unwrap();
         assert_eq!(body["data"][0]["embedding"], json!([1.0, -2.0, 0.5]));
         assert_eq!(body["usage"], json!({"prompt_tokens": 1, "total_tokens": 1}));
     }
@@ -201,9 +209,9 @@ mod tests {
         assert_eq!((read.model.as_str(), read.input_tokens), ("e", Some(3)));
         for bad in ["\"AAAA\"", "[1e300]", "\"?\"", "{}", "null"] {
             let body = format!(r#"{{"data":[{{"embedding":{bad}}}]}}"#);
-            assert_eq!(read_embeddings(body.as_bytes()), Err(BadReply::Malformed), "{bad}");
+            assert_eq!(read_embeddings(body.as_bytes()), Err(BadResponseError::Malformed), "{bad}");
         }
-        assert_eq!(read_embeddings(br#"{"data":[]}"#), Err(BadReply::Empty));
+        assert_eq!(read_embeddings(br#"{"data":[]}"#), Err(BadResponseError::Empty));
     }
 
     #[test]
@@ -217,10 +225,11 @@ mod tests {
         for bad in ["[]", "7", "[1,\"a\"]", "[-1]", "[[1.5]]"] {
             assert_eq!(read(bad).unwrap_err().param, "input", "{bad}");
         }
-        let embed = Embed { task: Some("RETRIEVAL_QUERY".to_owned()), ..read("[\"a\",\"b\"]").unwrap() };
+        let embed =
+            EmbeddingsCall { task: Some("RETRIEVAL_QUERY".to_owned()), ..read("[\"a\",\"b\"]").unwrap() };
         let mut losses = losses();
-        let written: Value = serde_json::from_slice(&write_embeddings_call(&embed, &mut losses)).unwrap();
-        assert_eq!(written, json!({"model": "e", "input": ["a", "b"], "dimensions": 2, "user": "u"}));
-        assert_eq!(losses.told()[0].path, "taskType");
+        let encoded: Value = serde_json::from_slice(&write_embeddings_call(&embed, &mut losses)).unwrap();
+        assert_eq!(encoded, json!({"model": "e", "input": ["a", "b"], "dimensions": 2, "user": "u"}));
+        assert_eq!(losses.listed()[0].path, "taskType");
     }
 }

@@ -22,13 +22,13 @@ impl UpstreamError {
     /// What it means, when it says more than an HTTP status does. Fields count before words, and words only where they
     /// can mean one thing.
     #[must_use]
-    pub fn meaning(&self) -> Option<Code> {
-        let named = [self.code.as_str(), self.kind.as_str()].into_iter().find_map(named);
-        named.or_else(|| worded(&self.message.to_ascii_lowercase()))
+    pub fn error_code(&self) -> Option<Code> {
+        let named = [self.code.as_str(), self.kind.as_str()].into_iter().find_map(code_from_name);
+        named.or_else(|| code_from_message(&self.message.to_ascii_lowercase()))
     }
 }
 
-fn named(name: &str) -> Option<Code> {
+fn code_from_name(name: &str) -> Option<Code> {
     Some(match name {
         "context_length_exceeded" | "context_window_exceeded" | "exceed_context_size_error" => {
             Code::ContextTooLong
@@ -56,23 +56,23 @@ fn named(name: &str) -> Option<Code> {
     })
 }
 
-fn worded(message: &str) -> Option<Code> {
-    let says = |words: &[&str]| words.iter().all(|word| message.contains(word));
-    let memory =
-        says(&["out of memory"]) && ["cuda", "gpu", "hip", "device"].iter().any(|on| message.contains(on));
-    let context = says(&["maximum context length"])
-        || says(&["exceed", "context size"])
-        || says(&["exceed", "context window"])
-        || says(&["prompt is too long"])
-        || says(&["input is too long"])
-        || says(&["input token count", "exceeds the maximum"]);
+fn code_from_message(message: &str) -> Option<Code> {
+    let contains_all = |words: &[&str]| words.iter().all(|word| message.contains(word));
+    let memory = contains_all(&["out of memory"])
+        && ["cuda", "gpu", "hip", "device"].iter().any(|on| message.contains(on));
+    let context = contains_all(&["maximum context length"])
+        || contains_all(&["exceed", "context size"])
+        || contains_all(&["exceed", "context window"])
+        || contains_all(&["prompt is too long"])
+        || contains_all(&["input is too long"])
+        || contains_all(&["input token count", "exceeds the maximum"]);
     if memory {
         Some(Code::ModelGpuOom)
     } else if context {
         Some(Code::ContextTooLong)
-    } else if says(&["content management policy"]) {
+    } else if contains_all(&["content management policy"]) {
         Some(Code::ContentFiltered)
-    } else if says(&["credit balance", "too low"]) {
+    } else if contains_all(&["credit balance", "too low"]) {
         Some(Code::UpstreamRateLimited)
     } else {
         None
@@ -82,15 +82,15 @@ fn worded(message: &str) -> Option<Code> {
 /// Reads an error body; `None` when it is not one. Takes OpenAI's shape and those of its look-alikes.
 #[must_use]
 pub fn upstream_error(body: &[u8]) -> Option<UpstreamError> {
-    let whole: Value = serde_json::from_slice(body).ok()?;
-    let inner = match whole.get("error") {
+    let root: Value = serde_json::from_slice(body).ok()?;
+    let inner = match root.get("error") {
         Some(Value::String(message)) => {
             return Some(UpstreamError { message: message.clone(), ..UpstreamError::default() });
         }
         Some(error @ Value::Object(_)) => error,
         Some(_other) => return None,
-        None if whole.get("object").and_then(Value::as_str) == Some("error") => &whole,
-        None => whole.get("message").or_else(|| whole.get("detail")).map(|_said| &whole)?,
+        None if root.get("object").and_then(Value::as_str) == Some("error") => &root,
+        None => root.get("message").or_else(|| root.get("detail")).map(|_value| &root)?,
     };
     let text = |name: &str| match inner.get(name) {
         Some(Value::String(text)) => text.clone(),
@@ -98,8 +98,10 @@ pub fn upstream_error(body: &[u8]) -> Option<UpstreamError> {
         Some(_) | None => String::new(),
     };
     // Azure says it one level further down.
-    let deeper =
-        inner.pointer("/innererror/code").and_then(Value::as_str).filter(|code| named(code).is_some());
+    let deeper = inner
+        .pointer("/innererror/code")
+        .and_then(Value::as_str)
+        .filter(|code| code_from_name(code).is_some());
     let (message, code) = (text("message"), deeper.map_or_else(|| text("code"), str::to_owned));
     let status = code.parse().ok().filter(|status| (400..600).contains(status));
     let message = if message.is_empty() { text("detail") } else { message };
@@ -107,12 +109,12 @@ pub fn upstream_error(body: &[u8]) -> Option<UpstreamError> {
 }
 
 #[derive(Serialize)]
-struct Body<'a> {
-    error: Inner<'a>,
+struct OpenaiErrorBody<'a> {
+    error: OpenaiErrorDetail<'a>,
 }
 
 #[derive(Serialize)]
-struct Inner<'a> {
+struct OpenaiErrorDetail<'a> {
     message: &'a str,
     r#type: &'static str,
     param: Option<&'a str>,
@@ -122,7 +124,9 @@ struct Inner<'a> {
 /// An error body for the caller.
 #[must_use]
 pub fn error_body(code: Code, message: &str, param: Option<&str>) -> Bytes {
-    let body = Body { error: Inner { message, r#type: kind(code), param, code: spelled(code) } };
+    let body = OpenaiErrorBody {
+        error: OpenaiErrorDetail { message, r#type: kind(code), param, code: client_code(code) },
+    };
     // Texts only: writing them cannot fail.
     Bytes::from(serde_json::to_vec(&body).unwrap_or_default())
 }
@@ -146,7 +150,7 @@ pub(super) const fn kind(code: Code) -> &'static str {
 }
 
 /// The code as OpenAI's clients know it, where they act on one: agents compact on this code only.
-pub(super) const fn spelled(code: Code) -> &'static str {
+pub(super) const fn client_code(code: Code) -> &'static str {
     match code {
         Code::ContextTooLong => "context_length_exceeded",
         other => other.as_str(),
@@ -157,8 +161,8 @@ pub(super) const fn spelled(code: Code) -> &'static str {
 mod tests {
     use super::*;
 
-    fn meaning(body: &str) -> Option<Code> {
-        upstream_error(body.as_bytes()).and_then(|error| error.meaning())
+    fn error_code(body: &str) -> Option<Code> {
+        upstream_error(body.as_bytes()).and_then(|error| error.error_code())
     }
 
     /// Case B089.
@@ -170,19 +174,19 @@ mod tests {
             r#"{"error":{"code":400,"type":"exceed_context_size_error","n_prompt_tokens":1500,"n_ctx":1000}}"#,
             r#"{"error":{"message":"prompt is too long: 9 tokens"}}"#,
         ] {
-            assert_eq!(meaning(body), Some(Code::ContextTooLong), "{body}");
+            assert_eq!(error_code(body), Some(Code::ContextTooLong), "{body}");
         }
-        assert_eq!(meaning(r#"{"error":{"message":"tool `context` has no schema"}}"#), None);
+        assert_eq!(error_code(r#"{"error":{"message":"tool `context` has no schema"}}"#), None);
     }
 
     #[test]
     fn what_a_key_may_not_have_is_no_refusal_of_the_key() {
         let missing =
             r#"{"error":{"type":"invalid_request_error","code":"model_not_found","message":"no access"}}"#;
-        assert_eq!(meaning(missing), Some(Code::ModelNotFound));
+        assert_eq!(error_code(missing), Some(Code::ModelNotFound));
         let denied = r#"{"type":"error","error":{"type":"permission_error","message":"denied"}}"#;
-        assert_eq!(meaning(denied), Some(Code::Forbidden));
-        assert_eq!(meaning(r#"{"error":{"code":"invalid_api_key"}}"#), Some(Code::UpstreamAuth));
+        assert_eq!(error_code(denied), Some(Code::Forbidden));
+        assert_eq!(error_code(r#"{"error":{"code":"invalid_api_key"}}"#), Some(Code::UpstreamAuth));
     }
 
     #[test]

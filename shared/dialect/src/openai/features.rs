@@ -7,8 +7,8 @@ use std::ops::Range;
 use serde::Deserialize;
 use serde_json::value::RawValue;
 
-use super::facts::Facts;
-use super::scan::{given, span};
+use super::input_size::InputSize;
+use super::scan::{non_null, span};
 
 /// How many fields are read here, in the order of [`of`].
 pub(super) const FIELDS: [&str; 10] = [
@@ -25,11 +25,11 @@ pub(super) const FIELDS: [&str; 10] = [
 ];
 
 /// Efforts that are low, or less.
-const LOW: [&str; 3] = ["none", "minimal", "low"];
+const LOW_EFFORTS: [&str; 3] = ["none", "minimal", "low"];
 
 /// What a call uses.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Uses {
+pub struct UsedFeatures {
     /// Tools, or functions.
     pub tools: bool,
     /// One of them must be called.
@@ -46,7 +46,7 @@ pub struct Uses {
 
 /// What to leave out of a body.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Off {
+pub struct DisabledFeatures {
     /// Tools and functions, and how to choose among them.
     pub tools: bool,
     /// Answers but one.
@@ -57,7 +57,7 @@ pub struct Off {
 
 /// Where that stands; offsets into the body.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(super) struct Spans {
+pub(super) struct FeatureSpans {
     /// Values of the members that go with tools.
     tools: Vec<Range<usize>>,
     /// The value of `n`.
@@ -67,127 +67,132 @@ pub(super) struct Spans {
 }
 
 /// A replacement of a part of a body.
-pub(super) type Edit = (Range<usize>, Cow<'static, str>);
+pub(super) type BodyEdit = (Range<usize>, Cow<'static, str>);
 
 #[derive(Deserialize)]
-struct Thinking<'a> {
+struct ThinkingField<'a> {
     #[serde(borrow, default, rename = "type")]
     kind: Option<Cow<'a, str>>,
 }
 
 /// What a call with these fields uses, and where.
-pub(super) fn of(
+pub(super) fn detect(
     body: &[u8],
     fields: [Option<&RawValue>; FIELDS.len()],
     n: Option<&RawValue>,
-    facts: &Facts,
-) -> (Uses, Spans) {
+    facts: &InputSize,
+) -> (UsedFeatures, FeatureSpans) {
     let [tools, choice, parallel, functions, call, effort, thinking, enable, modalities, audio] = fields;
-    let has_many = given(n).is_some_and(|n| n.get() != "1");
-    let has_tools = given(tools).is_some() || given(functions).is_some();
+    let has_many = non_null(n).is_some_and(|n| n.get() != "1");
+    let has_tools = non_null(tools).is_some() || non_null(functions).is_some();
     let with_tools = [tools, choice, parallel, functions, call].into_iter().flatten();
     let reasoning = [
         (effort.filter(|effort| is_beyond_low(effort)), "\"low\""),
-        (thinking.filter(|thinking| thinks(thinking)), "{\"type\":\"disabled\"}"),
+        (thinking.filter(|thinking| enables_thinking(thinking)), "{\"type\":\"disabled\"}"),
         (enable.filter(|enable| enable.get() == "true"), "false"),
     ];
-    let reasoning = reasoning.into_iter().filter_map(|(value, less)| Some((span(body, value?), less)));
-    let spans = Spans {
+    let reasoning =
+        reasoning.into_iter().filter_map(|(value, replacement)| Some((span(body, value?), replacement)));
+    let spans = FeatureSpans {
         tools: if has_tools { with_tools.map(|value| span(body, value)).collect() } else { Vec::new() },
         choices: n.filter(|_n| has_many).map(|n| span(body, n)),
         reasoning: reasoning.collect(),
     };
-    let uses = Uses {
+    let uses = UsedFeatures {
         tools: has_tools,
-        needs_tool: has_tools && [choice, call].into_iter().flatten().any(demands),
+        needs_tool: has_tools && [choice, call].into_iter().flatten().any(forces_tool_call),
         choices: has_many,
         reasoning: !spans.reasoning.is_empty(),
         images: facts.images > 0,
-        audio: facts.sounds.parts > 0 || given(audio).is_some() || given(modalities).is_some_and(says_audio),
+        audio: facts.audio.parts > 0
+            || non_null(audio).is_some()
+            || non_null(modalities).is_some_and(includes_audio),
     };
     (uses, spans)
 }
 
-impl Spans {
+impl FeatureSpans {
     /// What to change of `body` so that this is off.
-    pub(super) fn edits(&self, body: &[u8], off: Off) -> Vec<Edit> {
+    pub(super) fn edits(&self, body: &[u8], off: DisabledFeatures) -> Vec<BodyEdit> {
         let mut edits = Vec::new();
         if off.tools {
-            edits.extend(members(body, &self.tools).into_iter().map(|member| (member, "".into())));
+            edits.extend(field_spans(body, &self.tools).into_iter().map(|member| (member, "".into())));
         }
         if off.choices {
             edits.extend(self.choices.clone().map(|value| (value, "1".into())));
         }
         if off.reasoning {
-            edits.extend(self.reasoning.iter().map(|(value, less)| (value.clone(), (*less).into())));
+            edits.extend(
+                self.reasoning.iter().map(|(value, replacement)| (value.clone(), (*replacement).into())),
+            );
         }
         edits
     }
 }
 
 /// Whether a tool must be called: `required`, or one that is named.
-fn demands(choice: &RawValue) -> bool {
+fn forces_tool_call(choice: &RawValue) -> bool {
     let named: Option<String> = serde_json::from_str(choice.get()).ok();
     choice.get().starts_with('{') || named.is_some_and(|word| word == "required")
 }
 
 fn is_beyond_low(effort: &RawValue) -> bool {
     let word: Option<String> = serde_json::from_str(effort.get()).ok();
-    word.is_some_and(|word| !LOW.contains(&word.as_str()))
+    word.is_some_and(|word| !LOW_EFFORTS.contains(&word.as_str()))
 }
 
-fn thinks(thinking: &RawValue) -> bool {
-    let asked: Option<Thinking<'_>> = serde_json::from_str(thinking.get()).ok();
-    thinking.get().starts_with('{') && asked.is_none_or(|asked| asked.kind.as_deref() != Some("disabled"))
+fn enables_thinking(thinking: &RawValue) -> bool {
+    let parsed: Option<ThinkingField<'_>> = serde_json::from_str(thinking.get()).ok();
+    thinking.get().starts_with('{') && parsed.is_none_or(|parsed| parsed.kind.as_deref() != Some("disabled"))
 }
 
-fn says_audio(modalities: &RawValue) -> bool {
+fn includes_audio(modalities: &RawValue) -> bool {
     let words: Option<Vec<String>> = serde_json::from_str(modalities.get()).ok();
     words.is_some_and(|words| words.iter().any(|word| word == "audio"))
 }
 
 /// The members of the top-level object that have these values, each with its key and one comma: what is left is an object
 /// again. The body is known to be one, so that what stands around a value is known, too.
-fn members(body: &[u8], values: &[Range<usize>]) -> Vec<Range<usize>> {
+fn field_spans(body: &[u8], values: &[Range<usize>]) -> Vec<Range<usize>> {
     let mut values: Vec<_> = values.to_vec();
     values.sort_by_key(|value| value.start);
-    let mut members: Vec<Range<usize>> = Vec::new();
+    let mut field_spans: Vec<Range<usize>> = Vec::new();
     for value in values {
         let start = key_start(body, value.start);
-        let comma = skip(body, value.end);
+        let comma = next_non_space(body, value.end);
         let (end, is_last) = match body.get(comma) {
-            Some(b',') => (skip(body, comma + 1), false),
+            Some(b',') => (next_non_space(body, comma + 1), false),
             _closing => (value.end, true),
         };
-        match members.last_mut() {
+        match field_spans.last_mut() {
             Some(before) if before.end == start => before.end = end,
-            Some(_) | None => members.push(start..end),
+            Some(_) | None => field_spans.push(start..end),
         }
-        if is_last && let Some(last) = members.last_mut() {
+        if is_last && let Some(last) = field_spans.last_mut() {
             // No comma follows that could go with it: the one before it goes.
-            let before = back(body, last.start);
+            let before = previous_non_space(body, last.start);
             last.start = if body.get(before) == Some(&b',') { before } else { last.start };
         }
     }
-    members
+    field_spans
 }
 
 /// Where the key begins whose value is at `value`. None of the keys that we look for has a quote in it.
 fn key_start(body: &[u8], value: usize) -> usize {
-    let colon = back(body, value);
-    let closing = back(body, colon);
+    let colon = previous_non_space(body, value);
+    let closing = previous_non_space(body, colon);
     let quote = body.get(..closing).and_then(|before| before.iter().rposition(|byte| *byte == b'"'));
     quote.unwrap_or(value)
 }
 
 /// The last byte before `at` that is no white space.
-fn back(body: &[u8], at: usize) -> usize {
+fn previous_non_space(body: &[u8], at: usize) -> usize {
     let before = body.get(..at).unwrap_or_default();
     before.iter().rposition(|byte| !byte.is_ascii_whitespace()).unwrap_or(at)
 }
 
 /// The first byte from `at` on that is no white space.
-fn skip(body: &[u8], at: usize) -> usize {
+fn next_non_space(body: &[u8], at: usize) -> usize {
     let rest = body.get(at..).unwrap_or_default();
     at + rest.iter().position(|byte| !byte.is_ascii_whitespace()).unwrap_or(rest.len())
 }
@@ -198,29 +203,29 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
-    use crate::openai::{Patch, scan_chat};
+    use crate::openai::{RequestPatch, scan_chat};
 
-    const ALL: Off = Off { tools: true, choices: true, reasoning: true };
+    const ALL: DisabledFeatures = DisabledFeatures { tools: true, choices: true, reasoning: true };
 
     fn body(fields: &str) -> Bytes {
         format!(r#"{{"model":"m","messages":[{{"role":"user","content":"hi"}}]{fields}}}"#).into()
     }
 
-    fn uses(fields: &str) -> Uses {
+    fn uses(fields: &str) -> UsedFeatures {
         scan_chat(&body(fields)).unwrap().uses
     }
 
-    fn without(text: &Bytes, off: Off) -> Bytes {
-        scan_chat(text).unwrap().patch(text, &Patch { off, ..Patch::default() })
+    fn without(text: &Bytes, off: DisabledFeatures) -> Bytes {
+        scan_chat(text).unwrap().patch(text, &RequestPatch { off, ..RequestPatch::default() })
     }
 
     #[test]
     fn what_a_call_uses_is_read() {
         assert_eq!(
             uses(r#","tools":null,"n":1,"reasoning_effort":"low","thinking":{"type":"disabled"}"#),
-            Uses::default()
+            UsedFeatures::default()
         );
-        let tools = Uses { tools: true, ..Uses::default() };
+        let tools = UsedFeatures { tools: true, ..UsedFeatures::default() };
         assert_eq!(uses(r#","tools":[],"tool_choice":"auto""#), tools);
         for choice in [
             r#""tool_choice":"required""#,
@@ -229,7 +234,7 @@ mod tests {
         ] {
             assert_eq!(
                 uses(&format!(r#","functions":[{{}}],{choice}"#)),
-                Uses { needs_tool: true, ..tools },
+                UsedFeatures { needs_tool: true, ..tools },
                 "{choice}"
             );
         }
@@ -239,10 +244,10 @@ mod tests {
             assert!(uses(&format!(",{reasoning}")).reasoning, "{reasoning}");
         }
         for audio in [r#""modalities":["text","audio"]"#, r#""audio":{"voice":"a"}"#] {
-            assert_eq!(uses(&format!(",{audio}")), Uses { audio: true, ..Uses::default() });
+            assert_eq!(uses(&format!(",{audio}")), UsedFeatures { audio: true, ..UsedFeatures::default() });
         }
         let parts = r#"{"model":"m","n":3,"messages":[{"role":"user","content":[{"type":"image_url"},{"type":"input_audio"},{"type":"file"}]}]}"#;
-        let media = Uses { images: true, audio: true, choices: true, ..Uses::default() };
+        let media = UsedFeatures { images: true, audio: true, choices: true, ..UsedFeatures::default() };
         assert_eq!(scan_chat(&Bytes::from_static(parts.as_bytes())).unwrap().uses, media);
     }
 
@@ -260,7 +265,7 @@ mod tests {
         ] {
             let text = body(given);
             assert_eq!(without(&text, ALL), body(left), "{given}");
-            assert_eq!(without(&text, Off::default()), text);
+            assert_eq!(without(&text, DisabledFeatures::default()), text);
         }
     }
 
@@ -270,7 +275,7 @@ mod tests {
             br#"{"tools":[1],"tool_choice":"auto","messages":[{"role":"user"}],"model":"m"}"#,
         );
         let ask = scan_chat(&text).unwrap();
-        let patch = Patch { off: ALL, cap: Some(base::Tokens(7)), ..Patch::default() };
+        let patch = RequestPatch { off: ALL, cap: Some(base::Tokens(7)), ..RequestPatch::default() };
         assert_eq!(ask.patch(&text, &patch), r#"{"max_tokens":7,"messages":[{"role":"user"}],"model":"m"}"#);
     }
 
@@ -278,15 +283,15 @@ mod tests {
         /// However members stand, the rest is an object with the same values, and nothing that is off is used.
         #[test]
         fn what_is_left_is_the_rest(order in Just(vec![0, 1, 2, 3, 4, 5, 6, 7]).prop_shuffle(), gap in "[ \n]{0,2}", cap in proptest::option::of(1_u64..9)) {
-            let members = [
+            let field_spans = [
                 r#""model":"m""#, r#""messages":[{"role":"user","content":"\"tools\":1,"}]"#, r#""tools":[{"a":[1,2]}]"#,
                 r#""tool_choice":"auto""#, r#""parallel_tool_calls":false"#, r#""n":3"#, r#""reasoning_effort":"high""#, r#""z":[",",1]"#,
             ];
-            let text = order.iter().map(|at| members[*at].replacen(':', &format!("{gap}:{gap}"), 1)).collect::<Vec<_>>();
+            let text = order.iter().map(|at| field_spans[*at].replacen(':', &format!("{gap}:{gap}"), 1)).collect::<Vec<_>>();
             let text = Bytes::from(format!("{{{gap}{}{gap}}}", text.join(&format!("{gap},{gap}"))));
             let ask = scan_chat(&text).unwrap();
-            let left = ask.patch(&text, &Patch { off: ALL, cap: cap.map(base::Tokens), ..Patch::default() });
-            prop_assert_eq!(scan_chat(&left).unwrap().uses, Uses::default());
+            let left = ask.patch(&text, &RequestPatch { off: ALL, cap: cap.map(base::Tokens), ..RequestPatch::default() });
+            prop_assert_eq!(scan_chat(&left).unwrap().uses, UsedFeatures::default());
             let mut before: serde_json::Value = serde_json::from_slice(&text).unwrap();
             let object = before.as_object_mut().unwrap();
             for gone in ["tools", "tool_choice", "parallel_tool_calls"] {

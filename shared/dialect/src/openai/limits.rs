@@ -4,27 +4,30 @@ use std::time::Duration;
 
 /// A rate as its caller is told of it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Allowance {
+pub struct RateLimitInfo {
     /// What passes when nothing is used.
     pub limit: u64,
     /// What passes now.
-    pub left: u64,
+    pub remaining: u64,
     /// How long until nothing is used any more.
     pub reset: Duration,
 }
 
 /// Names and values of the headers.
 #[must_use]
-pub fn rate_headers(requests: Option<Allowance>, tokens: Option<Allowance>) -> Vec<(&'static str, String)> {
-    const OF_REQUESTS: [&str; 3] =
+pub fn rate_headers(
+    requests: Option<RateLimitInfo>,
+    tokens: Option<RateLimitInfo>,
+) -> Vec<(&'static str, String)> {
+    const REQUEST_HEADERS: [&str; 3] =
         ["x-ratelimit-limit-requests", "x-ratelimit-remaining-requests", "x-ratelimit-reset-requests"];
-    const OF_TOKENS: [&str; 3] =
+    const TOKEN_HEADERS: [&str; 3] =
         ["x-ratelimit-limit-tokens", "x-ratelimit-remaining-tokens", "x-ratelimit-reset-tokens"];
-    let told = |names: [&'static str; 3], rate: Option<Allowance>| {
-        let values = rate.map(|rate| [rate.limit.to_string(), rate.left.to_string(), time(rate.reset)]);
+    let headers = |names: [&'static str; 3], rate: Option<RateLimitInfo>| {
+        let values = rate.map(|rate| [rate.limit.to_string(), rate.remaining.to_string(), time(rate.reset)]);
         values.into_iter().flat_map(move |values| names.into_iter().zip(values))
     };
-    told(OF_REQUESTS, requests).chain(told(OF_TOKENS, tokens)).collect()
+    headers(REQUEST_HEADERS, requests).chain(headers(TOKEN_HEADERS, tokens)).collect()
 }
 
 /// A time as OpenAI writes it: `0s`, `12ms`, `1s`, `6m0s`, `1h0m0s`. Rounded up: earlier would be too early.
@@ -54,14 +57,14 @@ mod tests {
     #[test]
     fn what_is_not_limited_is_not_told() {
         assert_eq!(rate_headers(None, None), []);
-        let rate = Allowance { limit: 60, left: 59, reset: Duration::from_secs(1) };
-        let told = rate_headers(Some(rate), None);
-        let told: Vec<_> = told.iter().map(|(name, value)| format!("{name}: {value}")).collect();
+        let rate = RateLimitInfo { limit: 60, remaining: 59, reset: Duration::from_secs(1) };
+        let headers = rate_headers(Some(rate), None);
+        let headers: Vec<_> = headers.iter().map(|(name, value)| format!("{name}: {value}")).collect();
         let expected = [
             "x-ratelimit-limit-requests: 60",
             "x-ratelimit-remaining-requests: 59",
             "x-ratelimit-reset-requests: 1s",
         ];
-        assert_eq!(told, expected);
+        assert_eq!(headers, expected);
     }
 }

@@ -15,7 +15,7 @@ pub struct ListedModel<'a> {
 }
 
 #[derive(Serialize)]
-struct Entry<'a> {
+struct ModelEntryBody<'a> {
     id: &'a str,
     object: &'static str,
     created: u64,
@@ -23,9 +23,9 @@ struct Entry<'a> {
 }
 
 #[derive(Serialize)]
-struct List<'a> {
+struct ModelListBody<'a> {
     object: &'static str,
-    data: Vec<Entry<'a>>,
+    data: Vec<ModelEntryBody<'a>>,
 }
 
 /// The list's body.
@@ -33,8 +33,13 @@ struct List<'a> {
 pub fn models_list(models: &[ListedModel<'_>]) -> Bytes {
     let data = models
         .iter()
-        .map(|model| Entry { id: model.id, object: "model", created: model.created, owned_by: model.owner })
+        .map(|model| ModelEntryBody {
+            id: model.id,
+            object: "model",
+            created: model.created,
+            owned_by: model.owner,
+        })
         .collect();
     // Texts and numbers only: writing them cannot fail.
-    Bytes::from(serde_json::to_vec(&List { object: "list", data }).unwrap_or_default())
+    Bytes::from(serde_json::to_vec(&ModelListBody { object: "list", data }).unwrap_or_default())
 }

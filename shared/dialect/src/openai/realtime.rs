@@ -10,29 +10,29 @@ use serde_json::value::RawValue;
 use serde_json::{Map, Value, json};
 
 use super::{results, scan};
-use crate::canon::Unfit;
+use crate::canon::ConversionError;
 
 /// Most bytes of requests for responses that wait.
-const WAITING_BYTES: usize = 1 << 20;
+const MAX_QUEUED_BYTES: usize = 1 << 20;
 
 /// One session.
 #[derive(Debug)]
-pub struct Session {
+pub struct RealtimeSession {
     /// The `event_id` of each request for a response, which the caller cannot know: no other error is taken for its refusal.
-    mark: String,
+    request_marker: String,
     tokens_per_s: Option<u32>,
     /// The caller's own id of the request that was sent and is not answered.
-    asked: Option<Value>,
+    pending_request: Option<Value>,
     /// Ids of responses under way.
     active: Vec<String>,
     /// Ids of the items whose transcripts have begun and not ended.
     transcribing: BTreeSet<String>,
-    waiting: VecDeque<Bytes>,
+    queued: VecDeque<Bytes>,
 }
 
 /// An event of the server.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Heard {
+pub struct MeteredServerEvent {
     /// For the caller.
     pub event: Bytes,
     /// Whether it ends work that is billed.
@@ -43,7 +43,7 @@ pub struct Heard {
 
 #[derive(Default, Deserialize)]
 #[serde(default)]
-struct Event<'a> {
+struct RealtimeEvent<'a> {
     r#type: String,
     id: String,
     item_id: Option<String>,
@@ -52,77 +52,79 @@ struct Event<'a> {
     response: Option<Box<Self>>,
 }
 
-impl Session {
+impl RealtimeSession {
     /// `drawn` is a number that the caller cannot guess; `tokens_per_s`: what a transcribed second counts as.
     #[must_use]
-    pub fn new(drawn: u64, tokens_per_s: Option<u32>) -> Self {
+    pub fn new(random: u64, tokens_per_s: Option<u32>) -> Self {
         Self {
-            mark: format!("event_{drawn:016x}"),
+            request_marker: format!("event_{random:016x}"),
             tokens_per_s,
-            asked: None,
+            pending_request: None,
             active: Vec::new(),
             transcribing: BTreeSet::new(),
-            waiting: VecDeque::new(),
+            queued: VecDeque::new(),
         }
     }
 
-    /// An event of the caller: what goes to the server now. Ask for [`Self::due`] afterwards.
+    /// An event of the caller: what goes to the server now. Ask for [`Self::next_request`] afterwards.
     ///
     /// # Errors
-    /// [`Unfit`] when it is no event, or too many wait; the session goes on without it.
-    pub fn said(&mut self, event: Bytes) -> Result<Option<Bytes>, Unfit> {
-        let [kind] = scan::object(&event, &["type"]).map_err(|bad| Unfit::new("", bad.message))?;
+    /// [`ConversionError`] when it is no event, or too many wait; the session goes on without it.
+    pub fn on_client_event(&mut self, event: Bytes) -> Result<Option<Bytes>, ConversionError> {
+        let [kind] = scan::object(&event, &["type"]).map_err(|bad| ConversionError::new("", bad.message))?;
         let kind: String = kind
             .and_then(|kind| serde_json::from_str(kind.get()).ok())
-            .ok_or_else(|| Unfit::new("type", "must name the event"))?;
+            .ok_or_else(|| ConversionError::new("type", "must name the event"))?;
         if kind == "session.update" {
             return without_model(&event)
                 .map(Some)
-                .map_err(|_other| Unfit::new("session", "must be an object"));
+                .map_err(|_other| ConversionError::new("session", "must be an object"));
         }
         if kind != "response.create" {
             return Ok(Some(event));
         }
         if (self.is_busy()
-            && self.waiting.iter().chain([&event]).map(|one| one.len() + 1024).sum::<usize>() > WAITING_BYTES)
+            && self.queued.iter().chain([&event]).map(|one| one.len() + 1024).sum::<usize>()
+                > MAX_QUEUED_BYTES)
             || serde_json::from_slice::<Value>(&event).is_err()
         {
-            return Err(Unfit::new(
+            return Err(ConversionError::new(
                 "response.create",
                 "cannot wait for its turn; send it again after `response.done`",
             ));
         }
-        self.waiting.push_back(event);
+        self.queued.push_back(event);
         Ok(None)
     }
 
     /// The request for a response whose turn it is.
-    pub fn due(&mut self) -> Option<Bytes> {
+    pub fn next_request(&mut self) -> Option<Bytes> {
         if self.is_busy() {
             return None;
         }
-        let mut event: Map<String, Value> = serde_json::from_slice(&self.waiting.pop_front()?).ok()?;
-        self.asked = Some(event.insert("event_id".to_owned(), json!(self.mark)).unwrap_or_default());
+        let mut event: Map<String, Value> = serde_json::from_slice(&self.queued.pop_front()?).ok()?;
+        self.pending_request =
+            Some(event.insert("event_id".to_owned(), json!(self.request_marker)).unwrap_or_default());
         Some(Value::Object(event).to_string().into())
     }
 
     /// An event of the server; `None` when it is none, and nothing more can be metered.
-    pub fn heard(&mut self, event: &Bytes) -> Option<Heard> {
-        let Event { r#type, usage, response, item_id, .. } = serde_json::from_slice(event).ok()?;
+    pub fn on_server_event(&mut self, event: &Bytes) -> Option<MeteredServerEvent> {
+        let RealtimeEvent { r#type, usage, response, item_id, .. } = serde_json::from_slice(event).ok()?;
         let (response, item) = (response.unwrap_or_default(), item_id.unwrap_or_default());
         let usage = response.usage.or(usage).and_then(|raw| results::usage(raw, self.tokens_per_s));
-        let mut heard = Heard { event: event.clone(), is_billed: false, usage };
+        let mut metered = MeteredServerEvent { event: event.clone(), is_billed: false, usage };
         match r#type.as_str() {
             "response.created" => {
-                self.asked = None;
+                self.pending_request = None;
                 self.active.push(Some(response.id).filter(|id| id.len() <= 256 && self.active.len() < 64)?);
             }
             "response.done" => {
                 if self.active.is_empty() {
-                    self.asked = None;
+                    self.pending_request = None;
                 }
                 self.active.retain(|id| *id != response.id);
-                heard.is_billed = true;
+                metered.is_billed = true;
             }
             "conversation.item.input_audio_transcription.delta" => {
                 self.transcribing
@@ -131,28 +133,32 @@ impl Session {
             "conversation.item.input_audio_transcription.completed"
             | "conversation.item.input_audio_transcription.failed" => {
                 self.transcribing.remove(&item);
-                heard.is_billed = usage.is_some();
+                metered.is_billed = usage.is_some();
             }
-            "error" if memchr::memmem::find(event, self.mark.as_bytes()).is_some() => {
-                let (ours, theirs) =
-                    (json!(self.mark).to_string(), self.asked.take().unwrap_or_default().to_string());
-                heard.event =
-                    String::from_utf8_lossy(event).replace(&ours, &theirs).replace(&self.mark, "").into();
+            "error" if memchr::memmem::find(event, self.request_marker.as_bytes()).is_some() => {
+                let (ours, theirs) = (
+                    json!(self.request_marker).to_string(),
+                    self.pending_request.take().unwrap_or_default().to_string(),
+                );
+                metered.event = String::from_utf8_lossy(event)
+                    .replace(&ours, &theirs)
+                    .replace(&self.request_marker, "")
+                    .into();
             }
             _other => {}
         }
-        Some(heard)
+        Some(metered)
     }
 
     /// Whether a response is asked for or under way.
     #[must_use]
     pub const fn is_busy(&self) -> bool {
-        self.asked.is_some() || !self.active.is_empty()
+        self.pending_request.is_some() || !self.active.is_empty()
     }
 
     /// Whether work is under way that is not billed yet: a response, or a transcript.
     #[must_use]
-    pub fn owes(&self) -> bool {
+    pub fn has_unbilled_work(&self) -> bool {
         self.is_busy() || !self.transcribing.is_empty()
     }
 

@@ -5,10 +5,10 @@
 use bytes::Bytes;
 use serde_json::{Map, Value, json};
 
-use crate::framing::sse::{Data, Judged, Splitter, read_event};
+use crate::framing::sse::{EventAction, SseData, SseSplitter, read_event};
 
 /// Texts that come in pieces; any other text is repeated, not continued.
-const GROWING: [&str; 7] =
+const INCREMENTAL_FIELDS: [&str; 7] =
     ["arguments", "content", "data", "reasoning", "reasoning_content", "refusal", "transcript"];
 
 /// Whether a body is an event stream, whatever it is labelled. Only its start is looked at, so that JSON which
@@ -21,44 +21,44 @@ pub fn is_stream(body: &[u8]) -> bool {
 
 /// A stream of chat chunks as one answer; `None` when it holds none, is not whole, or holds an error.
 #[must_use]
-pub fn whole_of_stream(stream: &[u8]) -> Option<Bytes> {
+pub fn stream_to_response(stream: &[u8]) -> Option<Bytes> {
     let mut payloads = Vec::new();
-    let mut splitter = Splitter::new(stream.len());
+    let mut splitter = SseSplitter::new(stream.len());
     let collect = |event: &[u8]| {
-        if let Data::One(payload) = read_event(event).data {
+        if let SseData::One(payload) = read_event(event).data {
             payloads.push(payload.to_vec());
         }
-        Judged::Drop
+        EventAction::Drop
     };
     splitter.push(&[stream, b"\n\n"].concat().into(), collect, drop).ok()?;
     let is_end = |payload: &&Vec<u8>| payload.trim_ascii() == b"[DONE]";
     let ended = payloads.iter().any(|payload| is_end(&payload));
-    let mut whole = Value::Null;
+    let mut merged = Value::Null;
     for payload in payloads.iter().filter(|payload| !is_end(payload)) {
         let chunk: Value = serde_json::from_slice(payload).ok()?;
         if chunk.get("error").is_some_and(|error| !error.is_null()) {
             return None;
         }
-        merge("", &mut whole, chunk);
+        merge("", &mut merged, chunk);
     }
-    let members = whole.as_object_mut()?;
+    let members = merged.as_object_mut()?;
     members.insert("object".to_owned(), "chat.completion".into());
     let choices = members.get_mut("choices")?.as_array_mut()?;
     if !ended && !choices.iter().any(|choice| choice.get("finish_reason").is_some_and(Value::is_string)) {
         return None;
     }
-    choices.iter_mut().for_each(choice_of_chunks);
-    serde_json::to_vec(&whole).ok().map(Bytes::from)
+    choices.iter_mut().for_each(delta_to_message);
+    serde_json::to_vec(&merged).ok().map(Bytes::from)
 }
 
 /// One answer as a stream of chat chunks, its usage only where it was asked for; `None` when it is none.
 #[must_use]
-pub fn stream_of_whole(body: &[u8], with_usage: bool) -> Option<Bytes> {
+pub fn response_to_stream(body: &[u8], with_usage: bool) -> Option<Bytes> {
     let mut chunk: Value = serde_json::from_slice(body).ok()?;
     let members = chunk.as_object_mut()?;
     members.insert("object".to_owned(), "chat.completion.chunk".into());
     let usage = members.remove("usage").filter(|usage| with_usage && usage.is_object());
-    members.get_mut("choices")?.as_array_mut()?.iter_mut().for_each(chunk_of_choice);
+    members.get_mut("choices")?.as_array_mut()?.iter_mut().for_each(message_to_delta);
     let mut stream = format!("data: {chunk}\n\n");
     if let (Some(usage), Some(members)) = (usage, chunk.as_object_mut()) {
         members.insert("choices".to_owned(), json!([]));
@@ -72,15 +72,19 @@ pub fn stream_of_whole(body: &[u8], with_usage: bool) -> Option<Bytes> {
 /// Adds what a later piece says to what earlier ones said. Lists grow, their numbered members by their number.
 fn merge(key: &str, into: &mut Value, from: Value) {
     match (into, from) {
-        (_said, Value::Null) => {}
-        (Value::String(said), Value::String(more)) if GROWING.contains(&key) => said.push_str(&more),
-        (Value::String(said), Value::String(more)) if more.is_empty() && !said.is_empty() => {}
-        (Value::Object(said), Value::Object(more)) => {
+        (_value, Value::Null) => {}
+        (Value::String(existing), Value::String(more)) if INCREMENTAL_FIELDS.contains(&key) => {
+            existing.push_str(&more)
+        }
+        (Value::String(existing), Value::String(more)) if more.is_empty() && !existing.is_empty() => {}
+        (Value::Object(existing), Value::Object(more)) => {
             for (key, value) in more {
-                merge(&key, said.entry(key.as_str()).or_insert(Value::Null), value);
+                merge(&key, existing.entry(key.as_str()).or_insert(Value::Null), value);
             }
         }
-        (Value::Array(said), Value::Array(more)) => more.into_iter().for_each(|member| add(said, member)),
+        (Value::Array(existing), Value::Array(more)) => {
+            more.into_iter().for_each(|member| add(existing, member))
+        }
         (slot, Value::Array(more)) => {
             let mut members = Vec::new();
             more.into_iter().for_each(|member| add(&mut members, member));
@@ -99,7 +103,7 @@ fn add(members: &mut Vec<Value>, member: Value) {
     }
 }
 
-fn choice_of_chunks(choice: &mut Value) {
+fn delta_to_message(choice: &mut Value) {
     let Some(choice) = choice.as_object_mut() else { return };
     let mut message = choice.remove("delta").unwrap_or_else(|| Value::Object(Map::new()));
     if let Some(message) = message.as_object_mut() {
@@ -112,7 +116,7 @@ fn choice_of_chunks(choice: &mut Value) {
     choice.insert("message".to_owned(), message);
 }
 
-fn chunk_of_choice(choice: &mut Value) {
+fn message_to_delta(choice: &mut Value) {
     let Some(choice) = choice.as_object_mut() else { return };
     let mut delta = choice.remove("message").unwrap_or_else(|| Value::Object(Map::new()));
     if let Some(delta) = delta.as_object_mut() {
@@ -131,7 +135,7 @@ fn tool_calls(message: &mut Map<String, Value>) -> impl Iterator<Item = &mut Map
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::openai::{Meter, check_chat};
+    use crate::openai::{ChatChunkMeter, check_chat};
 
     fn read(body: &[u8]) -> Value {
         serde_json::from_slice(body).unwrap()
@@ -151,10 +155,10 @@ data: {"choices":[{"index":1,"delta":{"tool_calls":[{"index":0,"id":"","function
 data: {"choices":[],"usage":{"prompt_tokens":9,"completion_tokens":2}}
 
 data: [DONE]"#;
-        let whole = read(&whole_of_stream(stream).unwrap());
-        assert_eq!(whole["object"], "chat.completion");
+        let merged = read(&stream_to_response(stream).unwrap());
+        assert_eq!(merged["object"], "chat.completion");
         let of = |index: u64| {
-            let choices = whole["choices"].as_array().unwrap();
+            let choices = merged["choices"].as_array().unwrap();
             choices.iter().find(|choice| choice["index"] == index).unwrap()
         };
         assert_eq!(of(0)["message"]["content"], "Aa");
@@ -162,20 +166,20 @@ data: [DONE]"#;
         assert_eq!(of(0)["finish_reason"], "stop");
         let call = json!([{"id": "t", "function": {"name": "f", "arguments": "{\"q\":1}"}}]);
         assert_eq!((&of(1)["message"]["content"], &of(1)["message"]["tool_calls"]), (&json!("B"), &call));
-        assert!(check_chat(whole.to_string().as_bytes()).unwrap().is_some());
+        assert!(check_chat(merged.to_string().as_bytes()).unwrap().is_some());
     }
 
     #[test]
     fn an_answer_becomes_a_stream() {
-        let whole = br#"{"id":"c","object":"chat.completion","choices":[{"index":0,"finish_reason":"stop","message":{"role":"assistant","content":"hi","tool_calls":[{"id":"t"}]}}],"usage":{"prompt_tokens":9,"completion_tokens":2}}"#;
+        let merged = br#"{"id":"c","object":"chat.completion","choices":[{"index":0,"finish_reason":"stop","message":{"role":"assistant","content":"hi","tool_calls":[{"id":"t"}]}}],"usage":{"prompt_tokens":9,"completion_tokens":2}}"#;
         for with_usage in [true, false] {
-            let stream = stream_of_whole(whole, with_usage).unwrap();
-            let (mut meter, mut splitter) = (Meter::new(false), Splitter::new(1 << 20));
-            splitter.push(&stream, |event| meter.judge(event), drop).unwrap();
-            assert!(meter.done() && meter.complete() && meter.fault().is_none());
+            let stream = response_to_stream(merged, with_usage).unwrap();
+            let (mut meter, mut splitter) = (ChatChunkMeter::new(false), SseSplitter::new(1 << 20));
+            splitter.push(&stream, |event| meter.inspect(event), drop).unwrap();
+            assert!(meter.done() && meter.is_complete() && meter.fault().is_none());
             assert_eq!(meter.usage().is_some(), with_usage);
-            let back = read(&whole_of_stream(&stream).unwrap());
-            assert_eq!(back["choices"], read(whole)["choices"]);
+            let back = read(&stream_to_response(&stream).unwrap());
+            assert_eq!(back["choices"], read(merged)["choices"]);
         }
     }
 
@@ -183,9 +187,9 @@ data: [DONE]"#;
     fn the_start_alone_tells_a_stream() {
         assert!(is_stream(b"\ndata: {}") && is_stream(b": hi\n\n") && is_stream(b"event: x\n"));
         assert!(!is_stream(br#"{"content":"data: x"}"#) && !is_stream(b"<html>") && !is_stream(b""));
-        assert_eq!(whole_of_stream(b"data: {\"error\":{\"message\":\"x\"}}\n\n"), None);
-        assert_eq!(whole_of_stream(b": nothing\n\n"), None);
-        assert_eq!(whole_of_stream(b"data: {\"choices\":[{\"delta\":{\"content\":\"cut\"}}]}\n\n"), None);
-        assert_eq!(stream_of_whole(b"{}", true), None);
+        assert_eq!(stream_to_response(b"data: {\"error\":{\"message\":\"x\"}}\n\n"), None);
+        assert_eq!(stream_to_response(b": nothing\n\n"), None);
+        assert_eq!(stream_to_response(b"data: {\"choices\":[{\"delta\":{\"content\":\"cut\"}}]}\n\n"), None);
+        assert_eq!(response_to_stream(b"{}", true), None);
     }
 }

@@ -3,19 +3,19 @@
 //! Nothing is stored: every call brings its whole conversation, and what refers to stored state is refused by name. Shapes are
 //! those of `openai.types.responses` in OpenAI's Python SDK 3.75.
 
-mod answer;
 mod echo;
 mod field;
 mod item;
 mod read;
+mod response;
 pub(crate) mod target;
 mod writer;
 
-pub use answer::write_answer;
-pub use echo::Echo;
-pub use field::field;
+pub use echo::EchoedSettings;
+pub use field::field_path;
 pub use read::read_call;
-pub use writer::{Writer, error_event};
+pub use response::write_response;
+pub use writer::{ResponsesStreamWriter, error_event};
 
 #[cfg(test)]
 mod tests;

@@ -12,28 +12,29 @@ use serde_json::value::RawValue;
 use serde_json::{Value, json};
 use wire::catalog::Operation;
 
-use super::reply::{self, BadReply, SENSELESS, is_empty_list};
+use super::response::{self, BadResponseError, MAX_PLAUSIBLE_TOKENS, is_empty_list};
 use super::upstream_error;
 use crate::adapter::json::{count, object, text};
 
 /// Checks an answer of this `media_type` and reads its usage; a second of sound that it reports is `tokens_per_s` of input.
 ///
 /// # Errors
-/// [`BadReply`] when it is no answer. An empty transcript is one: the recording may be silent. So is an empty ranking.
+/// [`BadResponseError`] when it is no answer. An empty transcript is one: the recording may be silent. So is an empty ranking.
 pub fn check(
     operation: Operation,
     media_type: &str,
     body: &[u8],
     tokens_per_s: Option<u32>,
-) -> Result<Option<Usage>, BadReply> {
+) -> Result<Option<Usage>, BadResponseError> {
     let Ok(members) = serde_json::from_slice::<BTreeMap<String, &RawValue>>(body) else {
-        let is_transcript = operation.hears() && !media_type.contains("html") && !body.starts_with(b"{");
-        let is_sound = operation == Operation::Speech && is_sound(media_type) && !body.is_empty();
-        return if is_transcript || is_sound { Ok(None) } else { Err(BadReply::Malformed) };
+        let is_transcript =
+            operation.takes_audio() && !media_type.contains("html") && !body.starts_with(b"{");
+        let is_sound = operation == Operation::Speech && may_be_audio(media_type) && !body.is_empty();
+        return if is_transcript || is_sound { Ok(None) } else { Err(BadResponseError::Malformed) };
     };
     let member = |name| members.get(name).copied().filter(|raw| raw.get() != "null");
     if member("error").is_some() || member("object").is_some_and(|kind| kind.get() == "\"error\"") {
-        return Err(BadReply::Error(upstream_error(body).unwrap_or_default()));
+        return Err(BadResponseError::Error(upstream_error(body).unwrap_or_default()));
     }
     let result = match operation {
         Operation::Chat | Operation::Completions => member("choices"),
@@ -44,27 +45,27 @@ pub fn check(
     };
     result
         .filter(|result| operation == Operation::Rerank || !is_empty_list(result))
-        .ok_or(BadReply::Empty)?;
+        .ok_or(BadResponseError::Empty)?;
     Ok(member("usage").and_then(|raw| usage(raw, tokens_per_s)))
 }
 
 /// Whether a body of this type may be a recording.
 #[must_use]
-pub fn is_sound(media_type: &str) -> bool {
+pub fn may_be_audio(media_type: &str) -> bool {
     !media_type.starts_with("text/") && !media_type.contains("json")
 }
 
 /// A whole answer as the stream that was asked for and not given.
 #[must_use]
-pub fn stream_of_whole(operation: Operation, body: &[u8], with_usage: bool) -> Bytes {
-    let mut whole: Value = serde_json::from_slice(body).ok().filter(Value::is_object).unwrap_or_default();
-    let usage = whole.get("usage").cloned().unwrap_or_default();
+pub fn response_to_stream(operation: Operation, body: &[u8], with_usage: bool) -> Bytes {
+    let mut response: Value = serde_json::from_slice(body).ok().filter(Value::is_object).unwrap_or_default();
+    let usage = response.get("usage").cloned().unwrap_or_default();
     let last = |kind: &str, name, value: Value| {
         object([("type", kind.into()), (name, value), ("usage", usage.clone())])
     };
     let image = |kind| {
-        let name = if text(&whole, "/data/0/b64_json").is_empty() { "url" } else { "b64_json" };
-        last(kind, name, text(&whole, &format!("/data/0/{name}")).into())
+        let name = if text(&response, "/data/0/b64_json").is_empty() { "url" } else { "b64_json" };
+        last(kind, name, text(&response, &format!("/data/0/{name}")).into())
     };
     let events = match operation {
         Operation::Images => vec![image("image_generation.completed")],
@@ -76,17 +77,18 @@ pub fn stream_of_whole(operation: Operation, body: &[u8], with_usage: bool) -> B
             deltas.chain([json!({"type": "speech.audio.done"})]).collect()
         }
         Operation::Transcriptions | Operation::Translations => {
-            let said = whole.get("text").cloned().unwrap_or_else(|| String::from_utf8_lossy(body).into());
+            let transcript =
+                response.get("text").cloned().unwrap_or_else(|| String::from_utf8_lossy(body).into());
             vec![
-                json!({"type": "transcript.text.delta", "delta": said}),
-                last("transcript.text.done", "text", said),
+                json!({"type": "transcript.text.delta", "delta": transcript}),
+                last("transcript.text.done", "text", transcript),
             ]
         }
         _completion => {
-            if let Some(members) = whole.as_object_mut().filter(|_members| !with_usage) {
+            if let Some(members) = response.as_object_mut().filter(|_members| !with_usage) {
                 members.remove("usage");
             }
-            return format!("data: {whole}\n\ndata: [DONE]\n\n").into();
+            return format!("data: {response}\n\ndata: [DONE]\n\n").into();
         }
     };
     events
@@ -98,31 +100,32 @@ pub fn stream_of_whole(operation: Operation, body: &[u8], with_usage: bool) -> B
 
 /// Reads a `usage` in any of its shapes: that of chats, that of newer operations, a total alone, or a duration.
 pub(super) fn usage(raw: &RawValue, tokens_per_s: Option<u32>) -> Option<Usage> {
-    let told: Value = raw.get().parse().ok()?;
-    if told.get("prompt_tokens").is_some() {
-        return reply::usage(raw);
+    let reported: Value = raw.get().parse().ok()?;
+    if reported.get("prompt_tokens").is_some() {
+        return response::usage(raw);
     }
-    let sane = |count: u64| (count < SENSELESS).then_some(Tokens(count));
-    if let Some(seconds) = told.get("seconds") {
+    let plausible = |count: u64| (count < MAX_PLAUSIBLE_TOKENS).then_some(Tokens(count));
+    if let Some(seconds) = reported.get("seconds") {
         let ms = Duration::try_from_secs_f64(seconds.as_f64()?).ok()?.as_millis();
-        let heard = sane((ms * u128::from(tokens_per_s?)).div_ceil(1_000).try_into().ok()?)?;
-        return Some(Usage { input: heard, audio_input: heard, ..Usage::default() });
+        let audio_tokens = plausible((ms * u128::from(tokens_per_s?)).div_ceil(1_000).try_into().ok()?)?;
+        return Some(Usage { input: audio_tokens, audio_input: audio_tokens, ..Usage::default() });
     }
-    let tokens = |pointer: &str| sane(count(&told, pointer)?);
-    let input = tokens(if told.get("input_tokens").is_some() { "/input_tokens" } else { "/total_tokens" })?;
-    let output = told.get("output_tokens").map_or(Some(Tokens(0)), |_given| tokens("/output_tokens"))?;
+    let tokens = |pointer: &str| plausible(count(&reported, pointer)?);
+    let input =
+        tokens(if reported.get("input_tokens").is_some() { "/input_tokens" } else { "/total_tokens" })?;
+    let output = reported.get("output_tokens").map_or(Some(Tokens(0)), |_given| tokens("/output_tokens"))?;
     let part = |side, name| {
         ["token", "tokens"]
             .into_iter()
-            .find_map(|spelt| tokens(&format!("/{side}_{spelt}_details/{name}")))
+            .find_map(|spelling| tokens(&format!("/{side}_{spelling}_details/{name}")))
             .unwrap_or_default()
     };
     // Sound that was read from a cache is among the cached tokens.
-    let heard =
+    let audio_tokens =
         part("input", "audio_tokens").0.saturating_sub(part("input", "cached_tokens_details/audio_tokens").0);
     Some(Usage {
         cached_input: part("input", "cached_tokens").min(input),
-        audio_input: Tokens(heard).min(input),
+        audio_input: Tokens(audio_tokens).min(input),
         audio_output: part("output", "audio_tokens").min(output),
         image_output: part("output", "image_tokens").min(output).into(),
         ..Usage::of_text(input, output)

@@ -6,20 +6,20 @@ use std::ops::Range;
 use serde::de::{DeserializeSeed, Deserializer, MapAccess, Visitor};
 use serde_json::value::RawValue;
 
-use super::BadRequest;
-use crate::shape::{self, Look};
+use super::BadRequestError;
+use crate::shape::{self, ShapeCheck};
 
 /// The values of the fields asked for, in the order asked; `None`: absent. A null is a value.
-pub(crate) type Fields<'a, const N: usize> = [Option<&'a RawValue>; N];
+pub(crate) type ScannedFields<'a, const N: usize> = [Option<&'a RawValue>; N];
 
 /// Reads a request body's top-level `names`.
 ///
 /// # Errors
-/// [`BadRequest`] when the body is not one JSON object, nests too deep, or repeats one of the fields.
+/// [`BadRequestError`] when the body is not one JSON object, nests too deep, or repeats one of the fields.
 pub(crate) fn object<'a, const N: usize>(
     body: &'a [u8],
     names: &'static [&'static str; N],
-) -> Result<Fields<'a, N>, BadRequest> {
+) -> Result<ScannedFields<'a, N>, BadRequestError> {
     object_and(body, names, &[]).map(|(fields, [])| fields)
 }
 
@@ -28,23 +28,28 @@ pub(crate) fn object_and<'a, const N: usize, const M: usize>(
     body: &'a [u8],
     names: &'static [&'static str; N],
     more: &'static [&'static str; M],
-) -> Result<(Fields<'a, N>, Fields<'a, M>), BadRequest> {
+) -> Result<(ScannedFields<'a, N>, ScannedFields<'a, M>), BadRequestError> {
     let text = std::str::from_utf8(body).map_err(|error| {
-        BadRequest::body(format!("the body is not UTF-8 (byte {}); send JSON as UTF-8", error.valid_up_to()))
+        BadRequestError::body(format!(
+            "the body is not UTF-8 (byte {}); send JSON as UTF-8",
+            error.valid_up_to()
+        ))
     })?;
-    shape::check(body, Look::Size).map_err(|unfit| BadRequest::body(unfit.to_string()))?;
+    shape::check(body, ShapeCheck::Size).map_err(|invalid| BadRequestError::body(invalid.to_string()))?;
     if text.trim_start().as_bytes().first() != Some(&b'{') {
-        return Err(BadRequest::body("the body must be one JSON object, such as {\"model\": …}".to_owned()));
+        return Err(BadRequestError::body(
+            "the body must be one JSON object, such as {\"model\": …}".to_owned(),
+        ));
     }
     fields_and(text, names, more)?
-        .map_err(|error| BadRequest::body(format!("the body is not valid JSON: {error}")))
+        .map_err(|error| BadRequestError::body(format!("the body is not valid JSON: {error}")))
 }
 
 /// Reads `names` of the object that `text` is. The outer error is a field given twice.
 pub(super) fn fields<'a, const N: usize>(
     text: &'a str,
     names: &'static [&'static str; N],
-) -> Result<Result<Fields<'a, N>, serde_json::Error>, BadRequest> {
+) -> Result<Result<ScannedFields<'a, N>, serde_json::Error>, BadRequestError> {
     Ok(fields_and(text, names, &[])?.map(|(fields, [])| fields))
 }
 
@@ -52,24 +57,24 @@ fn fields_and<'a, const N: usize, const M: usize>(
     text: &'a str,
     names: &'static [&'static str; N],
     more: &'static [&'static str; M],
-) -> Result<serde_json::Result<(Fields<'a, N>, Fields<'a, M>)>, BadRequest> {
+) -> Result<serde_json::Result<(ScannedFields<'a, N>, ScannedFields<'a, M>)>, BadRequestError> {
     let mut deserializer = serde_json::Deserializer::from_str(text);
-    let found = deserializer.deserialize_map(Top { names, more }).and_then(|found| {
+    let found = deserializer.deserialize_map(TopLevelVisitor { names, more }).and_then(|found| {
         deserializer.end()?;
         Ok(found)
     });
     match found {
-        Ok(Found { repeated: Some(name), .. }) => Err(BadRequest::field(
+        Ok(ScanResult { repeated: Some(name), .. }) => Err(BadRequestError::field(
             name,
             "is given more than once, or with other capitals; send it once".to_owned(),
         )),
-        Ok(Found { values, more, .. }) => Ok(Ok((values, more))),
+        Ok(ScanResult { values, more, .. }) => Ok(Ok((values, more))),
         Err(error) => Ok(Err(error)),
     }
 }
 
 /// The value, unless it is absent or null.
-pub(crate) fn given(value: Option<&RawValue>) -> Option<&RawValue> {
+pub(crate) fn non_null(value: Option<&RawValue>) -> Option<&RawValue> {
     value.filter(|raw| raw.get() != "null")
 }
 
@@ -79,27 +84,27 @@ pub(crate) fn span(whole: &[u8], part: &RawValue) -> Range<usize> {
     start..start.saturating_add(part.get().len())
 }
 
-struct Found<'a, const N: usize, const M: usize> {
-    values: Fields<'a, N>,
-    more: Fields<'a, M>,
+struct ScanResult<'a, const N: usize, const M: usize> {
+    values: ScannedFields<'a, N>,
+    more: ScannedFields<'a, M>,
     repeated: Option<&'static str>,
 }
 
-struct Top<const N: usize, const M: usize> {
+struct TopLevelVisitor<const N: usize, const M: usize> {
     names: &'static [&'static str; N],
     more: &'static [&'static str; M],
 }
 
-impl<'de, const N: usize, const M: usize> Visitor<'de> for Top<N, M> {
-    type Value = Found<'de, N, M>;
+impl<'de, const N: usize, const M: usize> Visitor<'de> for TopLevelVisitor<N, M> {
+    type Value = ScanResult<'de, N, M>;
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("a JSON object")
     }
 
     fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<Self::Value, A::Error> {
-        let mut found = Found { values: [None; N], more: [None; M], repeated: None };
-        while let Some(key) = map.next_key_seed(Key { names: self.names, more: self.more })? {
+        let mut found = ScanResult { values: [None; N], more: [None; M], repeated: None };
+        while let Some(key) = map.next_key_seed(KeyMatcher { names: self.names, more: self.more })? {
             let value: &RawValue = map.next_value()?;
             let (index, is_exact) = key.unzip();
             let slot = index.and_then(|index| found.values.iter_mut().chain(&mut found.more).nth(index));
@@ -114,12 +119,12 @@ impl<'de, const N: usize, const M: usize> Visitor<'de> for Top<N, M> {
 
 /// Tells which of the fields a key is; unescapes it first, so that no spelling of a key slips by. Also whether it is spelt exactly so:
 /// servers written in Go take any capitals, and two letters beyond ASCII for `s` and `k`.
-struct Key {
+struct KeyMatcher {
     names: &'static [&'static str],
     more: &'static [&'static str],
 }
 
-impl<'de> DeserializeSeed<'de> for Key {
+impl<'de> DeserializeSeed<'de> for KeyMatcher {
     type Value = Option<(usize, bool)>;
 
     fn deserialize<D: Deserializer<'de>>(self, deserializer: D) -> Result<Self::Value, D::Error> {
@@ -127,7 +132,7 @@ impl<'de> DeserializeSeed<'de> for Key {
     }
 }
 
-impl Visitor<'_> for Key {
+impl Visitor<'_> for KeyMatcher {
     type Value = Option<(usize, bool)>;
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {

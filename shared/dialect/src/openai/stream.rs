@@ -14,9 +14,9 @@ use serde::{Deserialize, Deserializer};
 use serde_json::value::RawValue;
 
 use super::error::{UpstreamError, upstream_error};
-use super::reply::{at_tier, is_empty_list, usage};
+use super::response::{is_empty_list, usage, with_service_tier};
 use super::scan::span;
-use crate::framing::sse::{Data, Judged, read_event};
+use crate::framing::sse::{EventAction, SseData, read_event};
 
 static USAGE: LazyLock<Finder<'static>> = LazyLock::new(|| Finder::new(b"\"usage\""));
 static ERROR: LazyLock<Finder<'static>> = LazyLock::new(|| Finder::new(b"\"error\""));
@@ -28,24 +28,24 @@ const DONE_EVENT: &[u8] = b"data: [DONE]\n\n";
 
 /// What is wrong with a stream.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum StreamFault {
+pub enum StreamReadError {
     /// The upstream sent an error as an event.
     Error(UpstreamError),
     /// An event that is not JSON, the stream broke off within one, or its end mark came before any choice.
     Malformed,
     /// It ended before the answer did.
-    Cut,
+    Truncated,
 }
 
 /// Follows one stream.
 #[derive(Debug)]
-pub struct Meter {
+pub struct ChatChunkMeter {
     hide_usage: bool,
     usage: Option<Usage>,
     started: bool,
     finished: bool,
     done: bool,
-    fault: Option<StreamFault>,
+    fault: Option<StreamReadError>,
 }
 
 #[derive(Deserialize)]
@@ -56,18 +56,20 @@ struct Chunk<'a> {
     object: Option<&'a RawValue>,
     #[serde(borrow, default)]
     choices: Option<&'a RawValue>,
-    #[serde(borrow, default, deserialize_with = "present")]
+    #[serde(borrow, default, deserialize_with = "deserialize_present")]
     usage: Option<&'a RawValue>,
     #[serde(borrow, default)]
     service_tier: Option<&'a RawValue>,
 }
 
 /// A member that is there, be it null.
-fn present<'de: 'a, 'a, D: Deserializer<'de>>(member: D) -> Result<Option<&'a RawValue>, D::Error> {
+fn deserialize_present<'de: 'a, 'a, D: Deserializer<'de>>(
+    member: D,
+) -> Result<Option<&'a RawValue>, D::Error> {
     <&RawValue>::deserialize(member).map(Some)
 }
 
-impl Meter {
+impl ChatChunkMeter {
     /// A meter for one stream; `hide_usage` when the caller did not ask for usage and we did.
     #[must_use]
     pub const fn new(hide_usage: bool) -> Self {
@@ -88,7 +90,7 @@ impl Meter {
 
     /// Whether the answer is whole: a finish reason or the end mark came. Nothing else proves it.
     #[must_use]
-    pub const fn complete(&self) -> bool {
+    pub const fn is_complete(&self) -> bool {
         self.started && (self.finished || self.done)
     }
 
@@ -100,20 +102,20 @@ impl Meter {
 
     /// Why the stream was stopped.
     #[must_use]
-    pub const fn fault(&self) -> Option<&StreamFault> {
+    pub const fn fault(&self) -> Option<&StreamReadError> {
         self.fault.as_ref()
     }
 
     /// Looks at one whole event.
-    pub fn judge(&mut self, event: &[u8]) -> Judged {
+    pub fn inspect(&mut self, event: &[u8]) -> EventAction {
         if self.done {
-            return Judged::Drop;
+            return EventAction::Drop;
         }
         let read = read_event(event);
         match read.data {
-            Data::Absent => Judged::Keep,
-            Data::One(payload) => self.judge_payload(payload, read.kind == Some(b"error")),
-            Data::Many(lines) => self.judge_lines(&lines, read.kind == Some(b"error")),
+            SseData::Absent => EventAction::Keep,
+            SseData::One(payload) => self.inspect_payload(payload, read.kind == Some(b"error")),
+            SseData::Many(lines) => self.inspect_lines(&lines, read.kind == Some(b"error")),
         }
     }
 
@@ -122,16 +124,16 @@ impl Meter {
     pub fn close(&mut self, rest: &[u8]) -> Option<Bytes> {
         let mut last = Vec::new();
         if !rest.trim_ascii().is_empty() && !self.done {
-            let whole = match read_event(rest).data {
-                Data::Absent => true,
-                Data::One(payload) => payload.trim_ascii() == DONE || is_json(payload),
-                Data::Many(lines) => is_json(&lines.join(&b'\n')),
+            let is_valid = match read_event(rest).data {
+                SseData::Absent => true,
+                SseData::One(payload) => payload.trim_ascii() == DONE || is_json(payload),
+                SseData::Many(lines) => is_json(&lines.join(&b'\n')),
             };
-            match (whole, self.judge(rest)) {
-                (true, Judged::Keep) => last.extend_from_slice(&[rest, b"\n\n"].concat()),
-                (true, Judged::Replace(event)) => last.extend_from_slice(&event),
-                (true, Judged::Drop | Judged::Stop) => {}
-                (false, _) => self.fault = Some(StreamFault::Malformed),
+            match (is_valid, self.inspect(rest)) {
+                (true, EventAction::Keep) => last.extend_from_slice(&[rest, b"\n\n"].concat()),
+                (true, EventAction::Replace(event)) => last.extend_from_slice(&event),
+                (true, EventAction::Drop | EventAction::Stop) => {}
+                (false, _) => self.fault = Some(StreamReadError::Malformed),
             }
         }
         if self.finished && !self.done && self.fault.is_none() {
@@ -141,30 +143,30 @@ impl Meter {
         (!last.is_empty()).then(|| last.into())
     }
 
-    fn judge_payload(&mut self, payload: &[u8], error: bool) -> Judged {
+    fn inspect_payload(&mut self, payload: &[u8], error: bool) -> EventAction {
         let payload = payload.trim_ascii();
         if payload.is_empty() {
-            return Judged::Drop;
+            return EventAction::Drop;
         }
         self.started = self.started || has_choice(payload);
         if payload == DONE {
             if !self.started {
-                return self.stop(StreamFault::Malformed);
+                return self.stop(StreamReadError::Malformed);
             }
             self.done = true;
-            return Judged::Keep;
+            return EventAction::Keep;
         }
         if error || !payload.starts_with(b"{") || !payload.ends_with(b"}") {
-            return self.stop(if error { said(payload) } else { StreamFault::Malformed });
+            return self.stop(if error { parse_stream_error(payload) } else { StreamReadError::Malformed });
         }
         if ERROR.find(payload).is_some() || self.usage_matters(payload) {
             match serde_json::from_slice(payload) {
-                Ok(chunk) => return self.judge_chunk(&chunk, payload),
-                Err(_not_json) => return self.stop(StreamFault::Malformed),
+                Ok(chunk) => return self.inspect_chunk(&chunk, payload),
+                Err(_not_json) => return self.stop(StreamReadError::Malformed),
             }
         }
         self.finished = self.finished || finish_reason(payload);
-        Judged::Keep
+        EventAction::Keep
     }
 
     /// Whether a `usage` member may hold a report, or anything else that the caller did not ask for; null says that
@@ -173,58 +175,58 @@ impl Meter {
         values(&USAGE, payload).any(|value| self.hide_usage || value.starts_with(b"{"))
     }
 
-    fn judge_chunk(&mut self, chunk: &Chunk<'_>, payload: &[u8]) -> Judged {
+    fn inspect_chunk(&mut self, chunk: &Chunk<'_>, payload: &[u8]) -> EventAction {
         if chunk.error.is_some() || chunk.object.is_some_and(|object| object.get() == "\"error\"") {
             self.usage = chunk.usage.and_then(usage).or(self.usage);
-            return self.stop(said(payload));
+            return self.stop(parse_stream_error(payload));
         }
         self.finished = self.finished || finish_reason(payload);
-        let Some(reported) = chunk.usage else { return Judged::Keep };
-        self.usage = usage(reported).map(|usage| at_tier(usage, chunk.service_tier)).or(self.usage);
-        let nothing = reported.get() == "null";
+        let Some(reported) = chunk.usage else { return EventAction::Keep };
+        self.usage = usage(reported).map(|usage| with_service_tier(usage, chunk.service_tier)).or(self.usage);
+        let is_null = reported.get() == "null";
         match chunk.choices {
-            _any if nothing && !self.hide_usage => Judged::Keep,
-            _any if nothing => Judged::Replace(without_member(payload, span(payload, reported))),
+            _any if is_null && !self.hide_usage => EventAction::Keep,
+            _any if is_null => EventAction::Replace(without_usage(payload, span(payload, reported))),
             Some(choices) if !is_empty_list(choices) && self.hide_usage => {
-                Judged::Replace(without_member(payload, span(payload, reported)))
+                EventAction::Replace(without_usage(payload, span(payload, reported)))
             }
-            Some(choices) if !is_empty_list(choices) => Judged::Keep,
-            _none if self.hide_usage => Judged::Drop,
-            Some(_empty) => Judged::Keep,
-            None => Judged::Replace(with_choices(payload)),
+            Some(choices) if !is_empty_list(choices) => EventAction::Keep,
+            _none if self.hide_usage => EventAction::Drop,
+            Some(_empty) => EventAction::Keep,
+            None => EventAction::Replace(with_choices(payload)),
         }
     }
 
     /// Several `data` lines are one payload. Some servers forget the blank line between two events; their payloads,
     /// each whole, are sent on as the events they were meant to be.
-    fn judge_lines(&mut self, lines: &[&[u8]], error: bool) -> Judged {
+    fn inspect_lines(&mut self, lines: &[&[u8]], error: bool) -> EventAction {
         let joined = lines.join(&b'\n');
         if is_json(&joined) {
-            return self.judge_payload(&joined, error);
+            return self.inspect_payload(&joined, error);
         }
         if !lines.iter().all(|line| line.trim_ascii() == DONE || is_json(line)) {
-            return self.stop(StreamFault::Malformed);
+            return self.stop(StreamReadError::Malformed);
         }
-        let mut mended = Vec::new();
+        let mut repaired = Vec::new();
         for line in lines {
-            match self.judge_payload(line, error) {
-                Judged::Keep => mended.extend_from_slice(&[&b"data: "[..], line, b"\n\n"].concat()),
-                Judged::Replace(event) => mended.extend_from_slice(&event),
-                Judged::Drop => {}
-                Judged::Stop => return Judged::Stop,
+            match self.inspect_payload(line, error) {
+                EventAction::Keep => repaired.extend_from_slice(&[&b"data: "[..], line, b"\n\n"].concat()),
+                EventAction::Replace(event) => repaired.extend_from_slice(&event),
+                EventAction::Drop => {}
+                EventAction::Stop => return EventAction::Stop,
             }
         }
-        Judged::Replace(mended.into())
+        EventAction::Replace(repaired.into())
     }
 
-    fn stop(&mut self, fault: StreamFault) -> Judged {
+    fn stop(&mut self, fault: StreamReadError) -> EventAction {
         self.fault = Some(fault);
-        Judged::Stop
+        EventAction::Stop
     }
 }
 
-fn said(payload: &[u8]) -> StreamFault {
-    StreamFault::Error(upstream_error(payload).unwrap_or_default())
+fn parse_stream_error(payload: &[u8]) -> StreamReadError {
+    StreamReadError::Error(upstream_error(payload).unwrap_or_default())
 }
 
 fn is_json(payload: &[u8]) -> bool {
@@ -268,7 +270,7 @@ fn event(payload: &[u8]) -> Bytes {
 }
 
 /// The chunk without its `usage`, whose value stands at `value`; every other byte as it came.
-fn without_member(payload: &[u8], value: Range<usize>) -> Bytes {
+fn without_usage(payload: &[u8], value: Range<usize>) -> Bytes {
     let before = payload.get(..value.start).unwrap_or_default().trim_ascii_end();
     let after = payload.get(value.end..).unwrap_or_default();
     let key = before.strip_suffix(b":").map(<[u8]>::trim_ascii_end);
@@ -285,7 +287,7 @@ fn without_member(payload: &[u8], value: Range<usize>) -> Bytes {
 
 /// Whether whole events end with `[DONE]`, after which a stream says nothing more.
 #[must_use]
-pub fn is_last(events: &[u8]) -> bool {
+pub fn ends_with_done(events: &[u8]) -> bool {
     crate::framing::sse::ends_event(events) && events.trim_ascii_end().ends_with(b"data: [DONE]")
 }
 

@@ -11,18 +11,18 @@ use serde_json::value::RawValue;
 
 /// What a call says to its model.
 #[derive(Clone, Debug, Default)]
-pub struct Texts<'a> {
+pub struct InputTexts<'a> {
     /// Contents, in order.
-    pub contents: Vec<Content<'a>>,
+    pub contents: Vec<InputText<'a>>,
     /// JSON that the model gets in words that are not known: tools that are offered, calls of tools, and their results.
-    pub beside: Vec<&'a str>,
+    pub templated_json: Vec<&'a str>,
     /// Tokens that were given as numbers.
-    pub numbers: usize,
+    pub token_ids: usize,
 }
 
 /// One text.
 #[derive(Clone, Debug)]
-pub struct Content<'a> {
+pub struct InputText<'a> {
     /// What it says.
     pub text: Cow<'a, str>,
     /// The JSON in the body that says it, quotes included; never shorter than the text.
@@ -67,20 +67,20 @@ struct Inputs<'a> {
 
 /// Texts of a body of `POST /v1/chat/completions`. What cannot be read is left out.
 #[must_use]
-pub fn chat_texts(body: &[u8]) -> Texts<'_> {
-    let mut texts = Texts::default();
+pub fn chat_texts(body: &[u8]) -> InputTexts<'_> {
+    let mut texts = InputTexts::default();
     let Ok(chat) = serde_json::from_slice::<Chat<'_>>(body) else { return texts };
-    texts.beside.extend(chat.tools.map(RawValue::get));
+    texts.templated_json.extend(chat.tools.map(RawValue::get));
     for message in &chat.messages {
-        texts.beside.extend(message.tool_calls.map(RawValue::get));
+        texts.templated_json.extend(message.tool_calls.map(RawValue::get));
         let Some(content) = message.content else { continue };
         if !matches!(message.role.as_deref(), Some("system" | "developer" | "user" | "assistant")) {
-            texts.beside.push(content.get());
+            texts.templated_json.push(content.get());
             continue;
         }
         match serde_json::from_str::<Vec<Part<'_>>>(content.get()) {
-            Ok(parts) => texts.contents.extend(parts.iter().filter_map(|part| said(part.text?))),
-            Err(_no_parts) => texts.contents.extend(said(content)),
+            Ok(parts) => texts.contents.extend(parts.iter().filter_map(|part| parse_text(part.text?))),
+            Err(_no_parts) => texts.contents.extend(parse_text(content)),
         }
     }
     texts
@@ -88,44 +88,44 @@ pub fn chat_texts(body: &[u8]) -> Texts<'_> {
 
 /// Texts of a call of any other operation. What cannot be read is left out.
 #[must_use]
-pub fn input_texts(body: &[u8]) -> Texts<'_> {
-    let mut texts = Texts::default();
+pub fn input_texts(body: &[u8]) -> InputTexts<'_> {
+    let mut texts = InputTexts::default();
     let Ok(Inputs { input, prompt, query, documents }) = serde_json::from_slice(body) else { return texts };
     for given in [input, prompt, query, documents].into_iter().flatten() {
         match serde_json::from_str::<Vec<&RawValue>>(given.get()) {
             Ok(inputs) => inputs.into_iter().for_each(|input| texts.input(input)),
-            Err(_one) => texts.contents.extend(said(given)),
+            Err(_one) => texts.contents.extend(parse_text(given)),
         }
     }
     texts
 }
 
-impl<'a> Texts<'a> {
+impl<'a> InputTexts<'a> {
     /// A text, a token, or a list of tokens.
     fn input(&mut self, input: &'a RawValue) {
         match input.get().as_bytes().first() {
-            Some(b'"') => self.contents.extend(said(input)),
+            Some(b'"') => self.contents.extend(parse_text(input)),
             Some(b'[') => {
                 let commas = memchr::memchr_iter(b',', input.get().as_bytes()).count();
-                self.numbers = self.numbers.saturating_add(commas + 1);
+                self.token_ids = self.token_ids.saturating_add(commas + 1);
             }
-            Some(b'{') => self.beside.push(input.get()),
-            _number => self.numbers = self.numbers.saturating_add(1),
+            Some(b'{') => self.templated_json.push(input.get()),
+            _number => self.token_ids = self.token_ids.saturating_add(1),
         }
     }
 }
 
 /// Reads a JSON text, from the body itself where nothing in it is escaped.
-fn said(raw: &RawValue) -> Option<Content<'_>> {
+fn parse_text(raw: &RawValue) -> Option<InputText<'_>> {
     #[derive(Deserialize)]
-    struct Said<'a>(#[serde(borrow)] Cow<'a, str>);
-    let Said(text) = serde_json::from_str(raw.get()).ok()?;
-    Some(Content { text, raw: raw.get() })
+    struct JsonString<'a>(#[serde(borrow)] Cow<'a, str>);
+    let JsonString(text) = serde_json::from_str(raw.get()).ok()?;
+    Some(InputText { text, raw: raw.get() })
 }
 
 /// The contents of a chat up to its user's first, as JSON: what all turns of one conversation begin with, and others do not.
 #[must_use]
-pub fn chat_opening(body: &[u8]) -> Vec<&str> {
+pub fn conversation_prefix(body: &[u8]) -> Vec<&str> {
     let messages = serde_json::from_slice::<Chat<'_>>(body).map(|chat| chat.messages).unwrap_or_default();
     let first = messages.iter().position(|message| message.role.as_deref() == Some("user")).unwrap_or(0);
     messages.iter().take(first + 1).filter_map(|message| message.content.map(RawValue::get)).collect()
@@ -143,9 +143,13 @@ mod tests {
             {"role":"assistant","content":null,"tool_calls":[{"id":"c"}]},
             {"role":"user","content":"\ud800"},{"role":"tool","content":"\n"}]}"#;
         let texts = chat_texts(body);
-        let told: Vec<_> = texts.contents.iter().map(|said| (said.text.as_ref(), said.raw.len())).collect();
+        let told: Vec<_> = texts
+            .contents
+            .iter()
+            .map(|parse_text| (parse_text.text.as_ref(), parse_text.raw.len()))
+            .collect();
         assert_eq!(told, [("be\nbrief", 11), ("look: 你", 14)], "half a character is left to its bytes");
-        assert_eq!(texts.beside, [r#"[{"type":"function"}]"#, r#"[{"id":"c"}]"#, r#""\n""#]);
+        assert_eq!(texts.templated_json, [r#"[{"type":"function"}]"#, r#"[{"id":"c"}]"#, r#""\n""#]);
         assert!(matches!(
             chat_texts(br#"{"messages":[{"role":"user","content":"plain"}]}"#).contents[0].text,
             Cow::Borrowed(_)
@@ -157,7 +161,10 @@ mod tests {
     fn inputs_are_texts_or_numbers() {
         let count = |body: &str| {
             let texts = input_texts(body.as_bytes());
-            (texts.contents.iter().map(|said| said.text.to_string()).collect::<Vec<_>>(), texts.numbers)
+            (
+                texts.contents.iter().map(|parse_text| parse_text.text.to_string()).collect::<Vec<_>>(),
+                texts.token_ids,
+            )
         };
         assert_eq!(count(r#"{"input":"one"}"#), (vec!["one".to_owned()], 0));
         assert_eq!(count(r#"{"input":["a","b"]}"#), (vec!["a".to_owned(), "b".to_owned()], 0));

@@ -7,23 +7,23 @@ use serde::Deserialize;
 use serde::de::IgnoredAny;
 use serde_json::value::RawValue;
 
-use super::{StreamFault, results, upstream_error};
-use crate::framing::sse::{Judged, read_event};
+use super::{StreamReadError, results, upstream_error};
+use crate::framing::sse::{EventAction, read_event};
 
-const LAST: [&str; 4] =
+const FINAL_EVENT_TYPES: [&str; 4] =
     ["transcript.text.done", "speech.audio.done", "image_generation.completed", "image_edit.completed"];
 
 #[derive(Debug, Default)]
-pub(crate) struct Meter {
+pub(crate) struct TypedEventMeter {
     pub(crate) tokens_per_s: Option<u32>,
     pub(crate) usage: Option<Usage>,
     pub(crate) started: bool,
     pub(crate) done: bool,
-    pub(crate) fault: Option<StreamFault>,
+    pub(crate) fault: Option<StreamReadError>,
 }
 
 #[derive(Deserialize)]
-struct Event<'a> {
+struct TypedEvent<'a> {
     #[serde(default)]
     r#type: String,
     error: Option<IgnoredAny>,
@@ -31,32 +31,34 @@ struct Event<'a> {
     usage: Option<&'a RawValue>,
 }
 
-impl Meter {
-    pub(crate) fn judge(&mut self, event: &[u8]) -> Judged {
+impl TypedEventMeter {
+    pub(crate) fn inspect(&mut self, event: &[u8]) -> EventAction {
         let payload = read_event(event).data.lines().join(&b'\n');
         if self.done || payload.is_empty() {
-            return Judged::Drop;
+            return EventAction::Drop;
         }
-        match serde_json::from_slice::<Event<'_>>(&payload) {
-            Ok(Event { r#type, error: None, usage }) if r#type != "error" => {
-                (self.started, self.done) = (true, LAST.contains(&r#type.as_str()));
+        match serde_json::from_slice::<TypedEvent<'_>>(&payload) {
+            Ok(TypedEvent { r#type, error: None, usage }) if r#type != "error" => {
+                (self.started, self.done) = (true, FINAL_EVENT_TYPES.contains(&r#type.as_str()));
                 self.usage = usage.and_then(|raw| results::usage(raw, self.tokens_per_s)).or(self.usage);
             }
-            Ok(_error) => self.fault = Some(StreamFault::Error(upstream_error(&payload).unwrap_or_default())),
+            Ok(_error) => {
+                self.fault = Some(StreamReadError::Error(upstream_error(&payload).unwrap_or_default()))
+            }
             Err(_no_json) if self.started && payload.trim_ascii() == b"[DONE]" => self.done = true,
-            Err(_no_json) => self.fault = Some(StreamFault::Malformed),
+            Err(_no_json) => self.fault = Some(StreamReadError::Malformed),
         }
-        if self.fault.is_some() { Judged::Stop } else { Judged::Keep }
+        if self.fault.is_some() { EventAction::Stop } else { EventAction::Keep }
     }
 
     /// The last event may lack its blank line.
     pub(crate) fn close(&mut self, rest: &[u8]) -> Option<Bytes> {
-        (self.judge(rest) == Judged::Keep).then(|| [rest, b"\n\n"].concat().into())
+        (self.inspect(rest) == EventAction::Keep).then(|| [rest, b"\n\n"].concat().into())
     }
 }
 
 /// Whether it is the last event of such a stream.
-pub(crate) fn is_last(event: &[u8]) -> bool {
-    let mut meter = Meter::default();
-    meter.judge(event) == Judged::Keep && meter.done
+pub(crate) fn is_final_event(event: &[u8]) -> bool {
+    let mut meter = TypedEventMeter::default();
+    meter.inspect(event) == EventAction::Keep && meter.done
 }

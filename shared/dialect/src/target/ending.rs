@@ -4,8 +4,8 @@ use bytes::Bytes;
 use serde::Deserialize;
 
 use super::meter::DONE;
-use super::{Meter, Target};
-use crate::framing::sse::{Data, Judged, Splitter, read_event};
+use super::{UpstreamApi, UpstreamStreamMeter};
+use crate::framing::sse::{EventAction, SseData, SseSplitter, read_event};
 
 #[derive(Deserialize)]
 struct Payload<'a> {
@@ -21,34 +21,34 @@ struct Delta<'a> {
     stop_reason: Option<&'a str>,
 }
 
-impl Target {
+impl UpstreamApi {
     /// Whether whole events, the last that came of a stream, say why the answer ended.
     #[must_use]
-    pub fn ends(self, events: &Bytes) -> bool {
-        let (mut meter, mut ended) = (Meter::new(self, false), false);
-        let judge = |event: &[u8]| match self {
+    pub fn has_stop_reason(self, events: &Bytes) -> bool {
+        let (mut meter, mut ended) = (UpstreamStreamMeter::new(self, false), false);
+        let inspect = |event: &[u8]| match self {
             // Most of these events mean nothing without those before them.
             Self::Anthropic => {
-                ended |= stops(event);
-                Judged::Drop
+                ended |= is_anthropic_stop(event);
+                EventAction::Drop
             }
             // The node that followed the whole stream lets the end mark pass only after a choice.
-            Self::Openai if is_end_mark(event) || crate::openai::typed::is_last(event) => {
+            Self::Openai if is_end_marker(event) || crate::openai::typed::is_final_event(event) => {
                 ended = true;
-                Judged::Drop
+                EventAction::Drop
             }
-            Self::Openai | Self::Gemini => meter.judge(event),
+            Self::Openai | Self::Gemini => meter.inspect(event),
         };
-        Splitter::new(usize::MAX).push(events, judge, drop).is_ok() && (ended || meter.complete())
+        SseSplitter::new(usize::MAX).push(events, inspect, drop).is_ok() && (ended || meter.is_complete())
     }
 }
 
-fn is_end_mark(event: &[u8]) -> bool {
-    matches!(read_event(event).data, Data::One(payload) if payload.trim_ascii() == DONE)
+fn is_end_marker(event: &[u8]) -> bool {
+    matches!(read_event(event).data, SseData::One(payload) if payload.trim_ascii() == DONE)
 }
 
-fn stops(event: &[u8]) -> bool {
-    let Data::One(payload) = read_event(event).data else { return false };
+fn is_anthropic_stop(event: &[u8]) -> bool {
+    let SseData::One(payload) = read_event(event).data else { return false };
     let Ok(Payload { r#type, delta }) = serde_json::from_slice(payload) else { return false };
     let reason = delta.and_then(|delta| delta.stop_reason).is_some_and(|reason| !reason.is_empty());
     match r#type {

@@ -3,11 +3,11 @@
 use base::Usage;
 use bytes::Bytes;
 
-use super::skim::Skim;
-use super::{Reader, Target};
-use crate::canon::{Event, Tally};
-use crate::framing::sse::{Data, Judged, read_event};
-use crate::openai::{self, StreamFault, typed};
+use super::fast_path::TextFastPath;
+use super::{UpstreamApi, UpstreamStreamReader};
+use crate::canon::{ChatEvent, UsageTracker};
+use crate::framing::sse::{EventAction, SseData, read_event};
+use crate::openai::{self, StreamReadError, typed};
 
 /// The event that ends Anthropic's streams, where a server left it out.
 const MESSAGE_STOP: &[u8] = b"event: message_stop\ndata: {\"type\":\"message_stop\"}\n\n";
@@ -17,44 +17,46 @@ pub(super) const DONE: &[u8] = b"[DONE]";
 
 /// Follows one stream.
 #[derive(Debug)]
-pub struct Meter(Kind);
+pub struct UpstreamStreamMeter(MeterKind);
 
 #[derive(Debug)]
-enum Kind {
+enum MeterKind {
     /// Most chat chunks are never parsed.
-    Openai(openai::Meter),
+    Openai(openai::ChatChunkMeter),
     /// Others are read.
-    Other(Box<Read>),
+    Other(Box<ParsingMeter>),
     /// Of operations that write no choices.
-    Typed(typed::Meter),
+    Typed(typed::TypedEventMeter),
 }
 
 #[derive(Debug)]
-struct Read {
-    reader: Reader,
+struct ParsingMeter {
+    reader: UpstreamStreamReader,
     /// Of the event that is read; kept for its room.
-    events: Vec<Event>,
-    tally: Tally,
-    skim: Skim,
+    events: Vec<ChatEvent>,
+    tracker: UsageTracker,
+    fast_path: TextFastPath,
     started: bool,
     done: bool,
-    fault: Option<StreamFault>,
+    fault: Option<StreamReadError>,
 }
 
-impl Meter {
+impl UpstreamStreamMeter {
     /// A meter for one stream; `hide_usage` when the caller did not ask for usage and we did, where it is asked for.
     #[must_use]
-    pub fn new(target: Target, hide_usage: bool) -> Self {
+    pub fn new(target: UpstreamApi, hide_usage: bool) -> Self {
         Self(match target {
-            Target::Openai => Kind::Openai(openai::Meter::new(hide_usage)),
-            Target::Anthropic | Target::Gemini => Kind::Other(Box::new(Read::of(target))),
+            UpstreamApi::Openai => MeterKind::Openai(openai::ChatChunkMeter::new(hide_usage)),
+            UpstreamApi::Anthropic | UpstreamApi::Gemini => {
+                MeterKind::Other(Box::new(ParsingMeter::new(target)))
+            }
         })
     }
 
     /// A meter for a stream of a transcript, speech or images; a second of sound that it reports is `tokens_per_s` of input.
     #[must_use]
     pub fn typed(tokens_per_s: Option<u32>) -> Self {
-        Self(Kind::Typed(typed::Meter { tokens_per_s, ..typed::Meter::default() }))
+        Self(MeterKind::Typed(typed::TypedEventMeter { tokens_per_s, ..typed::TypedEventMeter::default() }))
     }
 
     /// What the upstream reported so far; the latest report counts. In APIs that report before the end, an answer that
@@ -62,9 +64,9 @@ impl Meter {
     #[must_use]
     pub fn usage(&self) -> Option<Usage> {
         match &self.0 {
-            Kind::Openai(meter) => meter.usage(),
-            Kind::Typed(meter) => meter.usage,
-            Kind::Other(read) => read.skim.tallied(read.tally).usage(read.reader.is_whole()),
+            MeterKind::Openai(meter) => meter.usage(),
+            MeterKind::Typed(meter) => meter.usage,
+            MeterKind::Other(read) => read.fast_path.apply_to(read.tracker).usage(read.reader.is_complete()),
         }
     }
 
@@ -72,8 +74,10 @@ impl Meter {
     #[must_use]
     pub fn unreported_bytes(&self) -> u64 {
         match &self.0 {
-            Kind::Openai(_) | Kind::Typed(_) => 0,
-            Kind::Other(read) => read.skim.tallied(read.tally).unreported(read.reader.is_whole()),
+            MeterKind::Openai(_) | MeterKind::Typed(_) => 0,
+            MeterKind::Other(read) => {
+                read.fast_path.apply_to(read.tracker).unreported(read.reader.is_complete())
+            }
         }
     }
 
@@ -81,19 +85,19 @@ impl Meter {
     #[must_use]
     pub fn started(&self) -> bool {
         match &self.0 {
-            Kind::Openai(meter) => meter.started(),
-            Kind::Typed(meter) => meter.started,
-            Kind::Other(read) => read.started,
+            MeterKind::Openai(meter) => meter.started(),
+            MeterKind::Typed(meter) => meter.started,
+            MeterKind::Other(read) => read.started,
         }
     }
 
     /// Whether the answer is whole: it said why it ended, or the end mark came. Nothing else proves it.
     #[must_use]
-    pub fn complete(&self) -> bool {
+    pub fn is_complete(&self) -> bool {
         match &self.0 {
-            Kind::Openai(meter) => meter.complete(),
-            Kind::Typed(meter) => meter.done,
-            Kind::Other(read) => read.reader.is_whole(),
+            MeterKind::Openai(meter) => meter.is_complete(),
+            MeterKind::Typed(meter) => meter.done,
+            MeterKind::Other(read) => read.reader.is_complete(),
         }
     }
 
@@ -101,28 +105,28 @@ impl Meter {
     #[must_use]
     pub fn done(&self) -> bool {
         match &self.0 {
-            Kind::Openai(meter) => meter.done(),
-            Kind::Typed(meter) => meter.done,
-            Kind::Other(read) => read.done,
+            MeterKind::Openai(meter) => meter.done(),
+            MeterKind::Typed(meter) => meter.done,
+            MeterKind::Other(read) => read.done,
         }
     }
 
     /// Why the stream was stopped.
     #[must_use]
-    pub fn fault(&self) -> Option<&StreamFault> {
+    pub fn fault(&self) -> Option<&StreamReadError> {
         match &self.0 {
-            Kind::Openai(meter) => meter.fault(),
-            Kind::Typed(meter) => meter.fault.as_ref(),
-            Kind::Other(read) => read.fault.as_ref(),
+            MeterKind::Openai(meter) => meter.fault(),
+            MeterKind::Typed(meter) => meter.fault.as_ref(),
+            MeterKind::Other(read) => read.fault.as_ref(),
         }
     }
 
     /// Looks at one whole event.
-    pub fn judge(&mut self, event: &[u8]) -> Judged {
+    pub fn inspect(&mut self, event: &[u8]) -> EventAction {
         match &mut self.0 {
-            Kind::Openai(meter) => meter.judge(event),
-            Kind::Typed(meter) => meter.judge(event),
-            Kind::Other(read) => read.judge(event),
+            MeterKind::Openai(meter) => meter.inspect(event),
+            MeterKind::Typed(meter) => meter.inspect(event),
+            MeterKind::Other(read) => read.inspect(event),
         }
     }
 
@@ -130,76 +134,78 @@ impl Meter {
     /// gets: that event, and the end mark where the upstream left it out.
     pub fn close(&mut self, rest: &[u8]) -> Option<Bytes> {
         match &mut self.0 {
-            Kind::Openai(meter) => meter.close(rest),
-            Kind::Typed(meter) => meter.close(rest),
-            Kind::Other(read) => read.close(rest),
+            MeterKind::Openai(meter) => meter.close(rest),
+            MeterKind::Typed(meter) => meter.close(rest),
+            MeterKind::Other(read) => read.close(rest),
         }
     }
 }
 
-impl Read {
-    fn of(target: Target) -> Self {
-        let (reader, events) = (Reader::of(target), Vec::new());
+impl ParsingMeter {
+    fn new(target: UpstreamApi) -> Self {
+        let (reader, events) = (UpstreamStreamReader::new(target), Vec::new());
         Self {
             reader,
             events,
-            tally: Tally::default(),
-            skim: Skim::default(),
+            tracker: UsageTracker::default(),
+            fast_path: TextFastPath::default(),
             started: false,
             done: false,
             fault: None,
         }
     }
 
-    fn judge(&mut self, event: &[u8]) -> Judged {
+    fn inspect(&mut self, event: &[u8]) -> EventAction {
         if self.done {
-            return Judged::Drop;
+            return EventAction::Drop;
         }
         let event = read_event(event);
         match event.data {
             // Google's own clients take a comment for a response.
-            Data::Absent if matches!(self.reader, Reader::Gemini(_)) => Judged::Drop,
-            Data::Absent => Judged::Keep,
-            Data::One(payload) => self.take(event.kind, payload),
-            Data::Many(lines) => self.take(event.kind, &lines.join(&b'\n')),
+            SseData::Absent if matches!(self.reader, UpstreamStreamReader::Gemini(_)) => EventAction::Drop,
+            SseData::Absent => EventAction::Keep,
+            SseData::One(payload) => self.take(event.kind, payload),
+            SseData::Many(lines) => self.take(event.kind, &lines.join(&b'\n')),
         }
     }
 
-    fn take(&mut self, kind: Option<&[u8]>, payload: &[u8]) -> Judged {
+    fn take(&mut self, kind: Option<&[u8]>, payload: &[u8]) -> EventAction {
         let payload = payload.trim_ascii();
         if payload.is_empty() || payload == DONE {
-            return Judged::Drop;
+            return EventAction::Drop;
         }
-        if kind != Some(b"error") && self.skim.takes(&self.reader, payload) {
-            return Judged::Keep;
+        if kind != Some(b"error") && self.fast_path.try_count(&self.reader, payload) {
+            return EventAction::Keep;
         }
-        self.tally = std::mem::take(&mut self.skim).tallied(self.tally);
+        self.tracker = std::mem::take(&mut self.fast_path).apply_to(self.tracker);
         if let Err(fault) = self.reader.read(kind, payload, &mut self.events) {
             self.fault = Some(fault);
-            return Judged::Stop;
+            return EventAction::Stop;
         }
         for event in self.events.drain(..) {
-            self.tally.add(&event);
+            self.tracker.add(&event);
             match event {
-                Event::Ping | Event::Usage(_) => {}
-                Event::End => self.done = true,
-                Event::Start { .. }
-                | Event::Open { .. }
-                | Event::Piece { .. }
-                | Event::Close { .. }
-                | Event::Logprobs { .. }
-                | Event::Stop { .. } => self.started = true,
+                ChatEvent::Ping | ChatEvent::Usage(_) => {}
+                ChatEvent::End => self.done = true,
+                ChatEvent::Start { .. }
+                | ChatEvent::Open { .. }
+                | ChatEvent::Delta { .. }
+                | ChatEvent::Close { .. }
+                | ChatEvent::Logprobs { .. }
+                | ChatEvent::Stop { .. } => self.started = true,
             }
         }
-        Judged::Keep
+        EventAction::Keep
     }
 
     fn close(&mut self, rest: &[u8]) -> Option<Bytes> {
         let mut last = Vec::new();
-        if !rest.trim_ascii().is_empty() && self.judge(rest) == Judged::Keep {
+        if !rest.trim_ascii().is_empty() && self.inspect(rest) == EventAction::Keep {
             last.extend_from_slice(&[rest, b"\n\n"].concat());
         }
-        let unended = matches!(self.reader, Reader::Anthropic(_)) && !self.done && self.reader.is_whole();
+        let unended = matches!(self.reader, UpstreamStreamReader::Anthropic(_))
+            && !self.done
+            && self.reader.is_complete();
         if unended && self.fault.is_none() {
             self.done = true;
             last.extend_from_slice(MESSAGE_STOP);

@@ -3,13 +3,13 @@
 use bytes::Bytes;
 use serde_json::value::RawValue;
 
-use super::{Reader, Target};
-use crate::canon::{Answer, Event, Gather, spread};
-use crate::framing::sse::{Data, Judged, Splitter, read_event};
-use crate::openai::{BadReply, StreamFault};
+use super::{UpstreamApi, UpstreamStreamReader};
+use crate::canon::{ChatEvent, ChatResponse, ResponseAssembler, response_to_events};
+use crate::framing::sse::{EventAction, SseData, SseSplitter, read_event};
+use crate::openai::{BadResponseError, StreamReadError};
 use crate::{anthropic, gemini, openai};
 
-impl Target {
+impl UpstreamApi {
     /// Whether a body is a stream, whatever it is labelled.
     #[must_use]
     pub fn is_stream(self, body: &[u8]) -> bool {
@@ -20,86 +20,90 @@ impl Target {
     /// A stream as one answer of the same API.
     ///
     /// # Errors
-    /// [`BadReply`] when it holds none, is not whole, or holds an error.
-    pub fn whole_of_stream(self, stream: &[u8]) -> Result<Bytes, BadReply> {
+    /// [`BadResponseError`] when it holds none, is not whole, or holds an error.
+    pub fn stream_to_response(self, stream: &[u8]) -> Result<Bytes, BadResponseError> {
         match self {
-            Self::Openai => openai::whole_of_stream(stream).ok_or(BadReply::Malformed),
+            Self::Openai => openai::stream_to_response(stream).ok_or(BadResponseError::Malformed),
             Self::Anthropic => {
-                let stamp = anthropic::Stamp { id: "", model: "" };
-                Ok(anthropic::write_answer(&self.gathered(stream)?, &stamp).into())
+                let stamp = anthropic::AnthropicResponseDefaults { id: "", model: "" };
+                Ok(anthropic::write_response(&self.assemble(stream)?, &stamp).into())
             }
             Self::Gemini => {
-                let stamp = gemini::Stamp { id: "", model: "" };
-                Ok(gemini::write_answer(&self.gathered(stream)?, &stamp).into())
+                let stamp = gemini::GeminiResponseDefaults { id: "", model: "" };
+                Ok(gemini::write_response(&self.assemble(stream)?, &stamp).into())
             }
         }
     }
 
     /// One answer as a stream of the same API, its usage only where it was asked for, if it can be; `None` when it is none.
     #[must_use]
-    pub fn stream_of_whole(self, body: &[u8], with_usage: bool) -> Option<Bytes> {
+    pub fn response_to_stream(self, body: &[u8], with_usage: bool) -> Option<Bytes> {
         let mut out = Vec::new();
         match self {
-            Self::Openai => return openai::stream_of_whole(body, with_usage),
+            Self::Openai => return openai::response_to_stream(body, with_usage),
             Self::Anthropic => {
-                let mut writer = anthropic::Writer::new(&anthropic::Stamp { id: "", model: "" });
+                let mut writer =
+                    anthropic::AnthropicStreamWriter::new(&anthropic::AnthropicResponseDefaults {
+                        id: "",
+                        model: "",
+                    });
                 self.events(body)?.iter().for_each(|event| writer.write(event, &mut out));
             }
             Self::Gemini => {
-                let stamp = gemini::Stamp { id: "", model: "" };
-                let mut writer = gemini::Writer::new(&stamp, gemini::Framing::Sse);
+                let stamp = gemini::GeminiResponseDefaults { id: "", model: "" };
+                let mut writer = gemini::GeminiStreamWriter::new(&stamp, gemini::ResponseFraming::Sse);
                 self.events(body)?.iter().for_each(|event| writer.write(event, &mut out));
             }
         }
         Some(out.into())
     }
 
-    fn events(self, body: &[u8]) -> Option<Vec<Event>> {
-        self.read_answer(body).ok().map(|answer| spread(&answer))
+    fn events(self, body: &[u8]) -> Option<Vec<ChatEvent>> {
+        self.read_response(body).ok().map(|answer| response_to_events(&answer))
     }
 
-    fn gathered(self, stream: &[u8]) -> Result<Answer, BadReply> {
-        let (mut reader, mut events) = (Reader::of(self), Vec::new());
+    fn assemble(self, stream: &[u8]) -> Result<ChatResponse, BadResponseError> {
+        let (mut reader, mut events) = (UpstreamStreamReader::new(self), Vec::new());
         let mut read = |kind: Option<&[u8]>, data: &[u8]| reader.read(kind, data, &mut events);
         let mut fault = Ok(());
         if openai::is_stream(stream) {
             let each = |event: &[u8]| {
                 let event = read_event(event);
-                let judged = match event.data {
-                    Data::Absent => Ok(()),
-                    Data::One(data) => read(event.kind, data),
-                    Data::Many(lines) => read(event.kind, &lines.join(&b'\n')),
+                let result = match event.data {
+                    SseData::Absent => Ok(()),
+                    SseData::One(data) => read(event.kind, data),
+                    SseData::Many(lines) => read(event.kind, &lines.join(&b'\n')),
                 };
-                match judged {
-                    Ok(()) => Judged::Drop,
+                match result {
+                    Ok(()) => EventAction::Drop,
                     Err(found) => {
                         fault = Err(found);
-                        Judged::Stop
+                        EventAction::Stop
                     }
                 }
             };
-            let whole = [stream, b"\n\n"].concat().into();
-            let split = Splitter::new(stream.len().saturating_add(2)).push(&whole, each, drop);
-            split.map_err(|_too_long| BadReply::Malformed)?;
+            let terminated = [stream, b"\n\n"].concat().into();
+            let split = SseSplitter::new(stream.len().saturating_add(2)).push(&terminated, each, drop);
+            split.map_err(|_too_long| BadResponseError::Malformed)?;
         } else {
             let items: Vec<&RawValue> =
-                serde_json::from_slice(stream).map_err(|_not_json| BadReply::Malformed)?;
+                serde_json::from_slice(stream).map_err(|_not_json| BadResponseError::Malformed)?;
             fault = items.iter().try_for_each(|item| read(None, item.get().as_bytes()));
         }
         fault.and_then(|()| reader.close(&mut events))?;
-        let mut gather = Gather::default();
+        let mut assembler = ResponseAssembler::default();
         for event in events {
-            gather.add(event).map_err(|_out_of_order| BadReply::Malformed)?;
+            assembler.add(event).map_err(|_out_of_order| BadResponseError::Malformed)?;
         }
-        Ok(gather.answer())
+        Ok(assembler.response())
     }
 }
 
-impl From<StreamFault> for BadReply {
-    fn from(fault: StreamFault) -> Self {
+impl From<StreamReadError> for BadResponseError {
+    fn from(fault: StreamReadError) -> Self {
         match fault {
-            StreamFault::Error(error) => Self::Error(error),
-            StreamFault::Malformed | StreamFault::Cut => Self::Malformed,
+            StreamReadError::Error(error) => Self::Error(error),
+            StreamReadError::Malformed | StreamReadError::Truncated => Self::Malformed,
         }
     }
 }

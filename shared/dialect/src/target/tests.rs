@@ -4,8 +4,8 @@ use base::{Tokens, Usage};
 use serde_json::{Value, json};
 
 use super::*;
-use crate::framing::sse::{Judged, Splitter};
-use crate::openai::StreamFault;
+use crate::framing::sse::{EventAction, SseSplitter};
+use crate::openai::StreamReadError;
 
 const ANTHROPIC: [&str; 7] = [
     "event: message_start\ndata: {\"type\":\"message_start\",\"message\":{\"id\":\"msg_1\",\"type\":\"message\",\"role\":\"assistant\",\"model\":\"claude\",\"content\":[],\"stop_reason\":null,\"stop_sequence\":null,\"usage\":{\"input_tokens\":3,\"cache_read_input_tokens\":5,\"cache_creation_input_tokens\":2,\"output_tokens\":1}}}\n\n",
@@ -32,13 +32,14 @@ fn billed(cached: u64, written: u64) -> Usage {
 }
 
 /// What a meter makes of a stream in pieces: it, and what goes on.
-fn follow(target: Target, pieces: &[&str]) -> (Meter, String) {
-    let (mut meter, mut splitter, mut on) = (Meter::new(target, true), Splitter::new(1 << 20), Vec::new());
+fn follow(target: UpstreamApi, pieces: &[&str]) -> (UpstreamStreamMeter, String) {
+    let (mut meter, mut splitter, mut on) =
+        (UpstreamStreamMeter::new(target, true), SseSplitter::new(1 << 20), Vec::new());
     for piece in pieces {
         let read = bytes::Bytes::copy_from_slice(piece.as_bytes());
-        splitter.push(&read, |event| meter.judge(event), |events| on.extend_from_slice(&events)).unwrap();
+        splitter.push(&read, |event| meter.inspect(event), |events| on.extend_from_slice(&events)).unwrap();
     }
-    on.extend(meter.close(&splitter.rest()).unwrap_or_default());
+    on.extend(meter.close(&splitter.into_remainder()).unwrap_or_default());
     (meter, String::from_utf8(on).unwrap())
 }
 
@@ -46,9 +47,9 @@ fn follow(target: Target, pieces: &[&str]) -> (Meter, String) {
 fn usage_is_read_from_a_body_that_is_an_error() {
     let expected = Some(Usage::of_text(Tokens(90), Tokens(30)));
     for (target, usage) in [
-        (Target::Openai, r#""usage":{"prompt_tokens":90,"completion_tokens":30}"#),
-        (Target::Anthropic, r#""usage":{"input_tokens":90,"output_tokens":30}"#),
-        (Target::Gemini, r#""usageMetadata":{"promptTokenCount":90,"candidatesTokenCount":30}"#),
+        (UpstreamApi::Openai, r#""usage":{"prompt_tokens":90,"completion_tokens":30}"#),
+        (UpstreamApi::Anthropic, r#""usage":{"input_tokens":90,"output_tokens":30}"#),
+        (UpstreamApi::Gemini, r#""usageMetadata":{"promptTokenCount":90,"candidatesTokenCount":30}"#),
     ] {
         let body = format!(r#"{{"error":{{"message":"no"}},{usage}}}"#);
         assert_eq!(target.usage_of_failure(body.as_bytes()), expected, "{target:?}");
@@ -58,33 +59,36 @@ fn usage_is_read_from_a_body_that_is_an_error() {
 
 #[test]
 fn a_stream_goes_on_as_it_came_and_its_usage_is_taken() {
-    let (meter, on) = follow(Target::Anthropic, &ANTHROPIC);
+    let (meter, on) = follow(UpstreamApi::Anthropic, &ANTHROPIC);
     assert_eq!(on, ANTHROPIC.concat());
-    assert_eq!((meter.usage(), meter.complete(), meter.done()), (Some(billed(5, 2)), true, true));
-    let (meter, on) = follow(Target::Gemini, &GEMINI);
+    assert_eq!((meter.usage(), meter.is_complete(), meter.done()), (Some(billed(5, 2)), true, true));
+    let (meter, on) = follow(UpstreamApi::Gemini, &GEMINI);
     assert_eq!(on, GEMINI.concat());
-    assert_eq!((meter.usage(), meter.complete(), meter.fault()), (Some(billed(5, 0)), true, None));
+    assert_eq!((meter.usage(), meter.is_complete(), meter.fault()), (Some(billed(5, 0)), true, None));
 }
 
 #[test]
 fn a_stream_that_does_not_say_why_it_ended_is_not_whole() {
-    let (meter, _on) = follow(Target::Anthropic, &ANTHROPIC[..5]);
-    assert!(meter.started() && !meter.complete() && meter.usage().is_some());
-    let (meter, _on) = follow(Target::Gemini, &GEMINI[..1]);
-    assert!(meter.started() && !meter.complete() && meter.usage().is_some());
-    for target in [Target::Anthropic, Target::Gemini] {
+    let (meter, _on) = follow(UpstreamApi::Anthropic, &ANTHROPIC[..5]);
+    assert!(meter.started() && !meter.is_complete() && meter.usage().is_some());
+    let (meter, _on) = follow(UpstreamApi::Gemini, &GEMINI[..1]);
+    assert!(meter.started() && !meter.is_complete() && meter.usage().is_some());
+    for target in [UpstreamApi::Anthropic, UpstreamApi::Gemini] {
         let (meter, on) = follow(target, &[": hello\n\n", ANTHROPIC[1], "data: [DONE]\n\n"]);
-        assert!(!meter.complete() && (!meter.started() || target == Target::Gemini), "{target:?}: {on}");
+        assert!(
+            !meter.is_complete() && (!meter.started() || target == UpstreamApi::Gemini),
+            "{target:?}: {on}"
+        );
     }
 }
 
 #[test]
 fn an_end_mark_that_was_left_out_is_put_and_a_last_event_without_its_blank_line_counts() {
     let unended = ANTHROPIC[..6].concat();
-    let (meter, on) = follow(Target::Anthropic, &[unended.trim_end()]);
-    assert_eq!((on, meter.complete()), (ANTHROPIC.concat(), true));
-    let (meter, on) = follow(Target::Gemini, &[GEMINI.concat().trim_end()]);
-    assert!(meter.complete() && on.ends_with("}\n\n"), "{on}");
+    let (meter, on) = follow(UpstreamApi::Anthropic, &[unended.trim_end()]);
+    assert_eq!((on, meter.is_complete()), (ANTHROPIC.concat(), true));
+    let (meter, on) = follow(UpstreamApi::Gemini, &[GEMINI.concat().trim_end()]);
+    assert!(meter.is_complete() && on.ends_with("}\n\n"), "{on}");
 }
 
 #[test]
@@ -93,71 +97,75 @@ fn an_error_in_a_stream_stops_it() {
     let exhausted =
         "data: {\"error\":{\"code\":429,\"message\":\"Quota\",\"status\":\"RESOURCE_EXHAUSTED\"}}\n\n";
     for (target, start, error, meaning) in [
-        (Target::Anthropic, ANTHROPIC[0], overloaded, base::Code::ModelOverloaded),
-        (Target::Gemini, GEMINI[0], exhausted, base::Code::UpstreamRateLimited),
+        (UpstreamApi::Anthropic, ANTHROPIC[0], overloaded, base::Code::ModelOverloaded),
+        (UpstreamApi::Gemini, GEMINI[0], exhausted, base::Code::UpstreamRateLimited),
     ] {
         let (meter, on) = follow(target, &[start, error]);
         assert_eq!(on, start);
         match meter.fault() {
-            Some(StreamFault::Error(error)) => assert_eq!(error.meaning(), Some(meaning)),
+            Some(StreamReadError::Error(error)) => assert_eq!(error.error_code(), Some(meaning)),
             other => panic!("{other:?}"),
         }
         let (meter, _on) = follow(target, &[start, "data: {nonsense\n\n"]);
-        assert_eq!(meter.fault(), Some(&StreamFault::Malformed));
+        assert_eq!(meter.fault(), Some(&StreamReadError::Malformed));
     }
-    assert_eq!(Meter::new(Target::Anthropic, true).judge(overloaded.as_bytes()), Judged::Stop);
+    assert_eq!(
+        UpstreamStreamMeter::new(UpstreamApi::Anthropic, true).inspect(overloaded.as_bytes()),
+        EventAction::Stop
+    );
 }
 
 #[test]
 fn an_answer_of_the_other_kind_is_made_into_the_one_asked_for() {
     let array = GEMINI.map(|event| event.trim().strip_prefix("data: ").unwrap()).join(",");
     let streams = [
-        (Target::Anthropic, ANTHROPIC.concat()),
-        (Target::Gemini, GEMINI.concat()),
-        (Target::Gemini, format!("[{array}]")),
+        (UpstreamApi::Anthropic, ANTHROPIC.concat()),
+        (UpstreamApi::Gemini, GEMINI.concat()),
+        (UpstreamApi::Gemini, format!("[{array}]")),
     ];
     for (target, stream) in streams {
         assert!(target.is_stream(stream.as_bytes()));
-        let whole = target.whole_of_stream(stream.as_bytes()).unwrap();
+        let whole = target.stream_to_response(stream.as_bytes()).unwrap();
         assert!(!target.is_stream(&whole));
-        let written = if target == Target::Anthropic { 2 } else { 0 };
-        assert_eq!(target.check_answer(&whole), Ok(Some(billed(5, written))));
+        let written = if target == UpstreamApi::Anthropic { 2 } else { 0 };
+        assert_eq!(target.check_response(&whole), Ok(Some(billed(5, written))));
         let text = serde_json::from_slice::<Value>(&whole).unwrap();
         let text = [&text["content"][0]["text"], &text["candidates"][0]["content"]["parts"][0]["text"]];
         assert!(text.contains(&&json!("hi")), "{text:?}");
-        let again = target.stream_of_whole(&whole, false).unwrap();
+        let again = target.response_to_stream(&whole, false).unwrap();
         let (meter, _on) = follow(target, &[std::str::from_utf8(&again).unwrap()]);
-        assert_eq!((meter.usage(), meter.complete()), (Some(billed(5, written)), true));
-        assert_eq!(target.whole_of_stream(&again).unwrap(), whole);
+        assert_eq!((meter.usage(), meter.is_complete()), (Some(billed(5, written)), true));
+        assert_eq!(target.stream_to_response(&again).unwrap(), whole);
     }
-    let cut = [(Target::Anthropic, ANTHROPIC[..4].concat()), (Target::Gemini, GEMINI[0].to_owned())];
+    let cut =
+        [(UpstreamApi::Anthropic, ANTHROPIC[..4].concat()), (UpstreamApi::Gemini, GEMINI[0].to_owned())];
     for (target, stream) in cut {
-        assert_eq!(target.whole_of_stream(stream.as_bytes()), Err(BadReply::Malformed));
+        assert_eq!(target.stream_to_response(stream.as_bytes()), Err(BadResponseError::Malformed));
     }
     let error = b"data: {\"error\":{\"code\":503,\"message\":\"m\",\"status\":\"UNAVAILABLE\"}}\n\n";
     assert!(
-        matches!(Target::Gemini.whole_of_stream(error), Err(BadReply::Error(error)) if error.status == Some(503))
+        matches!(UpstreamApi::Gemini.stream_to_response(error), Err(BadResponseError::Error(error)) if error.status == Some(503))
     );
-    assert_eq!(Target::Gemini.stream_of_whole(b"{}", true), None);
+    assert_eq!(UpstreamApi::Gemini.response_to_stream(b"{}", true), None);
 }
 
 #[test]
 fn a_success_without_an_answer_is_none() {
-    assert_eq!(Target::Anthropic.check_answer(b"<html>"), Err(BadReply::Malformed));
-    assert_eq!(Target::Anthropic.check_answer(b"{\"content\":[]}"), Err(BadReply::Empty));
-    assert_eq!(Target::Gemini.check_answer(b"{\"candidates\":[]}"), Err(BadReply::Empty));
+    assert_eq!(UpstreamApi::Anthropic.check_response(b"<html>"), Err(BadResponseError::Malformed));
+    assert_eq!(UpstreamApi::Anthropic.check_response(b"{\"content\":[]}"), Err(BadResponseError::Empty));
+    assert_eq!(UpstreamApi::Gemini.check_response(b"{\"candidates\":[]}"), Err(BadResponseError::Empty));
     let vectors = br#"{"embeddings":[{"values":[0.5]}],"usageMetadata":{"promptTokenCount":3}}"#;
-    assert_eq!(Target::Gemini.check_embeddings(vectors), Ok(Some(Usage::of_text(Tokens(3), Tokens(0)))));
-    assert_eq!(Target::Anthropic.check_embeddings(vectors), Err(BadReply::Malformed));
+    assert_eq!(UpstreamApi::Gemini.check_embeddings(vectors), Ok(Some(Usage::of_text(Tokens(3), Tokens(0)))));
+    assert_eq!(UpstreamApi::Anthropic.check_embeddings(vectors), Err(BadResponseError::Malformed));
 }
 
 #[test]
 fn the_last_events_alone_tell_whether_the_answer_is_whole() {
-    let ends = |target: Target, events: &[&str]| target.ends(&events.concat().into());
-    assert!(ends(Target::Anthropic, &ANTHROPIC[4..6]) && ends(Target::Anthropic, &ANTHROPIC[6..]));
-    assert!(!ends(Target::Anthropic, &ANTHROPIC[..5]));
-    assert!(ends(Target::Gemini, &GEMINI[1..]) && !ends(Target::Gemini, &GEMINI[..1]));
+    let ends = |target: UpstreamApi, events: &[&str]| target.has_stop_reason(&events.concat().into());
+    assert!(ends(UpstreamApi::Anthropic, &ANTHROPIC[4..6]) && ends(UpstreamApi::Anthropic, &ANTHROPIC[6..]));
+    assert!(!ends(UpstreamApi::Anthropic, &ANTHROPIC[..5]));
+    assert!(ends(UpstreamApi::Gemini, &GEMINI[1..]) && !ends(UpstreamApi::Gemini, &GEMINI[..1]));
     let finish = "data: {\"choices\":[{\"index\":0,\"delta\":{},\"finish_reason\":\"stop\"}]}\n\n";
-    assert!(ends(Target::Openai, &[finish]) && !ends(Target::Openai, &[]));
-    assert!(ends(Target::Openai, &["data: {\"choices\":[],\"usage\":{}}\n\n", "data:[DONE]\n\n"]));
+    assert!(ends(UpstreamApi::Openai, &[finish]) && !ends(UpstreamApi::Openai, &[]));
+    assert!(ends(UpstreamApi::Openai, &["data: {\"choices\":[],\"usage\":{}}\n\n", "data:[DONE]\n\n"]));
 }

@@ -4,28 +4,32 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use memchr::{memchr, memmem};
-use wire::catalog::schema::Wav;
+use wire::catalog::schema::WavSpec;
 
-use super::{BadAudio, conform, is_wav};
+use super::{BadAudioError, is_wav, plan_conversion};
 
 /// A string that begins with `RIFF`.
-const START: &[u8] = b"\"UklGR";
+const BASE64_RIFF_PREFIX: &[u8] = b"\"UklGR";
 
 /// Most bytes of converted samples in one body: widening multiplies them.
-const MOST: u64 = 24 << 20;
+const MAX_CONVERTED_BYTES: u64 = 24 << 20;
 
 /// Checks each WAV file in `json`, and converts it to what is `wanted`. All other bytes stay.
 ///
 /// # Errors
-/// [`BadAudio`], also when something is wanted and fewer than `recordings` are WAV.
-pub fn conform_inline(json: &Bytes, recordings: usize, wanted: Option<Wav>) -> Result<Bytes, BadAudio> {
-    let (mut out, mut copied, mut found, mut room) = (Vec::new(), 0, 0, MOST);
-    for start in memmem::find_iter(json, START) {
-        let Some((end, file)) = recording(json, start) else { continue };
+/// [`BadAudioError`], also when something is wanted and fewer than `recordings` are WAV.
+pub fn convert_inline_audio(
+    json: &Bytes,
+    recordings: usize,
+    wanted: Option<WavSpec>,
+) -> Result<Bytes, BadAudioError> {
+    let (mut out, mut copied, mut found, mut remaining) = (Vec::new(), 0, 0, MAX_CONVERTED_BYTES);
+    for start in memmem::find_iter(json, BASE64_RIFF_PREFIX) {
+        let Some((end, file)) = decode_wav_string(json, start) else { continue };
         found += 1;
-        let Some(conversion) = conform(&file, file.len() as u64, wanted)? else { continue };
-        room = room.checked_sub(conversion.data_len()).ok_or_else(|| BadAudio {
-            what: "is too long to be converted within a conversation".to_owned(),
+        let Some(conversion) = plan_conversion(&file, file.len() as u64, wanted)? else { continue };
+        remaining = remaining.checked_sub(conversion.data_len()).ok_or_else(|| BadAudioError {
+            problem: "is too long to be converted within a conversation".to_owned(),
             wanted,
         })?;
         let [from, to] =
@@ -37,7 +41,7 @@ pub fn conform_inline(json: &Bytes, recordings: usize, wanted: Option<Wav>) -> R
         copied = end;
     }
     if found < recordings {
-        conform(&[], 0, wanted)?;
+        plan_conversion(&[], 0, wanted)?;
     }
     Ok(if copied == 0 {
         json.clone()
@@ -47,7 +51,7 @@ pub fn conform_inline(json: &Bytes, recordings: usize, wanted: Option<Wav>) -> R
 }
 
 /// The WAV file in the string that opens at `start`, and where that closes.
-fn recording(json: &[u8], start: usize) -> Option<(usize, Vec<u8>)> {
+fn decode_wav_string(json: &[u8], start: usize) -> Option<(usize, Vec<u8>)> {
     let end = start + 1 + memchr(b'"', json.get(start + 1..)?)?;
     let text: String = serde_json::from_slice(json.get(start..=end)?).ok()?;
     Some((end, STANDARD.decode(text.replace(['\r', '\n'], "")).ok().filter(|file| is_wav(file))?))

@@ -3,52 +3,56 @@
 #![expect(clippy::cast_possible_truncation, reason = "levels are clamped to their format's range first")]
 
 use bytes::{Buf as _, BufMut as _};
-use wire::catalog::schema::Sample;
+use wire::catalog::schema::SampleFormat;
 
 /// In bytes.
-pub(super) const fn width(sample: Sample) -> u16 {
+pub(super) const fn width(sample: SampleFormat) -> u16 {
     match sample {
-        Sample::U8 => 1,
-        Sample::S16 => 2,
-        Sample::S24 => 3,
-        Sample::S32 | Sample::F32 => 4,
-        Sample::F64 => 8,
+        SampleFormat::U8 => 1,
+        SampleFormat::S16 => 2,
+        SampleFormat::S24 => 3,
+        SampleFormat::S32 | SampleFormat::F32 => 4,
+        SampleFormat::F64 => 8,
     }
 }
 
 /// As `ffmpeg` names it.
-pub(super) const fn codec(sample: Sample) -> &'static str {
+pub(super) const fn codec(sample: SampleFormat) -> &'static str {
     match sample {
-        Sample::U8 => "pcm_u8",
-        Sample::S16 => "pcm_s16le",
-        Sample::S24 => "pcm_s24le",
-        Sample::S32 => "pcm_s32le",
-        Sample::F32 => "pcm_f32le",
-        Sample::F64 => "pcm_f64le",
+        SampleFormat::U8 => "pcm_u8",
+        SampleFormat::S16 => "pcm_s16le",
+        SampleFormat::S24 => "pcm_s24le",
+        SampleFormat::S32 => "pcm_s32le",
+        SampleFormat::F32 => "pcm_f32le",
+        SampleFormat::F64 => "pcm_f64le",
     }
 }
 
 /// `bytes` are as many as its [`width`].
-pub(super) fn read(sample: Sample, mut bytes: &[u8]) -> f64 {
+pub(super) fn read(sample: SampleFormat, mut bytes: &[u8]) -> f64 {
     match sample {
-        Sample::U8 => f64::from(bytes.get_u8()) / full_scale(sample) - 1.0,
-        Sample::S16 | Sample::S24 | Sample::S32 => bytes.get_int_le(bytes.len()) as f64 / full_scale(sample),
-        Sample::F32 => bytes.get_f32_le().into(),
-        Sample::F64 => bytes.get_f64_le(),
+        SampleFormat::U8 => f64::from(bytes.get_u8()) / full_scale(sample) - 1.0,
+        SampleFormat::S16 | SampleFormat::S24 | SampleFormat::S32 => {
+            bytes.get_int_le(bytes.len()) as f64 / full_scale(sample)
+        }
+        SampleFormat::F32 => bytes.get_f32_le().into(),
+        SampleFormat::F64 => bytes.get_f64_le(),
     }
 }
 
-pub(super) fn write(sample: Sample, level: f64, out: &mut Vec<u8>) {
+pub(super) fn write(sample: SampleFormat, level: f64, out: &mut Vec<u8>) {
     let full = full_scale(sample);
-    let whole = (level * full).round().clamp(-full, full - 1.0) as i64;
+    let integer = (level * full).round().clamp(-full, full - 1.0) as i64;
     match sample {
-        Sample::U8 => out.put_int_le(whole + 128, 1),
-        Sample::S16 | Sample::S24 | Sample::S32 => out.put_int_le(whole, width(sample).into()),
-        Sample::F32 => out.put_f32_le(level as f32),
-        Sample::F64 => out.put_f64_le(level),
+        SampleFormat::U8 => out.put_int_le(integer + 128, 1),
+        SampleFormat::S16 | SampleFormat::S24 | SampleFormat::S32 => {
+            out.put_int_le(integer, width(sample).into())
+        }
+        SampleFormat::F32 => out.put_f32_le(level as f32),
+        SampleFormat::F64 => out.put_f64_le(level),
     }
 }
 
-const fn full_scale(sample: Sample) -> f64 {
+const fn full_scale(sample: SampleFormat) -> f64 {
     (1_u64 << (width(sample) * 8 - 1)) as f64
 }

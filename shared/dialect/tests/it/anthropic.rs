@@ -4,12 +4,12 @@
 #![expect(clippy::unwrap_used, reason = "a helper's failure is the test's failure")]
 
 use dialect::anthropic::{
-    Reader, Stamp, Target, Writer, field, read_answer, read_call, read_count, write_answer, write_call,
-    write_count,
+    AnthropicModelProfile, AnthropicResponseDefaults, AnthropicStreamReader, AnthropicStreamWriter,
+    field_path, read_call, read_count, read_response, write_call, write_count, write_response,
 };
-use dialect::canon::{Event, Gather, Losses};
-use dialect::framing::sse::{Data, Judged, Splitter, read_event};
-use dialect::openai::StreamFault;
+use dialect::canon::{ChatEvent, LossReport, ResponseAssembler};
+use dialect::framing::sse::{EventAction, SseData, SseSplitter, read_event};
+use dialect::openai::StreamReadError;
 use serde_json::Value;
 
 macro_rules! fixture {
@@ -37,23 +37,23 @@ const ANSWERS: [[(&str, &str); 3]; 2] = [
 const FAILURES: [[(&str, &str); 2]; 1] =
     [[fixture!("stream-overloaded.sse"), fixture!("told-overloaded.sse")]];
 
-const STAMP: Stamp<'_> = Stamp { id: "msg_0", model: "m" };
+const STAMP: AnthropicResponseDefaults<'_> = AnthropicResponseDefaults { id: "msg_0", model: "m" };
 
 fn json(text: &str) -> Value {
     serde_json::from_str(text).unwrap()
 }
 
-fn told(losses: &Losses) -> Vec<String> {
-    losses.told().iter().map(ToString::to_string).collect()
+fn told(losses: &LossReport) -> Vec<String> {
+    losses.listed().iter().map(ToString::to_string).collect()
 }
 
 #[test]
 fn calls_are_sent_as_they_were_asked() {
     for (name, text) in CALLS {
         let fixture = json(text);
-        let mut losses = Losses::of(field);
+        let mut losses = LossReport::new(field_path);
         let call = read_call(fixture["asked"].to_string().as_bytes(), &mut losses).unwrap();
-        let sent = write_call(&call, Target::default(), &mut losses).unwrap();
+        let sent = write_call(&call, AnthropicModelProfile::default(), &mut losses).unwrap();
         let sent: Value = serde_json::from_slice(&sent).unwrap();
         assert_eq!(sent, fixture["sent"], "{name}");
         assert_eq!(Value::from(told(&losses)), fixture["lost"], "{name}");
@@ -64,9 +64,9 @@ fn calls_are_sent_as_they_were_asked() {
 fn counts_are_asked_as_calls_are() {
     for (name, text) in COUNTS {
         let fixture = json(text);
-        let mut losses = Losses::of(field);
+        let mut losses = LossReport::new(field_path);
         let call = read_count(fixture["asked"].to_string().as_bytes(), &mut losses).unwrap();
-        let sent = write_count(&call, Target::default(), &mut losses).unwrap();
+        let sent = write_count(&call, AnthropicModelProfile::default(), &mut losses).unwrap();
         let sent: Value = serde_json::from_slice(&sent).unwrap();
         assert_eq!(sent, fixture["sent"], "{name}");
         assert_eq!(Value::from(told(&losses)), fixture["lost"], "{name}");
@@ -76,8 +76,8 @@ fn counts_are_asked_as_calls_are() {
 #[test]
 fn an_answer_is_the_same_whole_and_streamed_wherever_the_stream_is_cut() {
     for [(name, whole), (_stream, stream), (_told, told)] in ANSWERS {
-        let answer = read_answer(whole.as_bytes()).unwrap();
-        let back: Value = serde_json::from_slice(&write_answer(&answer, &STAMP)).unwrap();
+        let answer = read_response(whole.as_bytes()).unwrap();
+        let back: Value = serde_json::from_slice(&write_response(&answer, &STAMP)).unwrap();
         assert_eq!(back, json(whole), "{name}");
         let (events, fault) = followed([stream.as_bytes()]);
         assert_eq!(fault, None, "{name}");
@@ -85,16 +85,16 @@ fn an_answer_is_the_same_whole_and_streamed_wherever_the_stream_is_cut() {
             let (before, after) = stream.as_bytes().split_at(at);
             assert_eq!(followed([before, after]).0, events, "{name} cut at {at}");
         }
-        let mut gather = Gather::default();
+        let mut gather = ResponseAssembler::default();
         events.iter().for_each(|event| gather.add(event.clone()).unwrap());
-        assert!(gather.is_whole(), "{name}");
-        let gathered = gather.answer();
+        assert!(gather.is_complete(), "{name}");
+        let gathered = gather.response();
         assert_eq!((&gathered.choices, gathered.usage), (&answer.choices, answer.usage), "{name}");
         assert_eq!(written(&events, false), told, "{name}");
         let (again, _fault) = followed([told.as_bytes()]);
-        let mut gather = Gather::default();
+        let mut gather = ResponseAssembler::default();
         again.iter().for_each(|event| gather.add(event.clone()).unwrap());
-        assert_eq!(gather.answer().choices, answer.choices, "{name}");
+        assert_eq!(gather.response().choices, answer.choices, "{name}");
     }
 }
 
@@ -102,13 +102,13 @@ fn an_answer_is_the_same_whole_and_streamed_wherever_the_stream_is_cut() {
 fn a_failure_in_a_stream_is_told_and_nothing_called_whole() {
     for [(name, stream), (_told, told)] in FAILURES {
         let (events, fault) = followed([stream.as_bytes()]);
-        assert!(matches!(fault, Some(StreamFault::Error(_))), "{name}: {fault:?}");
+        assert!(matches!(fault, Some(StreamReadError::Error(_))), "{name}: {fault:?}");
         assert_eq!(written(&events, true), told, "{name}");
     }
 }
 
-fn written(events: &[Event], fails: bool) -> String {
-    let mut writer = Writer::new(&STAMP);
+fn written(events: &[ChatEvent], fails: bool) -> String {
+    let mut writer = AnthropicStreamWriter::new(&STAMP);
     let mut out = Vec::new();
     events.iter().for_each(|event| writer.write(event, &mut out));
     if fails {
@@ -118,16 +118,16 @@ fn written(events: &[Event], fails: bool) -> String {
 }
 
 /// The events of a stream that arrives in pieces, and the fault that ended it.
-fn followed<const N: usize>(pieces: [&[u8]; N]) -> (Vec<Event>, Option<StreamFault>) {
-    let (mut reader, mut events, mut fault) = (Reader::default(), Vec::new(), None);
-    let mut splitter = Splitter::new(1 << 20);
+fn followed<const N: usize>(pieces: [&[u8]; N]) -> (Vec<ChatEvent>, Option<StreamReadError>) {
+    let (mut reader, mut events, mut fault) = (AnthropicStreamReader::default(), Vec::new(), None);
+    let mut splitter = SseSplitter::new(1 << 20);
     for piece in pieces {
         let read = |event: &[u8]| {
             let event = read_event(event);
-            if let (Data::One(data), None) = (event.data, &fault) {
+            if let (SseData::One(data), None) = (event.data, &fault) {
                 fault = reader.read(event.kind, data, &mut events).err();
             }
-            Judged::Drop
+            EventAction::Drop
         };
         splitter.push(&piece.to_vec().into(), read, drop).unwrap();
     }

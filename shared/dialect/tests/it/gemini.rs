@@ -2,15 +2,15 @@
 
 #![expect(clippy::unwrap_used, reason = "a helper's failure is the test's failure")]
 
-use dialect::canon::{Gather, Losses};
-use dialect::framing::sse::{Data, Judged, Splitter, read_event};
+use dialect::canon::{LossReport, ResponseAssembler};
+use dialect::framing::sse::{EventAction, SseData, SseSplitter, read_event};
 use dialect::gemini::{
-    Framing, Line, Reader, Schemas, Stamp, Target, Writer, field, read_answer, read_call, write_answer,
-    write_call,
+    GeminiModelProfile, GeminiResponseDefaults, GeminiStreamReader, GeminiStreamWriter, ModelFamily,
+    ResponseFraming, SchemaForm, field_path, read_call, read_response, write_call, write_response,
 };
 use serde_json::Value;
 
-const STAMP: Stamp<'_> = Stamp { id: "made", model: "named" };
+const STAMP: GeminiResponseDefaults<'_> = GeminiResponseDefaults { id: "made", model: "named" };
 
 macro_rules! fixtures {
     ($($name:literal),* $(,)?) => {
@@ -64,14 +64,15 @@ fn each_output_has_its_input() {
 #[test]
 fn calls_are_read_and_written() {
     for (name, body) in inputs(".json") {
-        for (form, schemas, line) in
-            [("json-schema", Schemas::Json, Line::Levels), ("subset", Schemas::Subset, Line::Budgets)]
-        {
-            let mut losses = Losses::of(field);
+        for (form, schemas, family) in [
+            ("json-schema", SchemaForm::Json, ModelFamily::Levels),
+            ("subset", SchemaForm::Subset, ModelFamily::Budgets),
+        ] {
+            let mut losses = LossReport::new(field_path);
             let call = read_call("m", false, body.as_bytes(), &mut losses).unwrap();
-            let target = Target { schemas, line, ..Target::default() };
+            let target = GeminiModelProfile { schemas, family, ..GeminiModelProfile::default() };
             let written = write_call(&call, target, &mut losses).unwrap();
-            let lost: String = losses.told().iter().map(|loss| format!("\nlost: {loss}")).collect();
+            let lost: String = losses.listed().iter().map(|loss| format!("\nlost: {loss}")).collect();
             check(&format!("{name}.{form}.out"), &(pretty(&written) + &lost));
         }
     }
@@ -81,27 +82,27 @@ fn calls_are_read_and_written() {
 fn streams_are_read_and_written() {
     for (name, stream) in inputs(".sse") {
         let mut events = Vec::new();
-        let mut reader = Reader::default();
+        let mut reader = GeminiStreamReader::default();
         let read = |event: &[u8]| {
             let event = read_event(event);
-            if let Data::One(data) = event.data {
+            if let SseData::One(data) = event.data {
                 reader.read(event.kind, data, &mut events).unwrap();
             }
-            Judged::Drop
+            EventAction::Drop
         };
-        Splitter::new(1 << 20).push(&stream.into(), read, drop).unwrap();
+        SseSplitter::new(1 << 20).push(&stream.into(), read, drop).unwrap();
         reader.close(&mut events).unwrap();
-        for (form, framing) in [("sse", Framing::Sse), ("array", Framing::Array)] {
-            let mut writer = Writer::new(&STAMP, framing);
+        for (form, framing) in [("sse", ResponseFraming::Sse), ("array", ResponseFraming::Array)] {
+            let mut writer = GeminiStreamWriter::new(&STAMP, framing);
             let mut out = Vec::new();
             events.iter().for_each(|event| writer.write(event, &mut out));
             check(&format!("{name}.{form}.out"), std::str::from_utf8(&out).unwrap());
         }
-        let mut gather = Gather::default();
+        let mut gather = ResponseAssembler::default();
         events.into_iter().for_each(|event| gather.add(event).unwrap());
-        let answer = gather.answer();
-        let whole = write_answer(&answer, &STAMP);
+        let answer = gather.response();
+        let whole = write_response(&answer, &STAMP);
         check(&format!("{name}.whole.out"), &pretty(&whole));
-        assert_eq!(read_answer(&whole), Ok(answer), "{name}: the whole says what the stream said");
+        assert_eq!(read_response(&whole), Ok(answer), "{name}: the whole says what the stream said");
     }
 }

@@ -5,22 +5,30 @@
 #![expect(clippy::indexing_slicing, reason = "a missing field is the test's failure")]
 
 use bytes::Bytes;
-use dialect::framing::multipart::{self, Head, Item, Parser};
-use dialect::framing::prefixed::{self, Prefix};
+use dialect::framing::multipart::{self, MultipartItem, MultipartParser, PartHeader};
+use dialect::framing::prefixed::{self, LengthPrefix};
 use dialect::framing::{array, lines, msgpack, sse};
-use dialect::kserve::{Message, Side, grpc, rest};
-use dialect::openai::realtime::Session;
-use dialect::openai::{Patch, results, scan_call};
-use dialect::{Api, Meter, Native, Place, Target, wav};
+use dialect::kserve::{InferDirection, InferMessage, grpc, rest};
+use dialect::openai::realtime::RealtimeSession;
+use dialect::openai::{RequestPatch, results, scan_call};
+use dialect::{ClientApi, PassthroughRequest, UpstreamApi, UpstreamStreamMeter, UrlParams, wav};
 use serde_json::{Value, json};
 use wire::catalog::Operation;
-use wire::catalog::schema::{Datatype, Sample, Wav};
+use wire::catalog::schema::{Datatype, SampleFormat, WavSpec};
 
-const SAMPLES: [Sample; 6] = [Sample::U8, Sample::S16, Sample::S24, Sample::S32, Sample::F32, Sample::F64];
+const SAMPLES: [SampleFormat; 6] = [
+    SampleFormat::U8,
+    SampleFormat::S16,
+    SampleFormat::S24,
+    SampleFormat::S32,
+    SampleFormat::F32,
+    SampleFormat::F64,
+];
 
 #[test]
 fn a_form_is_the_same_split_at_every_byte_and_written_anew() {
-    let file = Head { name: "f".into(), filename: Some("x___y".into()), media_type: Some("a/b".into()) };
+    let file =
+        PartHeader { name: "f".into(), filename: Some("x___y".into()), media_type: Some("a/b".into()) };
     assert_eq!(parts(&sample("--B"), "B", 1).unwrap()[1], (file, b"\r\n--\r\n-B".to_vec()));
     fuzz(|input| {
         let whole = parts(input, "B", usize::MAX);
@@ -29,8 +37,8 @@ fn a_form_is_the_same_split_at_every_byte_and_written_anew() {
             whole.iter().flatten().enumerate().flat_map(|(at, (head, data))| {
                 [head.write("other", at == 0).to_vec(), data.clone()].concat()
             });
-        let written: Vec<_> = written.chain(multipart::closing("other")).collect();
-        let contents = |parts: Option<Vec<(Head, Vec<u8>)>>| {
+        let written: Vec<_> = written.chain(multipart::closing_boundary("other")).collect();
+        let contents = |parts: Option<Vec<(PartHeader, Vec<u8>)>>| {
             parts.into_iter().flatten().map(|(head, data)| (head.name, data)).collect::<Vec<_>>()
         };
         assert_eq!(contents(parts(&written, "other", 7)), contents(whole));
@@ -40,10 +48,10 @@ fn a_form_is_the_same_split_at_every_byte_and_written_anew() {
 #[test]
 fn frames_are_the_same_split_at_every_byte() {
     let frames = |input: &Bytes, step| {
-        let mut splitters = [Prefix::Length, Prefix::Grpc, Prefix::Zmtp]
-            .map(|prefix| (prefixed::Splitter::new(prefix, 99), Vec::new()));
+        let mut splitters = [LengthPrefix::Length, LengthPrefix::Grpc, LengthPrefix::Zmtp]
+            .map(|prefix| (prefixed::PrefixedSplitter::new(prefix, 99), Vec::new()));
         let (mut by_line, mut by_element, mut texts) =
-            (lines::Splitter::new(9_999), array::Splitter::new(9_999), [vec![], vec![]]);
+            (lines::LineSplitter::new(9_999), array::JsonArraySplitter::new(9_999), [vec![], vec![]]);
         for read in input.chunks(step) {
             by_line.push(read, |line| texts[0].push(line.to_vec())).unwrap();
             for (splitter, frames) in &mut splitters {
@@ -71,20 +79,24 @@ fn what_is_unpacked_can_be_packed() {
 fn a_converted_recording_is_what_was_wanted_and_widening_loses_nothing() {
     let stereo = sample("RIFF,");
     for wider in &SAMPLES[2..] {
-        assert_eq!(converted(&converted(&stereo, *wider, 2).unwrap(), Sample::S16, 2).unwrap(), stereo);
+        assert_eq!(converted(&converted(&stereo, *wider, 2).unwrap(), SampleFormat::S16, 2).unwrap(), stereo);
     }
-    assert_eq!(converted(&stereo, Sample::U8, 1).unwrap()[44..], [128, 192]);
-    let wanted = Some(Wav { sample: Sample::S16, rate: None, channels: None });
+    assert_eq!(converted(&stereo, SampleFormat::U8, 1).unwrap()[44..], [128, 192]);
+    let wanted = Some(WavSpec { sample: SampleFormat::S16, rate: None, channels: None });
     assert_eq!(
-        wav::conform_inline(&sample("{\"data"), 1, wanted).unwrap(),
+        wav::convert_inline_audio(&sample("{\"data"), 1, wanted).unwrap(),
         r#"{"data":"UklGRigAAABXQVZFZm10IBAAAAABAAEAQB8AAIA+AAACABAAZGF0YQQAAAAAgABA"}"#
     );
     fuzz(|input| {
-        drop(wav::conform_inline(input, 0, wanted));
+        drop(wav::convert_inline_audio(input, 0, wanted));
         for sample in SAMPLES {
             let Some(file) = converted(input, sample, 1).filter(|file| file.len() > 44) else { continue };
             assert_eq!(
-                wav::conform(&file, file.len() as u64, Some(Wav { sample, rate: None, channels: Some(1) })),
+                wav::plan_conversion(
+                    &file,
+                    file.len() as u64,
+                    Some(WavSpec { sample, rate: None, channels: Some(1) })
+                ),
                 Ok(None)
             );
         }
@@ -93,16 +105,21 @@ fn a_converted_recording_is_what_was_wanted_and_widening_loses_nothing() {
 
 #[test]
 fn tensors_survive_every_form() {
-    assert_eq!(grpc::read(Side::Request, &sample("\n\x01m")).unwrap().by_name().unwrap(), r#"{"x":[1,2]}"#);
+    assert_eq!(
+        grpc::read(InferDirection::Request, &sample("\n\x01m")).unwrap().to_json_by_name().unwrap(),
+        r#"{"x":[1,2]}"#
+    );
     fuzz(|input| {
-        let Some(request) = by_rest(input, None).or_else(|| grpc::read(Side::Request, input).ok()) else {
+        let Some(request) = by_rest(input, None).or_else(|| grpc::read(InferDirection::Request, input).ok())
+        else {
             return;
         };
-        let (by_grpc, said) = (grpc::write(Side::Request, &request).concat().into(), request.by_name());
-        assert_eq!(grpc::read(Side::Request, &by_grpc).unwrap().by_name(), said);
+        let (by_grpc, said) =
+            (grpc::write(InferDirection::Request, &request).concat().into(), request.to_json_by_name());
+        assert_eq!(grpc::read(InferDirection::Request, &by_grpc).unwrap().to_json_by_name(), said);
         for written in [true, false].into_iter().flat_map(|binary| rest::write_request(&request, binary)) {
             assert_eq!(
-                by_rest(&written.pieces.concat().into(), written.json_length).unwrap().by_name(),
+                by_rest(&written.pieces.concat().into(), written.json_length).unwrap().to_json_by_name(),
                 said
             );
         }
@@ -140,25 +157,31 @@ fn every_bit_of_a_number_survives_json_and_none_is_clipped() {
 #[test]
 fn a_patched_call_has_its_cap_however_it_is_spelt() {
     fuzz(|input| {
-        let patch =
-            Patch { model: Some("up"), include_usage: true, cap: Some(base::Tokens(9)), ..Patch::default() };
+        let patch = RequestPatch {
+            model: Some("up"),
+            include_usage: true,
+            cap: Some(base::Tokens(9)),
+            ..RequestPatch::default()
+        };
         if let Ok(ask) = scan_call(Operation::Completions, input) {
             assert!(
                 scan_call(Operation::Completions, &ask.patch(input, &patch)).unwrap().cap.unwrap().0 <= 9
             );
         }
-        for api in [Api::Anthropic, Api::Gemini] {
-            let Some(native) = Native::scan(api, Place::default(), input, dialect::Unread::All) else {
+        for api in [ClientApi::Anthropic, ClientApi::Gemini] {
+            let Some(native) =
+                PassthroughRequest::scan(api, UrlParams::default(), input, dialect::UnconvertedPart::All)
+            else {
                 continue;
             };
-            let patched = Native::scan(
+            let patched = PassthroughRequest::scan(
                 api,
-                Place::default(),
+                UrlParams::default(),
                 &native.patch(input, "up", Some(9)),
-                dialect::Unread::All,
+                dialect::UnconvertedPart::All,
             )
             .unwrap();
-            assert!(scan_call(Operation::Chat, &patched.stand_in()).unwrap().cap.unwrap().0 <= 9);
+            assert!(scan_call(Operation::Chat, &patched.placeholder_request()).unwrap().cap.unwrap().0 <= 9);
         }
     });
 }
@@ -166,18 +189,19 @@ fn a_patched_call_has_its_cap_however_it_is_spelt() {
 #[test]
 fn nothing_that_is_read_reports_senseless_usage() {
     fuzz(|input| {
-        let (mut meter, mut session) = (Meter::typed(Some(u32::MAX)), Session::new(1, None));
-        sse::each(input).iter().for_each(|event| drop(meter.judge(event)));
+        let (mut meter, mut session) =
+            (UpstreamStreamMeter::typed(Some(u32::MAX)), RealtimeSession::new(1, None));
+        sse::split_events(input).iter().for_each(|event| drop(meter.inspect(event)));
         drop((
-            session.said(input.clone()),
-            session.due(),
+            session.on_client_event(input.clone()),
+            session.next_request(),
             Operation::ALL.map(|operation| scan_call(operation, input)),
         ));
         let whole =
             Operation::ALL.map(|operation| results::check(operation, "", input, Some(50)).ok().flatten());
         let mut all = whole
             .into_iter()
-            .chain([meter.usage(), session.heard(input).and_then(|heard| heard.usage)])
+            .chain([meter.usage(), session.on_server_event(input).and_then(|heard| heard.usage)])
             .flatten();
         assert!(all.all(|usage| usage.input.max(usage.output).0 < 1_000_000_000));
     });
@@ -185,24 +209,24 @@ fn nothing_that_is_read_reports_senseless_usage() {
 
 #[test]
 fn only_its_own_refusal_lets_the_next_response_be_asked_for() {
-    let mut session = Session::new(7, None);
+    let mut session = RealtimeSession::new(7, None);
     for _twice in 0..2 {
-        assert_eq!(session.said(sample("{\"type\":\"response.create")), Ok(None));
+        assert_eq!(session.on_client_event(sample("{\"type\":\"response.create")), Ok(None));
     }
-    let sent: Value = serde_json::from_slice(&session.due().unwrap()).unwrap();
+    let sent: Value = serde_json::from_slice(&session.next_request().unwrap()).unwrap();
     let error = |id: &Value| Bytes::from(json!({"type": "error", "error": {"event_id": id}}).to_string());
-    session.heard(&error(&json!("e"))).unwrap();
-    assert_eq!(session.due(), None);
-    assert_eq!(session.heard(&error(&sent["event_id"])).unwrap().event, error(&json!("e")));
-    assert!(session.due().is_some());
+    session.on_server_event(&error(&json!("e"))).unwrap();
+    assert_eq!(session.next_request(), None);
+    assert_eq!(session.on_server_event(&error(&sent["event_id"])).unwrap().event, error(&json!("e")));
+    assert!(session.next_request().is_some());
 }
 
 #[test]
 fn events_that_are_only_skimmed_count_all_the_same() {
-    let mut meter = Meter::new(Target::Gemini, false);
+    let mut meter = UpstreamStreamMeter::new(UpstreamApi::Gemini, false);
     for (reported, expected) in [(1, 1), (2, 2), (2, 7), (2, 12), (9, 9)] {
         let usage = json!({"promptTokenCount": 3, "candidatesTokenCount": reported});
-        meter.judge(
+        meter.inspect(
             format!(
                 "data: {}\n\n",
                 json!({"candidates": [{"content": {"parts": [{"text": "Köln"}]}}], "usageMetadata": usage})
@@ -247,27 +271,30 @@ fn sample(start: &str) -> Bytes {
     corpus().into_iter().find(|input| input.starts_with(start.as_bytes())).unwrap()
 }
 
-fn parts(form: &[u8], boundary: &str, step: usize) -> Option<Vec<(Head, Vec<u8>)>> {
+fn parts(form: &[u8], boundary: &str, step: usize) -> Option<Vec<(PartHeader, Vec<u8>)>> {
     let (mut parser, mut parts) = (
-        Parser::new(&format!("Multipart/Form-Data; boundary=\"{boundary}\""))?,
-        Vec::<(Head, Vec<u8>)>::new(),
+        MultipartParser::new(&format!("Multipart/Form-Data; boundary=\"{boundary}\""))?,
+        Vec::<(PartHeader, Vec<u8>)>::new(),
     );
     for read in form.chunks(step) {
         parser.push(read);
         while let Some(item) = parser.pop().ok()? {
             match item {
-                Item::Head(head) => parts.push((head, Vec::new())),
-                Item::Data(data) => parts.last_mut()?.1.extend(data),
+                MultipartItem::PartHeader(head) => parts.push((head, Vec::new())),
+                MultipartItem::Data(data) => parts.last_mut()?.1.extend(data),
             }
         }
     }
-    parser.is_whole().then_some(parts)
+    parser.is_complete().then_some(parts)
 }
 
-fn converted(file: &[u8], sample: Sample, channels: u16) -> Option<Vec<u8>> {
-    let conversion =
-        wav::conform(file, file.len() as u64, Some(Wav { sample, rate: None, channels: Some(channels) }))
-            .ok()??;
+fn converted(file: &[u8], sample: SampleFormat, channels: u16) -> Option<Vec<u8>> {
+    let conversion = wav::plan_conversion(
+        file,
+        file.len() as u64,
+        Some(WavSpec { sample, rate: None, channels: Some(channels) }),
+    )
+    .ok()??;
     Some(
         [
             conversion.header(),
@@ -278,12 +305,12 @@ fn converted(file: &[u8], sample: Sample, channels: u16) -> Option<Vec<u8>> {
     )
 }
 
-fn by_rest(body: &Bytes, json_length: Option<usize>) -> Option<Message> {
+fn by_rest(body: &Bytes, json_length: Option<usize>) -> Option<InferMessage> {
     rest::read(
-        Side::Request,
+        InferDirection::Request,
         body,
         json_length.map(|length| length.to_string()).as_deref().map(str::as_bytes),
-        &mut Api::Openai.losses(),
+        &mut ClientApi::Openai.losses(),
     )
     .ok()
 }

@@ -4,7 +4,7 @@
 use std::borrow::Cow;
 
 use base::template;
-use dialect::{Target, kserve};
+use dialect::{UpstreamApi, kserve};
 use http::{HeaderMap, HeaderName, HeaderValue};
 use wire::call::CallHead;
 use wire::catalog::{Dialect, Operation, Transport};
@@ -17,14 +17,15 @@ pub(crate) const BEARER: (&str, &str) = ("authorization", "Bearer ");
 const ANTHROPIC_VERSION: HeaderName = HeaderName::from_static("anthropic-version");
 
 /// The one version of Anthropic's API that there is (<https://docs.anthropic.com/en/api/versioning>, read 2026-12-01).
-const VERSION: HeaderValue = HeaderValue::from_static("2023-06-01");
+const API_VERSION: HeaderValue = HeaderValue::from_static("2023-06-01");
 
 /// Whose headers begin so.
-const OWN: [(&str, Dialect); 2] = [("openai-", Dialect::Openai), ("anthropic-", Dialect::Anthropic)];
+const DIALECT_HEADER_PREFIXES: [(&str, Dialect); 2] =
+    [("openai-", Dialect::Openai), ("anthropic-", Dialect::Anthropic)];
 
 /// In which API the conversations, embeddings and errors of a dialect are handed on.
 #[must_use]
-pub const fn target_of(dialect: Dialect) -> Target {
+pub const fn target_of(dialect: Dialect) -> UpstreamApi {
     match dialect {
         Dialect::Openai
         | Dialect::Responses
@@ -35,42 +36,45 @@ pub const fn target_of(dialect: Dialect) -> Target {
         | Dialect::Kserve
         | Dialect::KserveGrpc
         | Dialect::Triton
-        | Dialect::TritonGrpc => Target::Openai,
-        Dialect::Anthropic => Target::Anthropic,
-        Dialect::Gemini => Target::Gemini,
+        | Dialect::TritonGrpc => UpstreamApi::Openai,
+        Dialect::Anthropic => UpstreamApi::Anthropic,
+        Dialect::Gemini => UpstreamApi::Gemini,
     }
 }
 
 /// Where a call goes, behind the root of the upstream's API; `None` where the API has no such operation.
 pub(crate) fn path(call: &CallHead, upstream: &Upstream) -> Option<Cow<'static, str>> {
-    let (own, model) = (&upstream.request, &upstream.upstream_model);
+    let (overrides, model) = (&upstream.request, &upstream.upstream_model);
     let streams = upstream.streams(call);
     if upstream.origin.transport() == Transport::Grpc {
         return Some(
-            [kserve::grpc::SERVICE, if streams { "ModelStreamInfer" } else { "ModelInfer" }].concat().into(),
+            [kserve::grpc::SERVICE_PREFIX, if streams { "ModelStreamInfer" } else { "ModelInfer" }]
+                .concat()
+                .into(),
         );
     }
-    own.path(call.operation, streams)
-        .map(|path| template::fill(path, |_model| signing::encoded(model)).into())
-        .or_else(|| usual_path(call, model))
+    overrides
+        .path(call.operation, streams)
+        .map(|path| template::fill(path, |_model| signing::percent_encode(model)).into())
+        .or_else(|| default_path(call, model))
 }
 
-fn usual_path(call: &CallHead, model: &str) -> Option<Cow<'static, str>> {
+fn default_path(call: &CallHead, model: &str) -> Option<Cow<'static, str>> {
     let of_model = |method: &str| {
         // Models of one's own have a collection of their own.
         let collection = if model.contains('/') { "" } else { "models/" };
-        format!("/v1beta/{collection}{}:{method}", encoded(model)).into()
+        format!("/v1beta/{collection}{}:{method}", encode_path(model)).into()
     };
     Some(match (call.dialect, call.operation) {
         (Dialect::Openai, Operation::Realtime) => {
-            format!("/v1/realtime?model={}", signing::encoded(model)).into()
+            format!("/v1/realtime?model={}", signing::percent_encode(model)).into()
         }
         (Dialect::Openai, operation) => operation.openai_path()?.into(),
         (Dialect::Anthropic, Operation::Chat) => "/v1/messages".into(),
         (Dialect::Responses, Operation::Chat) => "/v1/responses".into(),
         (Dialect::Bedrock, Operation::Chat) => {
             let method = if call.stream { "converse-stream" } else { "converse" };
-            format!("/model/{}/{method}", signing::encoded(model)).into()
+            format!("/model/{}/{method}", signing::percent_encode(model)).into()
         }
 
         (Dialect::Gemini, Operation::Chat) if call.stream => of_model("streamGenerateContent?alt=sse"),
@@ -82,9 +86,9 @@ fn usual_path(call: &CallHead, model: &str) -> Option<Cow<'static, str>> {
         (Dialect::Ollama, Operation::Chat) => "/api/chat".into(),
         (Dialect::Ollama, Operation::Embeddings) => "/api/embed".into(),
         (Dialect::Kserve | Dialect::Triton, Operation::Infer) => match kserve::split_name(model) {
-            (name, "") => format!("/v2/models/{}/infer", encoded(name)).into(),
+            (name, "") => format!("/v2/models/{}/infer", encode_path(name)).into(),
             (name, version) => {
-                format!("/v2/models/{}/versions/{}/infer", encoded(name), encoded(version)).into()
+                format!("/v2/models/{}/versions/{}/infer", encode_path(name), encode_path(version)).into()
             }
         },
         _not_offered => return None,
@@ -92,7 +96,7 @@ fn usual_path(call: &CallHead, model: &str) -> Option<Cow<'static, str>> {
 }
 
 /// A name as it may stand in a path, its slashes too.
-fn encoded(name: &str) -> String {
+fn encode_path(name: &str) -> String {
     let mut path = String::with_capacity(name.len());
     for byte in name.bytes() {
         match byte {
@@ -115,13 +119,13 @@ pub(crate) const fn key_header(dialect: Dialect) -> (&'static str, &'static str)
 }
 
 /// Puts the headers that an API demands.
-pub(crate) fn demand(dialect: Dialect, headers: &mut HeaderMap) {
+pub(crate) fn add_required_headers(dialect: Dialect, headers: &mut HeaderMap) {
     if dialect == Dialect::Anthropic {
-        headers.entry(ANTHROPIC_VERSION).or_insert(VERSION);
+        headers.entry(ANTHROPIC_VERSION).or_insert(API_VERSION);
     }
 }
 
 /// Whether a header is none of another API's own.
-pub(crate) fn knows(dialect: Dialect, header: &str) -> bool {
-    OWN.iter().all(|(prefix, owner)| *owner == dialect || !header.starts_with(prefix))
+pub(crate) fn accepts_header(dialect: Dialect, header: &str) -> bool {
+    DIALECT_HEADER_PREFIXES.iter().all(|(prefix, owner)| *owner == dialect || !header.starts_with(prefix))
 }

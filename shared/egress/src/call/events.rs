@@ -7,47 +7,47 @@ use std::time::Duration;
 
 use base::{Code, Mono, Usage};
 use bytes::Bytes;
-use dialect::framing::sse::{Data, Splitter, read_event};
-use dialect::openai::StreamFault;
-use dialect::{Meter, Transcoder};
-use upstream::{Fault, Health, Verdict, of_fault, of_status};
+use dialect::framing::sse::{SseData, SseSplitter, read_event};
+use dialect::openai::StreamReadError;
+use dialect::{StreamTranscoder, UpstreamStreamMeter};
+use upstream::{FailureVerdict, HealthSignal, UpstreamFault, classify_fault, classify_status};
 
-use crate::call::source::Source;
+use crate::call::source::BodySource;
 
 /// How long the connection may take to end after the end mark; then it is not kept.
-const END_WITHIN: Duration = Duration::from_millis(100);
+const CLOSE_TIMEOUT: Duration = Duration::from_millis(100);
 
 /// Most pieces that wait for the first choice. Azure sends one, with the results of its prompt filters.
-const MOST_EARLY: usize = 4;
+const MAX_EARLY_CHUNKS: usize = 4;
 
 /// A stream under way or ended.
 #[derive(Debug)]
-pub(crate) struct Events {
+pub(crate) struct UpstreamEvents {
     /// Gone when the stream has ended.
-    source: Option<Source>,
+    source: Option<BodySource>,
     /// Where the upstream's API is an adapted one.
-    transcoder: Option<Box<Transcoder>>,
-    splitter: Splitter,
-    meter: Meter,
+    transcoder: Option<Box<StreamTranscoder>>,
+    splitter: SseSplitter,
+    meter: UpstreamStreamMeter,
     /// Whole events not handed on yet: those of one read, and chunks that came before the answer began.
-    out: VecDeque<Bytes>,
-    failed: Option<Verdict>,
+    pending: VecDeque<Bytes>,
+    failed: Option<FailureVerdict>,
     first_byte: Option<Mono>,
 }
 
-impl Events {
+impl UpstreamEvents {
     pub(crate) fn new(
-        source: Source,
-        transcoder: Option<Box<Transcoder>>,
-        meter: Meter,
+        source: BodySource,
+        transcoder: Option<Box<StreamTranscoder>>,
+        meter: UpstreamStreamMeter,
         max_event: usize,
     ) -> Self {
         Self {
             source: Some(source),
-            splitter: Splitter::new(max_event),
+            splitter: SseSplitter::new(max_event),
             transcoder,
             meter,
-            out: VecDeque::new(),
+            pending: VecDeque::new(),
             failed: None,
             first_byte: None,
         }
@@ -58,22 +58,22 @@ impl Events {
     ///
     /// # Errors
     /// Why it does not begin.
-    pub(crate) fn poll_started(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), Verdict>> {
+    pub(crate) fn poll_started(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), FailureVerdict>> {
         loop {
             if let Some(verdict) = self.failed.take() {
                 return Poll::Ready(Err(verdict));
             }
             if self.meter.started() {
                 if let Some(source) = &mut self.source {
-                    source.lease.answered(source.now());
+                    source.permit.record_response(source.now());
                 }
                 return Poll::Ready(Ok(()));
             }
             if self.source.is_none() {
-                return Poll::Ready(Err(of_fault(Fault::Empty)));
+                return Poll::Ready(Err(classify_fault(UpstreamFault::Empty)));
             }
-            self.out.retain(|events| has_chunk(events));
-            self.out.truncate(MOST_EARLY);
+            self.pending.retain(|events| has_chunk(events));
+            self.pending.truncate(MAX_EARLY_CHUNKS);
             ready!(self.poll_read(cx));
         }
     }
@@ -81,7 +81,7 @@ impl Events {
     /// The next whole events; `None` at the end, good or not.
     pub(crate) fn poll_next(&mut self, cx: &mut Context<'_>) -> Poll<Option<Bytes>> {
         loop {
-            if let Some(events) = self.out.pop_front() {
+            if let Some(events) = self.pending.pop_front() {
                 return Poll::Ready(Some(events));
             }
             if self.source.is_none() {
@@ -93,7 +93,7 @@ impl Events {
 
     /// The next whole events that were read already.
     pub(crate) fn take_buffered(&mut self) -> Option<Bytes> {
-        self.out.pop_front()
+        self.pending.pop_front()
     }
 
     /// When the first bytes came.
@@ -104,7 +104,7 @@ impl Events {
     /// What was reported so far.
     pub(crate) fn usage(&self) -> Option<Usage> {
         // The last report of an answer that is whole may still be on its way.
-        let unfinished = self.transcoder.as_ref().filter(|_transcoder| !self.complete());
+        let unfinished = self.transcoder.as_ref().filter(|_transcoder| !self.is_complete());
         self.meter.usage().or_else(|| unfinished?.usage())
     }
 
@@ -122,8 +122,8 @@ impl Events {
     }
 
     /// Whether the answer is whole.
-    pub(crate) fn complete(&self) -> bool {
-        self.meter.complete() && self.failed.is_none()
+    pub(crate) fn is_complete(&self) -> bool {
+        self.meter.is_complete() && self.failed.is_none()
     }
 
     /// Whether it ended, and why when not well.
@@ -135,14 +135,14 @@ impl Events {
     }
 
     /// What the upstream said when it sent an error as an event.
-    pub(crate) fn said(&self) -> Option<&str> {
+    pub(crate) fn error_message(&self) -> Option<&str> {
         match self.fault() {
-            Some(StreamFault::Error(error)) => Some(&error.message),
-            Some(StreamFault::Malformed | StreamFault::Cut) | None => None,
+            Some(StreamReadError::Error(error)) => Some(&error.message),
+            Some(StreamReadError::Malformed | StreamReadError::Truncated) | None => None,
         }
     }
 
-    fn fault(&self) -> Option<&StreamFault> {
+    fn fault(&self) -> Option<&StreamReadError> {
         self.meter.fault().or_else(|| self.transcoder.as_ref()?.fault())
     }
 
@@ -153,65 +153,71 @@ impl Events {
         match read {
             Ok(Some(read)) => {
                 let chunks = self.transcoder.as_mut().map(|transcoder| transcoder.push(&read));
-                self.take(&chunks.unwrap_or(read));
+                self.process(&chunks.unwrap_or(read));
             }
             Ok(None) => self.close(true),
             // What breaks after the answer is whole breaks nothing.
-            Err(_late) if self.meter.complete() => self.close(false),
-            Err(Fault::Cut | Fault::Aborted) if !self.meter.started() => self.fail(of_fault(Fault::Closed)),
-            Err(fault) => self.fail(of_fault(fault)),
+            Err(_elapsed) if self.meter.is_complete() => self.close(false),
+            Err(UpstreamFault::Cut | UpstreamFault::Aborted) if !self.meter.started() => {
+                self.fail(classify_fault(UpstreamFault::Closed))
+            }
+            Err(fault) => self.fail(classify_fault(fault)),
         }
         Poll::Ready(())
     }
 
-    fn take(&mut self, read: &Bytes) {
-        let Self { splitter, meter, out, .. } = self;
+    fn process(&mut self, read: &Bytes) {
+        let Self { splitter, meter, pending, .. } = self;
         let was_done = meter.done();
-        let taken = splitter.push(read, |event| meter.judge(event), |events| out.push_back(events));
-        if let Some(verdict) = self.fault().map(judge) {
+        let taken = splitter.push(read, |event| meter.inspect(event), |events| pending.push_back(events));
+        if let Some(verdict) = self.fault().map(classify_fault) {
             self.fail(verdict);
         } else if taken.is_err() {
-            self.fail(of_fault(Fault::Malformed));
+            self.fail(classify_fault(UpstreamFault::Malformed));
         } else if self.meter.done()
             && !was_done
             && let Some(source) = &mut self.source
         {
-            source.hurry(END_WITHIN);
-        } else if self.meter.complete()
+            source.set_idle_timeout(CLOSE_TIMEOUT);
+        } else if self.meter.is_complete()
             && let Some(source) = &mut self.source
         {
-            source.stopped();
+            source.on_finish_reason();
         }
     }
 
-    fn close(&mut self, in_order: bool) {
-        if let Some(last) = self.transcoder.as_mut().map(|transcoder| transcoder.close(in_order)) {
-            self.take(&last);
+    fn close(&mut self, is_clean: bool) {
+        if let Some(last) = self.transcoder.as_mut().map(|transcoder| transcoder.close(is_clean)) {
+            self.process(&last);
             if self.source.is_none() {
                 return;
             }
         }
-        let rest = mem::replace(&mut self.splitter, Splitter::new(0)).rest();
-        self.out.extend(self.meter.close(&rest));
-        if let Some(verdict) = self.fault().map(judge) {
+        let rest = mem::replace(&mut self.splitter, SseSplitter::new(0)).into_remainder();
+        self.pending.extend(self.meter.close(&rest));
+        if let Some(verdict) = self.fault().map(classify_fault) {
             return self.fail(verdict);
         }
-        if !self.meter.complete() {
-            return self.fail(of_fault(if self.meter.started() { Fault::Cut } else { Fault::Empty }));
+        if !self.meter.is_complete() {
+            return self.fail(classify_fault(if self.meter.started() {
+                UpstreamFault::Cut
+            } else {
+                UpstreamFault::Empty
+            }));
         }
         if let Some(mut source) = self.source.take() {
-            source.lease.judge(Health::Good);
-            source.lease.settle(self.usage());
-            if in_order {
+            source.permit.set_health(HealthSignal::Good);
+            source.permit.settle(self.usage());
+            if is_clean {
                 source.finish();
             }
         }
     }
 
-    fn fail(&mut self, verdict: Verdict) {
+    fn fail(&mut self, verdict: FailureVerdict) {
         if let Some(mut source) = self.source.take() {
-            source.lease.judge(verdict.health);
-            source.lease.settle(self.usage());
+            source.permit.set_health(verdict.health);
+            source.permit.settle(self.usage());
         }
         self.failed = Some(verdict);
     }
@@ -220,15 +226,17 @@ impl Events {
 /// Comments have no data, and pings have a name.
 fn has_chunk(events: &[u8]) -> bool {
     let read = read_event(events);
-    read.kind.is_none() && !matches!(read.data, Data::Absent)
+    read.kind.is_none() && !matches!(read.data, SseData::Absent)
 }
 
 /// What an error sent as an event means: as if it had come as a status, 500 when it names none.
-pub(crate) fn judge(fault: &StreamFault) -> Verdict {
+pub(crate) fn classify_fault(fault: &StreamReadError) -> FailureVerdict {
     match fault {
-        StreamFault::Malformed => of_fault(Fault::Malformed),
-        StreamFault::Cut => of_fault(Fault::Cut),
-        StreamFault::Error(error) => of_status(error.status.unwrap_or(500), error.meaning(), None)
-            .unwrap_or_else(|| of_fault(Fault::Malformed)),
+        StreamReadError::Malformed => classify_fault(UpstreamFault::Malformed),
+        StreamReadError::Truncated => classify_fault(UpstreamFault::Cut),
+        StreamReadError::Error(error) => {
+            classify_status(error.status.unwrap_or(500), error.error_code(), None)
+                .unwrap_or_else(|| classify_fault(UpstreamFault::Malformed))
+        }
     }
 }

@@ -12,7 +12,7 @@ const TO_UPSTREAM: [&str; 11] = [
     "anthropic-version",
     "baggage",
     "content-type",
-    dialect::kserve::rest::JSON_LENGTH,
+    dialect::kserve::rest::JSON_LENGTH_HEADER,
     "openai-beta",
     "tracestate",
     "user-agent",
@@ -20,7 +20,7 @@ const TO_UPSTREAM: [&str; 11] = [
 ];
 
 /// Prefix of what OpenAI's and Anthropic's clients tell about themselves: language, version, retry count.
-const CLIENT_FACTS: &str = "x-stainless-";
+const SDK_METADATA_PREFIX: &str = "x-stainless-";
 
 /// Headers of an upstream that no caller sees: they describe its connection, its origin or its body before our reading.
 const NOT_TO_CALLER: [&str; 22] = [
@@ -49,13 +49,13 @@ const NOT_TO_CALLER: [&str; 22] = [
 ];
 
 /// Prefixes of an origin's rules for other origins, and of what is left of the limits of its key; ours are our own.
-const OF_ORIGIN: [&str; 6] =
+const STRIPPED_PREFIXES: [&str; 6] =
     ["access-control-", "grpc-", "sec-websocket-", "x-portolan-", "x-ratelimit-", "anthropic-ratelimit-"];
 
 /// Whether an upstream may see the caller's header `name` (in lower case).
 #[must_use]
 pub fn passes_to_upstream(name: &str) -> bool {
-    TO_UPSTREAM.contains(&name) || name.starts_with(CLIENT_FACTS)
+    TO_UPSTREAM.contains(&name) || name.starts_with(SDK_METADATA_PREFIX)
 }
 
 /// The caller's headers that an upstream may see, as a call carries them.
@@ -77,12 +77,12 @@ pub(crate) fn for_caller(headers: &mut HeaderMap) {
     for name in &nominated {
         headers.remove(name);
     }
-    let foreign = |name: &&HeaderName| {
+    let is_stripped = |name: &&HeaderName| {
         let name = name.as_str();
-        NOT_TO_CALLER.contains(&name) || OF_ORIGIN.iter().any(|prefix| name.starts_with(prefix))
+        NOT_TO_CALLER.contains(&name) || STRIPPED_PREFIXES.iter().any(|prefix| name.starts_with(prefix))
     };
-    let ours: Vec<HeaderName> = headers.keys().filter(foreign).cloned().collect();
-    for name in &ours {
+    let stripped: Vec<HeaderName> = headers.keys().filter(is_stripped).cloned().collect();
+    for name in &stripped {
         headers.remove(name);
     }
 }

@@ -4,94 +4,97 @@ use std::task::{Context, Poll, ready};
 
 use base::{Code, Usage};
 use bytes::Bytes;
-use dialect::Transcoder;
-use dialect::openai::StreamFault;
-use upstream::{Fault, Health, of_fault};
+use dialect::StreamTranscoder;
+use dialect::openai::StreamReadError;
+use upstream::{HealthSignal, UpstreamFault, classify_fault};
 
 use crate::call::events;
-use crate::call::source::Source;
+use crate::call::source::BodySource;
 use crate::transport::websocket::Uplink;
 
 /// An answer's pieces, transcoded where its API is an adapted one.
 #[derive(Debug)]
-pub(crate) struct Reading {
-    pub(crate) source: Source,
-    pub(crate) transcoder: Option<Box<Transcoder>>,
+pub(crate) struct BodyReader {
+    pub(crate) source: BodySource,
+    pub(crate) transcoder: Option<Box<StreamTranscoder>>,
     ended: bool,
 }
 
 /// Why there are no more.
 #[derive(Debug)]
-pub(crate) enum Broken {
-    Transport(Fault),
-    Content(StreamFault),
+pub(crate) enum BodyReadError {
+    Transport(UpstreamFault),
+    Content(StreamReadError),
 }
 
 /// Such an answer under way or ended.
 #[derive(Debug)]
-pub(crate) struct Opaque {
+pub(crate) struct OpaqueStream {
     /// Read to know that it is an answer, and not handed on yet.
     first: Option<Bytes>,
-    reading: Option<Reading>,
+    reader: Option<BodyReader>,
     pub(crate) ended: Option<Result<(), Code>>,
     pub(crate) usage: Option<Usage>,
     pub(crate) uplink: Option<Uplink>,
 }
 
-impl Reading {
-    pub(crate) const fn new(source: Source, transcoder: Option<Box<Transcoder>>) -> Self {
+impl BodyReader {
+    pub(crate) const fn new(source: BodySource, transcoder: Option<Box<StreamTranscoder>>) -> Self {
         Self { source, transcoder, ended: false }
     }
 
     /// More bytes; `None` once the answer is whole.
-    pub(crate) fn poll(&mut self, cx: &mut Context<'_>) -> Poll<Result<Option<Bytes>, Broken>> {
+    pub(crate) fn poll(&mut self, cx: &mut Context<'_>) -> Poll<Result<Option<Bytes>, BodyReadError>> {
         let Some(transcoder) = &mut self.transcoder else {
-            return self.source.poll(cx).map_err(Broken::Transport);
+            return self.source.poll(cx).map_err(BodyReadError::Transport);
         };
         while !self.ended && transcoder.fault().is_none() {
             let read = ready!(self.source.poll(cx));
             self.ended = !matches!(read, Ok(Some(_)));
             let piece = match read {
                 Ok(Some(read)) => transcoder.push(&read),
-                Err(fault) if !transcoder.is_whole() => return Poll::Ready(Err(Broken::Transport(fault))),
+                Err(fault) if !transcoder.is_complete() => {
+                    return Poll::Ready(Err(BodyReadError::Transport(fault)));
+                }
                 end => transcoder.close(end.is_ok()),
             };
-            if transcoder.is_whole() {
-                self.source.stopped();
+            if transcoder.is_complete() {
+                self.source.on_finish_reason();
             }
             if !piece.is_empty() {
                 return Poll::Ready(Ok(Some(piece)));
             }
         }
-        let fault = || Broken::Content(transcoder.fault().cloned().unwrap_or(StreamFault::Cut));
-        Poll::Ready(if transcoder.is_whole() { Ok(None) } else { Err(fault()) })
+        let fault =
+            || BodyReadError::Content(transcoder.fault().cloned().unwrap_or(StreamReadError::Truncated));
+        Poll::Ready(if transcoder.is_complete() { Ok(None) } else { Err(fault()) })
     }
 }
 
-impl Opaque {
+impl OpaqueStream {
     pub(crate) fn new(
-        mut reading: Reading,
+        mut reader: BodyReader,
         first: Option<Bytes>,
         usage: Option<Usage>,
         uplink: Option<Uplink>,
     ) -> Self {
-        reading.source.lease.answered(reading.source.now());
-        Self { first, reading: Some(reading), ended: None, usage, uplink }
+        reader.source.permit.record_response(reader.source.now());
+        Self { first, reader: Some(reader), ended: None, usage, uplink }
     }
 
     pub(crate) fn poll_next(&mut self, cx: &mut Context<'_>) -> Poll<Option<Bytes>> {
-        let (None, Some(reading)) = (&self.first, &mut self.reading) else {
+        let (None, Some(reader)) = (&self.first, &mut self.reader) else {
             return Poll::Ready(self.first.take());
         };
-        let failed = match ready!(reading.poll(cx)) {
+        let failed = match ready!(reader.poll(cx)) {
             Ok(Some(piece)) => return Poll::Ready(Some(piece)),
             Ok(None) => None,
-            Err(Broken::Transport(fault)) => Some(of_fault(fault)),
-            Err(Broken::Content(fault)) => Some(events::judge(&fault)),
+            Err(BodyReadError::Transport(fault)) => Some(classify_fault(fault)),
+            Err(BodyReadError::Content(fault)) => Some(events::classify_fault(&fault)),
         };
-        reading.source.lease.judge(failed.map_or(Health::Good, |verdict| verdict.health));
-        if let Some(reading) = self.reading.take().filter(|_reading| failed.is_none()) {
-            reading.source.finish();
+        reader.source.permit.set_health(failed.map_or(HealthSignal::Good, |verdict| verdict.health));
+        if let Some(reader) = self.reader.take().filter(|_reading| failed.is_none()) {
+            reader.source.finish();
         }
         self.ended = Some(failed.map_or(Ok(()), |verdict| Err(verdict.code)));
         Poll::Ready(None)

@@ -3,36 +3,36 @@
 use http::header::{ACCEPT, ACCEPT_ENCODING, CONTENT_TYPE, HOST};
 use http::{HeaderMap, HeaderName, HeaderValue, Method, Request};
 use runtime::Host;
-use telemetry::trace::Context;
+use telemetry::trace::TraceContext;
 use wire::call::CallHead;
-use wire::catalog::{Balance, Operation, Transport};
+use wire::catalog::{BalancePolicy, Operation, Transport};
 
 use crate::Upstream;
 use crate::call::{api, headers};
-use crate::credential::Proof;
+use crate::credential::RequestAuth;
 
 /// The upstream that a request goes to, and the credential that authenticates the request there.
 #[derive(Clone, Copy)]
 pub(crate) struct Recipient<'a> {
     pub(crate) upstream: &'a Upstream,
-    pub(crate) proof: Option<&'a Proof>,
+    pub(crate) auth: Option<&'a RequestAuth>,
 }
 
 /// The head of the request, made within `span` if this node traces it; `absolute` where the target carries scheme and host. `None`
 /// when the origin cannot stand in one, or the upstream's API has no such operation.
 pub(crate) fn build(
     host: &Host,
-    Recipient { upstream, proof }: Recipient<'_>,
+    Recipient { upstream, auth }: Recipient<'_>,
     call: &CallHead,
     body: &[u8],
     absolute: bool,
-    span: Option<Context>,
+    span: Option<TraceContext>,
 ) -> Option<Request<()>> {
     let upgrades =
         upstream.origin.transport() == Transport::WebSocket || call.operation == Operation::Realtime;
     let (mut request, method) = (Request::new(()), if upgrades { Method::GET } else { Method::POST });
     let mut path = api::path(call, upstream)?;
-    if let Some(query) = proof.and_then(Proof::query) {
+    if let Some(query) = auth.and_then(RequestAuth::query) {
         path = format!("{path}{}{query}", if path.contains('?') { '&' } else { '?' }).into();
     }
     let uri = upstream.origin.target(&path, absolute)?;
@@ -40,27 +40,28 @@ pub(crate) fn build(
     if !absolute {
         headers.insert(HOST, upstream.origin.host_header().clone());
     }
-    pass(call, headers);
+    copy_client_headers(call, headers);
     headers.entry(CONTENT_TYPE).or_insert(HeaderValue::from_static("application/json"));
     // We read what passes; an upstream that compresses all the same is refused.
     headers.insert(ACCEPT_ENCODING, HeaderValue::from_static("identity"));
-    if upstream.packs() {
+    if upstream.uses_msgpack() {
         headers.extend(
             [CONTENT_TYPE, ACCEPT]
                 .map(|name| (Some(name), HeaderValue::from_static(dialect::framing::msgpack::MEDIA_TYPE))),
         );
     }
-    api::demand(call.dialect, headers);
-    if upstream.serving.speed.is_some() || upstream.serving.balance == Balance::Headroom {
+    api::add_required_headers(call.dialect, headers);
+    if upstream.serving.speed.is_some() || upstream.serving.balance == BalancePolicy::Headroom {
         headers.insert("endpoint-load-metrics-format", HeaderValue::from_static("text"));
     }
     for (name, value) in &upstream.request.headers {
         headers.insert(name.parse::<HeaderName>().ok()?, value.parse().ok()?);
     }
-    if let Some(proof) = proof {
+    if let Some(auth) = auth {
         let (name, target) = (upstream.origin.host_header().to_str().ok()?, uri.path_and_query()?.as_str());
-        let signed = signing::Request { method: method.as_str(), host: name, target, body, at: host.wall() };
-        proof.sign(host, call.dialect, &signed, headers)?;
+        let signed =
+            signing::SignableRequest { method: method.as_str(), host: name, target, body, at: host.wall() };
+        auth.sign(host, call.dialect, &signed, headers)?;
     }
     let trace = match span {
         Some(span) => HeaderValue::try_from(span.to_string()).ok(),
@@ -75,10 +76,10 @@ pub(crate) fn build(
 }
 
 /// The forwarding node chose the headers by the same list; a node that did not is not trusted to have.
-fn pass(call: &CallHead, headers: &mut HeaderMap) {
+fn copy_client_headers(call: &CallHead, headers: &mut HeaderMap) {
     for (name, value) in &call.headers {
         if headers::passes_to_upstream(name)
-            && api::knows(call.dialect, name)
+            && api::accepts_header(call.dialect, name)
             && let (Ok(name), Ok(value)) = (name.parse::<HeaderName>(), HeaderValue::from_bytes(value))
         {
             headers.append(name, value);

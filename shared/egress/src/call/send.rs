@@ -10,96 +10,102 @@ use dialect::framing::msgpack;
 use futures_util::{TryStreamExt as _, stream};
 use http::{Request, Response, StatusCode};
 use runtime::ByteStream;
-use upstream::Fault;
+use upstream::UpstreamFault;
 use wire::catalog::{Operation, Transport};
 
-use super::{Attempt, Miss, Trial};
+use super::{AttemptProgress, ExchangeError, UpstreamAttempt};
 use crate::call::request;
-use crate::call::source::{Feed, Timer};
-use crate::credential::{NoToken, Proof};
-use crate::payload::{Progress, Sending};
-use crate::pool::instance::Lease;
-use crate::transport::connection::{Connection, Unanswered};
+use crate::call::source::{DeadlineTimer, RawBody};
+use crate::credential::{AccessTokenError, RequestAuth};
+use crate::payload::{OutgoingBody, UploadProgress};
+use crate::pool::instance::InstancePermit;
+use crate::transport::connection::{SendError, UpstreamConnection};
 use crate::transport::websocket::{self, Message};
 use crate::transport::{grpc, tcp_zmq};
-use crate::{Credential, Payload, Tls, Upstream};
+use crate::{Credential, Payload, Upstream, UpstreamTls};
 
 /// What is sent, to whom, and as who.
 #[derive(Clone, Copy)]
-struct Errand<'a> {
-    lease: &'a Lease,
-    proof: Option<&'a Proof>,
+struct OutgoingRequest<'a> {
+    permit: &'a InstancePermit,
+    auth: Option<&'a RequestAuth>,
     body: &'a Payload,
 }
 
-impl Attempt<'_> {
+impl UpstreamAttempt<'_> {
     /// Sends the request with what makes us known, and tells when its last byte went. An access token may have been revoked: one
     /// that is refused is replaced, once.
-    pub(super) async fn send_proven(
+    pub(super) async fn send_authenticated(
         &self,
-        lease: &Lease,
-        timer: &mut Timer,
-        trial: &mut Trial,
-    ) -> Result<(Response<Feed>, Mono, Option<Proof>), Miss> {
-        let (body, mut replaced) = (self.prepared(lease).await?, false);
-        let is_pooled = lease.instance().spec.origin.transport().is_pooled()
+        permit: &InstancePermit,
+        timer: &mut DeadlineTimer,
+        attempt: &mut AttemptProgress,
+    ) -> Result<(Response<RawBody>, Mono, Option<RequestAuth>), ExchangeError> {
+        let (body, mut replaced) = (self.prepare_body(permit).await?, false);
+        let is_pooled = permit.instance().spec.origin.transport().is_pooled()
             && self.call.operation != Operation::Realtime;
         loop {
-            let proof = self.proof(lease).await?;
-            let errand = Errand { lease, proof: proof.as_ref(), body: &body };
+            let proof = self.authenticate(permit).await?;
+            let outgoing = OutgoingRequest { permit, auth: proof.as_ref(), body: &body };
             let (response, sent) = if is_pooled {
-                self.send(errand, timer, trial).await?
+                self.send(outgoing, timer, attempt).await?
             } else {
-                Box::pin(self.send_alone(errand, timer, trial)).await.map_err(Miss::fault)?
+                Box::pin(self.send_unpooled(outgoing, timer, attempt))
+                    .await
+                    .map_err(ExchangeError::from_fault)?
             };
-            let refused =
-                response.status() == StatusCode::UNAUTHORIZED && proof.as_ref().is_some_and(Proof::refused);
-            if !refused || replaced || body.is_spent() {
+            let refused = response.status() == StatusCode::UNAUTHORIZED
+                && proof.as_ref().is_some_and(RequestAuth::invalidate);
+            if !refused || replaced || body.is_consumed() {
                 return Ok((response, sent, proof));
             }
-            (replaced, trial.connected) = (true, None);
+            (replaced, attempt.connected) = (true, None);
         }
     }
 
     /// The body as the instance takes it, checked against its model's schema.
-    async fn prepared(&self, lease: &Lease) -> Result<Payload, Miss> {
-        let (upstream, operation) = (&lease.instance().spec, self.call.operation);
-        let is_json = upstream.adapter.is_some() || (operation.has_events() && !operation.takes_files());
-        let validator = lease.instance().validators.request.as_ref().filter(|_validator| is_json);
+    async fn prepare_body(&self, permit: &InstancePermit) -> Result<Payload, ExchangeError> {
+        let (upstream, operation) = (&permit.instance().spec, self.call.operation);
+        let is_json = upstream.adapter.is_some() || (operation.uses_sse() && !operation.is_multipart());
+        let validator = permit.instance().validators.request.as_ref().filter(|_validator| is_json);
         let transport = upstream.origin.transport();
         let is_read = operation == Operation::Chat
             || validator.is_some()
-            || upstream.packs()
+            || upstream.uses_msgpack()
             || (is_json && transport != Transport::Http);
-        let mut body = match self.body.at_hand() {
+        let mut body = match self.body.as_bytes() {
             Some(body) => body.clone(),
-            None if is_read || lease.credential().is_some_and(Credential::signs_body) => {
-                Box::pin(self.gathered()).await?
+            None if is_read || permit.credential().is_some_and(Credential::signs_body) => {
+                Box::pin(self.buffer_body()).await?
             }
             None => return Ok(self.body.clone()),
         };
         if operation == Operation::Chat {
-            body = dialect::overridden(&body, &upstream.request);
+            body = dialect::apply_overrides(&body, &upstream.request);
         }
-        let unfit = |why: &dyn std::fmt::Display| {
-            Miss::of_call(Code::InvalidRequest, format!("the call is not what the model takes, {why}"))
+        let invalid = |why: &dyn std::fmt::Display| {
+            ExchangeError::without_health_signal(
+                Code::InvalidRequest,
+                format!("the call is not what the model takes, {why}"),
+            )
         };
         validator
             .map_or(Ok(()), |validator| validator.check(&body))
-            .map_err(|violation| unfit(&violation))?;
+            .map_err(|violation| invalid(&violation))?;
         if is_json && transport == Transport::Grpc {
-            return grpc::of_json(&body, upstream, upstream.streams(self.call)).map_err(|why| unfit(&why));
+            return grpc::request_from_json(&body, upstream, upstream.streams(self.call))
+                .map_err(|why| invalid(&why));
         }
-        if upstream.packs() {
-            body = msgpack::from_json(&body).ok_or_else(|| unfit(&"as it nests too deep"))?;
+        if upstream.uses_msgpack() {
+            body = msgpack::from_json(&body).ok_or_else(|| invalid(&"as it nests too deep"))?;
         }
         Ok(body.into())
     }
 
-    async fn gathered(&self) -> Result<Bytes, Miss> {
-        let (options, mut pieces) = (&self.shared.options, self.body.pieces());
+    async fn buffer_body(&self) -> Result<Bytes, ExchangeError> {
+        let (options, mut pieces) = (&self.shared.options, self.body.chunks());
         let too_large = || {
-            Miss::of_call(
+            ExchangeError::without_health_signal(
                 Code::BodyTooLarge,
                 format!("this model takes bodies of at most {} bytes", options.max_request),
             )
@@ -108,34 +114,32 @@ impl Attempt<'_> {
             .ok()
             .filter(|size| *size <= options.max_request)
             .ok_or_else(too_large)?;
-        let mut all = options.bodies.share(&self.call.tenant).gather();
-        all.expect(size).map_err(Miss::no_room)?;
+        let mut all = options.bodies.for_tenant(&self.call.tenant).buffer();
+        all.reserve(size).map_err(ExchangeError::out_of_memory)?;
         while all.len() < size {
-            let piece = pieces
-                .try_next()
-                .await
-                .ok()
-                .flatten()
-                .ok_or_else(|| Miss::of_call(Code::Internal, "the upload could not be read again"))?;
-            all.push(piece).map_err(Miss::no_room)?;
+            let piece = pieces.try_next().await.ok().flatten().ok_or_else(|| {
+                ExchangeError::without_health_signal(Code::Internal, "the upload could not be read again")
+            })?;
+            all.push(piece).map_err(ExchangeError::out_of_memory)?;
         }
         Ok(all.finish())
     }
 
-    async fn proof(&self, lease: &Lease) -> Result<Option<Proof>, Miss> {
-        let Some(credential) = lease.credential() else { return Ok(None) };
-        let (host, left) = (&self.shared.host, self.limits.deadline.since(self.now()));
+    async fn authenticate(&self, permit: &InstancePermit) -> Result<Option<RequestAuth>, ExchangeError> {
+        let Some(credential) = permit.credential() else { return Ok(None) };
+        let (host, remaining) = (&self.shared.host, self.timeouts.deadline.since(self.now()));
         let proof = host
             .timeout(
-                left.min(self.limits.first_byte),
-                credential.proof(host, self.shared.options.tls.as_ref()),
+                remaining.min(self.timeouts.first_byte),
+                credential.authenticate(host, self.shared.options.tls.as_ref()),
             )
             .await;
-        let proof = proof.unwrap_or_else(|_late| Err(NoToken::unavailable("the call's time ran out")));
+        let proof =
+            proof.unwrap_or_else(|_elapsed| Err(AccessTokenError::unavailable("the call's time ran out")));
         proof.map(Some).map_err(|why| {
-            let (provider, key) = (&lease.instance().spec.name, lease.key().map(Name::as_str));
+            let (provider, key) = (&permit.instance().spec.name, permit.key().map(Name::as_str));
             tracing::warn!(%provider, key, %why, "a call cannot be authenticated");
-            Miss::no_token(&why)
+            ExchangeError::from_token_error(&why)
         })
     }
 
@@ -143,102 +147,117 @@ impl Attempt<'_> {
     /// connection provably did not process it. Any other request may have been worked on, and billed.
     async fn send(
         &self,
-        errand: Errand<'_>,
-        timer: &mut Timer,
-        trial: &mut Trial,
-    ) -> Result<(Response<Feed>, Mono), Miss> {
-        let instance = errand.lease.instance();
+        outgoing: OutgoingRequest<'_>,
+        timer: &mut DeadlineTimer,
+        attempt: &mut AttemptProgress,
+    ) -> Result<(Response<RawBody>, Mono), ExchangeError> {
+        let instance = outgoing.permit.instance();
         let may_reuse = !(self.is_retry && instance.had_stale_connection(self.now()));
-        let mut kept = may_reuse
-            .then(|| instance.reuse(self.now(), self.shared.keeping))
+        let mut pooled = may_reuse
+            .then(|| instance.reuse(self.now(), self.shared.keep_alive))
             .flatten()
-            .filter(|kept| kept.is_shared() || !errand.body.is_arriving());
+            .filter(|pooled| pooled.is_shared() || !outgoing.body.is_one_shot());
         loop {
-            let reused = kept.is_some();
-            let connection = match kept.take() {
+            let reused = pooled.is_some();
+            let connection = match pooled.take() {
                 Some(connection) => connection,
-                None => self.dial(errand.lease).await.map_err(Miss::fault)?,
+                None => self.dial(outgoing.permit).await.map_err(ExchangeError::from_fault)?,
             };
             let now = self.now();
-            trial.connected = Some(now);
-            let mut head = self.head(errand, connection.is_shared(), trial).map_err(Miss::fault)?;
+            attempt.connected = Some(now);
+            let mut head = self
+                .build_head(outgoing, connection.is_shared(), attempt)
+                .map_err(ExchangeError::from_fault)?;
             let framed = (instance.spec.origin.transport() == Transport::Grpc)
-                .then(|| grpc::frame(head.headers_mut(), errand.body, self.limits.deadline.since(now)));
-            let body = Sending::of(framed.as_ref().unwrap_or(errand.body), &self.shared.host);
+                .then(|| grpc::frame(head.headers_mut(), outgoing.body, self.timeouts.deadline.since(now)));
+            let body = OutgoingBody::new(framed.as_ref().unwrap_or(outgoing.body), &self.shared.host);
             let progress = body.progress();
-            let answer = self
-                .in_time(
-                    pin!(self.ask(connection, head.map(|()| body), &instance.spec)),
+            let result = self
+                .with_first_byte_timeout(
+                    pin!(self.send_on(connection, head.map(|()| body), &instance.spec)),
                     now,
                     progress.as_deref(),
                     timer,
                 )
                 .await;
             let (sent, unsent) = progress.map_or((now, 0), |progress| *progress.state.lock());
-            match answer.map_err(Miss::fault)? {
+            match result.map_err(ExchangeError::from_fault)? {
                 Ok(response) => return Ok((response, sent)),
-                Err(gone) if gone.unprocessed => {
-                    trial.connected = None;
-                    if !reused || errand.body.is_spent() {
-                        return Err(Miss::fault(gone.fault));
+                Err(error) if error.unprocessed => {
+                    attempt.connected = None;
+                    if !reused || outgoing.body.is_consumed() {
+                        return Err(ExchangeError::from_fault(error.fault));
                     }
                 }
-                Err(gone) if gone.closed && reused && !errand.body.is_spent() => {
+                Err(error) if error.closed && reused && !outgoing.body.is_consumed() => {
                     instance.note_stale_connection(self.now());
-                    return Err(Miss::stale_connection());
+                    return Err(ExchangeError::stale_connection());
                 }
                 // Servers hang up on an upload that is too large for them, and are none the worse for it.
                 Err(_gone) if unsent > 0 => {
-                    return Err(Miss::of_call(
+                    return Err(ExchangeError::without_health_signal(
                         Code::UpstreamError,
                         "the model's server closed the connection during the upload; it may take less",
                     ));
                 }
-                Err(gone) => return Err(Miss::fault(gone.fault)),
+                Err(error) => return Err(ExchangeError::from_fault(error.fault)),
             }
         }
     }
 
-    async fn ask(
+    async fn send_on(
         &self,
-        mut connection: Connection,
-        request: Request<Sending>,
+        mut connection: UpstreamConnection,
+        request: Request<OutgoingBody>,
         upstream: &Upstream,
-    ) -> Result<Response<Feed>, Unanswered> {
+    ) -> Result<Response<RawBody>, SendError> {
         let response = connection.send(request).await?;
         if upstream.origin.transport() != Transport::Grpc {
-            return Ok(response.map(|incoming| Feed::Http(connection, incoming)));
+            return Ok(response.map(|incoming| RawBody::Http(connection, incoming)));
         }
-        let answer =
-            grpc::answer(response, upstream, upstream.streams(self.call), self.shared.options.max_reply);
-        Box::pin(answer).await.map_err(|fault| Unanswered { fault, closed: false, unprocessed: false })
+        let answer = grpc::read_response(
+            response,
+            upstream,
+            upstream.streams(self.call),
+            self.shared.options.max_reply,
+        );
+        Box::pin(answer).await.map_err(|fault| SendError { fault, closed: false, unprocessed: false })
     }
 
     /// The same on a connection that serves this call alone.
-    async fn send_alone(
+    async fn send_unpooled(
         &self,
-        errand: Errand<'_>,
-        timer: &mut Timer,
-        trial: &mut Trial,
-    ) -> Result<(Response<Feed>, Mono), Fault> {
-        let (host, tls) = (&self.shared.host, self.shared.options.tls.as_ref().map(Tls::http1));
+        outgoing: OutgoingRequest<'_>,
+        timer: &mut DeadlineTimer,
+        attempt: &mut AttemptProgress,
+    ) -> Result<(Response<RawBody>, Mono), UpstreamFault> {
+        let (host, tls) = (&self.shared.host, self.shared.options.tls.as_ref().map(UpstreamTls::http1_only));
         let connected =
-            host.timeout(self.limits.connect, errand.lease.instance().connect(host, tls.as_ref())).await;
-        let ((stream, _h2), now) = (connected.unwrap_or(Err(Fault::Connect))?, self.now());
-        trial.connected = Some(now);
-        Ok((self.in_time(pin!(self.converse(stream, errand, trial)), now, None, timer).await??, now))
+            host.timeout(self.timeouts.connect, outgoing.permit.instance().connect(host, tls.as_ref())).await;
+        let ((stream, _h2), now) = (connected.unwrap_or(Err(UpstreamFault::Connect))?, self.now());
+        attempt.connected = Some(now);
+        Ok((
+            self.with_first_byte_timeout(
+                pin!(self.exchange_messages(stream, outgoing, attempt)),
+                now,
+                None,
+                timer,
+            )
+            .await??,
+            now,
+        ))
     }
 
-    async fn converse(
+    async fn exchange_messages(
         &self,
         stream: ByteStream,
-        errand: Errand<'_>,
-        trial: &Trial,
-    ) -> Result<Response<Feed>, Fault> {
-        let (host, upstream) = (&self.shared.host, &errand.lease.instance().spec);
+        outgoing: OutgoingRequest<'_>,
+        attempt: &AttemptProgress,
+    ) -> Result<Response<RawBody>, UpstreamFault> {
+        let (host, upstream) = (&self.shared.host, &outgoing.permit.instance().spec);
         let (body, packed, streams) = (
-            errand.body.at_hand().cloned().unwrap_or_default(),
-            upstream.packs(),
+            outgoing.body.as_bytes().cloned().unwrap_or_default(),
+            upstream.uses_msgpack(),
             upstream.streams(self.call),
         );
         let socket = match upstream.origin.transport() {
@@ -253,7 +272,7 @@ impl Attempt<'_> {
                 )));
             }
             Transport::WebSocket | Transport::Http | Transport::Grpc => {
-                match websocket::open(host, stream, self.head(errand, false, trial)?).await? {
+                match websocket::open(host, stream, self.build_head(outgoing, false, attempt)?).await? {
                     Ok(socket) => socket,
                     Err(refusal) => return Ok(refusal),
                 }
@@ -262,47 +281,55 @@ impl Attempt<'_> {
         let first =
             (!body.is_empty()).then(|| if packed { Message::Binary(body) } else { websocket::text(body) });
         let is_session = first.is_none();
-        let (uplink, heard) = websocket::converse(host, socket, first);
-        let mut response = Response::new(tcp_zmq::feed(heard, packed, streams));
+        let (uplink, incoming) = websocket::start_session(host, socket, first);
+        let mut response = Response::new(tcp_zmq::feed(incoming, packed, streams));
         if is_session {
             response.extensions_mut().insert(uplink);
         }
         Ok(response)
     }
 
-    fn head(&self, errand: Errand<'_>, absolute: bool, trial: &Trial) -> Result<Request<()>, Fault> {
-        let (upstream, body) =
-            (&errand.lease.instance().spec, errand.body.at_hand().map(Bytes::as_ref).unwrap_or_default());
-        let recipient = request::Recipient { upstream, proof: errand.proof };
-        request::build(&self.shared.host, recipient, self.call, body, absolute, trial.span())
-            .ok_or(Fault::Malformed)
+    fn build_head(
+        &self,
+        outgoing: OutgoingRequest<'_>,
+        absolute: bool,
+        attempt: &AttemptProgress,
+    ) -> Result<Request<()>, UpstreamFault> {
+        let (upstream, body) = (
+            &outgoing.permit.instance().spec,
+            outgoing.body.as_bytes().map(Bytes::as_ref).unwrap_or_default(),
+        );
+        let recipient = request::Recipient { upstream, auth: outgoing.auth };
+        request::build(&self.shared.host, recipient, self.call, body, absolute, attempt.span())
+            .ok_or(UpstreamFault::Malformed)
     }
 
     /// The time for a first byte counts from when the request was begun, or from the last progress of its upload.
-    async fn in_time<T>(
+    async fn with_first_byte_timeout<T>(
         &self,
         mut work: Pin<&mut impl Future<Output = T>>,
         begun: Mono,
-        upload: Option<&Progress>,
-        timer: &mut Timer,
-    ) -> Result<T, Fault> {
+        upload: Option<&UploadProgress>,
+        timer: &mut DeadlineTimer,
+    ) -> Result<T, UpstreamFault> {
         poll_fn(|cx| {
             if let Poll::Ready(done) = work.as_mut().poll(cx) {
                 return Poll::Ready(Ok(done));
             }
-            let due = upload.map_or(begun, |upload| upload.state.lock().0) + self.limits.first_byte;
-            let fault = if due < self.limits.deadline { Fault::FirstByte } else { Fault::Deadline };
-            timer.poll_past(due.min(self.limits.deadline), cx).map(|()| Err(fault))
+            let due = upload.map_or(begun, |upload| upload.state.lock().0) + self.timeouts.first_byte;
+            let fault =
+                if due < self.timeouts.deadline { UpstreamFault::FirstByte } else { UpstreamFault::Deadline };
+            timer.poll_deadline(due.min(self.timeouts.deadline), cx).map(|()| Err(fault))
         })
         .await
     }
 
-    async fn dial(&self, lease: &Lease) -> Result<Connection, Fault> {
-        let left = self.limits.deadline.since(self.now());
-        let limit = self.limits.connect.min(left);
+    async fn dial(&self, permit: &InstancePermit) -> Result<UpstreamConnection, UpstreamFault> {
+        let remaining = self.timeouts.deadline.since(self.now());
+        let limit = self.timeouts.connect.min(remaining);
         let tls = self.shared.options.tls.as_ref();
-        let connection = lease.instance().dial(&self.shared.host, tls, limit).await?;
-        lease.instance().offer_shared(&connection);
+        let connection = permit.instance().dial(&self.shared.host, tls, limit).await?;
+        permit.instance().offer_shared(&connection);
         Ok(connection)
     }
 }

@@ -16,86 +16,86 @@ use bytes::Bytes;
 use runtime::Lock;
 
 /// Up to this size a body may use the share that larger ones leave free. Most calls are smaller.
-const SMALL: usize = 64 * 1024;
+const SMALL_BODY_BYTES: usize = 64 * 1024;
 
 /// The part of the room that only small bodies use.
-const KEPT: usize = 8;
+const SMALL_RESERVE_DIVISOR: usize = 8;
 
 /// A tenant holds at most this many times what remains free.
 const TENANT_PER_FREE: usize = 3;
 
 /// Idle tenants are forgotten when the table has doubled, and has at least this many.
-const TENANTS_KEPT: usize = 1_024;
+const MIN_TENANTS_TO_PRUNE: usize = 1_024;
 
 /// There is no room for more bytes now.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("no more bodies can be held at once")]
-pub struct Full;
+pub struct MemoryFullError;
 
 /// Room for bodies. Cheap to clone; all clones are the same room.
 #[derive(Clone, Debug)]
-pub struct Room {
-    space: Arc<Space>,
+pub struct MemoryBudget {
+    inner: Arc<BudgetInner>,
     /// Bytes that the tenant holds, in a tenant's share.
     tenant: Option<Arc<AtomicUsize>>,
 }
 
 #[derive(Debug)]
-struct Space {
+struct BudgetInner {
     limit: usize,
     held: AtomicUsize,
-    tenants: Lock<Tenants>,
+    tenants: Lock<TenantUsage>,
 }
 
 #[derive(Debug, Default)]
-struct Tenants {
+struct TenantUsage {
     held: BTreeMap<TenantName, Arc<AtomicUsize>>,
     /// Their number after idle ones were last forgotten.
     active: usize,
 }
 
-impl Room {
+impl MemoryBudget {
     /// Room for `limit` bytes.
     #[must_use]
     pub fn new(limit: usize) -> Self {
-        let space = Space { limit, held: AtomicUsize::new(0), tenants: Lock::default() };
-        Self { space: Arc::new(space), tenant: None }
+        let space = BudgetInner { limit, held: AtomicUsize::new(0), tenants: Lock::default() };
+        Self { inner: Arc::new(space), tenant: None }
     }
 
     /// The same room, of which `tenant` gets no more than its share.
     #[must_use]
-    pub fn share(&self, tenant: &TenantName) -> Self {
-        let mut tenants = self.space.tenants.lock();
+    pub fn for_tenant(&self, tenant: &TenantName) -> Self {
+        let mut tenants = self.inner.tenants.lock();
         let held = tenants.held.get(tenant).cloned().unwrap_or_else(|| tenants.add(tenant));
-        Self { space: Arc::clone(&self.space), tenant: Some(held) }
+        Self { inner: Arc::clone(&self.inner), tenant: Some(held) }
     }
 
     /// Takes `amount` of the room until the result is dropped.
     ///
     /// # Errors
-    /// [`Full`] when it does not fit.
-    pub fn take(&self, amount: usize) -> Result<Gathering, Full> {
-        let mut taken = self.gather();
-        taken.expect(amount).map(|()| taken)
+    /// [`MemoryFullError`] when it does not fit.
+    pub fn reserve(&self, amount: usize) -> Result<BodyBuffer, MemoryFullError> {
+        let mut taken = self.buffer();
+        taken.reserve(amount).map(|()| taken)
     }
 
     /// Bytes held now.
     #[must_use]
-    pub fn held(&self) -> usize {
-        self.space.held.load(Ordering::Relaxed)
+    pub fn used(&self) -> usize {
+        self.inner.held.load(Ordering::Relaxed)
     }
 
     /// A body of which nothing has arrived.
     #[must_use]
-    pub fn gather(&self) -> Gathering {
-        let held = Held { room: self.clone(), bytes: 0 };
-        Gathering { held, first: Bytes::new(), all: Vec::new(), announced: usize::MAX }
+    pub fn buffer(&self) -> BodyBuffer {
+        let reservation = MemoryReservation { budget: self.clone(), bytes: 0 };
+        BodyBuffer { reservation, first: Bytes::new(), joined: Vec::new(), announced: usize::MAX }
     }
 }
 
-impl Tenants {
+impl TenantUsage {
     fn add(&mut self, tenant: &TenantName) -> Arc<AtomicUsize> {
-        if self.held.len() >= TENANTS_KEPT.max(2 * self.active) {
+        if self.held.len() >= MIN_TENANTS_TO_PRUNE.max(2 * self.active) {
             self.held.retain(|_tenant, held| Arc::strong_count(held) > 1);
             self.active = self.held.len();
         }
@@ -105,19 +105,19 @@ impl Tenants {
 
 /// Bytes taken of a room; given back on drop.
 #[derive(Debug)]
-struct Held {
-    room: Room,
+struct MemoryReservation {
+    budget: MemoryBudget,
     bytes: usize,
 }
 
-impl Held {
+impl MemoryReservation {
     /// Takes what is missing to `total`.
-    fn cover(&mut self, total: usize) -> Result<(), Full> {
+    fn grow_to(&mut self, total: usize) -> Result<(), MemoryFullError> {
         let Some(more) = total.checked_sub(self.bytes).filter(|more| *more > 0) else { return Ok(()) };
-        let grown = |held| self.grown(held, total);
-        let taken = self.room.space.held.fetch_update(Ordering::Relaxed, Ordering::Relaxed, grown);
-        taken.map_err(|_held| Full)?;
-        if let Some(tenant) = &self.room.tenant {
+        let grown = |held| self.used_after_growth(held, total);
+        let taken = self.budget.inner.held.fetch_update(Ordering::Relaxed, Ordering::Relaxed, grown);
+        taken.map_err(|_held| MemoryFullError)?;
+        if let Some(tenant) = &self.budget.tenant {
             tenant.fetch_add(more, Ordering::Relaxed);
         }
         self.bytes = total;
@@ -125,23 +125,23 @@ impl Held {
     }
 
     /// The room's `held` bytes after this has grown to `total`; `None` when it may not.
-    fn grown(&self, held: usize, total: usize) -> Option<usize> {
-        let limit = self.room.space.limit;
-        let ceiling = if total <= SMALL { limit } else { limit - limit / KEPT };
+    fn used_after_growth(&self, held: usize, total: usize) -> Option<usize> {
+        let limit = self.budget.inner.limit;
+        let ceiling = if total <= SMALL_BODY_BYTES { limit } else { limit - limit / SMALL_RESERVE_DIVISOR };
         let held = held.checked_add(total.saturating_sub(self.bytes))?;
         let free = ceiling.checked_sub(held)?;
-        let of_tenant = self.room.tenant.as_ref().map_or(0, |tenant| tenant.load(Ordering::Relaxed));
-        let beside = of_tenant.saturating_sub(self.bytes);
+        let of_tenant = self.budget.tenant.as_ref().map_or(0, |tenant| tenant.load(Ordering::Relaxed));
+        let other_bodies = of_tenant.saturating_sub(self.bytes);
         // One more than is free, so that a room of very few places can be filled.
         let share = free.saturating_add(1).saturating_mul(TENANT_PER_FREE);
-        (beside == 0 || beside.saturating_add(total) <= share).then_some(held)
+        (other_bodies == 0 || other_bodies.saturating_add(total) <= share).then_some(held)
     }
 }
 
-impl Drop for Held {
+impl Drop for MemoryReservation {
     fn drop(&mut self) {
-        self.room.space.held.fetch_sub(self.bytes, Ordering::Relaxed);
-        if let Some(tenant) = &self.room.tenant {
+        self.budget.inner.held.fetch_sub(self.bytes, Ordering::Relaxed);
+        if let Some(tenant) = &self.budget.tenant {
             tenant.fetch_sub(self.bytes, Ordering::Relaxed);
         }
     }
@@ -149,36 +149,39 @@ impl Drop for Held {
 
 /// A body as it arrives, piece by piece. Most are one piece: it is kept as it is.
 #[derive(Debug)]
-pub struct Gathering {
-    held: Held,
+pub struct BodyBuffer {
+    reservation: MemoryReservation,
     first: Bytes,
-    all: Vec<u8>,
+    joined: Vec<u8>,
     /// Its length as its sender announced it; the buffer is not grown ahead beyond that.
     announced: usize,
 }
 
-impl Gathering {
+impl BodyBuffer {
     /// Checks that a body of this length fits now. No room is taken for bytes that may never come.
     ///
     /// # Errors
-    /// [`Full`] when it does not fit.
-    pub fn announce(&mut self, len: usize) -> Result<(), Full> {
+    /// [`MemoryFullError`] when it does not fit.
+    pub fn announce(&mut self, len: usize) -> Result<(), MemoryFullError> {
         self.announced = len;
-        self.held.grown(self.held.room.held(), len).map(drop).ok_or(Full)
+        self.reservation
+            .used_after_growth(self.reservation.budget.used(), len)
+            .map(drop)
+            .ok_or(MemoryFullError)
     }
 
     /// Takes room for `len` bytes in all.
     ///
     /// # Errors
-    /// [`Full`] when there is none.
-    pub fn expect(&mut self, len: usize) -> Result<(), Full> {
-        self.held.cover(len)
+    /// [`MemoryFullError`] when there is none.
+    pub fn reserve(&mut self, len: usize) -> Result<(), MemoryFullError> {
+        self.reservation.grow_to(len)
     }
 
     /// Bytes that arrived.
     #[must_use]
     pub fn len(&self) -> usize {
-        self.first.len().max(self.all.len())
+        self.first.len().max(self.joined.len())
     }
 
     /// Whether nothing arrived.
@@ -190,44 +193,48 @@ impl Gathering {
     /// Adds a piece.
     ///
     /// # Errors
-    /// [`Full`] when there is no room for it; what arrived before stays.
-    pub fn push(&mut self, piece: Bytes) -> Result<(), Full> {
-        let len = self.len().saturating_add(piece.len());
+    /// [`MemoryFullError`] when there is no room for it; what arrived before stays.
+    pub fn push(&mut self, chunk: Bytes) -> Result<(), MemoryFullError> {
+        let len = self.len().saturating_add(chunk.len());
         if self.is_empty() {
-            self.held.cover(len)?;
-            self.first = piece;
+            self.reservation.grow_to(len)?;
+            self.first = chunk;
             return Ok(());
         }
-        if len > self.all.capacity() {
+        if len > self.joined.capacity() {
             // Doubled, so that a body of many pieces is copied few times; exact, when that is too much.
-            self.held
-                .cover(len.max(self.announced.min(self.len() * 2)))
-                .or_else(|Full| self.held.cover(len))?;
-            self.all.reserve_exact(self.held.bytes - self.all.len());
-            if self.all.is_empty() {
-                self.all.extend_from_slice(&std::mem::take(&mut self.first));
+            self.reservation
+                .grow_to(len.max(self.announced.min(self.len() * 2)))
+                .or_else(|MemoryFullError| self.reservation.grow_to(len))?;
+            self.joined.reserve_exact(self.reservation.bytes - self.joined.len());
+            if self.joined.is_empty() {
+                self.joined.extend_from_slice(&std::mem::take(&mut self.first));
             }
         }
-        self.all.extend_from_slice(&piece);
+        self.joined.extend_from_slice(&chunk);
         Ok(())
     }
 
     /// The body; its room is given back when the last clone of it is dropped.
     #[must_use]
     pub fn finish(self) -> Bytes {
-        let Self { held, first, all, .. } = self;
-        let bytes = if all.is_empty() { first } else { Bytes::from(all) };
-        if bytes.is_empty() { bytes } else { Bytes::from_owner(Body { bytes, _held: held }) }
+        let Self { reservation, first, joined, .. } = self;
+        let bytes = if joined.is_empty() { first } else { Bytes::from(joined) };
+        if bytes.is_empty() {
+            bytes
+        } else {
+            Bytes::from_owner(ReservedBytes { bytes, _reservation: reservation })
+        }
     }
 }
 
 /// A body and the room that it takes.
-struct Body {
+struct ReservedBytes {
     bytes: Bytes,
-    _held: Held,
+    _reservation: MemoryReservation,
 }
 
-impl AsRef<[u8]> for Body {
+impl AsRef<[u8]> for ReservedBytes {
     fn as_ref(&self) -> &[u8] {
         &self.bytes
     }
@@ -241,73 +248,73 @@ mod tests {
 
     #[test]
     fn pieces_come_out_as_one_body_and_its_room_comes_back_with_its_last_clone() {
-        let room = Room::new(MIB);
+        let room = MemoryBudget::new(MIB);
         for pieces in [&["abc"][..], &["a", "b", "c"], &["ab", "", "c"]] {
-            let mut body = room.gather();
-            for piece in pieces {
-                body.push(Bytes::from_static(piece.as_bytes())).unwrap();
+            let mut body = room.buffer();
+            for chunk in pieces {
+                body.push(Bytes::from_static(chunk.as_bytes())).unwrap();
             }
             let body = body.finish();
             assert_eq!(body, "abc");
-            assert!(room.held() >= 3);
+            assert!(room.used() >= 3);
             let slice = body.slice(1..);
             drop(body);
-            assert!(room.held() >= 3);
+            assert!(room.used() >= 3);
             drop(slice);
-            assert_eq!(room.held(), 0);
+            assert_eq!(room.used(), 0);
         }
     }
 
     #[test]
     fn a_tenant_holds_three_quarters_of_what_the_others_leave() {
-        let room = Room::new(1_000);
+        let room = MemoryBudget::new(1_000);
         let fill = |tenant: &str| -> Vec<_> {
-            std::iter::from_fn(|| room.share(&tenant.parse().unwrap()).take(1).ok()).collect()
+            std::iter::from_fn(|| room.for_tenant(&tenant.parse().unwrap()).reserve(1).ok()).collect()
         };
         let (first, second) = (fill("first"), fill("second"));
         assert_eq!((first.len(), second.len()), (750, 188));
-        for idle in 0..3 * TENANTS_KEPT {
-            assert!(room.share(&format!("t{idle}").parse().unwrap()).take(1).is_ok());
+        for idle in 0..3 * MIN_TENANTS_TO_PRUNE {
+            assert!(room.for_tenant(&format!("t{idle}").parse().unwrap()).reserve(1).is_ok());
         }
-        assert!(room.space.tenants.lock().held.len() <= TENANTS_KEPT);
+        assert!(room.inner.tenants.lock().held.len() <= MIN_TENANTS_TO_PRUNE);
         assert_eq!(fill("first").len(), 0, "a tenant that holds something is not forgotten");
         drop((first, second));
         assert_eq!(fill("second").len(), 750);
-        assert_eq!(room.held(), 0);
+        assert_eq!(room.used(), 0);
     }
 
     #[test]
     fn an_announced_body_takes_room_only_as_it_arrives() {
-        let room = Room::new(MIB);
-        let mut body = room.gather();
-        assert_eq!(body.announce(MIB), Err(Full));
+        let room = MemoryBudget::new(MIB);
+        let mut body = room.buffer();
+        assert_eq!(body.announce(MIB), Err(MemoryFullError));
         body.announce(3_000).unwrap();
-        assert_eq!(room.held(), 0);
+        assert_eq!(room.used(), 0);
         for _piece in 0..3 {
             body.push(Bytes::from(vec![0; 1_000])).unwrap();
         }
-        assert_eq!(room.held(), 3_000);
+        assert_eq!(room.used(), 3_000);
     }
 
     #[test]
     fn no_more_is_held_than_the_room_and_large_bodies_leave_some_to_small_ones() {
-        let room = Room::new(MIB);
-        let mut announced = room.gather();
-        announced.expect(MIB / 2).unwrap();
-        let mut growing = room.gather();
-        let piece = Bytes::from(vec![0; 16 * 1024]);
-        while growing.push(piece.clone()).is_ok() {
-            assert!(room.held() <= MIB - MIB / KEPT);
+        let room = MemoryBudget::new(MIB);
+        let mut announced = room.buffer();
+        announced.reserve(MIB / 2).unwrap();
+        let mut growing = room.buffer();
+        let chunk = Bytes::from(vec![0; 16 * 1024]);
+        while growing.push(chunk.clone()).is_ok() {
+            assert!(room.used() <= MIB - MIB / SMALL_RESERVE_DIVISOR);
         }
-        assert!(room.held() > MIB - MIB / KEPT - piece.len(), "all of it is used");
+        assert!(room.used() > MIB - MIB / SMALL_RESERVE_DIVISOR - chunk.len(), "all of it is used");
         let small: Vec<_> = std::iter::from_fn(|| {
-            let mut small = room.gather();
-            small.push(piece.clone()).ok().map(|()| small)
+            let mut small = room.buffer();
+            small.push(chunk.clone()).ok().map(|()| small)
         })
         .collect();
-        assert!(small.len() >= MIB / KEPT / piece.len(), "{} small ones", small.len());
-        assert!(room.held() <= MIB);
+        assert!(small.len() >= MIB / SMALL_RESERVE_DIVISOR / chunk.len(), "{} small ones", small.len());
+        assert!(room.used() <= MIB);
         drop((announced, growing, small));
-        assert_eq!(room.held(), 0);
+        assert_eq!(room.used(), 0);
     }
 }

@@ -1,122 +1,138 @@
 //! The instances of one model: which takes a call, and which are healthy.
 //!
 //! Limits and keys say which may take it. Of those, one that is out and due for a probe goes first, since the call is tried elsewhere
-//! when it fails; else [`Replicas`] chooses.
+//! when it fails; else [`ReplicaBalancer`] chooses.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use base::Mono;
 use runtime::Lock;
-use upstream::{Barred, BreakerOptions, Offer, Replicas, Speed};
-use wire::catalog::Serving;
+use upstream::{Availability, BreakerOptions, KeyBlock, ModelSpeed, ReplicaBalancer};
+use wire::catalog::ServingPolicy;
 
 use crate::Upstream;
-use crate::pool::instance::{ChosenSeat, Instance, Lease, draw};
-use crate::pool::provider::Account;
-use crate::pool::waiting::{Places, Wanted};
-use crate::pool::{Place, Shared};
+use crate::pool::instance::{ChosenSeat, InstancePermit, UpstreamInstance, jitter};
+use crate::pool::provider::ProviderAccount;
+use crate::pool::waiting::{SlotQueue, SlotRequest};
+use crate::pool::{EgressState, SlotResult};
 
 /// Sessions whose replica is remembered, for each model with a known speed.
-const SESSIONS: usize = 4_096;
+const MAX_AFFINITY_SESSIONS: usize = 4_096;
 /// What callers are told to wait for a human.
-const LATCHED: Duration = Duration::from_secs(30);
+const LATCHED_RETRY_AFTER: Duration = Duration::from_secs(30);
 
 /// A model's instances, and who waits for them.
 #[derive(Debug)]
-pub(crate) struct Group {
-    pub(crate) instances: Vec<Arc<Instance>>,
-    pub(crate) line: Arc<Places>,
+pub(crate) struct InstanceGroup {
+    pub(crate) instances: Vec<Arc<UpstreamInstance>>,
+    pub(crate) queue: Arc<SlotQueue>,
     /// Locked before an instance's state, never after.
-    pub(crate) replicas: Arc<Lock<Replicas>>,
+    pub(crate) replicas: Arc<Lock<ReplicaBalancer>>,
 }
 
-impl Group {
+impl InstanceGroup {
     /// No instances yet; what is known of those of `before` stays known.
-    pub(crate) fn new(before: Option<&Self>, serving: &Serving, no_line: impl FnOnce() -> Places) -> Self {
+    pub(crate) fn new(
+        before: Option<&Self>,
+        serving: &ServingPolicy,
+        new_queue: impl FnOnce() -> SlotQueue,
+    ) -> Self {
         let options = options(serving);
         let fresh = || {
-            Replicas::new(Speed::of(serving.speed), options.slow / 4, serving.speed.map_or(0, |_| SESSIONS))
+            ReplicaBalancer::new(
+                ModelSpeed::from_measured(serving.speed),
+                options.slow / 4,
+                serving.speed.map_or(0, |_| MAX_AFFINITY_SESSIONS),
+            )
         };
         let replicas =
             before.map_or_else(|| Arc::new(Lock::new(fresh())), |group| Arc::clone(&group.replicas));
-        if before.and_then(|group| group.instances.first()).is_none_or(|one| *one.spec.serving != *serving) {
+        if before
+            .and_then(|group| group.instances.first())
+            .is_none_or(|member| *member.spec.serving != *serving)
+        {
             replicas.lock().configure(fresh(), serving.balance, options);
         }
         Self {
             instances: Vec::new(),
-            line: before.map_or_else(|| Arc::new(no_line()), |group| Arc::clone(&group.line)),
+            queue: before.map_or_else(|| Arc::new(new_queue()), |group| Arc::clone(&group.queue)),
             replicas,
         }
     }
 
     /// A server that was not here before. One that `joins` others starts slowly.
-    pub(crate) fn enrol(
+    pub(crate) fn add_instance(
         &self,
         spec: Upstream,
-        account: Option<Arc<Account>>,
+        account: Option<Arc<ProviderAccount>>,
         joins: bool,
         now: Mono,
-    ) -> Instance {
+    ) -> UpstreamInstance {
         let mut replicas = self.replicas.lock();
         let index = replicas.push(options(&spec.serving), now);
         if let Some(breaker) = replicas.breaker(index).filter(|_| joins) {
             breaker.reset(now);
         }
-        Instance::new(spec, account, Arc::clone(&self.replicas), index)
+        UpstreamInstance::new(spec, account, Arc::clone(&self.replicas), index)
     }
 
     /// A place for a call; `None` when a key was gone by the time it was taken. `turn` moves on with each call.
-    pub(crate) fn place(
+    pub(crate) fn acquire(
         &self,
-        shared: &Arc<Shared>,
-        wanted: Wanted<'_>,
-        turn: u32,
+        shared: &Arc<EgressState>,
+        request: SlotRequest<'_>,
+        rotation: u32,
         now: Mono,
-    ) -> Option<Place> {
+    ) -> Option<SlotResult> {
         let mut replicas = self.replicas.lock();
-        let (mut free, mut best, mut barred, mut due) = (Vec::new(), None::<Offer>, None::<Barred>, None);
-        for one in self.instances.iter().filter(|one| wanted.may_use(one)) {
-            let breaker = replicas.breaker(one.index())?;
-            let offer = match breaker.tripped() {
-                _ if breaker.is_latched() => Ok(Some(Offer::Out { until: now + LATCHED })),
-                Some(_) if now < breaker.next_probe() => Ok(Some(Offer::Out { until: breaker.next_probe() })),
-                Some(_) | None => one.offer(wanted, now),
-            };
-            match offer {
-                Ok(Some(Offer::Free)) if breaker.tripped().is_some() => {
-                    due = due.or_else(|| Some(one.index()));
+        let (mut free, mut best, mut blocked, mut due) =
+            (Vec::new(), None::<Availability>, None::<KeyBlock>, None);
+        for member in self.instances.iter().filter(|member| request.may_use(member)) {
+            let breaker = replicas.breaker(member.index())?;
+            let availability = match breaker.tripped() {
+                _ if breaker.is_latched() => {
+                    Ok(Some(Availability::Ejected { until: now + LATCHED_RETRY_AFTER }))
                 }
-                Ok(Some(Offer::Free)) => free.push(one.index()),
-                Ok(offer) => best = best.into_iter().chain(offer).reduce(Offer::or),
-                Err(bar) => barred = Some(barred.map_or(bar, |first| first.min(bar))),
+                Some(_) if now < breaker.next_probe() => {
+                    Ok(Some(Availability::Ejected { until: breaker.next_probe() }))
+                }
+                Some(_) | None => member.availability(request, now),
+            };
+            match availability {
+                Ok(Some(Availability::Free)) if breaker.tripped().is_some() => {
+                    due = due.or_else(|| Some(member.index()));
+                }
+                Ok(Some(Availability::Free)) => free.push(member.index()),
+                Ok(availability) => best = best.into_iter().chain(availability).reduce(Availability::best),
+                Err(block) => blocked = Some(blocked.map_or(block, |first| first.min(block))),
             }
         }
-        let drawn = u64::from(turn) << 32 | draw(now + Duration::from_nanos(turn.into())) >> 32;
-        let seat = match due {
-            Some(index) => replicas.probe(index, wanted.call.input, now),
-            None => replicas.take(
-                wanted.call.input,
-                wanted.call.session,
+        let random = u64::from(rotation) << 32 | jitter(now + Duration::from_nanos(rotation.into())) >> 32;
+        let ticket = match due {
+            Some(index) => replicas.probe(index, request.call.input, now),
+            None => replicas.acquire(
+                request.call.input,
+                request.call.session,
                 |index| free.contains(&index),
                 now,
-                drawn,
+                random,
             ),
         };
-        let Some(seat) = seat else {
+        let Some(ticket) = ticket else {
             return Some(match best {
-                Some(Offer::Full { until }) => Place::Full { until },
-                Some(Offer::Out { until }) => Place::Out(until),
-                Some(Offer::Free) | None => barred.map_or(Place::None, Place::Barred),
+                Some(Availability::Full { until }) => SlotResult::Full { until },
+                Some(Availability::Ejected { until }) => SlotResult::Ejected(until),
+                Some(Availability::Free) | None => blocked.map_or(SlotResult::None, SlotResult::KeysBlocked),
             });
         };
-        let instance = self.instances.iter().find(|one| one.index() == seat.replica())?;
-        let chosen = ChosenSeat { replicas: &mut replicas, seat };
-        Lease::take(instance, chosen, &self.line, shared, now, wanted).map(Place::Taken)
+        let instance = self.instances.iter().find(|member| member.index() == ticket.replica())?;
+        let chosen = ChosenSeat { replicas: &mut replicas, replica_ticket: ticket };
+        InstancePermit::acquire(instance, chosen, &self.queue, shared, now, request).map(SlotResult::Acquired)
     }
 }
 
-fn options(serving: &Serving) -> BreakerOptions {
+fn options(serving: &ServingPolicy) -> BreakerOptions {
     BreakerOptions {
         slow: Duration::from_millis(serving.slow_ms.into()),
         latch_after: serving.latch_after_s.map(|seconds| Duration::from_secs(seconds.into())),

@@ -8,27 +8,27 @@ use std::time::Duration;
 use base::{ModelName, Mono, Name, Priority, RequestId, TenantName, Tokens};
 use bytes::Bytes;
 use runtime::Task;
-use upstream::{Gauges, Occupancy};
+use upstream::{Occupancy, ServerLoad};
 use wire::call::CallHead;
 use wire::catalog::{Operation, Residency, Timeouts};
-use wire::regions::{Outage, replica_key};
+use wire::regions::{ReplicaOutage, replica_key};
 
-use crate::call::source::Limits;
-use crate::call::{Attempt, Trial};
-use crate::pool::group::Group;
-use crate::pool::instance::{ChosenSeat, Instance, Lease, draw};
-use crate::pool::waiting::{Tried, Wanted};
-use crate::pool::{Place, Shared};
+use crate::call::source::AttemptTimeouts;
+use crate::call::{AttemptProgress, UpstreamAttempt};
+use crate::pool::group::InstanceGroup;
+use crate::pool::instance::{ChosenSeat, InstancePermit, UpstreamInstance, jitter};
+use crate::pool::waiting::{SlotRequest, TriedTargets};
+use crate::pool::{EgressState, SlotResult};
 use crate::{Egress, Upstream, fetch};
 
 /// Between two readings of metrics, and how long one may take.
-const SCRAPE: Duration = Duration::from_secs(1);
+const SCRAPE_INTERVAL: Duration = Duration::from_secs(1);
 /// Longest page of metrics, in bytes.
-const LONGEST_PAGE: usize = 4 << 20;
+const MAX_METRICS_BYTES: usize = 4 << 20;
 
 /// The smallest call of a model, in its servers' dialect.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Probe {
+pub struct HealthProbe {
     /// What it does.
     pub operation: Operation,
     /// What is sent.
@@ -43,18 +43,18 @@ pub struct PoolLoad {
     /// Of those that take calls.
     pub occupancy: Occupancy,
     /// Those that do not.
-    pub outages: Vec<Outage>,
+    pub outages: Vec<ReplicaOutage>,
 }
 
 /// What is under way for one instance; it ends when this is dropped.
 #[derive(Debug, Default)]
-pub(crate) struct Watching {
+pub(crate) struct HealthCheckTasks {
     probe: Option<Task<()>>,
     scrape: Option<Task<()>>,
     next_scrape: Mono,
 }
 
-impl Drop for Watching {
+impl Drop for HealthCheckTasks {
     fn drop(&mut self) {
         self.probe.iter().chain(&self.scrape).for_each(Task::abort);
     }
@@ -63,13 +63,13 @@ impl Drop for Watching {
 impl Egress {
     /// How every model's instances are. `foreign` tells by [`replica_key`] what other edges have in flight, which counts from now on.
     #[must_use]
-    pub fn loads(&self, foreign: impl Fn(u64) -> (u32, Duration)) -> BTreeMap<ModelName, PoolLoad> {
+    pub fn loads(&self, remote_load: impl Fn(u64) -> (u32, Duration)) -> BTreeMap<ModelName, PoolLoad> {
         let now = self.shared.host.now();
         self.shared
             .groups
             .load()
             .iter()
-            .map(|(model, group)| (model.clone(), group.load(&foreign, now)))
+            .map(|(model, group)| (model.clone(), group.load(&remote_load, now)))
             .collect()
     }
 
@@ -79,10 +79,15 @@ impl Egress {
         let mut all = BTreeMap::new();
         for group in self.shared.groups.load().values() {
             let counted: Vec<_> = group.replicas.lock().in_flight().collect();
-            all.extend(group.instances.iter().filter_map(|one| Some((key(one), *counted.get(one.index())?))));
+            all.extend(
+                group
+                    .instances
+                    .iter()
+                    .filter_map(|member| Some((instance_key(member), *counted.get(member.index())?))),
+            );
         }
-        for one in self.shared.retired.lock().iter() {
-            all.entry(key(one)).or_insert_with(|| (one.outstanding(), Duration::ZERO));
+        for member in self.shared.retired.lock().iter() {
+            all.entry(instance_key(member)).or_insert_with(|| (member.outstanding(), Duration::ZERO));
         }
         all
     }
@@ -93,129 +98,145 @@ impl Egress {
     /// Why it did not, in words for operators.
     pub async fn verify(&self, spec: Upstream) -> Result<(), String> {
         let (shared, now) = (&self.shared, self.shared.host.now());
-        let mut group = Group::new(None, &spec.serving, || shared.no_line());
-        let instance = Arc::new(group.enrol(spec, None, false, now));
+        let mut group = InstanceGroup::new(None, &spec.serving, || shared.new_queue());
+        let instance = Arc::new(group.add_instance(spec, None, false, now));
         group.instances.push(Arc::clone(&instance));
         let Some(probe) = &instance.spec.probe else {
             let connected = instance.connect(&shared.host, shared.options.tls.as_ref()).await;
             return connected.map(drop).map_err(|_fault| "it takes no connection".to_owned());
         };
-        let call = head(&instance.spec, probe);
-        match group.place(shared, Wanted::by(&call, &Tried::default()), 0, now) {
-            Some(Place::Taken(lease)) => shared.ask(lease, &call, probe.body.clone()).await,
+        let call = probe_head(&instance.spec, probe);
+        match group.acquire(shared, SlotRequest::new(&call, &TriedTargets::default()), 0, now) {
+            Some(SlotResult::Acquired(permit)) => shared.send_probe(permit, &call, probe.body.clone()).await,
             Some(_) | None => Err("it has no place for a call".to_owned()),
         }
     }
 }
 
-impl Group {
-    fn load(&self, foreign: impl Fn(u64) -> (u32, Duration), now: Mono) -> PoolLoad {
+impl InstanceGroup {
+    fn load(&self, remote_load: impl Fn(u64) -> (u32, Duration), now: Mono) -> PoolLoad {
         let others: BTreeMap<_, _> =
-            self.instances.iter().map(|one| (one.index(), foreign(key(one)))).collect();
+            self.instances.iter().map(|member| (member.index(), remote_load(instance_key(member)))).collect();
         let mut replicas = self.replicas.lock();
-        replicas.set_foreign((0..).map(|index| others.get(&index).copied().unwrap_or_default()));
+        replicas.set_remote_load((0..).map(|index| others.get(&index).copied().unwrap_or_default()));
         let mut load = PoolLoad { occupancy: replicas.occupancy(now), outages: Vec::new() };
-        for one in &self.instances {
-            let Some(breaker) = replicas.breaker(one.index()).filter(|breaker| breaker.share(now) <= 0.0)
+        for member in &self.instances {
+            let Some(breaker) =
+                replicas.breaker(member.index()).filter(|breaker| breaker.traffic_share(now) <= 0.0)
             else {
                 continue;
             };
-            let why = breaker.tripped().map(|trip| trip.as_str().to_owned());
+            let reason = breaker.tripped().map(|trip| trip.as_str().to_owned());
             // Without a probe of our own, only a call can bring it back: calls must be asked for.
-            if why.is_some()
-                && one.spec.probe.is_none()
+            if reason.is_some()
+                && member.spec.probe.is_none()
                 && now >= breaker.next_probe()
                 && load.occupancy.waits.is_empty()
             {
                 load.occupancy.waits.push(Duration::ZERO);
             }
-            load.outages.push(Outage { model: one.spec.model.clone(), replica: one.spec.name.clone(), why });
+            load.outages.push(ReplicaOutage {
+                model: member.spec.model.clone(),
+                replica: member.spec.name.clone(),
+                reason,
+            });
         }
         load
     }
 }
 
-impl Shared {
-    pub(crate) fn watch(self: &Arc<Self>) {
+impl EgressState {
+    pub(crate) fn run_health_checks(self: &Arc<Self>) {
         let now = self.host.now();
-        self.retired.lock().retain(|one| one.outstanding() > 0);
+        self.retired.lock().retain(|member| member.outstanding() > 0);
         for group in self.groups.load().values() {
-            group.replicas.lock().tick(now, draw(now));
-            for one in &group.instances {
-                let mut watching = one.watching().lock();
-                if watching.probe.as_ref().is_none_or(Task::is_finished) {
-                    watching.probe = self.probe(group, one, now);
+            group.replicas.lock().tick(now, jitter(now));
+            for member in &group.instances {
+                let mut tasks = member.health_checks().lock();
+                if tasks.probe.as_ref().is_none_or(Task::is_finished) {
+                    tasks.probe = self.start_probe(group, member, now);
                 }
-                if one.spec.serving.metrics_path.is_some() && now >= watching.next_scrape {
-                    let scraping = self.host.timeout(SCRAPE, Arc::clone(self).scrape(Arc::clone(one)));
-                    watching.scrape = Some(self.host.spawn("egress-scrape", async {
-                        let _counted_here_alone = scraping.await;
+                if member.spec.serving.metrics_path.is_some() && now >= tasks.next_scrape {
+                    let scraping =
+                        self.host.timeout(SCRAPE_INTERVAL, Arc::clone(self).scrape(Arc::clone(member)));
+                    tasks.scrape = Some(self.host.spawn("egress-scrape", async {
+                        let _best_effort = scraping.await;
                     }));
-                    watching.next_scrape = now + SCRAPE;
+                    tasks.next_scrape = now + SCRAPE_INTERVAL;
                 }
             }
         }
     }
 
-    fn probe(self: &Arc<Self>, group: &Group, one: &Arc<Instance>, now: Mono) -> Option<Task<()>> {
-        let probe = one.spec.probe.as_ref()?;
+    fn start_probe(
+        self: &Arc<Self>,
+        group: &InstanceGroup,
+        member: &Arc<UpstreamInstance>,
+        now: Mono,
+    ) -> Option<Task<()>> {
+        let probe = member.spec.probe.as_ref()?;
         let mut replicas = group.replicas.lock();
-        let seat = replicas.probe(one.index(), Tokens(1), now)?;
-        let (shared, mut call, body) = (Arc::clone(self), head(&one.spec, probe), probe.body.clone());
+        let ticket = replicas.probe(member.index(), Tokens(1), now)?;
+        let (shared, mut call, body) =
+            (Arc::clone(self), probe_head(&member.spec, probe), probe.body.clone());
         // An idle server may have to load its model first; at a busy one callers wait for the verdict.
-        if one.outstanding() > 0 {
+        if member.outstanding() > 0 {
             call.timeouts.first_byte_ms =
-                call.timeouts.first_byte_ms.min(one.spec.serving.slow_ms.saturating_mul(3));
+                call.timeouts.first_byte_ms.min(member.spec.serving.slow_ms.saturating_mul(3));
         }
-        let mut lease = Lease::take(
-            one,
-            ChosenSeat { replicas: &mut replicas, seat },
-            &group.line,
+        let mut permit = InstancePermit::acquire(
+            member,
+            ChosenSeat { replicas: &mut replicas, replica_ticket: ticket },
+            &group.queue,
             self,
             now,
-            Wanted::by(&call, &Tried::default()),
+            SlotRequest::new(&call, &TriedTargets::default()),
         )?;
         drop(replicas);
-        lease.probes();
+        permit.mark_probe();
         Some(self.host.spawn("egress-probe", async move {
-            if let Err(why) = shared.ask(lease, &call, body).await {
+            if let Err(why) = shared.send_probe(permit, &call, body).await {
                 tracing::debug!(model = %call.model, why, "a probe failed");
             }
         }))
     }
 
-    async fn ask(&self, lease: Lease, call: &CallHead, body: Bytes) -> Result<(), String> {
+    async fn send_probe(&self, permit: InstancePermit, call: &CallHead, body: Bytes) -> Result<(), String> {
         let now = self.host.now();
-        let mut trial = Trial::begin(&lease, now, None);
-        let attempt = Attempt {
+        let mut progress = AttemptProgress::begin(&permit, now, None);
+        let attempt = UpstreamAttempt {
             shared: self,
             call,
             body: &body.into(),
-            limits: Limits::new(&call.timeouts, now),
+            timeouts: AttemptTimeouts::new(&call.timeouts, now),
             is_retry: false,
         };
         attempt
-            .run(lease, &mut trial)
+            .run(permit, &mut progress)
             .await
             .map(drop)
-            .map_err(|ended| format!("{} {}", ended.message, ended.said).trim_end().to_owned())
+            .map_err(|error| format!("{} {}", error.message, error.upstream_message).trim_end().to_owned())
     }
 
-    async fn scrape(self: Arc<Self>, one: Arc<Instance>) -> Option<()> {
-        let spec = &one.spec;
+    async fn scrape(self: Arc<Self>, member: Arc<UpstreamInstance>) -> Option<()> {
+        let spec = &member.spec;
         let request = http::Request::get(spec.serving.metrics_path.as_ref()?).body(Bytes::new()).ok()?;
         let root = spec.origin.root(spec.serving.metrics_port)?;
-        let page = fetch(&self.host, self.options.tls.as_ref(), &root, request, LONGEST_PAGE).await.ok()?;
-        one.tell(Gauges::of_page(str::from_utf8(page.body()).ok()?, &spec.upstream_model), self.host.now());
+        let page =
+            fetch(&self.host, self.options.tls.as_ref(), &root, request, MAX_METRICS_BYTES).await.ok()?;
+        member.report_load(
+            ServerLoad::from_prometheus(str::from_utf8(page.body()).ok()?, &spec.upstream_model),
+            self.host.now(),
+        );
         Some(())
     }
 }
 
-fn key(one: &Instance) -> u64 {
-    replica_key(&one.spec.model, &one.spec.name)
+fn instance_key(member: &UpstreamInstance) -> u64 {
+    replica_key(&member.spec.model, &member.spec.name)
 }
 
-fn head(spec: &Upstream, probe: &Probe) -> CallHead {
+fn probe_head(spec: &Upstream, probe: &HealthProbe) -> CallHead {
     let Timeouts { connect_ms, first_byte_ms, idle_ms, .. } = probe.timeouts;
     CallHead {
         request: RequestId::default(),
@@ -232,7 +253,7 @@ fn head(spec: &Upstream, probe: &Probe) -> CallHead {
             total_ms: connect_ms.saturating_add(first_byte_ms).saturating_add(idle_ms),
             ..probe.timeouts
         },
-        place_ms: 0,
+        queue_timeout_ms: 0,
         headers: Vec::new(),
         traceparent: None,
         tokens: 0,

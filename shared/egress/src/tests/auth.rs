@@ -2,7 +2,7 @@
 
 use wire::catalog::{ClientAuth, Oauth2};
 
-use super::network::Memory;
+use super::network::MemoryNetwork;
 use super::*;
 
 const SECRET: &str = "client:very/secret";
@@ -17,8 +17,8 @@ async fn a_key_goes_where_its_scheme_says_and_nowhere_else() {
         ),
         (Auth::Query { name: "key".into() }, "POST /of/m?v=1&key=client%3Avery%2Fsecret HTTP"),
     ] {
-        let net = Memory::new();
-        let fake = Fake::start(&net, |_request| vec![ok(ANSWER)]).await;
+        let net = MemoryNetwork::new();
+        let fake = FakeUpstream::start(&net, |_request| vec![ok(ANSWER)]).await;
         ask(&under(auth, &net, &fake), false).await.unwrap();
         let request = fake.requests().remove(0);
         assert!(request.contains(shown) && request.matches("secret").count() == 1, "{request}");
@@ -27,9 +27,9 @@ async fn a_key_goes_where_its_scheme_says_and_nowhere_else() {
 
 #[tokio::test(start_paused = true)]
 async fn a_secret_that_the_upstream_repeats_reaches_nobody() {
-    let net = Memory::new();
+    let net = MemoryNetwork::new();
     let error = r#"{"error":{"message":"no /of?key=client%3Avery%2Fsecret nor very\/secret"}}"#;
-    let fake = Fake::start(&net, |nth| match nth {
+    let fake = FakeUpstream::start(&net, |nth| match nth {
         0 => vec![with_status("400 Bad", "", error)],
         _later => vec![with_status("200 OK", "x-seen: client:very/secret\r\n", ANSWER)],
     })
@@ -46,8 +46,8 @@ async fn a_secret_that_the_upstream_repeats_reaches_nobody() {
 
 #[tokio::test(start_paused = true)]
 async fn one_token_serves_all_calls_and_is_renewed_without_any_waiting() {
-    let World { host, issuer, model, egress } =
-        World::start(|nth| vec![Step::Wait(secs(1)), token(nth)], |_nth| ok(ANSWER)).await;
+    let AuthFixture { host, issuer, model, egress } =
+        AuthFixture::start(|nth| vec![Step::Wait(secs(1)), token(nth)], |_nth| ok(ANSWER)).await;
     // The call that made it ask leaves.
     assert!(host.timeout(secs(1) / 2, ask(&egress, false)).await.is_err());
     let calls = tokio::join!(Box::pin(ask(&egress, false)), Box::pin(ask(&egress, false)));
@@ -66,7 +66,7 @@ async fn one_token_serves_all_calls_and_is_renewed_without_any_waiting() {
 #[tokio::test(start_paused = true)]
 async fn a_token_outlasts_its_issuer_and_is_not_sent_beyond_its_life() {
     let script = |nth| vec![if nth == 1 || nth == 2 { with_status("503 Down", "", "") } else { token(nth) }];
-    let world = World::start(script, |_nth| ok(ANSWER)).await;
+    let world = AuthFixture::start(script, |_nth| ok(ANSWER)).await;
     let mut ends = Vec::new();
     for pause in [0, 80, 1, 15, 5] {
         world.host.sleep(secs(pause)).await;
@@ -84,7 +84,7 @@ async fn a_token_outlasts_its_issuer_and_is_not_sent_beyond_its_life() {
 #[tokio::test(start_paused = true)]
 async fn a_revoked_token_is_replaced_once_and_then_the_key_is_suspended() {
     let model = |nth| if nth == 1 { ok(ANSWER) } else { with_status("401 No", "", "{}") };
-    let world = World::start(|nth| vec![token(nth)], model).await;
+    let world = AuthFixture::start(|nth| vec![token(nth)], model).await;
     assert!(ask(&world.egress, false).await.is_ok());
     for _call in 0..2 {
         assert_eq!(ask(&world.egress, false).await.unwrap_err().failure.code, Code::UpstreamAuth);
@@ -95,38 +95,40 @@ async fn a_revoked_token_is_replaced_once_and_then_the_key_is_suspended() {
 #[tokio::test(start_paused = true)]
 async fn a_client_that_is_refused_costs_nothing_and_is_told_to_operators() {
     let refusal = r#"{"error":"invalid_client","error_description":"very/secret"}"#;
-    let world = World::start(|_nth| vec![with_status("401 No", "", refusal)], |_nth| ok(ANSWER)).await;
+    let world = AuthFixture::start(|_nth| vec![with_status("401 No", "", refusal)], |_nth| ok(ANSWER)).await;
     let failed = ask(&world.egress, false).await.unwrap_err();
     assert_eq!((failed.failure.code, failed.tail.reached_upstream), (Code::UpstreamAuth, false));
-    assert!(failed.notes[0].said.ends_with("401 invalid_client"), "{failed:?}");
+    assert!(failed.notes[0].message.ends_with("401 invalid_client"), "{failed:?}");
     assert!(world.egress.keys()[0].suspended.is_some());
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_token_that_is_refused_within_a_success_is_not_probed_with() {
     let model = |nth| ok(if nth == 0 { r#"{"error":{"code":401}}"# } else { ANSWER });
-    let world = World::start(|nth| vec![token(nth)], model).await;
+    let world = AuthFixture::start(|nth| vec![token(nth)], model).await;
     assert!(ask(&world.egress, false).await.is_err());
     world.host.sleep(secs(21)).await;
     assert!(ask(&world.egress, false).await.is_ok());
     assert_eq!(tokens(&world.model), "01");
 }
 
-struct World {
+struct AuthFixture {
     host: Host,
-    issuer: Fake,
-    model: Fake,
+    issuer: FakeUpstream,
+    model: FakeUpstream,
     egress: Egress,
 }
 
-impl World {
+impl AuthFixture {
     async fn start(
         issuer: impl Fn(usize) -> Vec<Step> + Send + Sync + 'static,
         model: fn(usize) -> Step,
     ) -> Self {
-        let net = Memory::new();
-        let (issuer, model) =
-            (Fake::start(&net, issuer).await, Fake::start(&net, move |nth| vec![model(nth)]).await);
+        let net = MemoryNetwork::new();
+        let (issuer, model) = (
+            FakeUpstream::start(&net, issuer).await,
+            FakeUpstream::start(&net, move |nth| vec![model(nth)]).await,
+        );
         let scheme = Oauth2 {
             token_url: format!("{}/token/?realm=a", issuer.url()),
             params: [].into(),
@@ -136,10 +138,11 @@ impl World {
     }
 }
 
-fn under(auth: Auth, net: &Memory, fake: &Fake) -> Egress {
+fn under(auth: Auth, net: &MemoryNetwork, fake: &FakeUpstream) -> Egress {
     let egress = Egress::new(&net.host(), options());
-    let keys = vec![Key { credential: Credential::new(auth, SECRET), ..key("k", 1) }];
-    let request = Overrides { chat_path: Some("/of/{{model}}?v=1".into()), ..Overrides::default() };
+    let keys = vec![UpstreamKey { credential: Credential::new(auth, SECRET), ..key("k", 1) }];
+    let request =
+        RequestOverrides { chat_path: Some("/of/{{model}}?v=1".into()), ..RequestOverrides::default() };
     egress.install(vec![Upstream { keys, request, ..upstream("a", fake) }]);
     egress
 }
@@ -149,7 +152,7 @@ fn token(nth: usize) -> Step {
 }
 
 /// The number of each request's token.
-fn tokens(model: &Fake) -> String {
+fn tokens(model: &FakeUpstream) -> String {
     model.requests().iter().map(|request| &request.split_once("Bearer token-").unwrap().1[..1]).collect()
 }
 

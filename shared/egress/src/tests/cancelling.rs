@@ -9,8 +9,8 @@ use super::*;
 /// Case B106, before the answer's head.
 #[tokio::test(start_paused = true)]
 async fn b106_leaving_before_the_answer_closes_the_connection() {
-    let net = network::Memory::new();
-    let fake = Fake::start(&net, |_request| vec![Step::Hang]).await;
+    let net = network::MemoryNetwork::new();
+    let fake = FakeUpstream::start(&net, |_request| vec![Step::Hang]).await;
     let egress = egress(&net.host(), &[&fake]);
     let begun = net.host().now();
     let late = net.host().timeout(Duration::from_millis(50), ask(&egress, false)).await;
@@ -24,11 +24,11 @@ async fn b106_leaving_before_the_answer_closes_the_connection() {
 /// The attempts before it and the one in progress, so that whoever drops the call can tell of them.
 #[tokio::test(start_paused = true)]
 async fn leaving_puts_what_was_tried_into_the_callers_hands() {
-    let net = network::Memory::new();
-    let bad = Fake::start(&net, |_request| vec![with_status("500 No", "", "{}")]).await;
-    let slow = Fake::start(&net, |_request| vec![Step::Hang]).await;
+    let net = network::MemoryNetwork::new();
+    let bad = FakeUpstream::start(&net, |_request| vec![with_status("500 No", "", "{}")]).await;
+    let slow = FakeUpstream::start(&net, |_request| vec![Step::Hang]).await;
     let egress = egress(&net.host(), &[&bad, &slow]);
-    let mut left = Left::untouched();
+    let mut left = CallProgress::not_started();
     let serving = egress.serve(call(false), Bytes::from_static(BODY.as_bytes()).into(), Some(&mut left));
     net.host().timeout(Duration::from_millis(50), serving).await.unwrap_err();
     let tail = told(left);
@@ -38,25 +38,26 @@ async fn leaving_puts_what_was_tried_into_the_callers_hands() {
 
 #[tokio::test(start_paused = true)]
 async fn an_answer_leaves_no_word_of_how_far_its_call_came() {
-    let net = network::Memory::new();
-    let fake = Fake::start(&net, |request| if request == 0 { vec![ok(ANSWER)] } else { Vec::new() }).await;
+    let net = network::MemoryNetwork::new();
+    let fake =
+        FakeUpstream::start(&net, |request| if request == 0 { vec![ok(ANSWER)] } else { Vec::new() }).await;
     let egress = egress(&net.host(), &[&fake]);
     for answered in [true, false] {
-        let mut left = Left::untouched();
+        let mut left = CallProgress::not_started();
         let served =
             egress.serve(call(false), Bytes::from_static(BODY.as_bytes()).into(), Some(&mut left)).await;
-        assert_eq!((served.is_ok(), matches!(left, Left::Untold)), (answered, true));
+        assert_eq!((served.is_ok(), matches!(left, CallProgress::Unknown)), (answered, true));
     }
 }
 
 #[tokio::test(start_paused = true)]
 async fn leaving_while_connecting_leaves_nothing_behind() {
-    let net = network::Memory::new();
-    let fake = Fake::start(&net, |_request| vec![ok(ANSWER)]).await;
+    let net = network::MemoryNetwork::new();
+    let fake = FakeUpstream::start(&net, |_request| vec![ok(ANSWER)]).await;
     let egress = Egress::new(&net.host(), options());
     let origin = format!("http://x:{}", network::BLACK_HOLE).parse().unwrap();
     egress.install(vec![Upstream { origin, ..upstream("a", &fake) }]);
-    let mut left = Left::untouched();
+    let mut left = CallProgress::not_started();
     {
         let asking = egress.serve(call(false), Bytes::from_static(BODY.as_bytes()).into(), Some(&mut left));
         let mut asking = pin!(asking);
@@ -71,8 +72,8 @@ async fn leaving_while_connecting_leaves_nothing_behind() {
 
 #[tokio::test(start_paused = true)]
 async fn leaving_mid_stream_closes_the_connection() {
-    let net = network::Memory::new();
-    let fake = Fake::start(&net, |_request| vec![sent(STREAM), chunk(TEXT), Step::Hang]).await;
+    let net = network::MemoryNetwork::new();
+    let fake = FakeUpstream::start(&net, |_request| vec![sent(STREAM), chunk(TEXT), Step::Hang]).await;
     let egress = egress(&net.host(), &[&fake]);
     let mut reply = ask(&egress, true).await.unwrap();
     assert_eq!(reply.body.next().await.unwrap(), TEXT);
@@ -88,14 +89,14 @@ async fn leaving_mid_stream_closes_the_connection() {
 async fn b109_leaving_after_the_finish_is_no_failure() {
     let late = Step::Wait(Duration::from_millis(200));
     for (last, known) in [(chunk(USAGE), true), (Step::Hang, false)] {
-        let net = network::Memory::new();
+        let net = network::MemoryNetwork::new();
         let steps = vec![sent(STREAM), chunk(FINISH), late.clone(), last];
-        let fake = Fake::start(&net, move |_request| steps.clone()).await;
+        let fake = FakeUpstream::start(&net, move |_request| steps.clone()).await;
         let egress = egress(&net.host(), &[&fake]);
         let mut reply = ask(&egress, true).await.unwrap();
         reply.body.next().await.unwrap();
         let begun = net.host().now();
-        let tail = reply.body.leave(|_unsent| {}).await;
+        let tail = reply.body.cancel(|_unsent| {}).await;
         assert_eq!((tail.outcome, tail.usage.is_some()), (Outcome::Complete, known));
         assert!(net.host().now().since(begun) < Duration::from_millis(2_010));
         assert_eq!(egress.instances()[0].outstanding, 0);
@@ -104,12 +105,12 @@ async fn b109_leaving_after_the_finish_is_no_failure() {
 
 #[tokio::test(start_paused = true)]
 async fn leaving_before_the_finish_waits_for_nothing() {
-    let net = network::Memory::new();
-    let fake = Fake::start(&net, |_request| vec![sent(STREAM), chunk(TEXT), Step::Hang]).await;
+    let net = network::MemoryNetwork::new();
+    let fake = FakeUpstream::start(&net, |_request| vec![sent(STREAM), chunk(TEXT), Step::Hang]).await;
     let mut reply = ask(&egress(&net.host(), &[&fake]), true).await.unwrap();
     reply.body.next().await.unwrap();
     let begun = net.host().now();
-    assert_eq!(reply.body.leave(|_unsent| {}).await.outcome, Outcome::CallerGone);
+    assert_eq!(reply.body.cancel(|_unsent| {}).await.outcome, Outcome::CallerGone);
     assert_eq!(net.host().now(), begun);
     fake.left().await;
 }

@@ -51,10 +51,10 @@ fn used(dialect: Dialect) -> Usage {
 }
 
 /// An egress whose model `m` is served by `fakes`, which call it `large`.
-fn speaking(host: &Host, dialect: Dialect, fakes: &[&Fake]) -> Egress {
+fn speaking(host: &Host, dialect: Dialect, fakes: &[&FakeUpstream]) -> Egress {
     let egress = Egress::new(host, options());
     let upstreams = ["a", "b"].iter().zip(fakes);
-    let upstream = |(name, fake): (&&str, &&Fake)| Upstream {
+    let upstream = |(name, fake): (&&str, &&FakeUpstream)| Upstream {
         dialect,
         upstream_model: "large 1".to_owned(),
         ..upstream(name, fake)
@@ -70,16 +70,16 @@ fn head(dialect: Dialect, stream: bool) -> CallHead {
     CallHead { dialect, ..call }
 }
 
-async fn ask_in(egress: &Egress, head: CallHead) -> Exchange {
+async fn ask_in(egress: &Egress, head: CallHead) -> CallResult {
     egress.serve(head, Bytes::from_static(ASKED.as_bytes()).into(), None).await
 }
 
 /// What a call comes to whose first instance does `steps` and whose second is healthy.
-async fn first_does(dialect: Dialect, steps: Vec<Step>, streams: bool) -> Exchange {
-    let net = network::Memory::new();
-    let bad = Fake::start(&net, move |_request| steps.clone()).await;
+async fn first_does(dialect: Dialect, steps: Vec<Step>, streams: bool) -> CallResult {
+    let net = network::MemoryNetwork::new();
+    let bad = FakeUpstream::start(&net, move |_request| steps.clone()).await;
     let healthy = move |_request| if streams { stream(dialect) } else { vec![ok(whole(dialect))] };
-    let good = Fake::start(&net, healthy).await;
+    let good = FakeUpstream::start(&net, healthy).await;
     ask_in(&speaking(&net.host(), dialect, &[&bad, &good]), head(dialect, streams)).await
 }
 
@@ -87,9 +87,9 @@ async fn first_does(dialect: Dialect, steps: Vec<Step>, streams: bool) -> Exchan
 async fn a_call_goes_where_its_api_has_it_with_our_key_and_comes_back_as_it_was_made() {
     for dialect in BOTH {
         for streams in [false, true] {
-            let net = network::Memory::new();
+            let net = network::MemoryNetwork::new();
             let steps = move |_request| if streams { stream(dialect) } else { vec![ok(whole(dialect))] };
-            let fake = Fake::start(&net, steps).await;
+            let fake = FakeUpstream::start(&net, steps).await;
             let egress = speaking(&net.host(), dialect, &[&fake]);
 
             let (body, tail) = read(ask_in(&egress, head(dialect, streams)).await.unwrap()).await;
@@ -123,10 +123,10 @@ async fn a_call_goes_where_its_api_has_it_with_our_key_and_comes_back_as_it_was_
 
 #[tokio::test(start_paused = true)]
 async fn vectors_are_asked_for_by_the_batch() {
-    let net = network::Memory::new();
+    let net = network::MemoryNetwork::new();
     let vectors =
         r#"{"embeddings":[{"values":[0.5]}],"usageMetadata":{"promptTokenCount":3,"totalTokenCount":3}}"#;
-    let fake = Fake::start(&net, move |_request| vec![ok(vectors)]).await;
+    let fake = FakeUpstream::start(&net, move |_request| vec![ok(vectors)]).await;
     let egress = speaking(&net.host(), Dialect::Gemini, &[&fake]);
     let call = |dialect| CallHead { operation: Operation::Embeddings, ..head(dialect, false) };
     let (body, tail) = read(ask_in(&egress, call(Dialect::Gemini)).await.unwrap()).await;
@@ -216,8 +216,8 @@ async fn what_a_provider_asks_to_wait_is_told() {
         (Dialect::Gemini, with_status("429 Slow", "retry-after: 3\r\n", info), 3_000),
         (Dialect::Anthropic, with_status("429 Slow", "retry-after: 4\r\n", OVERLOADED), 4_000),
     ] {
-        let net = network::Memory::new();
-        let fake = Fake::start(&net, move |_request| vec![step.clone()]).await;
+        let net = network::MemoryNetwork::new();
+        let fake = FakeUpstream::start(&net, move |_request| vec![step.clone()]).await;
         let failed = ask_in(&speaking(&net.host(), dialect, &[&fake]), head(dialect, false)).await;
         let failure = failed.unwrap_err().failure;
         assert_eq!((failure.code, failure.retry_after_ms), (Code::UpstreamRateLimited, Some(wait)));
@@ -243,15 +243,15 @@ async fn a_callers_own_mistake_is_told_in_the_upstreams_words() {
 #[tokio::test(start_paused = true)]
 async fn an_answer_of_the_other_kind_is_made_into_the_one_asked_for() {
     for dialect in BOTH {
-        let net = network::Memory::new();
-        let fake = Fake::start(&net, move |_request| vec![ok(whole(dialect))]).await;
+        let net = network::MemoryNetwork::new();
+        let fake = FakeUpstream::start(&net, move |_request| vec![ok(whole(dialect))]).await;
         let egress = speaking(&net.host(), dialect, &[&fake]);
         let (body, tail) = read(ask_in(&egress, head(dialect, true)).await.unwrap()).await;
         assert_eq!((tail.usage, tail.outcome), (Some(used(dialect)), Outcome::Complete));
         assert!(body.contains("hello") && dialect::openai::is_stream(body.as_bytes()), "{body}");
 
-        let net = network::Memory::new();
-        let fake = Fake::start(&net, move |_request| stream(dialect)).await;
+        let net = network::MemoryNetwork::new();
+        let fake = FakeUpstream::start(&net, move |_request| stream(dialect)).await;
         let egress = speaking(&net.host(), dialect, &[&fake]);
         let (body, tail) = read(ask_in(&egress, head(dialect, false)).await.unwrap()).await;
         assert_eq!((tail.usage, tail.outcome), (Some(used(dialect)), Outcome::Complete));
@@ -262,8 +262,8 @@ async fn an_answer_of_the_other_kind_is_made_into_the_one_asked_for() {
 /// The node that sent the call knows another configuration than this one.
 #[tokio::test(start_paused = true)]
 async fn a_call_in_another_api_than_the_upstreams_asks_none() {
-    let net = network::Memory::new();
-    let fake = Fake::start(&net, |_request| vec![ok(CLAUDE)]).await;
+    let net = network::MemoryNetwork::new();
+    let fake = FakeUpstream::start(&net, |_request| vec![ok(CLAUDE)]).await;
     let egress = speaking(&net.host(), Dialect::Anthropic, &[&fake]);
     let failed = ask_in(&egress, head(Dialect::Openai, false)).await.unwrap_err();
     assert_eq!((failed.failure.code, fake.requests().len()), (Code::NoTarget, 0));
@@ -280,7 +280,7 @@ async fn a_caller_who_leaves_a_forwarded_stream_after_its_end_has_all_of_it() {
             let mut steps = vec![sent(STREAM)];
             steps.extend(all[..sends].iter().map(|event| chunk(event)));
             steps.push(Step::Hang);
-            let fake = Fake::start_on(&host, move |_request| steps.clone()).await;
+            let fake = FakeUpstream::start_on(&host, move |_request| steps.clone()).await;
             let serving = speaking(&host, dialect, &[&fake]);
             let connection = mesh::reached(&host, &serving).await;
             let near = Egress::new(&host, options());

@@ -3,11 +3,12 @@
 use super::*;
 
 /// A call whose first instance does `steps`; the second is healthy.
-async fn first_does(steps: Vec<Step>, stream: bool) -> (Exchange, Egress) {
-    let net = network::Memory::new();
-    let bad = Fake::start(&net, move |_request| steps.clone()).await;
+async fn first_does(steps: Vec<Step>, stream: bool) -> (CallResult, Egress) {
+    let net = network::MemoryNetwork::new();
+    let bad = FakeUpstream::start(&net, move |_request| steps.clone()).await;
     let good =
-        Fake::start(&net, move |_request| if stream { healthy_stream() } else { vec![ok(ANSWER)] }).await;
+        FakeUpstream::start(&net, move |_request| if stream { healthy_stream() } else { vec![ok(ANSWER)] })
+            .await;
     let egress = egress(&net.host(), &[&bad, &good]);
     (ask(&egress, stream).await, egress)
 }
@@ -104,11 +105,11 @@ async fn b089_a_full_context_keeps_the_upstreams_words() {
 /// Case B086: the shortest wait that any of them asked for.
 #[tokio::test(start_paused = true)]
 async fn b086_a_wait_that_upstreams_ask_for_is_told() {
-    let net = network::Memory::new();
+    let net = network::MemoryNetwork::new();
     let slow = |wait: &'static str| move |_request| vec![with_status("429 Slow", wait, "{}")];
     let (first, second) = (
-        Fake::start(&net, slow("retry-after: 30\r\n")).await,
-        Fake::start(&net, slow("retry-after: 20\r\n")).await,
+        FakeUpstream::start(&net, slow("retry-after: 30\r\n")).await,
+        FakeUpstream::start(&net, slow("retry-after: 20\r\n")).await,
     );
     let egress = egress(&net.host(), &[&first, &second]);
     let failure = ask(&egress, false).await.unwrap_err().failure;
@@ -121,8 +122,8 @@ async fn b086_a_wait_that_upstreams_ask_for_is_told() {
 /// Case B101: refused and unanswered connections cool an instance too.
 #[tokio::test(start_paused = true)]
 async fn b101_an_instance_that_takes_no_connection_goes_out() {
-    let net = network::Memory::new();
-    let good = Fake::start(&net, |_request| vec![ok(ANSWER)]).await;
+    let net = network::MemoryNetwork::new();
+    let good = FakeUpstream::start(&net, |_request| vec![ok(ANSWER)]).await;
     for port in [network::BLACK_HOLE, 2] {
         let egress = Egress::new(&net.host(), options());
         let dead = Upstream { origin: format!("http://x:{port}").parse().unwrap(), ..upstream("a", &good) };
@@ -140,8 +141,8 @@ async fn b101_an_instance_that_takes_no_connection_goes_out() {
 
 #[tokio::test(start_paused = true)]
 async fn a_silent_upstream_is_left_at_the_limit_and_the_deadline_ends_all() {
-    let net = network::Memory::new();
-    let silent = Fake::start(&net, |_request| vec![Step::Hang]).await;
+    let net = network::MemoryNetwork::new();
+    let silent = FakeUpstream::start(&net, |_request| vec![Step::Hang]).await;
     let egress = egress(&net.host(), &[&silent]);
     let timed = async |first_byte_ms, total_ms| {
         let begun = net.host().now();
@@ -160,9 +161,9 @@ async fn a_silent_upstream_is_left_at_the_limit_and_the_deadline_ends_all() {
 
 #[tokio::test(start_paused = true)]
 async fn a_head_alone_gives_an_upstream_no_more_time() {
-    let net = network::Memory::new();
+    let net = network::MemoryNetwork::new();
     let late = "HTTP/1.1 200 OK\r\ncontent-type: text/event-stream\r\n\r\n";
-    let halting = Fake::start(&net, move |_request| {
+    let halting = FakeUpstream::start(&net, move |_request| {
         vec![Step::Wait(Duration::from_millis(500)), sent(late), Step::Hang]
     })
     .await;
@@ -178,10 +179,10 @@ async fn a_head_alone_gives_an_upstream_no_more_time() {
 /// Case B095: the attempts of one call have one bound.
 #[tokio::test(start_paused = true)]
 async fn b095_each_instance_is_tried_once_within_the_bound() {
-    let net = network::Memory::new();
+    let net = network::MemoryNetwork::new();
     let mut fakes = Vec::new();
     for _instance in 0..5 {
-        fakes.push(Fake::start(&net, |_request| vec![with_status("500 Oops", "", "")]).await);
+        fakes.push(FakeUpstream::start(&net, |_request| vec![with_status("500 Oops", "", "")]).await);
     }
     let egress = Egress::new(&net.host(), options());
     let names = ["a", "b", "c", "d", "e"];
@@ -193,11 +194,11 @@ async fn b095_each_instance_is_tried_once_within_the_bound() {
 
 #[tokio::test(start_paused = true)]
 async fn an_answer_beyond_its_bound_is_given_up() {
-    let net = network::Memory::new();
+    let net = network::MemoryNetwork::new();
     let head = "HTTP/1.1 200 OK\r\ncontent-type: application/json\r\n\r\n{\"a\":\"";
     let endless =
-        Fake::start(&net, move |_request| vec![sent(head), Step::Endless("xxxxxxxxxxxxxxxx")]).await;
-    let egress = Egress::new(&net.host(), Options { max_reply: 100_000, ..options() });
+        FakeUpstream::start(&net, move |_request| vec![sent(head), Step::Endless("xxxxxxxxxxxxxxxx")]).await;
+    let egress = Egress::new(&net.host(), EgressOptions { max_reply: 100_000, ..options() });
     egress.install(vec![upstream("a", &endless)]);
     assert_eq!(ask(&egress, false).await.unwrap_err().failure.code, Code::UpstreamInvalid);
     endless.left().await;

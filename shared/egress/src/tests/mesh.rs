@@ -4,64 +4,63 @@ use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use ::mesh::{Connection, Credentials, Endpoint, Expect, Identity, Purpose, pki};
+use ::mesh::{
+    ConnectionPurpose, ExpectedPeer, MeshConnection, MeshEndpoint, NodeCredentials, NodeIdentity, pki,
+};
 use base::{Mono, WallMs};
-use runtime::{Clock, Parts};
-use wire::control::Opening;
+use runtime::{HostClock, HostParts};
+use wire::control::StreamPurpose;
 
 use super::*;
-use crate::{Asked, Room};
+use crate::{MemoryBudget, PendingTail};
 
 const DAY: Duration = Duration::from_secs(24 * 3600);
 
-fn endpoint(host: &Host, authority: &pki::Issued, node: &str) -> Endpoint {
-    let identity: Identity = format!("portolan://test/{node}").parse().unwrap();
+fn endpoint(host: &Host, authority: &pki::IssuedCertificate, node: &str) -> MeshEndpoint {
+    let identity: NodeIdentity = format!("portolan://test/{node}").parse().unwrap();
     let issued = pki::issue(host, authority, &identity, DAY).unwrap();
     let credentials =
-        Credentials::from_pem(host, &issued.certificate, &issued.key, &authority.certificate).unwrap();
+        NodeCredentials::from_pem(host, &issued.certificate, &issued.key, &authority.certificate).unwrap();
     let at: SocketAddr = (Ipv4Addr::LOCALHOST, 0).into();
-    Endpoint::bind(host, at, credentials).unwrap()
+    MeshEndpoint::bind(host, at, credentials).unwrap()
 }
 
 /// A connection to a node that serves model `m` from `fake`.
-async fn connected(host: &Host, fake: &Fake) -> (Connection, Egress) {
+async fn connected(host: &Host, fake: &FakeUpstream) -> (MeshConnection, Egress) {
     let serving = egress(host, &[fake]);
     (reached(host, &serving).await, serving)
 }
 
 /// A connection to a node that serves what `serving` has.
-pub(super) async fn reached(host: &Host, serving: &Egress) -> Connection {
+pub(super) async fn reached(host: &Host, serving: &Egress) -> MeshConnection {
     reached_on(host, host, serving).await
 }
 
 /// The same where the serving node has a host of its own.
-async fn reached_on(host: &Host, far: &Host, serving: &Egress) -> Connection {
+async fn reached_on(host: &Host, far: &Host, serving: &Egress) -> MeshConnection {
     let [near, far] = pair(host, far);
     let at = far.local_addr().unwrap();
     let (answering, spawner) = (serving.clone(), host.clone());
     drop(host.spawn("serving", async move {
         let connection = far.accept().await.unwrap();
-        while let Ok((Opening::Call, sender, receiver)) = connection.accept_stream().await {
+        while let Ok((StreamPurpose::Call, sender, receiver)) = connection.accept_stream().await {
             let (egress, connection) = (answering.clone(), connection.clone());
-            drop(
-                spawner.spawn(
-                    "call",
-                    async move { crate::answer(&egress, &connection, sender, receiver).await },
-                ),
-            );
+            drop(spawner.spawn("call", async move {
+                crate::serve_forwarded(&egress, &connection, sender, receiver).await
+            }));
         }
     }));
-    let expect = Expect::role(base::Role::Edge);
-    near.connect(at, &expect, Purpose::Calls).await.unwrap()
+    let expect = ExpectedPeer::role(base::Role::Edge);
+    near.connect(at, &expect, ConnectionPurpose::Calls).await.unwrap()
 }
 
 /// The endpoints of two edges of a mesh.
-fn pair(near: &Host, far: &Host) -> [Endpoint; 2] {
+fn pair(near: &Host, far: &Host) -> [MeshEndpoint; 2] {
     let authority = pki::create_authority(near, &node("test"), DAY).unwrap();
     [endpoint(near, &authority, "edge/eu/e1"), endpoint(far, &authority, "edge/us/e2")]
 }
 
-async fn forward(host: &Host, connection: &Connection, stream: bool) -> Exchange {
+async fn forward(host: &Host, connection: &MeshConnection, stream: bool) -> CallResult {
     let egress = Egress::new(host, options());
     egress.forward(connection, call(stream), Bytes::from_static(BODY.as_bytes()).into(), None).await
 }
@@ -69,8 +68,10 @@ async fn forward(host: &Host, connection: &Connection, stream: bool) -> Exchange
 #[tokio::test]
 async fn a_call_is_served_by_another_node() {
     let host = Host::real();
-    let fake =
-        Fake::start_on(&host, |request| if request == 0 { vec![ok(ANSWER)] } else { healthy_stream() });
+    let fake = FakeUpstream::start_on(
+        &host,
+        |request| if request == 0 { vec![ok(ANSWER)] } else { healthy_stream() },
+    );
     let fake = fake.await;
     let (connection, _serving) = connected(&host, &fake).await;
 
@@ -85,16 +86,17 @@ async fn a_call_is_served_by_another_node() {
 #[tokio::test]
 async fn a_node_that_closes_as_soon_as_it_has_answered_loses_nothing_of_the_answer() {
     let host = Host::real();
-    let fake = Fake::start_on(&host, |_request| healthy_stream()).await;
+    let fake = FakeUpstream::start_on(&host, |_request| healthy_stream()).await;
     let ([near, far], serving) = (pair(&host, &host), egress(&host, &[&fake]));
     let at = far.local_addr().unwrap();
     let draining = host.spawn("serving", async move {
         let connection = far.accept().await.unwrap();
         let (_call, sender, receiver) = connection.accept_stream().await.unwrap();
-        crate::answer(&serving, &connection, sender, receiver).await.unwrap();
+        crate::serve_forwarded(&serving, &connection, sender, receiver).await.unwrap();
         far.close("drained").await;
     });
-    let connection = near.connect(at, &Expect::role(base::Role::Edge), Purpose::Calls).await.unwrap();
+    let connection =
+        near.connect(at, &ExpectedPeer::role(base::Role::Edge), ConnectionPurpose::Calls).await.unwrap();
 
     let reply = forward(&host, &connection, true).await.unwrap();
     draining.await.unwrap();
@@ -106,9 +108,9 @@ async fn a_node_that_closes_as_soon_as_it_has_answered_loses_nothing_of_the_answ
 #[tokio::test]
 async fn what_was_asked_while_the_node_stood_still_is_not_served() {
     let host = Host::real();
-    let fake = Fake::start_on(&host, |_request| vec![ok(ANSWER)]).await;
-    let clock = Arc::new(Leaping { clock: Arc::clone(&host.parts().clock), ms: AtomicU64::new(0) });
-    let far = Host::from_parts(Parts { clock: clock.clone(), ..host.parts().clone() });
+    let fake = FakeUpstream::start_on(&host, |_request| vec![ok(ANSWER)]).await;
+    let clock = Arc::new(JumpingClock { clock: Arc::clone(&host.parts().clock), ms: AtomicU64::new(0) });
+    let far = Host::from_parts(HostParts { clock: clock.clone(), ..host.parts().clone() });
     let serving = egress(&host, &[&fake]);
     let connection = reached_on(&host, &far, &serving).await;
     for (stood_still_ms, served) in [(2_000, true), (3_000, false)] {
@@ -125,12 +127,12 @@ async fn what_was_asked_while_the_node_stood_still_is_not_served() {
 
 /// A clock that leaps, as it looks to a process that stood still.
 #[derive(Debug)]
-struct Leaping {
-    clock: Arc<dyn Clock>,
+struct JumpingClock {
+    clock: Arc<dyn HostClock>,
     ms: AtomicU64,
 }
 
-impl Clock for Leaping {
+impl HostClock for JumpingClock {
     fn mono(&self) -> Mono {
         self.clock.mono() + Duration::from_millis(self.ms.load(Ordering::Relaxed))
     }
@@ -143,15 +145,17 @@ impl Clock for Leaping {
 #[tokio::test]
 async fn a_node_without_room_for_a_body_or_an_answer_says_so_and_has_room_again() {
     let host = Host::real();
-    let fake = Fake::start_on(&host, |_request| vec![ok(ANSWER)]).await;
+    let fake = FakeUpstream::start_on(&host, |_request| vec![ok(ANSWER)]).await;
     for (bodies, answers, code) in [
         (BODY.len() - 1, ANSWER.len(), Some(Code::ModelOverloaded)),
         (BODY.len(), ANSWER.len() - 1, Some(Code::Overloaded)),
         (BODY.len(), ANSWER.len(), None),
     ] {
-        let (bodies, answers) = (Room::new(bodies), Room::new(answers));
-        let serving =
-            Egress::new(&host, Options { bodies: bodies.clone(), answers: answers.clone(), ..options() });
+        let (bodies, answers) = (MemoryBudget::new(bodies), MemoryBudget::new(answers));
+        let serving = Egress::new(
+            &host,
+            EgressOptions { bodies: bodies.clone(), responses: answers.clone(), ..options() },
+        );
         serving.install(vec![upstream("a", &fake)]);
         let connection = reached(&host, &serving).await;
         for _again in 0..2 {
@@ -160,7 +164,7 @@ async fn a_node_without_room_for_a_body_or_an_answer_says_so_and_has_room_again(
                 Err(failed) => assert_eq!(Some(failed.failure.code), code),
             }
             let given_back = async {
-                while bodies.held() + answers.held() > 0 {
+                while bodies.used() + answers.used() > 0 {
                     host.sleep(Duration::from_millis(1)).await;
                 }
             };
@@ -172,7 +176,7 @@ async fn a_node_without_room_for_a_body_or_an_answer_says_so_and_has_room_again(
 #[tokio::test]
 async fn a_failure_at_another_node_is_told_with_its_tale() {
     let host = Host::real();
-    let fake = Fake::start_on(&host, |request| match request {
+    let fake = FakeUpstream::start_on(&host, |request| match request {
         0 => vec![with_status("429 Slow", "retry-after: 1\r\n", "{}")],
         _later => vec![sent(STREAM), chunk(TEXT), Step::Close],
     });
@@ -195,7 +199,7 @@ async fn leaving_cancels_the_call_at_the_other_node() {
     for first in [Vec::new(), vec![sent(STREAM), chunk(TEXT)]] {
         let begins = !first.is_empty();
         let script = move |_request| [first.clone(), vec![Step::Hang]].concat();
-        let fake = Fake::start_on(&host, script).await;
+        let fake = FakeUpstream::start_on(&host, script).await;
         let (connection, serving) = connected(&host, &fake).await;
         let leaving = async {
             let mut reply = forward(&host, &connection, true).await.unwrap();
@@ -214,12 +218,12 @@ async fn leaving_cancels_the_call_at_the_other_node() {
 #[tokio::test]
 async fn the_other_node_says_how_far_a_call_came_that_was_left_in_its_line_or_behind_it() {
     let host = Host::real();
-    let fake = Fake::start_on(&host, |_request| vec![Step::Hang]).await;
+    let fake = FakeUpstream::start_on(&host, |_request| vec![Step::Hang]).await;
     let serving = Egress::new(&host, options());
-    serving.install(vec![Upstream { terms: at_once(Some(1)), ..upstream("a", &fake) }]);
+    serving.install(vec![Upstream { limits: at_once(Some(1)), ..upstream("a", &fake) }]);
     let connection = reached(&host, &serving).await;
     let asked = |many| fake.requests().len() == many;
-    let line = serving.shared.line(&"m".parse().unwrap()).unwrap();
+    let line = serving.shared.queue(&"m".parse().unwrap()).unwrap();
     {
         let mut held = std::pin::pin!(forward(&host, &connection, false));
         let begun = until(&host, || asked(1));
@@ -229,28 +233,28 @@ async fn the_other_node_says_how_far_a_call_came_that_was_left_in_its_line_or_be
             () = begun => {}
         }
         let waits = asked_of(leave(&host, &connection, 60_000, || !line.is_empty()).await);
-        let tail = waits.heard().await.expect("it says so");
+        let tail = waits.wait().await.expect("it says so");
         assert_eq!((tail.outcome, tail.code), (Outcome::CallerGone, Some(Code::CallerGone)));
         assert_eq!((tail.reached_upstream, hops(&tail)), (false, Vec::new()));
         assert!(line.is_empty());
     }
     // The place is free: an upstream has the next call, which then is left.
     let working = asked_of(leave(&host, &connection, 60_000, || asked(2)).await);
-    let tail = working.heard().await.expect("it says so");
+    let tail = working.wait().await.expect("it says so");
     assert_eq!((tail.reached_upstream, hops(&tail)), (true, vec![("a", Err(Code::CallerGone))]));
     host.timeout(Duration::from_secs(1), fake.left()).await.unwrap();
 
     // The same of a call that may not wait.
     let unqueued = asked_of(leave(&host, &connection, 0, || asked(3)).await);
-    assert!(unqueued.heard().await.expect("it says so").reached_upstream);
+    assert!(unqueued.wait().await.expect("it says so").reached_upstream);
 }
 
 #[tokio::test]
 async fn a_node_that_says_nothing_leaves_it_open_how_far_a_call_came() {
     let host = Host::real();
-    let ([near, far], expect) = (pair(&host, &host), Expect::role(base::Role::Edge));
+    let ([near, far], expect) = (pair(&host, &host), ExpectedPeer::role(base::Role::Edge));
     let at = far.local_addr().unwrap();
-    let (connection, other) = tokio::join!(near.connect(at, &expect, Purpose::Calls), far.accept());
+    let (connection, other) = tokio::join!(near.connect(at, &expect, ConnectionPurpose::Calls), far.accept());
     let (connection, other) = (connection.unwrap(), other.unwrap());
     let read = AtomicU64::new(0);
     // Drops the stream once it is reset, as older releases do.
@@ -261,23 +265,28 @@ async fn a_node_that_says_nothing_leaves_it_open_how_far_a_call_came() {
         }
     };
     let leaving = leave(&host, &connection, 60_000, || read.load(Ordering::Relaxed) == 3);
-    let heard = async { asked_of(leaving.await).heard().await };
+    let heard = async { asked_of(leaving.await).wait().await };
     assert_eq!(tokio::join!(older, heard).1, None);
 
     // Reset before all of it was read: it says that nothing of it was served.
-    let (sender, mut receiver) = connection.open(Opening::Call).await.unwrap();
+    let (sender, mut receiver) = connection.open(StreamPurpose::Call).await.unwrap();
     let (_opening, answering, reading) = other.accept_stream().await.unwrap();
     drop(sender);
     let serving = Egress::new(&host, options());
-    crate::answer(&serving, &other, answering, reading).await.unwrap();
-    let tail: Tail = receiver.expect(::wire::frame::Kind::TAIL).await.unwrap();
+    crate::serve_forwarded(&serving, &other, answering, reading).await.unwrap();
+    let tail: CallTail = receiver.expect(::wire::frame::FrameKind::TAIL).await.unwrap();
     assert_eq!((tail.outcome, tail.reached_upstream), (Outcome::CallerGone, false));
 }
 
 /// What is heard of a forwarded call that may wait for `place_ms` and is left once `then` holds.
-async fn leave(host: &Host, connection: &Connection, place_ms: u32, then: impl Fn() -> bool) -> Left {
-    let (egress, mut left) = (Egress::new(host, options()), Left::untouched());
-    let head = CallHead { place_ms, ..call(true) };
+async fn leave(
+    host: &Host,
+    connection: &MeshConnection,
+    queue_timeout_ms: u32,
+    then: impl Fn() -> bool,
+) -> CallProgress {
+    let (egress, mut left) = (Egress::new(host, options()), CallProgress::not_started());
+    let head = CallHead { queue_timeout_ms, ..call(true) };
     let forwarded =
         egress.forward(connection, head, Bytes::from_static(BODY.as_bytes()).into(), Some(&mut left));
     tokio::select! {
@@ -297,8 +306,8 @@ async fn until(host: &Host, holds: impl Fn() -> bool) {
     host.timeout(Duration::from_secs(5), looking).await.expect("in time");
 }
 
-fn asked_of(left: Left) -> Asked {
-    let Left::Asked(asked) = left else { panic!("{left:?}") };
+fn asked_of(left: CallProgress) -> PendingTail {
+    let CallProgress::Pending(asked) = left else { panic!("{left:?}") };
     *asked
 }
 
@@ -309,36 +318,36 @@ async fn leaving_after_the_finish_still_learns_what_was_used() {
         let late = Step::Wait(Duration::from_millis(50));
         vec![sent(STREAM), chunk(TEXT), chunk(FINISH), late, chunk(USAGE), chunk(DONE), sent(LAST_CHUNK)]
     };
-    let fake = Fake::start_on(&host, script).await;
+    let fake = FakeUpstream::start_on(&host, script).await;
     let (connection, _serving) = connected(&host, &fake).await;
     let mut reply = forward(&host, &connection, true).await.unwrap();
     let mut got = Vec::new();
     while !got.ends_with(FINISH.as_bytes()) {
         got.extend(reply.body.next().await.unwrap());
     }
-    let tail = reply.body.leave(|_unsent| {}).await;
+    let tail = reply.body.cancel(|_unsent| {}).await;
     assert_eq!((tail.outcome, tail.usage.is_some()), (Outcome::Complete, true));
 }
 
 #[tokio::test]
 async fn leaving_a_stream_at_a_node_that_sends_no_tail_ends_without_usage() {
     let host = Host::real();
-    let ([near, far], expect) = (pair(&host, &host), Expect::role(base::Role::Edge));
+    let ([near, far], expect) = (pair(&host, &host), ExpectedPeer::role(base::Role::Edge));
     let at = far.local_addr().unwrap();
-    let (connection, other) = tokio::join!(near.connect(at, &expect, Purpose::Calls), far.accept());
+    let (connection, other) = tokio::join!(near.connect(at, &expect, ConnectionPurpose::Calls), far.accept());
     let (connection, other) = (connection.unwrap(), other.unwrap());
     // Drops the stream once it is reset, as the first release does.
     let older = async {
         let (_opening, mut sender, mut receiver) = other.accept_stream().await.unwrap();
         let head = ::wire::call::ReplyHead { status: 200, headers: Vec::new(), provider_key: None };
-        sender.send(::wire::frame::Kind::REPLY_HEAD, &head).await.unwrap();
+        sender.send(::wire::frame::FrameKind::REPLY_HEAD, &head).await.unwrap();
         sender.send_data(Bytes::from_static(TEXT.as_bytes())).await.unwrap();
         while let Ok(Some(_frame)) = receiver.recv().await {}
     };
     let leaving = async {
         let mut reply = forward(&host, &connection, true).await.unwrap();
         reply.body.next().await.unwrap();
-        reply.body.leave(|_unsent| {}).await
+        reply.body.cancel(|_unsent| {}).await
     };
     let ((), tail) = tokio::join!(older, leaving);
     assert_eq!((tail.usage, tail.reached_upstream, tail.code), (None, true, Some(Code::MeshUnreachable)));
@@ -347,7 +356,7 @@ async fn leaving_a_stream_at_a_node_that_sends_no_tail_ends_without_usage() {
 #[tokio::test]
 async fn losing_the_other_node_mid_stream_is_a_cut() {
     let host = Host::real();
-    let fake = Fake::start_on(&host, |_request| vec![sent(STREAM), chunk(TEXT), Step::Hang]).await;
+    let fake = FakeUpstream::start_on(&host, |_request| vec![sent(STREAM), chunk(TEXT), Step::Hang]).await;
     let (connection, _serving) = connected(&host, &fake).await;
     let mut reply = forward(&host, &connection, true).await.unwrap();
     reply.body.next().await.unwrap();

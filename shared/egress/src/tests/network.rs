@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
-use runtime::{Boxed, ByteStream, Host, Listener, Lock, Net, Parts};
+use runtime::{BoxFuture, ByteStream, Host, HostNetwork, HostParts, Lock, StreamListener};
 use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream};
 use tokio::sync::{Mutex, mpsc, watch};
 
@@ -17,13 +17,13 @@ const BUFFER: usize = 8 * 1024;
 
 /// Hosts on one network.
 #[derive(Clone, Debug)]
-pub(super) struct Memory {
+pub(super) struct MemoryNetwork {
     host: Host,
 }
 
 /// The network as its host has it.
 #[derive(Clone, Debug)]
-struct Wires {
+struct MemoryNet {
     shared: Arc<Shared>,
 }
 
@@ -41,10 +41,10 @@ impl fmt::Debug for Shared {
 /// A port on which connections are never established.
 pub(super) const BLACK_HOLE: u16 = 1;
 
-impl Memory {
+impl MemoryNetwork {
     pub(super) fn new() -> Self {
-        let net = Arc::new(Wires { shared: Arc::default() });
-        Self { host: Host::from_parts(Parts { net, ..Host::real().parts().clone() }) }
+        let net = Arc::new(MemoryNet { shared: Arc::default() });
+        Self { host: Host::from_parts(HostParts { net, ..Host::real().parts().clone() }) }
     }
 
     pub(super) fn host(&self) -> Host {
@@ -52,26 +52,26 @@ impl Memory {
     }
 }
 
-impl Net for Wires {
+impl HostNetwork for MemoryNet {
     fn datagram(&self, _at: SocketAddr) -> io::Result<Arc<dyn quinn::AsyncUdpSocket>> {
         Err(io::ErrorKind::Unsupported.into())
     }
 
-    fn listen(&self, _at: SocketAddr) -> Boxed<'_, io::Result<Box<dyn Listener>>> {
+    fn listen(&self, _at: SocketAddr) -> BoxFuture<'_, io::Result<Box<dyn StreamListener>>> {
         Box::pin(async move {
             let (sender, streams) = mpsc::unbounded_channel();
             let mut ports = self.shared.ports.lock();
             let port = 1000 + u16::try_from(ports.len()).unwrap();
             ports.insert(port, sender);
-            Ok(Box::new(Port { port, streams: Mutex::new(streams) }) as Box<dyn Listener>)
+            Ok(Box::new(Port { port, streams: Mutex::new(streams) }) as Box<dyn StreamListener>)
         })
     }
 
-    fn lookup<'a>(&'a self, _host: &'a str, _port: u16) -> Boxed<'a, io::Result<Vec<SocketAddr>>> {
+    fn lookup<'a>(&'a self, _host: &'a str, _port: u16) -> BoxFuture<'a, io::Result<Vec<SocketAddr>>> {
         Box::pin(async { Err(io::ErrorKind::Unsupported.into()) })
     }
 
-    fn connect<'a>(&'a self, _host: &'a str, port: u16) -> Boxed<'a, io::Result<ByteStream>> {
+    fn connect<'a>(&'a self, _host: &'a str, port: u16) -> BoxFuture<'a, io::Result<ByteStream>> {
         Box::pin(async move {
             if port == BLACK_HOLE {
                 std::future::pending::<()>().await;
@@ -92,8 +92,8 @@ struct Port {
     streams: Mutex<mpsc::UnboundedReceiver<DuplexStream>>,
 }
 
-impl Listener for Port {
-    fn accept(&self) -> Boxed<'_, io::Result<(ByteStream, SocketAddr)>> {
+impl StreamListener for Port {
+    fn accept(&self) -> BoxFuture<'_, io::Result<(ByteStream, SocketAddr)>> {
         Box::pin(async move {
             let stream = self.streams.lock().await.recv().await.ok_or(io::ErrorKind::BrokenPipe)?;
             Ok((Box::new(stream) as ByteStream, self.local_addr()?))
@@ -121,13 +121,13 @@ pub(super) enum Step {
 }
 
 /// A server that follows a script: the steps for each request, by its number from 0.
-pub(super) struct Fake {
+pub(super) struct FakeUpstream {
     port: u16,
-    seen: Arc<Seen>,
+    seen: Arc<ServerLog>,
 }
 
 #[derive(Default)]
-struct Seen {
+struct ServerLog {
     requests: Lock<Vec<String>>,
     connections: AtomicUsize,
     left: watch::Sender<usize>,
@@ -136,9 +136,9 @@ struct Seen {
 
 type Script = Arc<dyn Fn(usize, &str) -> Vec<Step> + Send + Sync>;
 
-impl Fake {
+impl FakeUpstream {
     pub(super) async fn start(
-        net: &Memory,
+        net: &MemoryNetwork,
         script: impl Fn(usize) -> Vec<Step> + Send + Sync + 'static,
     ) -> Self {
         Self::start_on(&net.host(), script).await
@@ -153,7 +153,7 @@ impl Fake {
 
     /// One whose steps follow what the request says.
     pub(super) async fn reading(
-        net: &Memory,
+        net: &MemoryNetwork,
         script: impl Fn(&str) -> Vec<Step> + Send + Sync + 'static,
     ) -> Self {
         Self::start_with(&net.host(), Arc::new(move |_number, request: &str| script(request))).await
@@ -162,7 +162,7 @@ impl Fake {
     async fn start_with(host: &Host, script: Script) -> Self {
         let listener = host.listen((Ipv4Addr::LOCALHOST, 0).into()).await.unwrap();
         let port = listener.local_addr().unwrap().port();
-        let seen: Arc<Seen> = Arc::default();
+        let seen: Arc<ServerLog> = Arc::default();
         let (accepting, spawner) = (Arc::clone(&seen), host.clone());
         drop(host.spawn("fake", async move {
             while let Ok((stream, _peer)) = listener.accept().await {
@@ -200,7 +200,7 @@ impl Fake {
     }
 }
 
-async fn follow(host: Host, mut stream: ByteStream, seen: Arc<Seen>, script: Script) {
+async fn follow(host: Host, mut stream: ByteStream, seen: Arc<ServerLog>, script: Script) {
     while let Some(request) = request(&mut stream).await {
         let number = {
             let mut requests = seen.requests.lock();

@@ -7,7 +7,7 @@ use super::*;
 /// A sick instance `a` and a healthy one `b`.
 struct Pair {
     host: Host,
-    sick: Fake,
+    sick: FakeUpstream,
     egress: Egress,
     does: Arc<Lock<Vec<Step>>>,
 }
@@ -15,11 +15,11 @@ struct Pair {
 impl Pair {
     /// `a` has failed three times.
     async fn start() -> Self {
-        let net = network::Memory::new();
+        let net = network::MemoryNetwork::new();
         let does = Arc::new(Lock::new(vec![with_status("500 Oops", "", "{}")]));
         let shown = Arc::clone(&does);
-        let sick = Fake::start(&net, move |_request| shown.lock().clone()).await;
-        let well = Fake::start(&net, |_request| vec![ok(ANSWER)]).await;
+        let sick = FakeUpstream::start(&net, move |_request| shown.lock().clone()).await;
+        let well = FakeUpstream::start(&net, |_request| vec![ok(ANSWER)]).await;
         let egress = egress(&net.host(), &[&sick, &well]);
         let pair = Self { host: net.host(), sick, egress, does };
         while pair.serving() {
@@ -104,12 +104,13 @@ async fn a_caller_that_leaves_while_it_finds_out_lets_the_next_find_out() {
 }
 
 /// One server that does what the test says, and is probed.
-async fn probed() -> (Host, Fake, Egress, Arc<Lock<Vec<Step>>>) {
-    let (net, does) = (network::Memory::new(), Arc::new(Lock::new(vec![ok(ANSWER)])));
+async fn probed() -> (Host, FakeUpstream, Egress, Arc<Lock<Vec<Step>>>) {
+    let (net, does) = (network::MemoryNetwork::new(), Arc::new(Lock::new(vec![ok(ANSWER)])));
     let shown = Arc::clone(&does);
-    let fake = Fake::start(&net, move |_request| shown.lock().clone()).await;
+    let fake = FakeUpstream::start(&net, move |_request| shown.lock().clone()).await;
     let egress = egress(&net.host(), &[]);
-    let probe = crate::Probe { operation: Operation::Chat, body: "{}".into(), timeouts: Timeouts::default() };
+    let probe =
+        crate::HealthProbe { operation: Operation::Chat, body: "{}".into(), timeouts: Timeouts::default() };
     egress.install(vec![Upstream { probe: Some(probe), ..upstream("a", &fake) }]);
     (net.host(), fake, egress, does)
 }
@@ -144,14 +145,17 @@ async fn a_server_that_hangs_is_out_although_its_callers_leave_before_any_timeou
 async fn one_tenant_takes_no_server_from_others_however_its_calls_fail() {
     let out_of_memory = with_status("500 Oops", "", r#"{"error":{"message":"CUDA out of memory"}}"#);
     for harm in [Step::Close, Step::Hang, out_of_memory] {
-        let net = network::Memory::new();
-        let fake = Fake::reading(&net, move |request| {
+        let net = network::MemoryNetwork::new();
+        let fake = FakeUpstream::reading(&net, move |request| {
             vec![if request.contains("harm") { harm.clone() } else { ok(ANSWER) }]
         })
         .await;
         let egress = egress(&net.host(), &[]);
-        let probe =
-            crate::Probe { operation: Operation::Chat, body: "{}".into(), timeouts: Timeouts::default() };
+        let probe = crate::HealthProbe {
+            operation: Operation::Chat,
+            body: "{}".into(),
+            timeouts: Timeouts::default(),
+        };
         egress.install(vec![Upstream { probe: Some(probe), ..upstream("a", &fake) }]);
         let timeouts = Timeouts { first_byte_ms: 5_000, ..Timeouts::default() };
         let harmful = || CallHead { tenant: "other".parse().unwrap(), timeouts, ..call(false) };

@@ -15,23 +15,23 @@ use rustls_pki_types::{CertificateDer, PrivateKeyDer};
 use tokio_rustls::TlsAcceptor;
 
 use super::*;
-use crate::Tls;
+use crate::UpstreamTls;
 
 const DAY: Duration = Duration::from_secs(24 * 3600);
 
 /// A server behind TLS that agrees to one protocol.
-struct Secured {
+struct TlsServer {
     url: String,
     authority: String,
     connections: Arc<AtomicUsize>,
 }
 
-async fn secured(host: &Host, protocol: &str, version: Version) -> Secured {
+async fn secured(host: &Host, protocol: &str, version: Version) -> TlsServer {
     resetting(host, protocol, version, None).await
 }
 
 /// The same server, which resets the second stream of a connection for `reason`.
-async fn resetting(host: &Host, protocol: &str, version: Version, reason: Option<h2::Reason>) -> Secured {
+async fn resetting(host: &Host, protocol: &str, version: Version, reason: Option<h2::Reason>) -> TlsServer {
     let authority = pki::create_listener_authority(host, &node("test"), DAY).unwrap();
     let names = [IpAddr::from(Ipv4Addr::LOCALHOST).to_string()];
     let issued = pki::issue_listener(host, &authority, &names, DAY).unwrap();
@@ -77,19 +77,19 @@ async fn resetting(host: &Host, protocol: &str, version: Version, reason: Option
             }));
         }
     }));
-    Secured { url, authority: authority.certificate, connections }
+    TlsServer { url, authority: authority.certificate, connections }
 }
 
 /// Asks a server twice; how many connections that took, or why it failed.
-async fn ask_twice(server: &Secured, host: &Host, trusted: &str) -> Result<usize, Code> {
+async fn ask_twice(server: &TlsServer, host: &Host, trusted: &str) -> Result<usize, Code> {
     hops_of_two(server, host, trusted).await?;
     Ok(server.connections.load(Ordering::SeqCst))
 }
 
 /// Asks a server twice; how many hops the two calls recorded.
-async fn hops_of_two(server: &Secured, host: &Host, trusted: &str) -> Result<usize, Code> {
-    let tls = Some(Tls::with_authorities(trusted.as_bytes()).unwrap());
-    let egress = Egress::new(host, Options { tls, ..options() });
+async fn hops_of_two(server: &TlsServer, host: &Host, trusted: &str) -> Result<usize, Code> {
+    let tls = Some(UpstreamTls::with_authorities(trusted.as_bytes()).unwrap());
+    let egress = Egress::new(host, EgressOptions { tls, ..options() });
     let origin = server.url.parse().unwrap();
 
     let (at, model, name) = (ServeAt::Replicas, "m".parse().unwrap(), node("a"));
@@ -101,12 +101,12 @@ async fn hops_of_two(server: &Secured, host: &Host, trusted: &str) -> Result<usi
         adapter: None,
         schema: Arc::default(),
         tokens_per_s: None,
-        request: Overrides::default(),
+        request: RequestOverrides::default(),
         upstream_model: "m".to_owned(),
         origin,
         keys: vec![key("sk-ours", 1)],
         credential: None,
-        terms: Terms::default(),
+        limits: UpstreamLimits::default(),
         region: None,
         serving: Arc::default(),
         probe: None,
@@ -123,7 +123,7 @@ async fn hops_of_two(server: &Secured, host: &Host, trusted: &str) -> Result<usi
 
 #[tokio::test]
 async fn only_a_refused_stream_is_sent_again_as_the_same_attempt() {
-    let net = network::Memory::new();
+    let net = network::MemoryNetwork::new();
     for (reason, hops) in [(h2::Reason::REFUSED_STREAM, 2), (h2::Reason::INTERNAL_ERROR, 3)] {
         let server = resetting(&net.host(), "h2", Version::HTTP_2, Some(reason)).await;
         assert_eq!(hops_of_two(&server, &net.host(), &server.authority).await, Ok(hops), "{reason}");
@@ -132,7 +132,7 @@ async fn only_a_refused_stream_is_sent_again_as_the_same_attempt() {
 
 #[tokio::test]
 async fn calls_share_a_connection_in_whichever_protocol_is_agreed() {
-    let net = network::Memory::new();
+    let net = network::MemoryNetwork::new();
     for (protocol, version) in [("h2", Version::HTTP_2), ("http/1.1", Version::HTTP_11)] {
         let server = secured(&net.host(), protocol, version).await;
         assert_eq!(ask_twice(&server, &net.host(), &server.authority).await, Ok(1), "{protocol}");
@@ -141,7 +141,7 @@ async fn calls_share_a_connection_in_whichever_protocol_is_agreed() {
 
 #[tokio::test]
 async fn a_server_of_an_unknown_authority_is_not_spoken_to() {
-    let net = network::Memory::new();
+    let net = network::MemoryNetwork::new();
     let server = secured(&net.host(), "h2", Version::HTTP_2).await;
     assert_eq!(ask_twice(&server, &net.host(), "").await, Err(Code::UpstreamUnreachable));
 }

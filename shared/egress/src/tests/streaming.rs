@@ -2,10 +2,10 @@
 
 use super::*;
 
-async fn stream_of(steps: Vec<Step>) -> (String, Tail, Egress) {
-    let net = network::Memory::new();
-    let fake = Fake::start(&net, move |_request| [vec![sent(STREAM)], steps.clone()].concat()).await;
-    let other = Fake::start(&net, |_request| healthy_stream()).await;
+async fn stream_of(steps: Vec<Step>) -> (String, CallTail, Egress) {
+    let net = network::MemoryNetwork::new();
+    let fake = FakeUpstream::start(&net, move |_request| [vec![sent(STREAM)], steps.clone()].concat()).await;
+    let other = FakeUpstream::start(&net, |_request| healthy_stream()).await;
     let egress = egress(&net.host(), &[&fake, &other]);
     let (body, tail) = read(ask(&egress, true).await.unwrap()).await;
     assert_eq!(other.requests().len(), 0);
@@ -28,8 +28,8 @@ async fn events_come_whole_however_they_were_cut() {
         let mut steps = vec![sent(STREAM)];
         steps.extend(pieces.flat_map(|piece| [piece, Step::Wait(Duration::from_millis(1))]));
         steps.push(sent(LAST_CHUNK));
-        let net = network::Memory::new();
-        let fake = Fake::start(&net, move |_request| steps.clone()).await;
+        let net = network::MemoryNetwork::new();
+        let fake = FakeUpstream::start(&net, move |_request| steps.clone()).await;
         let mut reply = ask(&egress(&net.host(), &[&fake]), true).await.unwrap();
         let mut all = String::new();
         while let Some(item) = reply.body.next().await {
@@ -88,8 +88,8 @@ async fn b110_a_slow_healthy_stream_completes() {
 
 #[tokio::test(start_paused = true)]
 async fn an_event_without_end_is_cut_at_its_bound() {
-    let net = network::Memory::new();
-    let fake = Fake::start(&net, |_request| {
+    let net = network::MemoryNetwork::new();
+    let fake = FakeUpstream::start(&net, |_request| {
         vec![
             sent("HTTP/1.1 200 OK\r\ncontent-type: text/event-stream\r\n\r\n"),
             sent(TEXT),
@@ -97,7 +97,7 @@ async fn an_event_without_end_is_cut_at_its_bound() {
         ]
     })
     .await;
-    let egress = Egress::new(&net.host(), Options { max_event: 100_000, ..options() });
+    let egress = Egress::new(&net.host(), EgressOptions { max_event: 100_000, ..options() });
     egress.install(vec![upstream("a", &fake)]);
     let (_body, tail) = read(ask(&egress, true).await.unwrap()).await;
     assert_eq!((tail.outcome, tail.code), (Outcome::Cut, Some(Code::UpstreamInvalid)));
@@ -106,8 +106,8 @@ async fn an_event_without_end_is_cut_at_its_bound() {
 
 #[tokio::test(start_paused = true)]
 async fn a_caller_that_does_not_read_holds_the_upstream_back() {
-    let net = network::Memory::new();
-    let fake = Fake::start(&net, |_request| {
+    let net = network::MemoryNetwork::new();
+    let fake = FakeUpstream::start(&net, |_request| {
         vec![sent("HTTP/1.1 200 OK\r\ncontent-type: text/event-stream\r\n\r\n"), Step::Endless(TEXT)]
     })
     .await;
@@ -133,8 +133,8 @@ async fn b029_an_answer_of_the_other_kind_is_made_into_the_one_asked_for() {
     ];
     for (stream, step, kind) in cases {
         let shown = format!("{stream} {step:?}");
-        let net = network::Memory::new();
-        let fake = Fake::start(&net, move |_request| vec![step.clone()]).await;
+        let net = network::MemoryNetwork::new();
+        let fake = FakeUpstream::start(&net, move |_request| vec![step.clone()]).await;
         let reply = ask(&egress(&net.host(), &[&fake]), stream).await.unwrap();
         assert_eq!(reply.headers["content-type"], kind, "{shown}");
         let (body, tail) = read(reply).await;

@@ -1,27 +1,35 @@
 //! Calls that wait for a place.
 
-use upstream::Bounds;
+use upstream::QueueLimits;
 
 use super::*;
 
 /// A model with one place, held.
-async fn held(net: &network::Memory, most_waiting: usize) -> (Fake, Egress, Reply) {
-    let fake = Fake::start(net, |_request| vec![sent(STREAM), chunk(TEXT), Step::Hang]).await;
+async fn held(net: &network::MemoryNetwork, most_waiting: usize) -> (FakeUpstream, Egress, UpstreamResponse) {
+    let fake = FakeUpstream::start(net, |_request| vec![sent(STREAM), chunk(TEXT), Step::Hang]).await;
     let egress = Egress::new(
         &net.host(),
-        Options {
-            waiting: Bounds { all: most_waiting, each: most_waiting, ages: Duration::from_secs(10) },
+        EgressOptions {
+            queue_limits: QueueLimits {
+                total: most_waiting,
+                per_tenant: most_waiting,
+                batch_aging: Duration::from_secs(10),
+            },
             ..options()
         },
     );
-    egress.install(vec![Upstream { terms: at_once(Some(1)), ..upstream("a", &fake) }]);
+    egress.install(vec![Upstream { limits: at_once(Some(1)), ..upstream("a", &fake) }]);
     let held = ask(&egress, true).await.unwrap();
     (fake, egress, held)
 }
 
 /// A call that may wait; it is in line once this returns.
-async fn waits(net: &network::Memory, egress: &Egress, place_ms: u32) -> runtime::Task<Exchange> {
-    let (egress, head) = (egress.clone(), CallHead { place_ms, ..call(true) });
+async fn waits(
+    net: &network::MemoryNetwork,
+    egress: &Egress,
+    queue_timeout_ms: u32,
+) -> runtime::Task<CallResult> {
+    let (egress, head) = (egress.clone(), CallHead { queue_timeout_ms, ..call(true) });
     let task = net
         .host()
         .spawn("waits", async move { egress.serve(head, Bytes::from_static(b"{}").into(), None).await });
@@ -31,7 +39,7 @@ async fn waits(net: &network::Memory, egress: &Egress, place_ms: u32) -> runtime
 
 #[tokio::test(start_paused = true)]
 async fn who_came_first_is_first_and_a_new_call_takes_no_place_before_them() {
-    let net = network::Memory::new();
+    let net = network::MemoryNetwork::new();
     let (_fake, egress, held) = held(&net, 8).await;
     let first = waits(&net, &egress, 60_000).await;
     let second = waits(&net, &egress, 60_000).await;
@@ -48,7 +56,7 @@ async fn who_came_first_is_first_and_a_new_call_takes_no_place_before_them() {
 
 #[tokio::test(start_paused = true)]
 async fn a_wait_has_an_end_and_the_line_a_bound() {
-    let net = network::Memory::new();
+    let net = network::MemoryNetwork::new();
     let (_fake, egress, _held) = held(&net, 1).await;
     let begun = net.host().now();
     let waiting = waits(&net, &egress, 700).await;
@@ -64,9 +72,9 @@ async fn a_wait_has_an_end_and_the_line_a_bound() {
 
 #[tokio::test(start_paused = true)]
 async fn who_leaves_the_line_holds_nobody_up() {
-    let net = network::Memory::new();
+    let net = network::MemoryNetwork::new();
     let (_fake, egress, held) = held(&net, 8).await;
-    let leaver = waits(&net, &egress, 60_000).await.bound();
+    let leaver = waits(&net, &egress, 60_000).await.abort_on_drop();
     let stayer = waits(&net, &egress, 60_000).await;
     drop(leaver);
     let begun = net.host().now();
@@ -76,7 +84,7 @@ async fn who_leaves_the_line_holds_nobody_up() {
 
     // Whoever was told of a place and left before taking it passes it on.
     let held = ask(&egress, true).await.unwrap();
-    let leaver = waits(&net, &egress, 60_000).await.bound();
+    let leaver = waits(&net, &egress, 60_000).await.abort_on_drop();
     let stayer = waits(&net, &egress, 60_000).await;
     drop(held);
     drop(leaver);
@@ -86,13 +94,14 @@ async fn who_leaves_the_line_holds_nobody_up() {
 
 #[tokio::test(start_paused = true)]
 async fn who_leaves_the_line_has_reached_what_was_tried_before_it_and_no_more() {
-    let net = network::Memory::new();
+    let net = network::MemoryNetwork::new();
     let (full, egress, _held) = held(&net, 8).await;
-    let bad = Fake::start(&net, |_request| vec![with_status("500 No", "", "{}")]).await;
+    let bad = FakeUpstream::start(&net, |_request| vec![with_status("500 No", "", "{}")]).await;
     for tried in [false, true] {
-        let full = Upstream { terms: at_once(Some(1)), ..upstream("a", &full) };
+        let full = Upstream { limits: at_once(Some(1)), ..upstream("a", &full) };
         egress.install([full].into_iter().chain(tried.then(|| upstream("b", &bad))).collect());
-        let (head, mut left) = (CallHead { place_ms: 60_000, ..call(true) }, Left::untouched());
+        let (head, mut left) =
+            (CallHead { queue_timeout_ms: 60_000, ..call(true) }, CallProgress::not_started());
         let waiting = egress.serve(head, Bytes::from_static(b"{}").into(), Some(&mut left));
         net.host().timeout(Duration::from_millis(50), waiting).await.unwrap_err();
         let tail = told(left);
@@ -103,10 +112,10 @@ async fn who_leaves_the_line_has_reached_what_was_tried_before_it_and_no_more() 
 
 #[tokio::test(start_paused = true)]
 async fn more_room_is_noticed_without_a_call_that_ends() {
-    let net = network::Memory::new();
+    let net = network::MemoryNetwork::new();
     let (fake, egress, _held) = held(&net, 8).await;
     let waiting = waits(&net, &egress, 60_000).await;
-    egress.install(vec![Upstream { terms: at_once(Some(2)), ..upstream("a", &fake) }]);
+    egress.install(vec![Upstream { limits: at_once(Some(2)), ..upstream("a", &fake) }]);
     let begun = net.host().now();
     assert!(waiting.await.unwrap().is_ok());
     assert!(net.host().now().since(begun) < Duration::from_secs(1));
@@ -114,15 +123,16 @@ async fn more_room_is_noticed_without_a_call_that_ends() {
 
 #[tokio::test(start_paused = true)]
 async fn an_instance_over_its_rate_is_passed_over_and_else_waited_for_until_the_rate_lets_the_call_pass() {
-    let net = network::Memory::new();
+    let net = network::MemoryNetwork::new();
     let (slow, other) = (
-        Fake::start(&net, |_request| vec![ok(ANSWER)]).await,
-        Fake::start(&net, |_request| vec![ok(ANSWER)]).await,
+        FakeUpstream::start(&net, |_request| vec![ok(ANSWER)]).await,
+        FakeUpstream::start(&net, |_request| vec![ok(ANSWER)]).await,
     );
     let egress = Egress::new(&net.host(), options());
     // A call is one of 100 tokens at most, and turns out as one of 11.
-    let terms = Terms { requests_per_min: Some(2), tokens_per_min: Some(150), ..Terms::default() };
-    egress.install(vec![Upstream { terms, ..upstream("a", &slow) }, upstream("b", &other)]);
+    let limits =
+        UpstreamLimits { requests_per_min: Some(2), tokens_per_min: Some(150), ..UpstreamLimits::default() };
+    egress.install(vec![Upstream { limits, ..upstream("a", &slow) }, upstream("b", &other)]);
     // The rate lets the call pass between two looks at what is kept.
     net.host().sleep(Duration::from_millis(137)).await;
     for _call in 0..6 {
@@ -130,7 +140,7 @@ async fn an_instance_over_its_rate_is_passed_over_and_else_waited_for_until_the_
     }
     assert_eq!((slow.requests().len(), other.requests().len()), (2, 4));
 
-    egress.install(vec![Upstream { terms, ..upstream("a", &slow) }]);
+    egress.install(vec![Upstream { limits, ..upstream("a", &slow) }]);
     let begun = net.host().now();
     let refused = ask(&egress, false).await.unwrap_err();
     assert_eq!(refused.failure.code, Code::ModelOverloaded);
@@ -145,11 +155,11 @@ async fn an_instance_over_its_rate_is_passed_over_and_else_waited_for_until_the_
 
 /// A call that waits and, when it is served, says so and ends; dropped before, it leaves the line.
 async fn passes_by(
-    net: &network::Memory,
+    net: &network::MemoryNetwork,
     egress: &Egress,
     head: CallHead,
     served: &Served,
-) -> runtime::Bound<()> {
+) -> runtime::AbortOnDrop<()> {
     let (egress, served, who) = (egress.clone(), Arc::clone(served), head.key.to_string());
     let task = net.host().spawn("passes by", async move {
         let answered = egress.serve(head, Bytes::from_static(b"{}").into(), None).await;
@@ -158,19 +168,19 @@ async fn passes_by(
         }
     });
     net.host().sleep(Duration::from_millis(1)).await;
-    task.bound()
+    task.abort_on_drop()
 }
 
 type Served = Arc<runtime::Lock<Vec<String>>>;
 
 fn patient(tenant: &str, who: &str, priority: Priority) -> CallHead {
     let (tenant, key) = (tenant.parse().unwrap(), who.parse().unwrap());
-    CallHead { tenant, key, priority, place_ms: 60_000, ..call(true) }
+    CallHead { tenant, key, priority, queue_timeout_ms: 60_000, ..call(true) }
 }
 
 #[tokio::test(start_paused = true)]
 async fn tenants_take_turns_and_batch_work_yields() {
-    let net = network::Memory::new();
+    let net = network::MemoryNetwork::new();
     let (_fake, egress, held) = held(&net, 16).await;
     let served = Served::default();
     let mut waiting = Vec::new();
@@ -192,7 +202,7 @@ async fn tenants_take_turns_and_batch_work_yields() {
 #[tokio::test(start_paused = true)]
 async fn no_place_is_lost_however_calls_leave() {
     for pattern in 0..3usize.pow(6) {
-        let net = network::Memory::new();
+        let net = network::MemoryNetwork::new();
         let (_fake, egress, held) = held(&net, 8).await;
         let (served, mut stayers, mut early, mut late) =
             (Served::default(), Vec::new(), Vec::new(), Vec::new());

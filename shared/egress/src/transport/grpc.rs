@@ -5,169 +5,185 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use dialect::Api;
-use dialect::canon::Unfit;
+use dialect::ClientApi;
+use dialect::canon::ConversionError;
 use dialect::framing::lines;
-use dialect::framing::prefixed::{Prefix, Splitter};
-use dialect::kserve::grpc::{self, BARE, FINAL, FRAMED};
-use dialect::kserve::proto::StreamResponse;
-use dialect::kserve::{Side, rest};
+use dialect::framing::prefixed::{LengthPrefix, PrefixedSplitter};
+use dialect::kserve::grpc::{self, FINAL_RESPONSE_PARAM, FRAMED_MEDIA_TYPE, UNFRAMED_MEDIA_TYPE};
+use dialect::kserve::proto::ModelStreamInferResponse;
+use dialect::kserve::{InferDirection, rest};
 use futures_util::{StreamExt as _, stream};
 use http::header::{CONTENT_TYPE, TE};
 use http::{HeaderMap, HeaderValue, Response, StatusCode};
 use http_body_util::BodyExt as _;
 use hyper::body::Incoming;
 use tonic::{Code, Status};
-use upstream::Fault;
-use wire::catalog::Schema;
+use upstream::UpstreamFault;
+use wire::catalog::ModelSchema;
 
-use crate::call::source::Feed;
+use crate::call::source::RawBody;
 use crate::{Payload, Upstream};
 
 /// The responses to one request.
-struct Responses {
+struct GrpcResponses {
     incoming: Incoming,
-    splitter: Splitter,
-    schema: Arc<Schema>,
+    splitter: PrefixedSplitter,
+    schema: Arc<ModelSchema>,
     /// Whether a mapping reads them.
     is_mapped: bool,
-    is_over: bool,
+    is_finished: bool,
 }
 
-enum Failure {
-    Transport(Fault),
+enum GrpcError {
+    Transport(UpstreamFault),
     /// Of the call.
     Status(Status),
     /// Of the request, within a stream; it has no code.
-    Said(String),
+    InStream(String),
 }
 
 /// The request that a mapping wrote as JSON.
-pub(crate) fn of_json(json: &Bytes, upstream: &Upstream, streams: bool) -> Result<Payload, Unfit> {
-    let request = rest::read(Side::Request, json, None, &mut Api::Openai.losses())?;
+pub(crate) fn request_from_json(
+    json: &Bytes,
+    upstream: &Upstream,
+    streams: bool,
+) -> Result<Payload, ConversionError> {
+    let request = rest::read(InferDirection::Request, json, None, &mut ClientApi::Openai.losses())?;
     Ok(Payload::concat(
-        grpc::write(Side::Request, &request)
+        grpc::write(InferDirection::Request, &request)
             .into_iter()
-            .chain([grpc::addressed(&upstream.upstream_model, streams)]),
+            .chain([grpc::model_override(&upstream.upstream_model, streams)]),
     ))
 }
 
 /// Makes a request one of gRPC, for which so much time is `left`, and gives its body.
-pub(crate) fn frame(headers: &mut HeaderMap, message: &Payload, left: Duration) -> Payload {
-    headers.insert(CONTENT_TYPE, HeaderValue::from_static(FRAMED));
+pub(crate) fn frame(headers: &mut HeaderMap, message: &Payload, remaining: Duration) -> Payload {
+    headers.insert(CONTENT_TYPE, HeaderValue::from_static(FRAMED_MEDIA_TYPE));
     headers.insert(TE, HeaderValue::from_static("trailers"));
-    if let Ok(timeout) = format!("{}m", left.as_millis().clamp(1, 99_999_999)).parse() {
+    if let Ok(timeout) = format!("{}m", remaining.as_millis().clamp(1, 99_999_999)).parse() {
         headers.insert("grpc-timeout", timeout);
     }
-    Payload::concat([Bytes::from(Prefix::Grpc.of(message.size())).into(), message.clone()])
+    Payload::concat([Bytes::from(LengthPrefix::Grpc.encode(message.size())).into(), message.clone()])
 }
 
 /// Waits for the first message, and where there is only one, for the trailers. `limit` bounds a message in bytes.
-pub(crate) async fn answer(
+pub(crate) async fn read_response(
     response: Response<Incoming>,
     upstream: &Upstream,
     streams: bool,
     limit: usize,
-) -> Result<Response<Feed>, Fault> {
+) -> Result<Response<RawBody>, UpstreamFault> {
     let (head, incoming) = response.into_parts();
     if !head.status.is_success() {
-        return Ok(Response::from_parts(head, Feed::whole(Bytes::new())));
+        return Ok(Response::from_parts(head, RawBody::from_bytes(Bytes::new())));
     }
-    let (splitter, schema) = (Splitter::new(Prefix::Grpc, limit), Arc::clone(&upstream.schema));
-    let responses =
-        Responses { incoming, splitter, schema, is_mapped: upstream.adapter.is_some(), is_over: false };
+    let (splitter, schema) = (PrefixedSplitter::new(LengthPrefix::Grpc, limit), Arc::clone(&upstream.schema));
+    let responses = GrpcResponses {
+        incoming,
+        splitter,
+        schema,
+        is_mapped: upstream.adapter.is_some(),
+        is_finished: false,
+    };
     let begun = match Status::from_header_map(&head.headers) {
-        Some(trailers_only) => Err(Failure::Status(trailers_only)),
-        None if streams => responses.flowing().await,
-        None => responses.only().await,
+        Some(trailers_only) => Err(GrpcError::Status(trailers_only)),
+        None if streams => responses.read_streaming().await,
+        None => responses.read_unary().await,
     };
     // What follows the first line is a trace of the server's code.
-    let error = |words: &str| {
-        Feed::whole(serde_json::json!({"error": words.lines().next().unwrap_or_default()}).to_string().into())
+    let error = |text: &str| {
+        RawBody::from_bytes(
+            serde_json::json!({"error": text.lines().next().unwrap_or_default()}).to_string().into(),
+        )
     };
     let (status, feed) = match begun {
         Ok(feed) => (StatusCode::OK, feed),
-        Err(Failure::Transport(fault)) => return Err(fault),
-        Err(Failure::Status(status)) => (http_status(status.code()), error(status.message())),
-        Err(Failure::Said(words)) => (StatusCode::BAD_REQUEST, error(&words)),
+        Err(GrpcError::Transport(fault)) => return Err(fault),
+        Err(GrpcError::Status(status)) => (http_status(status.code()), error(status.message())),
+        Err(GrpcError::InStream(text)) => (StatusCode::BAD_REQUEST, error(&text)),
     };
     let mut response = Response::from_parts(head, feed);
     *response.status_mut() = status;
-    response
-        .headers_mut()
-        .insert(CONTENT_TYPE, HeaderValue::from_static(if streams { FRAMED } else { BARE }));
+    response.headers_mut().insert(
+        CONTENT_TYPE,
+        HeaderValue::from_static(if streams { FRAMED_MEDIA_TYPE } else { UNFRAMED_MEDIA_TYPE }),
+    );
     Ok(response)
 }
 
-impl Responses {
-    async fn only(mut self) -> Result<Feed, Failure> {
-        let message = self.message().await?.ok_or(Failure::Transport(Fault::Empty))?;
+impl GrpcResponses {
+    async fn read_unary(mut self) -> Result<RawBody, GrpcError> {
+        let message = self.message().await?.ok_or(GrpcError::Transport(UpstreamFault::Empty))?;
         if self.message().await?.is_some() {
             return Err(malformed(()));
         }
         if !self.is_mapped {
-            return Ok(Feed::whole(message));
+            return Ok(RawBody::from_bytes(message));
         }
-        Ok(Feed::whole(
-            grpc::read(Side::Response, &message)
+        Ok(RawBody::from_bytes(
+            grpc::read(InferDirection::Response, &message)
                 .map_err(malformed)?
-                .by_name()
+                .to_json_by_name()
                 .ok_or_else(|| malformed(()))?
                 .into(),
         ))
     }
 
-    async fn flowing(mut self) -> Result<Feed, Failure> {
+    async fn read_streaming(mut self) -> Result<RawBody, GrpcError> {
         let first = self.next().await?;
         let rest = stream::try_unfold(self, |mut responses| async {
-            if responses.is_over {
+            if responses.is_finished {
                 return Ok(None);
             }
             match responses.next().await {
                 Ok(piece) => Ok(Some((piece, responses))),
-                Err(Failure::Transport(fault)) => Err(fault),
-                Err(Failure::Status(_)) => Err(Fault::Cut),
-                Err(Failure::Said(_)) => Err(Fault::Aborted),
+                Err(GrpcError::Transport(fault)) => Err(fault),
+                Err(GrpcError::Status(_)) => Err(UpstreamFault::Cut),
+                Err(GrpcError::InStream(_)) => Err(UpstreamFault::Aborted),
             }
         });
-        Ok(Feed::of(stream::iter([Ok(first)]).chain(rest)))
+        Ok(RawBody::from_stream(stream::iter([Ok(first)]).chain(rest)))
     }
 
     /// Only the mark of the last response proves a stream whole.
-    async fn next(&mut self) -> Result<Bytes, Failure> {
-        let message = self.message().await?.ok_or(Failure::Transport(Fault::Cut))?;
-        let StreamResponse { error, response } = grpc::decode(&message).map_err(malformed)?;
+    async fn next(&mut self) -> Result<Bytes, GrpcError> {
+        let message = self.message().await?.ok_or(GrpcError::Transport(UpstreamFault::Cut))?;
+        let ModelStreamInferResponse { error, response } = grpc::decode(&message).map_err(malformed)?;
         if !error.is_empty() {
-            return Err(Failure::Said(error));
+            return Err(GrpcError::InStream(error));
         }
-        let response = grpc::read(Side::Response, &response).map_err(malformed)?;
-        response.conform(Side::Response, &self.schema.outputs).map_err(malformed)?;
-        self.is_over = response.flag(FINAL);
+        let response = grpc::read(InferDirection::Response, &response).map_err(malformed)?;
+        response.check_against(InferDirection::Response, &self.schema.outputs).map_err(malformed)?;
+        self.is_finished = response.flag(FINAL_RESPONSE_PARAM);
         if !self.is_mapped {
-            return Ok(Prefix::Grpc.frame(&message));
+            return Ok(LengthPrefix::Grpc.frame(&message));
         }
-        Ok(lines::line(response.by_name().ok_or_else(|| malformed(()))?.as_bytes()))
+        Ok(lines::line(response.to_json_by_name().ok_or_else(|| malformed(()))?.as_bytes()))
     }
 
     /// `None` when the trailers say that all is well.
-    async fn message(&mut self) -> Result<Option<Bytes>, Failure> {
+    async fn message(&mut self) -> Result<Option<Bytes>, GrpcError> {
         loop {
             if let Some(frame) = self.splitter.pop().map_err(malformed)? {
                 return if frame.flags == 0 { Ok(Some(frame.payload)) } else { Err(malformed(())) };
             }
-            let frame =
-                self.incoming.frame().await.and_then(Result::ok).ok_or(Failure::Transport(Fault::Cut))?;
+            let frame = self
+                .incoming
+                .frame()
+                .await
+                .and_then(Result::ok)
+                .ok_or(GrpcError::Transport(UpstreamFault::Cut))?;
             match frame.trailers_ref().and_then(Status::from_header_map) {
                 Some(status) if status.code() == Code::Ok && self.splitter.is_empty() => return Ok(None),
-                Some(status) => return Err(Failure::Status(status)),
+                Some(status) => return Err(GrpcError::Status(status)),
                 None => self.splitter.push(&frame.into_data().unwrap_or_default()),
             }
         }
     }
 }
 
-fn malformed<T>(_why: T) -> Failure {
-    Failure::Transport(Fault::Malformed)
+fn malformed<T>(_why: T) -> GrpcError {
+    GrpcError::Transport(UpstreamFault::Malformed)
 }
 
 /// As `google/rpc/code.proto` has it, but that no code blames the caller which a server may give for its own state.

@@ -21,30 +21,30 @@ pub struct Origin {
 /// A text that is not an upstream's URL.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("is not the URL of an upstream: {why}; expected such as https://models.example:8000")]
-pub struct BadOrigin {
+pub struct ParseOriginError {
     why: &'static str,
 }
 
 impl FromStr for Origin {
-    type Err = BadOrigin;
+    type Err = ParseOriginError;
 
-    fn from_str(text: &str) -> Result<Self, BadOrigin> {
-        let uri: Uri = text.parse().map_err(|_bad| BadOrigin { why: "it does not parse" })?;
+    fn from_str(text: &str) -> Result<Self, ParseOriginError> {
+        let uri: Uri = text.parse().map_err(|_bad| ParseOriginError { why: "it does not parse" })?;
         let parts = uri.into_parts();
-        let (transport, tls) =
-            Transport::of(text).ok_or(BadOrigin { why: "it must begin with http:// or https://" })?;
-        let authority = parts.authority.ok_or(BadOrigin { why: "it names no host" })?;
+        let (transport, tls) = Transport::from_url(text)
+            .ok_or(ParseOriginError { why: "it must begin with http:// or https://" })?;
+        let authority = parts.authority.ok_or(ParseOriginError { why: "it names no host" })?;
         if authority.as_str().contains('@') {
-            return Err(BadOrigin { why: "it may not hold a user name or password" });
+            return Err(ParseOriginError { why: "it may not hold a user name or password" });
         }
         let path = parts.path_and_query.as_ref();
         if path.is_some_and(|path| path.query().is_some()) {
-            return Err(BadOrigin { why: "it may not have a query" });
+            return Err(ParseOriginError { why: "it may not have a query" });
         }
         let host = authority.host().trim_matches(['[', ']']).to_owned();
         let port = authority.port_u16().unwrap_or(if tls { 443 } else { 80 });
         let host_header = HeaderValue::from_str(authority.as_str())
-            .map_err(|_bad| BadOrigin { why: "its host is no header value" })?;
+            .map_err(|_bad| ParseOriginError { why: "its host is no header value" })?;
         let prefix = path.map_or("", |path| path.path()).trim_end_matches('/').to_owned();
         Ok(Self { transport, tls, host, port, authority, host_header, prefix })
     }

@@ -2,15 +2,15 @@
 
 use bytes::Bytes;
 use dialect::MAX_EVENT;
-use dialect::framing::prefixed::{Frame, Prefix, Splitter};
+use dialect::framing::prefixed::{LengthPrefix, PrefixedFrame, PrefixedSplitter};
 use dialect::framing::{lines, msgpack};
 use futures_util::StreamExt as _;
 use futures_util::stream::{self, Stream};
 use runtime::ByteStream;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
-use upstream::Fault;
+use upstream::UpstreamFault;
 
-use crate::call::source::Feed;
+use crate::call::source::RawBody;
 
 /// The start of a greeting of ZMTP 3.0 without security; zeros fill it to 64 bytes (ZeroMQ RFC 23).
 const GREETING: &[u8] = b"\xff\0\0\0\0\0\0\0\0\x7f\x03\0NULL";
@@ -18,20 +18,21 @@ const READY: &[u8] = b"\x04\x19\x05READY\x0bSocket-Type\0\0\0\x03REQ";
 const MORE: u8 = 1;
 const COMMAND: u8 = 4;
 
-struct Framed {
+struct FramedStream {
     stream: ByteStream,
-    splitter: Splitter,
+    splitter: PrefixedSplitter,
     buffer: Vec<u8>,
 }
 
 /// Messages as a body of JSON: the first alone, or of a stream each as a line.
 pub(crate) fn feed(
-    messages: impl Stream<Item = Result<Bytes, Fault>> + Send + 'static,
-    packed: bool,
+    messages: impl Stream<Item = Result<Bytes, UpstreamFault>> + Send + 'static,
+    is_msgpack: bool,
     streams: bool,
-) -> Feed {
-    Feed::of(messages.take(if streams { usize::MAX } else { 1 }).map(move |message| {
-        let json = if packed { msgpack::to_json(&message?).ok_or(Fault::Malformed)? } else { message? };
+) -> RawBody {
+    RawBody::from_stream(messages.take(if streams { usize::MAX } else { 1 }).map(move |message| {
+        let json =
+            if is_msgpack { msgpack::to_json(&message?).ok_or(UpstreamFault::Malformed)? } else { message? };
         Ok(lines::line(&json))
     }))
 }
@@ -40,32 +41,32 @@ pub(crate) fn feed(
 pub(crate) async fn tcp(
     stream: ByteStream,
     message: &[u8],
-) -> Result<impl Stream<Item = Result<Bytes, Fault>> + use<>, Fault> {
-    let mut framed = Framed::new(stream, Prefix::Length);
-    framed.write(&Prefix::Length.frame(message)).await?;
+) -> Result<impl Stream<Item = Result<Bytes, UpstreamFault>> + use<>, UpstreamFault> {
+    let mut framed = FramedStream::new(stream, LengthPrefix::Length);
+    framed.write(&LengthPrefix::Length.frame(message)).await?;
     Ok(stream::try_unfold(framed, |mut framed| async {
         Ok(framed.read().await?.map(|frame| (frame.payload, framed)))
     }))
 }
 
 /// Asks as a REQ socket (ZeroMQ RFC 28), and gives the parts of the reply as one.
-pub(crate) async fn zmq(stream: ByteStream, message: &[u8]) -> Result<Bytes, Fault> {
-    let (mut framed, mut greeting) = (Framed::new(stream, Prefix::Zmtp), [0; 64]);
+pub(crate) async fn zmq(stream: ByteStream, message: &[u8]) -> Result<Bytes, UpstreamFault> {
+    let (mut framed, mut greeting) = (FramedStream::new(stream, LengthPrefix::Zmtp), [0; 64]);
     framed.write(&[GREETING, &[0; 48]].concat()).await?;
-    framed.stream.read_exact(&mut greeting).await.map_err(|_error| Fault::Closed)?;
+    framed.stream.read_exact(&mut greeting).await.map_err(|_error| UpstreamFault::Closed)?;
     if !matches!(greeting, [0xff, _, _, _, _, _, _, _, _, 0x7f, 3..=255, _, b'N', b'U', b'L', b'L', ..]) {
-        return Err(Fault::Malformed);
+        return Err(UpstreamFault::Malformed);
     }
     framed.write(READY).await?;
     framed
         .read()
         .await?
         .filter(|frame| frame.flags == COMMAND && frame.payload.starts_with(b"\x05READY"))
-        .ok_or(Fault::Malformed)?;
-    framed.write(&[&[MORE, 0][..], &Prefix::Zmtp.frame(message)].concat()).await?;
+        .ok_or(UpstreamFault::Malformed)?;
+    framed.write(&[&[MORE, 0][..], &LengthPrefix::Zmtp.frame(message)].concat()).await?;
     let mut reply = Vec::new();
     while reply.len() <= MAX_EVENT {
-        let Frame { flags, payload } = framed.read().await?.ok_or(Fault::Closed)?;
+        let PrefixedFrame { flags, payload } = framed.read().await?.ok_or(UpstreamFault::Closed)?;
         if flags & COMMAND == 0 {
             reply.extend_from_slice(&payload);
         }
@@ -73,28 +74,32 @@ pub(crate) async fn zmq(stream: ByteStream, message: &[u8]) -> Result<Bytes, Fau
             return Ok(reply.into());
         }
     }
-    Err(Fault::Malformed)
+    Err(UpstreamFault::Malformed)
 }
 
-impl Framed {
-    fn new(stream: ByteStream, prefix: Prefix) -> Self {
-        Self { stream, splitter: Splitter::new(prefix, MAX_EVENT), buffer: Vec::with_capacity(8 * 1024) }
+impl FramedStream {
+    fn new(stream: ByteStream, prefix: LengthPrefix) -> Self {
+        Self {
+            stream,
+            splitter: PrefixedSplitter::new(prefix, MAX_EVENT),
+            buffer: Vec::with_capacity(8 * 1024),
+        }
     }
 
-    async fn write(&mut self, bytes: &[u8]) -> Result<(), Fault> {
-        self.stream.write_all(bytes).await.map_err(|_error| Fault::Closed)
+    async fn write(&mut self, bytes: &[u8]) -> Result<(), UpstreamFault> {
+        self.stream.write_all(bytes).await.map_err(|_error| UpstreamFault::Closed)
     }
 
     /// `None` when the peer closed between two frames.
-    async fn read(&mut self) -> Result<Option<Frame>, Fault> {
+    async fn read(&mut self) -> Result<Option<PrefixedFrame>, UpstreamFault> {
         loop {
-            if let Some(frame) = self.splitter.pop().map_err(|_too_long| Fault::Malformed)? {
+            if let Some(frame) = self.splitter.pop().map_err(|_too_long| UpstreamFault::Malformed)? {
                 return Ok(Some(frame));
             }
             self.buffer.clear();
             match self.stream.read_buf(&mut self.buffer).await {
                 Ok(0) if self.splitter.is_empty() => return Ok(None),
-                Ok(0) | Err(_) => return Err(Fault::Cut),
+                Ok(0) | Err(_) => return Err(UpstreamFault::Cut),
                 Ok(_more) => self.splitter.push(&self.buffer),
             }
         }

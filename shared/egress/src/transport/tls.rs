@@ -12,37 +12,37 @@ use tokio_rustls::TlsConnector;
 
 /// Whom to trust among upstreams that speak TLS. Cheap to clone.
 #[derive(Clone)]
-pub struct Tls {
+pub struct UpstreamTls {
     config: Arc<ClientConfig>,
 }
 
 /// Authorities that cannot be used.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("the authorities for upstreams cannot be used: {0}")]
-pub struct BadAuthority(String);
+pub struct TlsConfigError(String);
 
-impl Tls {
+impl UpstreamTls {
     /// Trusts the public authorities.
     ///
     /// # Errors
-    /// [`BadAuthority`] when the library refuses its own defaults.
-    pub fn public() -> Result<Self, BadAuthority> {
+    /// [`TlsConfigError`] when the library refuses its own defaults.
+    pub fn public() -> Result<Self, TlsConfigError> {
         Self::with_authorities(b"")
     }
 
     /// Trusts the public authorities and the certificates in `pem`.
     ///
     /// # Errors
-    /// [`BadAuthority`] when `pem` holds something else.
-    pub fn with_authorities(pem: &[u8]) -> Result<Self, BadAuthority> {
+    /// [`TlsConfigError`] when `pem` holds something else.
+    pub fn with_authorities(pem: &[u8]) -> Result<Self, TlsConfigError> {
         let mut roots = RootCertStore { roots: webpki_roots::TLS_SERVER_ROOTS.to_vec() };
         for certificate in CertificateDer::pem_slice_iter(pem) {
-            let certificate = certificate.map_err(|error| BadAuthority(error.to_string()))?;
-            roots.add(certificate).map_err(|error| BadAuthority(error.to_string()))?;
+            let certificate = certificate.map_err(|error| TlsConfigError(error.to_string()))?;
+            roots.add(certificate).map_err(|error| TlsConfigError(error.to_string()))?;
         }
         let mut config = ClientConfig::builder_with_provider(Arc::new(ring::default_provider()))
             .with_safe_default_protocol_versions()
-            .map_err(|error| BadAuthority(error.to_string()))?
+            .map_err(|error| TlsConfigError(error.to_string()))?
             .with_root_certificates(roots)
             .with_no_client_auth();
         config.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec()];
@@ -50,14 +50,18 @@ impl Tls {
     }
 
     /// The same, offering no HTTP/2.
-    pub(crate) fn http1(&self) -> Self {
+    pub(crate) fn http1_only(&self) -> Self {
         let mut config = (*self.config).clone();
         config.alpn_protocols.retain(|protocol| protocol != b"h2");
         Self { config: Arc::new(config) }
     }
 
     /// Secures `stream` with the server `host`; also tells whether HTTP/2 was agreed.
-    pub(crate) async fn secure(&self, stream: ByteStream, host: &str) -> std::io::Result<(ByteStream, bool)> {
+    pub(crate) async fn handshake(
+        &self,
+        stream: ByteStream,
+        host: &str,
+    ) -> std::io::Result<(ByteStream, bool)> {
         let name = ServerName::try_from(host.to_owned()).map_err(std::io::Error::other)?;
         let stream = TlsConnector::from(Arc::clone(&self.config)).connect(name, stream).await?;
         let h2 = stream.get_ref().1.alpn_protocol() == Some(b"h2");
@@ -65,7 +69,7 @@ impl Tls {
     }
 }
 
-impl fmt::Debug for Tls {
+impl fmt::Debug for UpstreamTls {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("Tls")
     }

@@ -17,35 +17,35 @@ use http_body_util::{BodyExt as _, Empty, Limited};
 use hyper::upgrade::Upgraded;
 use hyper_util::rt::TokioIo;
 use ring::digest::{SHA1_FOR_LEGACY_USE_ONLY, digest};
-use runtime::{ByteStream, Host, Stop, Stopper};
+use runtime::{ByteStream, Host, StopHandle, StopToken};
 use tokio::sync::mpsc;
 use tokio_tungstenite::WebSocketStream;
 use tokio_tungstenite::tungstenite::protocol::WebSocketConfig;
 pub use tokio_tungstenite::tungstenite::protocol::frame::coding::CloseCode;
 pub use tokio_tungstenite::tungstenite::protocol::{CloseFrame, Message, Role};
-use upstream::Fault;
+use upstream::UpstreamFault;
 
-use crate::call::MAX_ERROR;
-use crate::call::source::Feed;
+use crate::call::MAX_ERROR_BODY;
+use crate::call::source::RawBody;
 
 /// How long a peer has to take our closing frame.
-pub const CLOSE_WITHIN: Duration = Duration::from_secs(1);
+pub const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// An open WebSocket.
-pub type Socket = WebSocketStream<TokioIo<Upgraded>>;
+pub type UpgradedSocket = WebSocketStream<TokioIo<Upgraded>>;
 
 /// Takes what a caller says in a session: one message a line, cut anywhere.
 pub type Uplink = mpsc::Sender<Bytes>;
 
 /// The `Sec-WebSocket-Accept` that answers a key (§4.2.2).
 #[must_use]
-pub fn accept(key: &[u8]) -> String {
+pub fn accept_key(key: &[u8]) -> String {
     STANDARD
         .encode(digest(&SHA1_FOR_LEGACY_USE_ONLY, &[key, b"258EAFA5-E914-47DA-95CA-C5AB0DC85B11"].concat()))
 }
 
 /// Speaks the protocol on a connection whose handshake is done; `limit` bounds a message in bytes.
-pub async fn socket(upgraded: Upgraded, role: Role, limit: usize) -> Socket {
+pub async fn socket(upgraded: Upgraded, role: Role, limit: usize) -> UpgradedSocket {
     let config = WebSocketConfig::default()
         .read_buffer_size(8 * 1024)
         .write_buffer_size(0)
@@ -65,7 +65,7 @@ pub(crate) async fn open(
     host: &Host,
     stream: ByteStream,
     mut request: Request<()>,
-) -> Result<Result<Socket, Response<Feed>>, Fault> {
+) -> Result<Result<UpgradedSocket, Response<RawBody>>, UpstreamFault> {
     let (key, headers) = (STANDARD.encode(host.random_u128().to_le_bytes()), request.headers_mut());
     headers.remove(CONTENT_TYPE);
     headers.extend(
@@ -75,40 +75,42 @@ pub(crate) async fn open(
     headers.extend(key.parse().ok().map(|key| (SEC_WEBSOCKET_KEY, key)));
     let (mut sender, driver) =
         hyper::client::conn::http1::handshake(TokioIo::new(stream)).await.map_err(closed)?;
-    let _driving = host.spawn("egress-upgrade", driver.with_upgrades()).bound();
+    let _driving = host.spawn("egress-upgrade", driver.with_upgrades()).abort_on_drop();
     let response = sender.send_request(request.map(|()| Empty::<Bytes>::new())).await.map_err(closed)?;
     if response.status().as_u16() >= 400 {
         let (head, body) = response.into_parts();
         let body =
-            Limited::new(body, MAX_ERROR).collect().await.map(|all| all.to_bytes()).unwrap_or_default();
-        return Ok(Err(Response::from_parts(head, Feed::whole(body))));
+            Limited::new(body, MAX_ERROR_BODY).collect().await.map(|all| all.to_bytes()).unwrap_or_default();
+        return Ok(Err(Response::from_parts(head, RawBody::from_bytes(body))));
     }
-    let accepted =
-        response.headers().get(SEC_WEBSOCKET_ACCEPT).is_some_and(|told| *told == accept(key.as_bytes()));
+    let accepted = response
+        .headers()
+        .get(SEC_WEBSOCKET_ACCEPT)
+        .is_some_and(|value| *value == accept_key(key.as_bytes()));
     if response.status() != StatusCode::SWITCHING_PROTOCOLS || !accepted {
-        return Err(Fault::Malformed);
+        return Err(UpstreamFault::Malformed);
     }
     Ok(Ok(socket(hyper::upgrade::on(response).await.map_err(closed)?, Role::Client, MAX_EVENT).await))
 }
 
 /// Sends `first` and whatever the uplink takes, for as long as the server's messages are read. Only a normal closure is an end in
 /// good order.
-pub(crate) fn converse(
+pub(crate) fn start_session(
     host: &Host,
-    socket: Socket,
+    socket: UpgradedSocket,
     first: Option<Message>,
-) -> (Uplink, impl Stream<Item = Result<Bytes, Fault>> + use<>) {
-    let ((sink, messages), (uplink, said), (reading, unread)) =
-        (socket.split(), mpsc::channel(1), Stopper::new());
-    drop(host.spawn("egress-socket", write(host.clone(), sink, first, said, unread)));
-    let messages = stream::try_unfold((messages, reading), |(mut messages, reading)| async {
+) -> (Uplink, impl Stream<Item = Result<Bytes, UpstreamFault>> + use<>) {
+    let ((sink, messages), (uplink, outgoing), (reader_guard, reader_dropped)) =
+        (socket.split(), mpsc::channel(1), StopHandle::new());
+    drop(host.spawn("egress-socket", write(host.clone(), sink, first, outgoing, reader_dropped)));
+    let messages = stream::try_unfold((messages, reader_guard), |(mut messages, reader_guard)| async {
         loop {
-            match messages.try_next().await.ok().flatten().ok_or(Fault::Cut)? {
+            match messages.try_next().await.ok().flatten().ok_or(UpstreamFault::Cut)? {
                 message @ (Message::Text(_) | Message::Binary(_)) => {
-                    return Ok(Some((message.into_data(), (messages, reading))));
+                    return Ok(Some((message.into_data(), (messages, reader_guard))));
                 }
                 Message::Close(None | Some(CloseFrame { code: CloseCode::Normal, .. })) => return Ok(None),
-                Message::Close(Some(_failure)) => return Err(Fault::Aborted),
+                Message::Close(Some(_failure)) => return Err(UpstreamFault::Aborted),
                 Message::Ping(_) | Message::Pong(_) | Message::Frame(_) => {}
             }
         }
@@ -124,35 +126,37 @@ pub fn text(bytes: Bytes) -> Message {
 
 async fn write(
     host: Host,
-    mut sink: SplitSink<Socket, Message>,
+    mut sink: SplitSink<UpgradedSocket, Message>,
     first: Option<Message>,
-    mut said: mpsc::Receiver<Bytes>,
-    unread: Stop,
+    mut outgoing: mpsc::Receiver<Bytes>,
+    reader_dropped: StopToken,
 ) {
     let writing = async {
-        let (mut splitter, mut due) = (lines::Splitter::new(2 * MAX_EVENT), Vec::from_iter(first));
+        let (mut splitter, mut pending) = (lines::LineSplitter::new(2 * MAX_EVENT), Vec::from_iter(first));
         loop {
-            for message in due.drain(..) {
+            for message in pending.drain(..) {
                 sink.send(message).await.ok()?;
             }
-            let Some(piece) = said.recv().await else { return std::future::pending::<Option<()>>().await };
-            splitter.push(&piece, |line| due.push(text(Bytes::copy_from_slice(line)))).ok()?;
+            let Some(chunk) = outgoing.recv().await else {
+                return std::future::pending::<Option<()>>().await;
+            };
+            splitter.push(&chunk, |line| pending.push(text(Bytes::copy_from_slice(line)))).ok()?;
         }
     };
     tokio::select! {
         biased;
-        () = unread.wanted() => {}
+        () = reader_dropped.requested() => {}
         _broken = writing => {}
     }
     drop(
         host.timeout(
-            CLOSE_WITHIN,
+            CLOSE_TIMEOUT,
             sink.send(Message::Close(Some(CloseFrame { code: CloseCode::Normal, reason: "".into() }))),
         )
         .await,
     );
 }
 
-fn closed(_error: hyper::Error) -> Fault {
-    Fault::Closed
+fn closed(_error: hyper::Error) -> UpstreamFault {
+    UpstreamFault::Closed
 }

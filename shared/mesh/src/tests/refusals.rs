@@ -9,14 +9,17 @@ use tracing::field::{Field, Visit};
 use tracing::span;
 
 use super::{DAY, LOOPBACK, Mesh, ahead, connect};
-use crate::{Check, Credentials, CredentialsError, Endpoint, Expect, MeshError, Purpose, pki};
+use crate::{
+    ConnectionPurpose, CredentialsError, ExpectedPeer, MeshEndpoint, MeshError, NodeCredentials, PeerCheck,
+    pki,
+};
 
 #[tokio::test]
 async fn a_node_of_another_authority_is_refused() {
     let (ours, theirs) = (Mesh::new("demo"), Mesh::new("demo"));
     let refused =
         by_both(&ours.endpoint("edge/eu/e1"), &theirs.endpoint("central/eu/c1"), Role::Central).await;
-    assert_eq!(refused, (Check::Authority, Side::Dialler));
+    assert_eq!(refused, (PeerCheck::Authority, Side::Dialler));
 }
 
 #[tokio::test]
@@ -25,7 +28,7 @@ async fn a_node_of_another_mesh_is_refused_even_under_the_same_authority() {
     let theirs = Mesh { host: Host::real(), name: "other", authority: ours.authority.clone() };
     let refused =
         by_both(&ours.endpoint("edge/eu/e1"), &theirs.endpoint("central/eu/c1"), Role::Central).await;
-    assert_eq!(refused, (Check::Mesh, Side::Dialler));
+    assert_eq!(refused, (PeerCheck::Mesh, Side::Dialler));
 }
 
 #[tokio::test]
@@ -34,11 +37,12 @@ async fn an_expired_certificate_is_refused_by_the_clock_of_who_checks_it() {
     let later = ahead(2 * DAY);
     let issued = pki::issue(&later, &mesh.authority, &"portolan://demo/central/eu/c1".parse().unwrap(), DAY);
     let issued = issued.unwrap();
-    let early = Credentials::from_pem(&later, &issued.certificate, &issued.key, &mesh.authority.certificate);
-    let central = Endpoint::bind(&later, LOOPBACK, early.unwrap()).unwrap();
+    let early =
+        NodeCredentials::from_pem(&later, &issued.certificate, &issued.key, &mesh.authority.certificate);
+    let central = MeshEndpoint::bind(&later, LOOPBACK, early.unwrap()).unwrap();
     // The edge finds the certificate not yet valid; central, two days ahead, would find the edge's expired.
     let refused = by_both(&mesh.endpoint("edge/eu/e1"), &central, Role::Central).await;
-    assert_eq!(refused, (Check::NotYetValid, Side::Dialler));
+    assert_eq!(refused, (PeerCheck::NotYetValid, Side::Dialler));
 
     let issued = pki::issue(
         &Host::real(),
@@ -47,21 +51,26 @@ async fn an_expired_certificate_is_refused_by_the_clock_of_who_checks_it() {
         10 * DAY,
     );
     let issued = issued.unwrap();
-    let valid = Credentials::from_pem(&later, &issued.certificate, &issued.key, &mesh.authority.certificate);
-    let central = Endpoint::bind(&later, LOOPBACK, valid.unwrap()).unwrap();
+    let valid =
+        NodeCredentials::from_pem(&later, &issued.certificate, &issued.key, &mesh.authority.certificate);
+    let central = MeshEndpoint::bind(&later, LOOPBACK, valid.unwrap()).unwrap();
     let refused = by_both(&mesh.endpoint("edge/eu/e1"), &central, Role::Central).await;
-    assert_eq!(refused, (Check::Expired, Side::Acceptor));
+    assert_eq!(refused, (PeerCheck::Expired, Side::Acceptor));
 }
 
 #[tokio::test]
 async fn a_node_does_not_start_with_an_expired_certificate() {
     let mesh = Mesh::new("demo");
     let issued = mesh.issue("edge/eu/e1");
-    let late =
-        Credentials::from_pem(&ahead(2 * DAY), &issued.certificate, &issued.key, &mesh.authority.certificate);
+    let late = NodeCredentials::from_pem(
+        &ahead(2 * DAY),
+        &issued.certificate,
+        &issued.key,
+        &mesh.authority.certificate,
+    );
     let error = late.unwrap_err();
     assert!(
-        matches!(&error, CredentialsError::Invalid(refusal) if refusal.check == Check::Expired),
+        matches!(&error, CredentialsError::Invalid(refusal) if refusal.check == PeerCheck::Expired),
         "{error}"
     );
 }
@@ -70,7 +79,7 @@ async fn a_node_does_not_start_with_an_expired_certificate() {
 async fn another_role_than_expected_is_refused() {
     let mesh = Mesh::new("demo");
     let refused = by_both(&mesh.endpoint("edge/eu/e1"), &mesh.endpoint("edge/us/e2"), Role::Central).await;
-    assert_eq!(refused, (Check::Role, Side::Dialler));
+    assert_eq!(refused, (PeerCheck::Role, Side::Dialler));
 }
 
 #[tokio::test]
@@ -78,27 +87,35 @@ async fn an_operator_is_no_node_and_an_edge_takes_no_part_in_consensus() {
     let mesh = Mesh::new("demo");
     let central = mesh.endpoint("central/eu/c1");
     let operator = mesh.endpoint("operator/eu/admin");
-    assert_eq!(by_both(&operator, &central, Role::Central).await, (Check::Role, Side::Acceptor));
+    assert_eq!(by_both(&operator, &central, Role::Central).await, (PeerCheck::Role, Side::Acceptor));
 
     let edge = mesh.endpoint("edge/eu/e1");
-    let expect = Expect::role(Role::Central);
-    let refused = refusal(&edge, &central, &expect, Purpose::Consensus).await;
-    assert_eq!(refused, (Check::Role, Side::Acceptor));
-    connect(&mesh.endpoint("central/us/c2"), &central, Purpose::Consensus).await;
+    let expect = ExpectedPeer::role(Role::Central);
+    let refused = refusal(&edge, &central, &expect, ConnectionPurpose::Consensus).await;
+    assert_eq!(refused, (PeerCheck::Role, Side::Acceptor));
+    connect(&mesh.endpoint("central/us/c2"), &central, ConnectionPurpose::Consensus).await;
 }
 
 #[tokio::test]
 async fn another_region_or_node_than_expected_is_refused() {
     let mesh = Mesh::new("demo");
     let (edge, central) = (mesh.endpoint("edge/eu/e1"), mesh.endpoint("central/eu/c1"));
-    let mut expect = Expect { role: Role::Central, region: "us".parse().ok(), node: "c1".parse().ok() };
-    assert_eq!(refusal(&edge, &central, &expect, Purpose::Calls).await, (Check::Region, Side::Dialler));
+    let mut expect = ExpectedPeer { role: Role::Central, region: "us".parse().ok(), node: "c1".parse().ok() };
+    assert_eq!(
+        refusal(&edge, &central, &expect, ConnectionPurpose::Calls).await,
+        (PeerCheck::Region, Side::Dialler)
+    );
     expect.region = "eu".parse().ok();
     expect.node = "c2".parse().ok();
-    assert_eq!(refusal(&edge, &central, &expect, Purpose::Calls).await, (Check::Node, Side::Dialler));
+    assert_eq!(
+        refusal(&edge, &central, &expect, ConnectionPurpose::Calls).await,
+        (PeerCheck::Node, Side::Dialler)
+    );
     expect.node = "c1".parse().ok();
-    let (let_in, _far) =
-        tokio::join!(edge.connect(central.local_addr().unwrap(), &expect, Purpose::Calls), central.accept());
+    let (let_in, _far) = tokio::join!(
+        edge.connect(central.local_addr().unwrap(), &expect, ConnectionPurpose::Calls),
+        central.accept()
+    );
     let_in.unwrap();
 }
 
@@ -108,12 +125,17 @@ enum Side {
     Acceptor,
 }
 
-async fn by_both(from: &Endpoint, to: &Endpoint, role: Role) -> (Check, Side) {
-    refusal(from, to, &Expect::role(role), Purpose::Calls).await
+async fn by_both(from: &MeshEndpoint, to: &MeshEndpoint, role: Role) -> (PeerCheck, Side) {
+    refusal(from, to, &ExpectedPeer::role(role), ConnectionPurpose::Calls).await
 }
 
 /// Dials, finds itself refused, and checks that each side wrote one warning with the check that failed.
-async fn refusal(from: &Endpoint, to: &Endpoint, expect: &Expect, purpose: Purpose) -> (Check, Side) {
+async fn refusal(
+    from: &MeshEndpoint,
+    to: &MeshEndpoint,
+    expect: &ExpectedPeer,
+    purpose: ConnectionPurpose,
+) -> (PeerCheck, Side) {
     let warnings = Warnings::default();
     // While there is only one subscriber, tracing asks the thread that first reaches a warning whether anybody listens, and
     // remembers the answer; that may be another test's thread. With two it asks them.

@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use crate::{Boxed, Disk, DiskLock, File, Open};
+use crate::{BoxFuture, Disk, DiskFile, DiskLock, OpenMode};
 
 /// Modes of new files and directories: they hold tenants' content and billing data.
 const FILE_MODE: u32 = 0o600;
@@ -22,27 +22,27 @@ const BOOT_ID: &str = "/proc/sys/kernel/random/boot_id";
 pub(super) struct SystemDisk;
 
 impl Disk for SystemDisk {
-    fn open<'a>(&'a self, path: &'a Path, how: Open) -> Boxed<'a, io::Result<Box<dyn File>>> {
+    fn open<'a>(&'a self, path: &'a Path, how: OpenMode) -> BoxFuture<'a, io::Result<Box<dyn DiskFile>>> {
         on_path(path, move |path| {
             let file = match how {
-                Open::Read => fs::File::open(path)?,
-                Open::Write => fs::OpenOptions::new().read(true).write(true).open(path)?,
-                Open::Create => fs::OpenOptions::new()
+                OpenMode::Read => fs::File::open(path)?,
+                OpenMode::Write => fs::OpenOptions::new().read(true).write(true).open(path)?,
+                OpenMode::Create => fs::OpenOptions::new()
                     .read(true)
                     .write(true)
                     .create_new(true)
                     .mode(FILE_MODE)
                     .open(path)?,
             };
-            Ok(Box::new(SystemFile(Arc::new(file))) as Box<dyn File>)
+            Ok(Box::new(SystemFile(Arc::new(file))) as Box<dyn DiskFile>)
         })
     }
 
-    fn read<'a>(&'a self, path: &'a Path) -> Boxed<'a, io::Result<Bytes>> {
+    fn read<'a>(&'a self, path: &'a Path) -> BoxFuture<'a, io::Result<Bytes>> {
         on_path(path, |path| fs::read(path).map(Bytes::from))
     }
 
-    fn list<'a>(&'a self, dir: &'a Path) -> Boxed<'a, io::Result<Vec<String>>> {
+    fn list<'a>(&'a self, dir: &'a Path) -> BoxFuture<'a, io::Result<Vec<String>>> {
         on_path(dir, |dir| {
             let mut names = Vec::new();
             for entry in fs::read_dir(dir)? {
@@ -53,7 +53,7 @@ impl Disk for SystemDisk {
         })
     }
 
-    fn create_dir_all<'a>(&'a self, dir: &'a Path) -> Boxed<'a, io::Result<()>> {
+    fn create_dir_all<'a>(&'a self, dir: &'a Path) -> BoxFuture<'a, io::Result<()>> {
         on_path(dir, |dir| {
             fs::DirBuilder::new().recursive(true).mode(DIR_MODE).create(&dir)?;
             match dir.parent().filter(|parent| !parent.as_os_str().is_empty()) {
@@ -63,20 +63,20 @@ impl Disk for SystemDisk {
         })
     }
 
-    fn rename<'a>(&'a self, from: &'a Path, to: &'a Path) -> Boxed<'a, io::Result<()>> {
+    fn rename<'a>(&'a self, from: &'a Path, to: &'a Path) -> BoxFuture<'a, io::Result<()>> {
         let to = to.to_owned();
         on_path(from, move |from| fs::rename(from, to))
     }
 
-    fn remove<'a>(&'a self, path: &'a Path) -> Boxed<'a, io::Result<()>> {
+    fn remove<'a>(&'a self, path: &'a Path) -> BoxFuture<'a, io::Result<()>> {
         on_path(path, fs::remove_file)
     }
 
-    fn sync_dir<'a>(&'a self, dir: &'a Path) -> Boxed<'a, io::Result<()>> {
+    fn sync_dir<'a>(&'a self, dir: &'a Path) -> BoxFuture<'a, io::Result<()>> {
         on_path(dir, |dir| fs::File::open(dir)?.sync_all())
     }
 
-    fn lock<'a>(&'a self, path: &'a Path) -> Boxed<'a, io::Result<Box<dyn DiskLock>>> {
+    fn lock<'a>(&'a self, path: &'a Path) -> BoxFuture<'a, io::Result<Box<dyn DiskLock>>> {
         on_path(path, |path| {
             let file =
                 fs::OpenOptions::new().write(true).create(true).truncate(false).mode(FILE_MODE).open(path)?;
@@ -89,11 +89,11 @@ impl Disk for SystemDisk {
         Some(path.to_owned())
     }
 
-    fn restrict<'a>(&'a self, path: &'a Path) -> Boxed<'a, ()> {
+    fn restrict<'a>(&'a self, path: &'a Path) -> BoxFuture<'a, ()> {
         Box::pin(async move { drop(on_path(path, |path| restrict(&path)).await) })
     }
 
-    fn boot_id(&self) -> Boxed<'_, Option<String>> {
+    fn boot_id(&self) -> BoxFuture<'_, Option<String>> {
         Box::pin(async {
             let id = blocking(|| fs::read_to_string(BOOT_ID)).await.ok()?;
             Some(id.trim().to_owned()).filter(|id| !id.is_empty())
@@ -131,8 +131,8 @@ impl DiskLock for SystemLock {}
 #[derive(Debug)]
 struct SystemFile(Arc<fs::File>);
 
-impl File for SystemFile {
-    fn write_at(&self, offset: u64, bytes: Bytes) -> Boxed<'_, io::Result<()>> {
+impl DiskFile for SystemFile {
+    fn write_at(&self, offset: u64, bytes: Bytes) -> BoxFuture<'_, io::Result<()>> {
         let file = Arc::clone(&self.0);
         blocking(move || file.write_all_at(&bytes, offset))
     }
@@ -141,34 +141,34 @@ impl File for SystemFile {
         self.0.write_all_at(bytes, offset)
     }
 
-    fn read_at(&self, offset: u64, len: usize) -> Boxed<'_, io::Result<Bytes>> {
+    fn read_at(&self, offset: u64, len: usize) -> BoxFuture<'_, io::Result<Bytes>> {
         let file = Arc::clone(&self.0);
         blocking(move || read_up_to(&file, offset, len))
     }
 
-    fn sync_data(&self) -> Boxed<'_, io::Result<()>> {
+    fn sync_data(&self) -> BoxFuture<'_, io::Result<()>> {
         let file = Arc::clone(&self.0);
         blocking(move || file.sync_data())
     }
 
-    fn set_len(&self, len: u64) -> Boxed<'_, io::Result<()>> {
+    fn set_len(&self, len: u64) -> BoxFuture<'_, io::Result<()>> {
         let file = Arc::clone(&self.0);
         blocking(move || file.set_len(len))
     }
 
-    fn allocate(&self, len: u64) -> Boxed<'_, io::Result<()>> {
+    fn allocate(&self, len: u64) -> BoxFuture<'_, io::Result<()>> {
         let file = Arc::clone(&self.0);
-        blocking(move || claim(&file, len))
+        blocking(move || preallocate(&file, len))
     }
 
-    fn size(&self) -> Boxed<'_, io::Result<u64>> {
+    fn size(&self) -> BoxFuture<'_, io::Result<u64>> {
         let file = Arc::clone(&self.0);
         blocking(move || Ok(file.metadata()?.len()))
     }
 }
 
 /// Claims blocks; where the file system cannot, zeros are written beyond the present end.
-fn claim(file: &fs::File, len: u64) -> io::Result<()> {
+fn preallocate(file: &fs::File, len: u64) -> io::Result<()> {
     use rustix::fs::{FallocateFlags, fallocate};
     use rustix::io::Errno;
 
@@ -206,14 +206,14 @@ fn read_up_to(file: &fs::File, offset: u64, len: usize) -> io::Result<Bytes> {
 fn on_path<'a, T: Send + 'static>(
     path: &Path,
     work: impl FnOnce(PathBuf) -> io::Result<T> + Send + 'static,
-) -> Boxed<'a, io::Result<T>> {
+) -> BoxFuture<'a, io::Result<T>> {
     let path = path.to_owned();
     blocking(move || work(path))
 }
 
 fn blocking<'a, T: Send + 'static>(
     work: impl FnOnce() -> io::Result<T> + Send + 'static,
-) -> Boxed<'a, io::Result<T>> {
+) -> BoxFuture<'a, io::Result<T>> {
     Box::pin(async move {
         match tokio::task::spawn_blocking(work).await {
             Ok(result) => result,
@@ -230,7 +230,7 @@ mod tests {
     #[tokio::test]
     async fn allocated_space_reads_as_zeros() {
         let dir = tempfile::tempdir().unwrap();
-        let file = SystemDisk.open(&dir.path().join("log"), Open::Create).await.unwrap();
+        let file = SystemDisk.open(&dir.path().join("log"), OpenMode::Create).await.unwrap();
         file.allocate(10_000).await.unwrap();
         file.allocate(5_000).await.unwrap();
         assert_eq!(file.size().await.unwrap(), 10_000);
@@ -244,7 +244,7 @@ mod tests {
         let (dir, outside) = (root.path().join("data"), root.path().join("outside"));
         let (file, lock) = (dir.join("file"), dir.join("lock"));
         SystemDisk.create_dir_all(&dir).await.unwrap();
-        SystemDisk.open(&file, Open::Create).await.unwrap();
+        SystemDisk.open(&file, OpenMode::Create).await.unwrap();
         SystemDisk.lock(&lock).await.unwrap();
         assert_eq!([mode(&dir), mode(&file), mode(&lock)], [0o700, 0o600, 0o600]);
 

@@ -7,27 +7,27 @@ use std::sync::Arc;
 use quinn::Runtime as _;
 use tokio::net::{TcpListener, TcpStream};
 
-use crate::{Boxed, ByteStream, Listener, Net};
+use crate::{BoxFuture, ByteStream, HostNetwork, StreamListener};
 
 #[derive(Debug)]
 pub(super) struct SystemNet;
 
-impl Net for SystemNet {
+impl HostNetwork for SystemNet {
     fn datagram(&self, at: SocketAddr) -> io::Result<Arc<dyn quinn::AsyncUdpSocket>> {
         quinn::TokioRuntime.wrap_udp_socket(std::net::UdpSocket::bind(at)?)
     }
 
-    fn listen(&self, at: SocketAddr) -> Boxed<'_, io::Result<Box<dyn Listener>>> {
-        Box::pin(
-            async move { Ok(Box::new(SystemListener(TcpListener::bind(at).await?)) as Box<dyn Listener>) },
-        )
+    fn listen(&self, at: SocketAddr) -> BoxFuture<'_, io::Result<Box<dyn StreamListener>>> {
+        Box::pin(async move {
+            Ok(Box::new(SystemListener(TcpListener::bind(at).await?)) as Box<dyn StreamListener>)
+        })
     }
 
-    fn lookup<'a>(&'a self, host: &'a str, port: u16) -> Boxed<'a, io::Result<Vec<SocketAddr>>> {
+    fn lookup<'a>(&'a self, host: &'a str, port: u16) -> BoxFuture<'a, io::Result<Vec<SocketAddr>>> {
         Box::pin(async move { Ok(tokio::net::lookup_host((host, port)).await?.collect()) })
     }
 
-    fn connect<'a>(&'a self, host: &'a str, port: u16) -> Boxed<'a, io::Result<ByteStream>> {
+    fn connect<'a>(&'a self, host: &'a str, port: u16) -> BoxFuture<'a, io::Result<ByteStream>> {
         Box::pin(async move {
             let stream = TcpStream::connect((host, port)).await?;
             stream.set_nodelay(true)?;
@@ -39,8 +39,8 @@ impl Net for SystemNet {
 #[derive(Debug)]
 struct SystemListener(TcpListener);
 
-impl Listener for SystemListener {
-    fn accept(&self) -> Boxed<'_, io::Result<(ByteStream, SocketAddr)>> {
+impl StreamListener for SystemListener {
+    fn accept(&self) -> BoxFuture<'_, io::Result<(ByteStream, SocketAddr)>> {
         Box::pin(async move {
             let (stream, peer) = self.0.accept().await?;
             stream.set_nodelay(true)?;

@@ -10,45 +10,45 @@ use tracing::Metadata;
 use tracing_subscriber::fmt::MakeWriter;
 
 /// Bytes that may wait; further lines are dropped and counted.
-const ROOM: usize = 8 << 20;
+const MAX_QUEUED_BYTES: usize = 8 << 20;
 
 /// The target of lines that tell what operators did. They have as much room again, and are written before the operator is answered.
-const AUDIT: &str = "audit";
+const AUDIT_TARGET: &str = "audit";
 
 /// How long an audit line is waited for; it stays in the queue after that.
-const AUDIT_WRITTEN: Duration = Duration::from_millis(100);
+const AUDIT_TIMEOUT: Duration = Duration::from_millis(100);
 
 /// How long a process that ends waits for its last lines.
-const LAST_LINES: Duration = Duration::from_secs(2);
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The lines that wait. Cheap to clone.
 #[derive(Clone, Debug)]
-pub(super) struct Queue {
-    entries: Sender<Entry>,
-    tally: Arc<Tally>,
+pub(super) struct LogQueue {
+    entries: Sender<LogQueueItem>,
+    counters: Arc<QueueCounters>,
 }
 
 /// Takes one whole line with each write.
 #[derive(Debug)]
-pub(super) struct Writer<'a> {
-    queue: &'a Queue,
+pub(super) struct LineWriter<'a> {
+    queue: &'a LogQueue,
     is_audit: bool,
 }
 
 #[derive(Debug)]
-enum Entry {
+enum LogQueueItem {
     Line(Vec<u8>),
     /// Dropped when all before it are written.
-    Mark(#[expect(dead_code, reason = "its drop is the message")] Sender<()>),
+    FlushMarker(#[expect(dead_code, reason = "its drop is the message")] Sender<()>),
 }
 
 #[derive(Debug, Default)]
-struct Tally {
+struct QueueCounters {
     waiting: AtomicUsize,
     dropped: AtomicU64,
 }
 
-impl Queue {
+impl LogQueue {
     /// A queue before `out`. When it has run empty after lines were dropped, `tell` hears how many.
     #[expect(
         clippy::disallowed_methods,
@@ -56,57 +56,57 @@ impl Queue {
     )]
     pub(super) fn start(
         out: impl Write + Send + 'static,
-        tell: impl Fn(u64) + Send + 'static,
+        report_dropped: impl Fn(u64) + Send + 'static,
     ) -> io::Result<Self> {
-        let ((entries, taken), tally) = (mpsc::channel(), Arc::<Tally>::default());
-        let shared = Arc::clone(&tally);
+        let ((entries, receiver), counters) = (mpsc::channel(), Arc::<QueueCounters>::default());
+        let shared = Arc::clone(&counters);
         std::thread::Builder::new()
             .name("logs".to_owned())
-            .spawn(move || write(&taken, &shared, out, tell))?;
-        Ok(Self { entries, tally })
+            .spawn(move || write(&receiver, &shared, out, report_dropped))?;
+        Ok(Self { entries, counters })
     }
 
     /// Takes the last line, even when there is no room.
     pub(super) fn put_last(&self, text: &str) {
         let line = format!("{text}\n").into_bytes();
-        self.tally.waiting.fetch_add(line.len(), Ordering::Relaxed);
-        drop(self.entries.send(Entry::Line(line)));
+        self.counters.waiting.fetch_add(line.len(), Ordering::Relaxed);
+        drop(self.entries.send(LogQueueItem::Line(line)));
     }
 
-    /// Waits until what is in the queue was written, for [`LAST_LINES`] at most.
+    /// Waits until what is in the queue was written, for [`DRAIN_TIMEOUT`] at most.
     pub(super) fn drain(&self) {
-        self.wait(LAST_LINES);
+        self.wait(DRAIN_TIMEOUT);
     }
 
-    fn wait(&self, longest: Duration) {
+    fn wait(&self, timeout: Duration) {
         let (mark, passed) = mpsc::channel();
-        drop(self.entries.send(Entry::Mark(mark)));
-        let _passed_or_late = passed.recv_timeout(longest);
+        drop(self.entries.send(LogQueueItem::FlushMarker(mark)));
+        let _flushed = passed.recv_timeout(timeout);
     }
 }
 
-impl<'a> MakeWriter<'a> for Queue {
-    type Writer = Writer<'a>;
+impl<'a> MakeWriter<'a> for LogQueue {
+    type Writer = LineWriter<'a>;
 
-    fn make_writer(&'a self) -> Writer<'a> {
-        Writer { queue: self, is_audit: false }
+    fn make_writer(&'a self) -> LineWriter<'a> {
+        LineWriter { queue: self, is_audit: false }
     }
 
-    fn make_writer_for(&'a self, event: &Metadata<'_>) -> Writer<'a> {
-        Writer { queue: self, is_audit: event.target() == AUDIT }
+    fn make_writer_for(&'a self, event: &Metadata<'_>) -> LineWriter<'a> {
+        LineWriter { queue: self, is_audit: event.target() == AUDIT_TARGET }
     }
 }
 
-impl Write for Writer<'_> {
+impl Write for LineWriter<'_> {
     fn write(&mut self, line: &[u8]) -> io::Result<usize> {
-        let Queue { entries, tally } = self.queue;
-        let room = if self.is_audit { 2 * ROOM } else { ROOM };
-        let enter = |waiting: usize| waiting.checked_add(line.len()).filter(|then| *then <= room);
-        let has_room = tally.waiting.fetch_update(Ordering::Relaxed, Ordering::Relaxed, enter).is_ok();
-        if !has_room || entries.send(Entry::Line(line.to_vec())).is_err() {
-            tally.dropped.fetch_add(1, Ordering::Relaxed);
+        let LogQueue { entries, counters } = self.queue;
+        let limit = if self.is_audit { 2 * MAX_QUEUED_BYTES } else { MAX_QUEUED_BYTES };
+        let enter = |waiting: usize| waiting.checked_add(line.len()).filter(|then| *then <= limit);
+        let fits = counters.waiting.fetch_update(Ordering::Relaxed, Ordering::Relaxed, enter).is_ok();
+        if !fits || entries.send(LogQueueItem::Line(line.to_vec())).is_err() {
+            counters.dropped.fetch_add(1, Ordering::Relaxed);
         } else if self.is_audit {
-            self.queue.wait(AUDIT_WRITTEN);
+            self.queue.wait(AUDIT_TIMEOUT);
         }
         Ok(line.len())
     }
@@ -116,15 +116,20 @@ impl Write for Writer<'_> {
     }
 }
 
-fn write(entries: &Receiver<Entry>, tally: &Tally, mut out: impl Write, tell: impl Fn(u64)) {
+fn write(
+    entries: &Receiver<LogQueueItem>,
+    counters: &QueueCounters,
+    mut out: impl Write,
+    report_dropped: impl Fn(u64),
+) {
     for entry in entries {
-        let Entry::Line(line) = entry else { continue };
+        let LogQueueItem::Line(line) = entry else { continue };
         // There is nowhere to say that logs cannot be written.
         drop(out.write_all(&line));
-        if tally.waiting.fetch_sub(line.len(), Ordering::Relaxed) == line.len() {
-            match tally.dropped.swap(0, Ordering::Relaxed) {
+        if counters.waiting.fetch_sub(line.len(), Ordering::Relaxed) == line.len() {
+            match counters.dropped.swap(0, Ordering::Relaxed) {
                 0 => {}
-                dropped => tell(dropped),
+                dropped => report_dropped(dropped),
             }
         }
     }
@@ -138,10 +143,10 @@ mod tests {
 
     #[test]
     fn lines_that_nobody_reads_wait_within_a_bound_and_the_rest_are_counted() {
-        let ((mut reader, writer), (tell, told)) = (io::pipe().unwrap(), mpsc::channel());
-        let queue = Queue::start(writer, move |dropped| tell.send(dropped).unwrap()).unwrap();
+        let ((mut reader, writer), (report_dropped, told)) = (io::pipe().unwrap(), mpsc::channel());
+        let queue = LogQueue::start(writer, move |dropped| report_dropped.send(dropped).unwrap()).unwrap();
         // Each is more than a pipe holds.
-        let line = |letter| vec![letter; ROOM / 4];
+        let line = |letter| vec![letter; MAX_QUEUED_BYTES / 4];
         for letter in *b"abcdefg" {
             queue.make_writer().write_all(&line(letter)).unwrap();
         }

@@ -12,8 +12,8 @@ use prometheus_client::metrics::histogram::Histogram;
 use prometheus_client::registry::Registry;
 
 use super::edge::signed;
-use super::runtime::Tasks;
-use super::{Exposition, KeyMetrics, PlanMetrics, RecallMetrics, SECONDS, register};
+use super::runtime::TaskCountCollector;
+use super::{KeyMetrics, MetricsExporter, PlanMetrics, RecallMetrics, SECONDS, register};
 use crate::names;
 
 type Labels = [(&'static str, String); 1];
@@ -21,7 +21,7 @@ type Labels = [(&'static str, String); 1];
 /// Everything a central node counts. Cheap to clone.
 #[derive(Clone, Debug)]
 pub struct CentralMetrics {
-    exposition: Exposition,
+    exporter: MetricsExporter,
     link_rtt: Family<Labels, Gauge<f64, AtomicU64>>,
     budget_limit: Family<Labels, Gauge>,
     budget_spent: Family<Labels, Gauge>,
@@ -84,7 +84,7 @@ impl CentralMetrics {
     #[must_use]
     pub fn new() -> Self {
         let mut metrics = Self {
-            exposition: Exposition(Arc::default()),
+            exporter: MetricsExporter(Arc::default()),
             link_rtt: Family::default(),
             budget_limit: Family::default(),
             budget_spent: Family::default(),
@@ -143,43 +143,43 @@ impl CentralMetrics {
         register(&mut registry, names::CLICKHOUSE_LOST, &metrics.clickhouse_lost);
         register(&mut registry, names::EPOCH, &metrics.epoch);
         register(&mut registry, names::SPANS_DROPPED, &metrics.spans_dropped);
-        registry.register_collector(Box::new(Tasks));
-        metrics.exposition = Exposition(Arc::new(registry));
+        registry.register_collector(Box::new(TaskCountCollector));
+        metrics.exporter = MetricsExporter(Arc::new(registry));
         metrics
     }
 
     /// What a scraper reads.
     #[must_use]
-    pub const fn exposition(&self) -> &Exposition {
-        &self.exposition
+    pub const fn exporter(&self) -> &MetricsExporter {
+        &self.exporter
     }
 
     /// A proposal was applied `after` it was made.
-    pub fn proposed(&self, after: Duration) {
+    pub fn record_proposal(&self, after: Duration) {
         self.proposal.observe(after.as_secs_f64());
     }
 
     /// The round trip to a node was measured.
-    pub fn link(&self, node: &Name, rtt: Duration) {
+    pub fn set_link_rtt(&self, node: &Name, rtt: Duration) {
         self.link_rtt.get_or_create(&[("node", node.as_str().to_owned())]).set(rtt.as_secs_f64());
     }
 
     /// A budget's open window as it stands.
-    pub fn budget(&self, budget: &Name, now: &BudgetLevels) {
+    pub fn set_budget(&self, budget: &Name, levels: &BudgetLevels) {
         let labels = [("budget", budget.as_str().to_owned())];
         for (gauge, level) in [
-            (&self.budget_limit, now.limit),
-            (&self.budget_spent, now.spent),
-            (&self.budget_granted, now.granted),
-            (&self.budget_debt, now.debt),
-            (&self.budget_stranded, now.stranded),
+            (&self.budget_limit, levels.limit),
+            (&self.budget_spent, levels.spent),
+            (&self.budget_granted, levels.granted),
+            (&self.budget_debt, levels.debt),
+            (&self.budget_stranded, levels.stranded),
         ] {
             gauge.get_or_create(&labels).set(signed(level));
         }
     }
 
     /// A budget is gone.
-    pub fn forget_budget(&self, budget: &Name) {
+    pub fn remove_budget(&self, budget: &Name) {
         let labels = [("budget", budget.as_str().to_owned())];
         for gauge in [
             &self.budget_limit,

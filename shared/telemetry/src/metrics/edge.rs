@@ -12,12 +12,12 @@ use prometheus_client::registry::Registry;
 use wire::catalog::Operation;
 use wire::ledger::{Outcome, Usage};
 
-use super::runtime::Tasks;
-use super::{Exposition, GeoMetrics, QueueMetrics, RecallMetrics, SECONDS, SteeringMetrics, register};
+use super::runtime::TaskCountCollector;
+use super::{GeoMetrics, MetricsExporter, QueueMetrics, RecallMetrics, SECONDS, SteeringMetrics, register};
 use crate::names;
 
 type Labels<const N: usize> = [(&'static str, String); N];
-type Seconds = Family<Labels<1>, Histogram, fn() -> Histogram>;
+type SecondsFamily = Family<Labels<1>, Histogram, fn() -> Histogram>;
 
 /// Around one: 0.85 and 1.15 are where a mean is told as off.
 const RATIOS: fn() -> Histogram =
@@ -36,7 +36,7 @@ const OUTCOMES: [(Outcome, &str); 5] = [
 
 /// How an attempt reaches its upstream.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Path {
+pub enum AttemptPath {
     /// A replica of the edge's own region.
     Local,
     /// A peer region's edge.
@@ -47,7 +47,7 @@ pub enum Path {
     Direct,
 }
 
-impl Path {
+impl AttemptPath {
     /// The path as labels and records spell it.
     #[must_use]
     pub const fn as_str(self) -> &'static str {
@@ -63,15 +63,15 @@ impl Path {
 /// Everything an edge counts. Cheap to clone.
 #[derive(Clone, Debug)]
 pub struct EdgeMetrics {
-    exposition: Exposition,
+    exporter: MetricsExporter,
     calls: Family<Labels<3>, Counter>,
     tenant_calls: Family<Labels<2>, Counter>,
     rejections: Arc<[(Code, Counter)]>,
     refusals: Family<Labels<2>, Counter>,
     idempotency: Family<Labels<1>, Counter>,
-    call_seconds: Seconds,
-    first_byte: Seconds,
-    chunk_gap: Seconds,
+    call_seconds: SecondsFamily,
+    first_byte: SecondsFamily,
+    chunk_gap: SecondsFamily,
     tokens: Family<Labels<2>, Counter>,
     input_ratio: Family<Labels<1>, Histogram, fn() -> Histogram>,
     input_deviates: Family<Labels<1>, Gauge>,
@@ -107,7 +107,7 @@ pub struct EdgeMetrics {
     /// Spans lost.
     pub spans_dropped: Counter,
     /// Model servers taken out.
-    pub instances_out: Gauge,
+    pub instances_ejected: Gauge,
     /// Tokenizers that models name and that are not at hand.
     pub tokenizers_missing: Gauge,
     /// Receipts not yet applied by central.
@@ -134,7 +134,7 @@ impl EdgeMetrics {
             (*code, rejections.get_or_create(&labels).clone())
         });
         let mut metrics = Self {
-            exposition: Exposition(Arc::default()),
+            exporter: MetricsExporter(Arc::default()),
             calls: Family::default(),
             tenant_calls: Family::default(),
             rejections: by_code.collect(),
@@ -168,7 +168,7 @@ impl EdgeMetrics {
             unsettled_drops: Counter::default(),
             records_dropped: Counter::default(),
             spans_dropped: Counter::default(),
-            instances_out: Gauge::default(),
+            instances_ejected: Gauge::default(),
             tokenizers_missing: Gauge::default(),
             spool_pending: Gauge::default(),
             epoch: Gauge::default(),
@@ -178,8 +178,8 @@ impl EdgeMetrics {
         register(&mut registry, names::REJECTIONS, &rejections);
         metrics.register_families(&mut registry);
         metrics.register_singles(&mut registry);
-        registry.register_collector(Box::new(Tasks));
-        metrics.exposition = Exposition(Arc::new(registry));
+        registry.register_collector(Box::new(TaskCountCollector));
+        metrics.exporter = MetricsExporter(Arc::new(registry));
         metrics
     }
 
@@ -216,10 +216,10 @@ impl EdgeMetrics {
     fn register_singles(&self, registry: &mut Registry) {
         register(registry, names::IN_FLIGHT, &self.in_flight);
         register(registry, names::STREAMS, &self.streams);
-        register(registry, names::SPECIAL_ENDS, &self.unsettled_drops);
+        register(registry, names::UNSETTLED_DROPS, &self.unsettled_drops);
         register(registry, names::RECORDS_DROPPED, &self.records_dropped);
         register(registry, names::SPANS_DROPPED, &self.spans_dropped);
-        register(registry, names::INSTANCES_OUT, &self.instances_out);
+        register(registry, names::INSTANCES_EJECTED, &self.instances_ejected);
         register(registry, names::TOKENIZERS_MISSING, &self.tokenizers_missing);
         register(registry, names::SPOOL_PENDING, &self.spool_pending);
         register(registry, names::EPOCH, &self.epoch);
@@ -228,23 +228,23 @@ impl EdgeMetrics {
 
     /// What a scraper reads.
     #[must_use]
-    pub const fn exposition(&self) -> &Exposition {
-        &self.exposition
+    pub const fn exporter(&self) -> &MetricsExporter {
+        &self.exporter
     }
 
     /// Handles for one model and operation; resolve them when configuration changes.
     #[must_use]
     pub fn model(&self, model: &ModelName, operation: Operation) -> ModelMetrics {
-        self.named(model.as_str(), operation)
+        self.model_by_name(model.as_str(), operation)
     }
 
     /// Handles for calls that came to no model that is configured.
     #[must_use]
     pub fn no_model(&self, operation: Operation) -> ModelMetrics {
-        self.named(NO_MODEL, operation)
+        self.model_by_name(NO_MODEL, operation)
     }
 
-    fn named(&self, model: &str, operation: Operation) -> ModelMetrics {
+    fn model_by_name(&self, model: &str, operation: Operation) -> ModelMetrics {
         let name = || model.to_owned();
         let one = || [("model", name())];
         let calls = OUTCOMES.map(|(outcome, text)| {
@@ -303,19 +303,19 @@ impl EdgeMetrics {
     }
 
     /// A call was answered with an error of ours.
-    pub fn rejected(&self, code: Code) {
+    pub fn record_rejection(&self, code: Code) {
         if let Some((_, counter)) = self.rejections.iter().find(|(known, _)| *known == code) {
             counter.inc();
         }
     }
 
     /// A limit or a budget of `level` refused a call for want of `what`; both from closed lists.
-    pub fn refused(&self, level: &'static str, what: &'static str) {
+    pub fn record_refusal(&self, level: &'static str, what: &'static str) {
         self.refusals.get_or_create(&[("level", level.to_owned()), ("what", what.to_owned())]).inc();
     }
 
     /// An attempt ended; `result` is `ok` or a code.
-    pub fn attempted(&self, path: Path, result: Result<(), Code>) {
+    pub fn record_attempt(&self, path: AttemptPath, result: Result<(), Code>) {
         let result = match result {
             Ok(()) => "ok",
             Err(code) => code.as_str(),
@@ -326,12 +326,12 @@ impl EdgeMetrics {
     }
 
     /// A failed attempt may have cost something at its upstream.
-    pub fn overhead(&self, path: Path) {
+    pub fn overhead(&self, path: AttemptPath) {
         self.overhead.get_or_create(&[("path", path.as_str().to_owned())]).inc();
     }
 
     /// A call waited for credit.
-    pub fn waited_for_credit(&self, granted: bool) {
+    pub fn record_credit_wait(&self, granted: bool) {
         let result = if granted { "granted" } else { "refused" };
         self.lease_waits.get_or_create(&[("result", result.to_owned())]).inc();
     }
@@ -354,7 +354,7 @@ impl EdgeMetrics {
     }
 
     /// The round trip to a node was measured.
-    pub fn link(&self, node: &Name, rtt: Duration) {
+    pub fn set_link_rtt(&self, node: &Name, rtt: Duration) {
         self.link_rtt.get_or_create(&[("node", node.as_str().to_owned())]).set(rtt.as_secs_f64());
     }
 }
@@ -378,13 +378,13 @@ impl ModelMetrics {
     /// A call that was thought to have `likely` input tokens was billed `billed`, more than none; `deviates`: the model's
     /// mean is off.
     #[expect(clippy::cast_precision_loss, reason = "no call has 2^53 tokens")]
-    pub fn billed(&self, likely: Tokens, billed: Tokens, deviates: bool) {
-        self.input_ratio.observe(likely.0 as f64 / billed.0 as f64);
+    pub fn record_input_estimate(&self, estimated: Tokens, billed: Tokens, deviates: bool) {
+        self.input_ratio.observe(estimated.0 as f64 / billed.0 as f64);
         self.input_deviates.set(deviates.into());
     }
 
     /// A call ended.
-    pub fn ended(
+    pub fn record_end(
         &self,
         outcome: Outcome,
         total: Duration,
@@ -402,12 +402,12 @@ impl ModelMetrics {
     }
 
     /// A call was refused, or left by its caller, before its first attempt: it says nothing of the model's times.
-    pub fn refused(&self, outcome: Outcome) {
+    pub fn record_refusal(&self, outcome: Outcome) {
         count(&self.calls, outcome);
     }
 
     /// A call was settled.
-    pub fn settled(&self, usage: Usage, cost: NanoUsd) {
+    pub fn record_settlement(&self, usage: Usage, cost: NanoUsd) {
         self.input.inc_by(usage.input.0);
         self.cached.inc_by(usage.cached_input.0);
         self.output.inc_by(usage.output.0);
@@ -425,12 +425,12 @@ pub struct TenantMetrics {
 
 impl TenantMetrics {
     /// A call was refused, or left by its caller, before it was admitted.
-    pub fn refused(&self, outcome: Outcome) {
+    pub fn record_refusal(&self, outcome: Outcome) {
         count(&self.calls, outcome);
     }
 
     /// A call ended and was settled.
-    pub fn ended(&self, outcome: Outcome, usage: Usage, cost: NanoUsd) {
+    pub fn record_end(&self, outcome: Outcome, usage: Usage, cost: NanoUsd) {
         count(&self.calls, outcome);
         self.tokens.inc_by(usage.input.0.saturating_add(usage.output.0));
         self.cost.inc_by(cost.0);
@@ -472,9 +472,9 @@ mod tests {
     fn a_call_shows_in_the_exposition() {
         let metrics = EdgeMetrics::new();
         let model = metrics.model(&"tiny".parse().unwrap(), Operation::Chat);
-        model.ended(Outcome::Complete, Duration::from_millis(3), Some(Duration::from_millis(1)), None);
-        metrics.rejected(Code::BudgetExceeded);
-        let text = metrics.exposition().render(None).unwrap().text;
+        model.record_end(Outcome::Complete, Duration::from_millis(3), Some(Duration::from_millis(1)), None);
+        metrics.record_rejection(Code::BudgetExceeded);
+        let text = metrics.exporter().render(None).unwrap().text;
         assert!(
             text.contains(r#"portolan_calls_total{model="tiny",operation="chat",outcome="complete"} 1"#),
             "{text}"

@@ -36,7 +36,7 @@ impl GeoMetrics {
     }
 
     /// A caller connected from a country, which is two letters of a database.
-    pub fn connected(&self, country: Option<&str>) {
+    pub fn record_connection(&self, country: Option<&str>) {
         self.connections.get_or_create(&[("country", country.unwrap_or("unknown").to_owned())]).inc();
     }
 
@@ -47,7 +47,7 @@ impl GeoMetrics {
     }
 
     /// How an edge of the zone stands.
-    pub fn stands(&self, edge: &str, is_up: bool, shed_per_mille: u16) {
+    pub fn set_edge_state(&self, edge: &str, is_up: bool, shed_per_mille: u16) {
         let labels = [("edge", edge.to_owned())];
         self.up.get_or_create(&labels).set(is_up.into());
         self.shed.get_or_create(&labels).set(f64::from(shed_per_mille) / 1_000.0);

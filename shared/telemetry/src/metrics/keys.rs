@@ -15,9 +15,9 @@ type Labels<const N: usize> = [(&'static str, String); N];
 #[derive(Clone, Debug, Default)]
 pub struct KeyMetrics {
     calls: Family<Labels<3>, Counter>,
-    away: Family<Labels<3>, Counter>,
+    cooldowns: Family<Labels<3>, Counter>,
     serving: Family<Labels<2>, Gauge>,
-    left: Family<Labels<3>, Gauge>,
+    remaining: Family<Labels<3>, Gauge>,
 }
 
 /// How a call ended that was made with a key.
@@ -39,11 +39,11 @@ pub enum KeyResult {
 
 /// Why a key is left alone.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum KeyAway {
+pub enum KeyCooldownLabel {
     /// It was limited.
-    Paced,
+    RateLimited,
     /// Nothing is left of a limit.
-    Spent,
+    QuotaExhausted,
     /// It was refused.
     Suspended,
     /// A model was refused to it.
@@ -64,13 +64,13 @@ pub struct KeyLevels {
 impl KeyMetrics {
     pub(super) fn register(&self, registry: &mut Registry) {
         register(registry, names::KEY_CALLS, &self.calls);
-        register(registry, names::KEY_AWAY, &self.away);
+        register(registry, names::KEY_COOLDOWNS, &self.cooldowns);
         register(registry, names::KEY_SERVING, &self.serving);
-        register(registry, names::KEY_LEFT, &self.left);
+        register(registry, names::KEY_QUOTA_REMAINING, &self.remaining);
     }
 
     /// A call ended.
-    pub fn ended(&self, provider: &Name, key: &Name, result: KeyResult) {
+    pub fn record_call(&self, provider: &Name, key: &Name, result: KeyResult) {
         let result = match result {
             KeyResult::Served => "served",
             KeyResult::Limited => "limited",
@@ -79,48 +79,48 @@ impl KeyMetrics {
             KeyResult::Failed => "failed",
             KeyResult::Other => "other",
         };
-        self.calls.get_or_create(&with(provider, key, "result", result)).inc();
+        self.calls.get_or_create(&key_labels_with(provider, key, "result", result)).inc();
     }
 
     /// A key is left alone from now on.
-    pub fn away(&self, provider: &Name, key: &Name, why: KeyAway) {
+    pub fn cooldowns(&self, provider: &Name, key: &Name, why: KeyCooldownLabel) {
         let why = match why {
-            KeyAway::Paced => "paced",
-            KeyAway::Spent => "spent",
-            KeyAway::Suspended => "suspended",
-            KeyAway::SuspendedForModel => "model",
+            KeyCooldownLabel::RateLimited => "paced",
+            KeyCooldownLabel::QuotaExhausted => "spent",
+            KeyCooldownLabel::Suspended => "suspended",
+            KeyCooldownLabel::SuspendedForModel => "model",
         };
-        self.away.get_or_create(&with(provider, key, "why", why)).inc();
+        self.cooldowns.get_or_create(&key_labels_with(provider, key, "why", why)).inc();
     }
 
     /// A key as it stands. What is left of a limit shows while that is known.
-    pub fn set(&self, provider: &Name, key: &Name, now: KeyLevels) {
-        self.serving.get_or_create(&of(provider, key)).set(i64::from(now.serving));
-        for (unit, left) in [("requests", now.requests), ("tokens", now.tokens)] {
-            let labels = with(provider, key, "unit", unit);
+    pub fn set(&self, provider: &Name, key: &Name, levels: KeyLevels) {
+        self.serving.get_or_create(&key_labels(provider, key)).set(i64::from(levels.serving));
+        for (unit, left) in [("requests", levels.requests), ("tokens", levels.tokens)] {
+            let labels = key_labels_with(provider, key, "unit", unit);
             if let Some(left) = left {
-                self.left.get_or_create(&labels).set(i64::try_from(left).unwrap_or(i64::MAX));
+                self.remaining.get_or_create(&labels).set(i64::try_from(left).unwrap_or(i64::MAX));
             } else {
-                self.left.remove(&labels);
+                self.remaining.remove(&labels);
             }
         }
     }
 
     /// A key is gone.
-    pub fn forget(&self, provider: &Name, key: &Name) {
-        self.serving.remove(&of(provider, key));
+    pub fn remove(&self, provider: &Name, key: &Name) {
+        self.serving.remove(&key_labels(provider, key));
         for unit in ["requests", "tokens"] {
-            self.left.remove(&with(provider, key, "unit", unit));
+            self.remaining.remove(&key_labels_with(provider, key, "unit", unit));
         }
     }
 }
 
-fn of(provider: &Name, key: &Name) -> Labels<2> {
+fn key_labels(provider: &Name, key: &Name) -> Labels<2> {
     [("provider", provider.as_str().to_owned()), ("key", key.as_str().to_owned())]
 }
 
-fn with(provider: &Name, key: &Name, label: &'static str, value: &str) -> Labels<3> {
-    let [provider, key] = of(provider, key);
+fn key_labels_with(provider: &Name, key: &Name, label: &'static str, value: &str) -> Labels<3> {
+    let [provider, key] = key_labels(provider, key);
     [provider, key, (label, value.to_owned())]
 }
 
@@ -133,11 +133,11 @@ mod tests {
     fn keys_show_in_the_exposition_while_they_are_there() {
         let metrics = CentralMetrics::new();
         let (provider, key) = ("vendor".parse().unwrap(), "team-a".parse().unwrap());
-        metrics.keys.ended(&provider, &key, KeyResult::Limited);
-        metrics.keys.away(&provider, &key, KeyAway::Spent);
-        let shown = || metrics.exposition().render(None).unwrap().text;
-        let now = KeyLevels { serving: true, requests: Some(7), tokens: None };
-        metrics.keys.set(&provider, &key, now);
+        metrics.keys.record_call(&provider, &key, KeyResult::Limited);
+        metrics.keys.cooldowns(&provider, &key, KeyCooldownLabel::QuotaExhausted);
+        let shown = || metrics.exporter().render(None).unwrap().text;
+        let levels = KeyLevels { serving: true, requests: Some(7), tokens: None };
+        metrics.keys.set(&provider, &key, levels);
         let text = shown();
         for line in [
             r#"portolan_provider_key_calls_total{provider="vendor",key="team-a",result="limited"} 1"#,
@@ -147,9 +147,9 @@ mod tests {
         ] {
             assert!(text.contains(line), "{line} in {text}");
         }
-        metrics.keys.set(&provider, &key, KeyLevels { requests: None, ..now });
+        metrics.keys.set(&provider, &key, KeyLevels { requests: None, ..levels });
         assert!(!shown().contains("portolan_provider_key_left{"));
-        metrics.keys.forget(&provider, &key);
+        metrics.keys.remove(&provider, &key);
         assert!(!shown().contains("portolan_provider_key_serving{"));
     }
 }

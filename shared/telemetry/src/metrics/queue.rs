@@ -25,29 +25,29 @@ impl Default for QueueMetrics {
 /// A call that waits; it is counted until this is dropped.
 #[derive(Debug)]
 #[must_use]
-pub struct Waits(Gauge);
+pub struct QueueDepthGuard(Gauge);
 
 impl QueueMetrics {
     /// A call waits.
-    pub fn waits(&self, priority: Priority) -> Waits {
-        let depth = of(&self.depth, priority);
+    pub fn enter(&self, priority: Priority) -> QueueDepthGuard {
+        let depth = for_priority(&self.depth, priority);
         depth.inc();
-        Waits(depth.clone())
+        QueueDepthGuard(depth.clone())
     }
 
     /// It was a call's turn after so long.
-    pub fn waited(&self, priority: Priority, time: Duration) {
-        of(&self.wait, priority).observe(time.as_secs_f64());
+    pub fn record_wait(&self, priority: Priority, time: Duration) {
+        for_priority(&self.wait, priority).observe(time.as_secs_f64());
     }
 }
 
-impl Drop for Waits {
+impl Drop for QueueDepthGuard {
     fn drop(&mut self) {
         self.0.dec();
     }
 }
 
-const fn of<T>([interactive, batch]: &[T; 2], priority: Priority) -> &T {
+const fn for_priority<T>([interactive, batch]: &[T; 2], priority: Priority) -> &T {
     match priority {
         Priority::Interactive => interactive,
         Priority::Batch => batch,

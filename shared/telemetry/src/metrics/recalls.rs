@@ -22,7 +22,7 @@ impl RecallMetrics {
     }
 
     /// Of a budget of `level`, from a closed list, credit was asked back some `times`, and so much came.
-    pub fn recalled(&self, (level, unit): (&'static str, Unit), times: u64, credit: Amount) {
+    pub fn record_recalls(&self, (level, unit): (&'static str, Unit), times: u64, credit: Amount) {
         if times > 0 {
             self.times.get_or_create(&[("level", level)]).inc_by(times);
         }

@@ -34,7 +34,7 @@ impl SteeringMetrics {
     }
 
     /// The site and status of every model at every site, in place of those before.
-    pub fn stand(&self, models: impl IntoIterator<Item = (String, &'static str)>) {
+    pub fn set_site_models(&self, models: impl IntoIterator<Item = (String, &'static str)>) {
         self.models.clear();
         for (site, status) in models {
             self.models.get_or_create(&[("site", site), ("status", status.to_owned())]).inc();
@@ -42,12 +42,12 @@ impl SteeringMetrics {
     }
 
     /// A call moved.
-    pub fn moved(&self, why: &'static str) {
+    pub fn record_move(&self, why: &'static str) {
         self.moves.get_or_create(&[("why", why.to_owned())]).inc();
     }
 
     /// A call whose targets all failed was answered otherwise.
-    pub fn fell_back(&self, to: &'static str) {
+    pub fn record_fallback(&self, to: &'static str) {
         self.fallbacks.get_or_create(&[("to", to.to_owned())]).inc();
     }
 }
@@ -66,7 +66,7 @@ impl PlanMetrics {
     }
 
     /// Each site's verdict, and each model's headroom now and after a loss, in place of those before.
-    pub fn planned(
+    pub fn set_plan(
         &self,
         sites: impl Iterator<Item = (String, bool)>,
         models: impl Iterator<Item = (String, [i64; 2])>,

@@ -10,9 +10,9 @@ use crate::names;
 
 /// The tasks of the runtime that the scraper's request runs on.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Tasks;
+pub(super) struct TaskCountCollector;
 
-impl Collector for Tasks {
+impl Collector for TaskCountCollector {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> Result<(), fmt::Error> {
         let Ok(runtime) = tokio::runtime::Handle::try_current() else { return Ok(()) };
         let gauge = ConstGauge::new(i64::try_from(runtime.metrics().num_alive_tasks()).unwrap_or(i64::MAX));

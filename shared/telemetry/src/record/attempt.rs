@@ -3,12 +3,12 @@
 
 use base::{Code, Usage};
 use serde::{Serialize, Serializer};
-use wire::call::{Hop, Note};
+use wire::call::{AttemptNote, Hop};
 
 /// One attempt at one upstream, or at a node of which nothing was heard about its upstreams. Times are microseconds
 /// since the attempt began.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
-pub struct Attempt {
+pub struct AttemptRecord {
     /// The node that tried.
     pub node: String,
     /// The replica, the provider or the node that was asked.
@@ -36,18 +36,18 @@ pub struct Attempt {
     pub total_us: u32,
 }
 
-impl Attempt {
+impl AttemptRecord {
     /// An attempt with what its upstream said.
     #[must_use]
-    pub fn new(hop: &Hop, note: Option<&Note>) -> Self {
-        let said = note.map(|note| note.said.as_str()).filter(|said| !said.is_empty());
+    pub fn new(hop: &Hop, note: Option<&AttemptNote>) -> Self {
+        let message = note.map(|note| note.message.as_str()).filter(|message| !message.is_empty());
         Self {
             node: hop.node.to_string(),
             upstream: hop.upstream.to_string(),
             provider_key: hop.key.as_ref().map(ToString::to_string),
             status: hop.result.ok().or_else(|| note?.status),
             code: hop.result.err(),
-            message: said.map(str::to_owned),
+            message: message.map(str::to_owned),
             usage: note.and_then(|note| note.usage.0),
             connected_us: hop.connected_us,
             first_byte_us: hop.first_byte_us,
@@ -57,7 +57,7 @@ impl Attempt {
 
     /// The same for callers who debug: an upstream's words are for operators.
     #[must_use]
-    pub fn without_words(self) -> Self {
+    pub fn without_message(self) -> Self {
         Self { message: None, ..self }
     }
 }
@@ -89,9 +89,10 @@ mod tests {
                 first_byte_us: None,
                 total_us: 2,
             };
-            let told = serde_json::to_value(Attempt::new(&hop, None)).unwrap();
+            let told = serde_json::to_value(AttemptRecord::new(&hop, None)).unwrap();
             assert_eq!((&told["code"], told.get("status")), (&json!(code.as_str()), None));
-            let answered = serde_json::to_value(Attempt::new(&Hop { result: Ok(200), ..hop }, None)).unwrap();
+            let answered =
+                serde_json::to_value(AttemptRecord::new(&Hop { result: Ok(200), ..hop }, None)).unwrap();
             assert_eq!((&answered["status"], answered.get("code")), (&json!(200), None));
         }
     }

@@ -8,33 +8,33 @@ use opentelemetry::{InstrumentationScope, KeyValue};
 use opentelemetry_otlp::SpanExporter;
 use opentelemetry_sdk::trace::{SpanData, SpanEvents, SpanExporter as _, SpanLinks};
 use prometheus_client::metrics::counter::Counter;
-use runtime::{Host, Stop};
+use runtime::{Host, StopToken};
 use tokio::sync::mpsc;
 
-use super::{Side, Span};
+use super::{FinishedSpan, SpanRole};
 
 /// Spans sent at once.
-const BATCH: usize = 512;
+const MAX_BATCH: usize = 512;
 /// How long spans gather before they are sent.
-const GATHER: Duration = Duration::from_secs(1);
+const BATCH_DELAY: Duration = Duration::from_secs(1);
 /// The wall clock's step.
-const STEP: Duration = Duration::from_millis(1);
+const WALL_CLOCK_RESOLUTION: Duration = Duration::from_millis(1);
 
 pub(super) async fn run(
     host: Host,
     exporter: SpanExporter,
-    mut spans: mpsc::Receiver<Span>,
-    stop: Stop,
+    mut spans: mpsc::Receiver<FinishedSpan>,
+    stop: StopToken,
     dropped: Counter,
 ) {
     let scope = InstrumentationScope::builder("portolan").build();
-    let mut clock = Clock::read(host.now(), host.wall());
+    let mut clock = WallClockAnchor::read(host.now(), host.wall());
     let mut failing = false;
     while let Some(first) = next(&mut spans, &stop).await {
-        clock = clock.checked(host.now(), host.wall());
+        clock = clock.resynced(host.now(), host.wall());
         let mut batch = vec![data(first, &scope, clock)];
-        host.sleep(GATHER).await;
-        while let Some(more) = (batch.len() < BATCH).then(|| spans.try_recv().ok()).flatten() {
+        host.sleep(BATCH_DELAY).await;
+        while let Some(more) = (batch.len() < MAX_BATCH).then(|| spans.try_recv().ok()).flatten() {
             batch.push(data(more, &scope, clock));
         }
         let lost = batch.len();
@@ -51,31 +51,31 @@ pub(super) async fn run(
     }
 }
 
-async fn next(spans: &mut mpsc::Receiver<Span>, stop: &Stop) -> Option<Span> {
+async fn next(spans: &mut mpsc::Receiver<FinishedSpan>, stop: &StopToken) -> Option<FinishedSpan> {
     tokio::select! {
         biased;
         span = spans.recv() => span,
-        () = stop.wanted() => spans.try_recv().ok(),
+        () = stop.requested() => spans.try_recv().ok(),
     }
 }
 
 /// Wall time of monotonic instants. One reading serves as long as it agrees with the wall clock, so that spans of one
 /// node keep their order and their distances to the microsecond.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct Clock {
+struct WallClockAnchor {
     at: Mono,
     wall: Duration,
 }
 
-impl Clock {
+impl WallClockAnchor {
     const fn read(now: Mono, wall: WallMs) -> Self {
         Self { at: now, wall: Duration::from_millis(wall.as_millis()) }
     }
 
     /// This reading, or a new one where the wall clock went another way since.
-    fn checked(self, now: Mono, wall: WallMs) -> Self {
+    fn resynced(self, now: Mono, wall: WallMs) -> Self {
         let fresh = Self::read(now, wall);
-        if self.since_epoch(now).abs_diff(fresh.wall) <= STEP { self } else { fresh }
+        if self.since_epoch(now).abs_diff(fresh.wall) <= WALL_CLOCK_RESOLUTION { self } else { fresh }
     }
 
     const fn since_epoch(self, instant: Mono) -> Duration {
@@ -91,7 +91,7 @@ impl Clock {
     }
 }
 
-fn data(span: Span, scope: &InstrumentationScope, clock: Clock) -> SpanData {
+fn data(span: FinishedSpan, scope: &InstrumentationScope, clock: WallClockAnchor) -> SpanData {
     let flags = if span.context.sampled { TraceFlags::SAMPLED } else { TraceFlags::default() };
     SpanData {
         span_context: SpanContext::new(
@@ -102,14 +102,14 @@ fn data(span: Span, scope: &InstrumentationScope, clock: Clock) -> SpanData {
             TraceState::default(),
         ),
         parent_span_id: span.parent.map_or(SpanId::INVALID, SpanId::from),
-        parent_span_is_remote: span.side == Side::Server,
-        span_kind: match span.side {
-            Side::Server => SpanKind::Server,
-            Side::Client => SpanKind::Client,
-            Side::Inner => SpanKind::Internal,
+        parent_span_is_remote: span.role == SpanRole::Server,
+        span_kind: match span.role {
+            SpanRole::Server => SpanKind::Server,
+            SpanRole::Client => SpanKind::Client,
+            SpanRole::Internal => SpanKind::Internal,
         },
         name: span.name.into(),
-        start_time: clock.time(span.begun),
+        start_time: clock.time(span.started),
         end_time: clock.time(span.ended),
         attributes: span.attributes.into_iter().map(|(key, value)| KeyValue::new(key, value)).collect(),
         dropped_attributes_count: 0,
@@ -127,10 +127,10 @@ mod tests {
     #[test]
     fn one_reading_of_the_clock_serves_until_the_wall_clock_steps() {
         let at = |ms: u64| Mono::from_nanos(ms * 1_000_000);
-        let clock = Clock::read(at(10), WallMs::from_millis(1_000));
+        let clock = WallClockAnchor::read(at(10), WallMs::from_millis(1_000));
         assert_eq!(clock.since_epoch(at(4)), Duration::from_millis(994));
-        assert_eq!(clock.checked(at(500), WallMs::from_millis(1_490)), clock);
-        let stepped = clock.checked(at(500), WallMs::from_millis(9_000));
+        assert_eq!(clock.resynced(at(500), WallMs::from_millis(1_490)), clock);
+        let stepped = clock.resynced(at(500), WallMs::from_millis(9_000));
         assert_eq!(stepped.since_epoch(at(500)), Duration::from_millis(9_000));
     }
 }

@@ -17,7 +17,8 @@ const TEXTS: [(&str, &str); 8] = [
 #[test]
 fn an_estimate_is_near_the_count_whatever_the_script() {
     for (name, text) in TEXTS {
-        let (counted, estimated) = (Tokenizer::O200kBase.count(text).unwrap().0, Estimate::of(text).0);
+        let (counted, estimated) =
+            (Tokenizer::O200kBase.count(text).unwrap().0, TokenEstimator::estimate_text(text).0);
         let error = counted.abs_diff(estimated) * 1_000;
         assert!(error <= counted * ERROR_PER_MILLE, "{name}: {estimated} for {counted}");
     }
@@ -36,7 +37,7 @@ fn a_plain_ratio_of_bytes_would_fail_on_the_same_texts() {
 
 #[test]
 fn nothing_has_no_tokens() {
-    assert_eq!(Estimate::of(""), Tokens(0));
+    assert_eq!(TokenEstimator::estimate_text(""), Tokens(0));
 }
 
 proptest! {
@@ -45,10 +46,10 @@ proptest! {
     fn pieces_estimate_as_their_whole(text in "[a-zA-Z0-9 ,.\n{}\"ß漢字かなжα😀]{0,120}", at in 0usize..200) {
         let at = (0..=at.min(text.len())).rev().find(|at| text.is_char_boundary(*at)).unwrap_or(0);
         let (first, second) = text.split_at(at);
-        let mut pieces = Estimate::default();
+        let mut pieces = TokenEstimator::default();
         pieces.add(first);
-        prop_assert!(pieces.tokens() <= Estimate::of(&text));
+        prop_assert!(pieces.tokens() <= TokenEstimator::estimate_text(&text));
         pieces.add(second);
-        prop_assert_eq!(pieces.tokens(), Estimate::of(&text));
+        prop_assert_eq!(pieces.tokens(), TokenEstimator::estimate_text(&text));
     }
 }

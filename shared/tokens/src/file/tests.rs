@@ -4,7 +4,7 @@ use proptest::prelude::*;
 use serde_json::json;
 
 use super::*;
-use crate::{Id, Tokenizer};
+use crate::{Tokenizer, TokenizerId};
 
 /// A byte-level BPE of 295 tokens. Its file wants texts cut to four tokens and filled up to sixteen.
 const TINY: &str = include_str!("../../fixtures/tiny.json");
@@ -42,8 +42,8 @@ fn counts_are_those_of_the_reference() {
 
 #[test]
 fn what_begins_a_text_is_told_beside_it() {
-    assert_eq!(tiny().around(), Tokens(1));
-    assert_eq!(Tokenizer::O200kBase.around(), Tokens(0));
+    assert_eq!(tiny().special_tokens(), Tokens(1));
+    assert_eq!(Tokenizer::O200kBase.special_tokens(), Tokens(0));
 }
 
 #[test]
@@ -53,33 +53,33 @@ fn a_byte_may_be_rewritten_into_as_many_as_its_normalizer_allows() {
         Some(Tokens(12)),
         "a note of four bytes is three signs of four each"
     );
-    assert_eq!(tiny().per_byte(), 3);
+    assert_eq!(tiny().max_tokens_per_byte(), 3);
     let llama = json!({"type": "Sequence", "normalizers": [
         {"type": "Prepend", "prepend": "▁"},
         {"type": "Replace", "pattern": {"String": " "}, "content": "▁"},
     ]});
-    assert_eq!(growth(&llama), 1);
-    assert_eq!(growth(&Value::Null), 1);
-    assert_eq!(growth(&json!({"type": "Precompiled", "precompiled_charsmap": ""})), 11);
-    assert_eq!(growth(&json!({"type": "Replace", "pattern": {"String": "\""}, "content": "''"})), 2);
-    assert_eq!(growth(&json!({"type": "of tomorrow"})), 11);
+    assert_eq!(max_expansion(&llama), 1);
+    assert_eq!(max_expansion(&Value::Null), 1);
+    assert_eq!(max_expansion(&json!({"type": "Precompiled", "precompiled_charsmap": ""})), 11);
+    assert_eq!(max_expansion(&json!({"type": "Replace", "pattern": {"String": "\""}, "content": "''"})), 2);
+    assert_eq!(max_expansion(&json!({"type": "of tomorrow"})), 11);
 }
 
 #[test]
 fn files_that_are_no_tokenizer_are_refused() {
-    let read = |json: &str| Vocabulary::read(json.as_bytes(), Digest::default()).unwrap_err();
-    assert!(matches!(read("{"), Unusable::Unread(_)));
-    assert!(matches!(read("{\"version\":\"1.0\"}"), Unusable::Unread(_)));
-    assert_eq!(read(&TINY.replace("\"dropout\":null", "\"dropout\":0.1")), Unusable::Random);
+    let read = |json: &str| FileTokenizer::read(json.as_bytes(), ContentDigest::default()).unwrap_err();
+    assert!(matches!(read("{"), TokenizerLoadError::Unparsable(_)));
+    assert!(matches!(read("{\"version\":\"1.0\"}"), TokenizerLoadError::Unparsable(_)));
+    assert_eq!(read(&TINY.replace("\"dropout\":null", "\"dropout\":0.1")), TokenizerLoadError::HasDropout);
     let words = json!({"version": "1.0", "added_tokens": [], "normalizer": null, "pre_tokenizer": null,
         "model": {"type": "WordLevel", "vocab": {"a": 0}, "unk_token": "none"}});
-    assert_eq!(read(&words.to_string()), Unusable::Fails, "it knows one word");
+    assert_eq!(read(&words.to_string()), TokenizerLoadError::EncodingFailed, "it knows one word");
 }
 
 #[test]
 fn a_file_is_its_digest() {
-    let of = |digest| Tokenizer::File(Arc::new(Vocabulary::read(TINY.as_bytes(), digest).unwrap()));
-    assert_eq!(of([1; 32]).id(), Id::File([1; 32]));
+    let of = |digest| Tokenizer::File(Arc::new(FileTokenizer::read(TINY.as_bytes(), digest).unwrap()));
+    assert_eq!(of([1; 32]).id(), TokenizerId::File([1; 32]));
     assert_eq!(of([1; 32]), of([1; 32]));
     assert_ne!(of([1; 32]), of([2; 32]));
 }
@@ -96,7 +96,7 @@ fn long_runs_are_counted() {
 
 #[test]
 fn what_panics_is_not_counted() {
-    assert_eq!(guarded(|| -> Tokens { panic!("as the library might") }), None);
+    assert_eq!(catch_panic(|| -> Tokens { panic!("as the library might") }), None);
 }
 
 proptest! {
@@ -106,10 +106,10 @@ proptest! {
     #[test]
     fn no_text_has_more_tokens_than_its_bytes_may_come_to(text in "\\PC{0,200}") {
         let tiny = tiny();
-        prop_assert!(tiny.count(&text).unwrap().0 <= text.len() as u64 * tiny.per_byte());
+        prop_assert!(tiny.count(&text).unwrap().0 <= text.len() as u64 * tiny.max_tokens_per_byte());
     }
 }
 
-fn tiny() -> Vocabulary {
-    Vocabulary::read(TINY.as_bytes(), Digest::default()).unwrap()
+fn tiny() -> FileTokenizer {
+    FileTokenizer::read(TINY.as_bytes(), ContentDigest::default()).unwrap()
 }

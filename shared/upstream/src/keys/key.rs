@@ -2,230 +2,262 @@
 
 use base::{ModelName, Mono};
 
-use super::models::{Models, OfModel, Rest};
-use super::state::State;
+use super::models::{KeyModelState, ModelStates, QuotaWindow};
+use super::state::CredentialState;
 use super::{
-    Away, Barred, Barrier, KeyCall, KeyModelStatus, KeyStatus, KeyTerms, KeyTicket, MAX_PACE, SLOWED, WAITED,
+    CooldownCause, KeyBlock, KeyBlockReason, KeyModelStatus, KeyRequest, KeySettings, KeyStatus, KeyTicket,
+    MAX_QUOTA_WAIT, MAX_RETRY_AFTER, RATE_LIMIT_BACKOFF,
 };
-use crate::terms::Paces;
-use crate::{Health, Quota};
+use crate::limits::UpstreamRates;
+use crate::{HealthSignal, ProviderQuota};
 
 #[derive(Clone, Debug)]
-pub(super) struct Key {
-    pub(super) terms: KeyTerms,
+pub(super) struct PooledKey {
+    pub(super) settings: KeySettings,
     /// Turns it is owed, in units of one over the sum of weights.
-    pub(super) owed: i64,
-    paces: Paces,
+    pub(super) current_weight: i64,
+    rates: UpstreamRates,
     outstanding: u32,
     /// Calls up to this one were another key's of the same name.
-    pub(super) born: u64,
-    known: Known,
+    pub(super) created_serial: u64,
+    known: KeyHealth,
 }
 
 /// What is known of its credential.
 #[derive(Clone, Debug)]
-struct Known {
+struct KeyHealth {
     /// Left alone until then.
-    from: Mono,
-    state: State,
-    slowed: Slowed,
+    cooldown_until: Mono,
+    state: CredentialState,
+    streak: RateLimitStreak,
     /// It was refused for a model since it last served any.
-    doubted: bool,
-    models: Models,
+    model_denied: bool,
+    models: ModelStates,
 }
 
 /// Limits without a time, in a row.
 #[derive(Clone, Copy, Debug)]
-struct Slowed {
+struct RateLimitStreak {
     rounds: u32,
     /// Calls up to this one began before the last of them, and say nothing more.
     after: u64,
 }
 
 /// What one key can do.
-pub(super) enum Can {
+pub(super) enum KeyReadiness {
     Probe,
     Serve,
     Wait(Option<Mono>),
-    Barred(Barred),
+    Blocked(KeyBlock),
 }
 
 /// The end of a call.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct End<'a> {
+pub(super) struct CallEnd<'a> {
     pub(super) ticket: &'a KeyTicket,
-    pub(super) health: Health,
+    pub(super) health: HealthSignal,
     pub(super) now: Mono,
-    pub(super) draw: u64,
+    pub(super) random: u64,
     /// The last call that was made with any key.
-    pub(super) last: u64,
+    pub(super) last_serial: u64,
 }
 
-impl Key {
-    pub(super) fn new(terms: &KeyTerms, born: u64) -> Self {
-        let paces = Paces::new(&terms.terms);
-        Self { terms: terms.clone(), owed: 0, paces, outstanding: 0, born, known: Known::new() }
+impl PooledKey {
+    pub(super) fn new(settings: &KeySettings, created_serial: u64) -> Self {
+        let rates = UpstreamRates::new(&settings.limits);
+        Self {
+            settings: settings.clone(),
+            current_weight: 0,
+            rates,
+            outstanding: 0,
+            created_serial,
+            known: KeyHealth::new(),
+        }
     }
 
-    pub(super) fn under(&self, terms: &KeyTerms, is_new: bool, now: Mono) -> Self {
-        let known = if is_new { Known::new() } else { self.known.clone() };
-        let paces = self.paces.under(&terms.terms, now);
-        Self { terms: terms.clone(), owed: 0, paces, known, ..self.clone() }
+    pub(super) fn with_settings(&self, settings: &KeySettings, is_new: bool, now: Mono) -> Self {
+        let known = if is_new { KeyHealth::new() } else { self.known.clone() };
+        let rates = self.rates.with_limits(&settings.limits, now);
+        Self { settings: settings.clone(), current_weight: 0, rates, known, ..self.clone() }
     }
 
-    pub(super) fn can(&self, call: KeyCall<'_>, now: Mono) -> Can {
+    pub(super) fn readiness(&self, call: KeyRequest<'_>, now: Mono) -> KeyReadiness {
         let known = &self.known;
-        let of = known.models.get(call.model);
+        let model_state = known.models.get(call.model);
         let due = |until: &Mono| *until > now;
-        let refused = [known.state.suspended(), of.and_then(|of| of.state.suspended())];
-        let spent = of.and_then(|of| of.spent(call.tokens, now));
-        let soon = spent.filter(|until| until.since(now) <= WAITED);
-        let paced = [Some(known.from), spent.filter(|_until| soon.is_none())];
+        let refused =
+            [known.state.suspended(), model_state.and_then(|model_state| model_state.state.suspended())];
+        let exhausted = model_state.and_then(|model_state| model_state.exhausted_until(call.tokens, now));
+        let soon = exhausted.filter(|until| until.since(now) <= MAX_QUOTA_WAIT);
+        let rate_limited = [Some(known.cooldown_until), exhausted.filter(|_until| soon.is_none())];
         let suspended = refused.into_iter().flatten().filter(due).max();
-        let barred = [
-            (suspended, Barrier::Suspended),
-            (paced.into_iter().flatten().filter(due).max(), Barrier::Paced),
+        let blocked = [
+            (suspended, KeyBlockReason::Suspended),
+            (rate_limited.into_iter().flatten().filter(due).max(), KeyBlockReason::RateLimited),
         ];
-        let barred = barred.into_iter().filter_map(|(until, why)| Some(Barred { until: until?, why }));
-        if let Some(barred) = barred.max() {
-            return Can::Barred(barred);
+        let blocked =
+            blocked.into_iter().filter_map(|(until, reason)| Some(KeyBlock { until: until?, reason }));
+        if let Some(blocked) = blocked.max() {
+            return KeyReadiness::Blocked(blocked);
         }
-        if self.terms.terms.concurrency.is_some_and(|most| self.outstanding >= most) {
-            return Can::Wait(None);
+        if self.settings.limits.concurrency.is_some_and(|max| self.outstanding >= max) {
+            return KeyReadiness::Wait(None);
         }
-        let late = [self.paces.late(call.tokens, now), soon].into_iter().flatten().max();
-        match late {
-            Some(until) => Can::Wait(Some(until)),
-            None if known.state == State::Known && !known.models.is_refused(call.model) => Can::Serve,
-            None => Can::Probe,
+        let ready_at = [self.rates.ready_at(call.tokens, now), soon].into_iter().flatten().max();
+        match ready_at {
+            Some(until) => KeyReadiness::Wait(Some(until)),
+            None if known.state == CredentialState::Accepted && !known.models.is_denied(call.model) => {
+                KeyReadiness::Serve
+            }
+            None => KeyReadiness::Probe,
         }
     }
 
     /// The call `serial` is made with it. Says when its tokens come free.
-    pub(super) fn take(&mut self, serial: u64, call: KeyCall<'_>, now: Mono, draw: u64) -> Mono {
+    pub(super) fn acquire(&mut self, serial: u64, call: KeyRequest<'_>, now: Mono, random: u64) -> Mono {
         self.outstanding = self.outstanding.saturating_add(1);
         let known = &mut self.known;
-        known.state = known.state.taken(serial, now, draw);
-        known.models.change(call.model, |state| state.taken(serial, now, draw));
-        self.paces.take(call.tokens, now)
+        known.state = known.state.on_call_start(serial, now, random);
+        known.models.change(call.model, |state| state.on_call_start(serial, now, random));
+        self.rates.take(call.tokens, now)
     }
 
     pub(super) fn settle(&mut self, ticket: &KeyTicket, tokens: u64) {
-        self.paces.settle(ticket.tokens, tokens, ticket.free);
+        self.rates.settle(ticket.tokens, tokens, ticket.replenished_at);
     }
 
     /// Whether nothing is left from now on.
-    pub(super) fn learn(&mut self, model: &ModelName, quota: &Quota, now: Mono) -> bool {
-        let spent = |known: &Known| known.models.get(model).and_then(|of| of.spent(0, now)).is_some();
-        let before = spent(&self.known);
-        self.known.models.learn(model, quota, now);
-        !before && spent(&self.known)
+    pub(super) fn update_quota(&mut self, model: &ModelName, quota: &ProviderQuota, now: Mono) -> bool {
+        let exhausted = |known: &KeyHealth| {
+            known.models.get(model).and_then(|model_state| model_state.exhausted_until(0, now)).is_some()
+        };
+        let before = exhausted(&self.known);
+        self.known.models.update_quota(model, quota, now);
+        !before && exhausted(&self.known)
     }
 
     /// An answer of the call `serial` began.
-    pub(super) fn answered(&mut self, ticket: &KeyTicket) {
-        self.known.served(ticket);
-        self.known.state = self.known.state.answered(ticket.serial);
-        self.known.models.change(&ticket.model, |state| state.answered(ticket.serial));
+    pub(super) fn record_response(&mut self, ticket: &KeyTicket) {
+        self.known.record_success(ticket);
+        self.known.state = self.known.state.on_response(ticket.serial);
+        self.known.models.change(&ticket.model, |state| state.on_response(ticket.serial));
     }
 
     /// Whether it is left alone from now on.
-    pub(super) fn end(&mut self, end: End<'_>) -> Option<Away> {
+    pub(super) fn end(&mut self, end: CallEnd<'_>) -> Option<CooldownCause> {
         self.outstanding = self.outstanding.saturating_sub(1);
         let (model, now) = (&end.ticket.model, end.now);
-        let before = self.known.away(model);
+        let before = self.known.cooldowns(model);
         self.known.end(end);
-        let after = self.known.away(model).into_iter().zip(before);
+        let after = self.known.cooldowns(model).into_iter().zip(before);
         let mut begun = after.filter(|((_why, until), (_, was))| until > was && *until > now);
         begun.next().map(|((why, _until), _was)| why)
     }
 
     pub(super) fn status(&self, now: Mono) -> KeyStatus {
-        let left = |rest: Option<Rest>| rest.filter(|rest| rest.until > now).map(|rest| rest.remaining);
-        let of_model = |(model, of): (&ModelName, &OfModel)| KeyModelStatus {
+        let left =
+            |quota: Option<QuotaWindow>| quota.filter(|quota| quota.until > now).map(|quota| quota.remaining);
+        let of_model = |(model, model_state): (&ModelName, &KeyModelState)| KeyModelStatus {
             model: model.clone(),
-            suspended: of.state.suspended(),
-            spent: of.spent(0, now),
-            requests: left(of.requests),
-            tokens: left(of.tokens),
+            suspended: model_state.state.suspended(),
+            exhausted: model_state.exhausted_until(0, now),
+            requests: left(model_state.requests),
+            tokens: left(model_state.tokens),
         };
         let models = self.known.models.iter().map(of_model);
         KeyStatus {
-            name: self.terms.name.clone(),
-            weight: self.terms.weight,
+            name: self.settings.name.clone(),
+            weight: self.settings.weight,
             outstanding: self.outstanding,
             suspended: self.known.state.suspended(),
-            paced: Some(self.known.from).filter(|from| *from > now),
-            models: models.filter(KeyModelStatus::tells).collect(),
+            rate_limited: Some(self.known.cooldown_until).filter(|from| *from > now),
+            models: models.filter(KeyModelStatus::has_data).collect(),
         }
     }
 }
 
-impl Known {
+impl KeyHealth {
     fn new() -> Self {
-        let slowed = Slowed { rounds: 0, after: 0 };
-        Self { from: Mono::ZERO, state: State::Known, slowed, doubted: false, models: Models::default() }
-    }
-
-    /// Until when it is away, and why, the weightiest first.
-    fn away(&self, model: &ModelName) -> [(Away, Mono); 3] {
-        let until = |state: State| state.suspended().unwrap_or(Mono::ZERO);
-        let of = self.models.get(model).map_or(Mono::ZERO, |of| until(of.state));
-        [(Away::Suspended, until(self.state)), (Away::SuspendedForModel, of), (Away::Paced, self.from)]
-    }
-
-    /// The key served a call.
-    const fn served(&mut self, ticket: &KeyTicket) {
-        self.doubted = false;
-        if ticket.serial > self.slowed.after {
-            self.slowed.rounds = 0;
+        let streak = RateLimitStreak { rounds: 0, after: 0 };
+        Self {
+            cooldown_until: Mono::ZERO,
+            state: CredentialState::Accepted,
+            streak,
+            model_denied: false,
+            models: ModelStates::default(),
         }
     }
 
-    fn end(&mut self, End { ticket, health, now, draw, last }: End<'_>) {
+    /// Until when it is away, and why, the weightiest first.
+    fn cooldowns(&self, model: &ModelName) -> [(CooldownCause, Mono); 3] {
+        let until = |state: CredentialState| state.suspended().unwrap_or(Mono::ZERO);
+        let model_state = self.models.get(model).map_or(Mono::ZERO, |model_state| until(model_state.state));
+        [
+            (CooldownCause::Suspended, until(self.state)),
+            (CooldownCause::SuspendedForModel, model_state),
+            (CooldownCause::RateLimited, self.cooldown_until),
+        ]
+    }
+
+    /// The key served a call.
+    const fn record_success(&mut self, ticket: &KeyTicket) {
+        self.model_denied = false;
+        if ticket.serial > self.streak.after {
+            self.streak.rounds = 0;
+        }
+    }
+
+    fn end(&mut self, CallEnd { ticket, health, now, random, last_serial }: CallEnd<'_>) {
         let mut of_model = health;
         let of_key = match health {
-            Health::Good => {
-                self.served(ticket);
+            HealthSignal::Good => {
+                self.record_success(ticket);
                 health
             }
-            Health::Limited(Some(_)) if base::mutant!(PaceIgnored) => health,
-            Health::Limited(Some(wait)) => {
-                self.from = self.from.max(now + wait.min(MAX_PACE));
+            HealthSignal::RateLimited(Some(_)) if base::mutant!(PaceIgnored) => health,
+            HealthSignal::RateLimited(Some(wait)) => {
+                self.cooldown_until = self.cooldown_until.max(now + wait.min(MAX_RETRY_AFTER));
                 health
             }
-            Health::Limited(None) => {
-                if ticket.serial > self.slowed.after {
-                    self.from = self.from.max(now + SLOWED.wait(self.slowed.rounds, draw));
-                    self.slowed = Slowed { rounds: self.slowed.rounds.saturating_add(1), after: last };
+            HealthSignal::RateLimited(None) => {
+                if ticket.serial > self.streak.after {
+                    self.cooldown_until =
+                        self.cooldown_until.max(now + RATE_LIMIT_BACKOFF.delay(self.streak.rounds, random));
+                    self.streak =
+                        RateLimitStreak { rounds: self.streak.rounds.saturating_add(1), after: last_serial };
                 }
                 health
             }
-            Health::Forbidden => {
-                of_model = Health::Refused;
+            HealthSignal::ModelForbidden => {
+                of_model = HealthSignal::AuthRejected;
                 // Of a model that was refused before it tells nothing new about others.
-                let first = !self.models.is_refused(&ticket.model);
-                let again = first && std::mem::replace(&mut self.doubted, true);
-                if again { Health::Refused } else { Health::Unknown }
+                let first = !self.models.is_denied(&ticket.model);
+                let again = first && std::mem::replace(&mut self.model_denied, true);
+                if again { HealthSignal::AuthRejected } else { HealthSignal::Unknown }
             }
-            Health::Missing => {
-                of_model = Health::Refused;
+            HealthSignal::ModelMissing => {
+                of_model = HealthSignal::AuthRejected;
                 // Who says so knows the key.
-                Health::Good
+                HealthSignal::Good
             }
-            Health::Refused => {
-                of_model = Health::Unknown;
+            HealthSignal::AuthRejected => {
+                of_model = HealthSignal::Unknown;
                 health
             }
-            Health::Unknown | Health::Failed | Health::TimedOut | Health::Broken | Health::Paced(_) => health,
+            HealthSignal::Unknown
+            | HealthSignal::Failed
+            | HealthSignal::TimedOut
+            | HealthSignal::Broken
+            | HealthSignal::Overloaded(_) => health,
         };
-        self.state = self.state.after(ticket.serial, of_key, now, draw);
-        if of_model == Health::Refused
-            && let Some(of) = self.models.at(&ticket.model, now)
+        self.state = self.state.on_call_end(ticket.serial, of_key, now, random);
+        if of_model == HealthSignal::AuthRejected
+            && let Some(model_state) = self.models.get_or_insert(&ticket.model, now)
         {
-            of.state = of.state.after(ticket.serial, of_model, now, draw);
+            model_state.state = model_state.state.on_call_end(ticket.serial, of_model, now, random);
         } else {
-            self.models.change(&ticket.model, |state| state.after(ticket.serial, of_model, now, draw));
+            self.models
+                .change(&ticket.model, |state| state.on_call_end(ticket.serial, of_model, now, random));
         }
     }
 }

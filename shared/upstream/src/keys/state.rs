@@ -2,61 +2,62 @@
 
 use base::Mono;
 
-use super::SUSPENDED;
-use crate::Health;
+use super::SUSPENSION_BACKOFF;
+use crate::HealthSignal;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum State {
+pub(super) enum CredentialState {
     /// As far as is known, it does.
-    Known,
+    Accepted,
     /// It refused it.
     Suspended { until: Mono, round: u32 },
     /// A call finds out; another may once this one is `stale`.
     Probing { serial: u64, stale: Mono, round: u32 },
 }
 
-impl State {
+impl CredentialState {
     /// Until when no call may be made.
     pub(super) const fn suspended(self) -> Option<Mono> {
         match self {
-            Self::Known => None,
+            Self::Accepted => None,
             Self::Suspended { until, .. } | Self::Probing { stale: until, .. } => Some(until),
         }
     }
 
     /// The call `serial` is made.
-    pub(super) fn taken(self, serial: u64, now: Mono, draw: u64) -> Self {
+    pub(super) fn on_call_start(self, serial: u64, now: Mono, random: u64) -> Self {
         match self {
-            Self::Known => Self::Known,
+            Self::Accepted => Self::Accepted,
             Self::Suspended { round, .. } | Self::Probing { round, .. } => {
-                Self::Probing { serial, stale: now + SUSPENDED.wait(round, draw), round }
+                Self::Probing { serial, stale: now + SUSPENSION_BACKOFF.delay(round, random), round }
             }
         }
     }
 
     /// An answer of the call `serial` began.
-    pub(super) fn answered(self, serial: u64) -> Self {
-        self.after(serial, Health::Good, Mono::ZERO, 0)
+    pub(super) fn on_response(self, serial: u64) -> Self {
+        self.on_call_end(serial, HealthSignal::Good, Mono::ZERO, 0)
     }
 
     /// The call `serial` showed this. What calls show that began before a suspension says nothing about its end.
-    pub(super) fn after(self, serial: u64, health: Health, now: Mono, draw: u64) -> Self {
-        let suspended = |round| Self::Suspended { until: now + SUSPENDED.wait(round, draw), round };
+    pub(super) fn on_call_end(self, serial: u64, health: HealthSignal, now: Mono, random: u64) -> Self {
+        let suspended =
+            |round| Self::Suspended { until: now + SUSPENSION_BACKOFF.delay(round, random), round };
         match (self, health) {
-            (Self::Known, Health::Refused) => suspended(0),
+            (Self::Accepted, HealthSignal::AuthRejected) => suspended(0),
             (Self::Probing { serial: probe, round, .. }, health) if probe == serial => match health {
                 // A provider that limits a key knows it.
-                Health::Good | Health::Limited(_) => Self::Known,
-                Health::Refused => suspended(round.saturating_add(1)),
-                Health::Unknown
-                | Health::Failed
-                | Health::TimedOut
-                | Health::Broken
-                | Health::Forbidden
-                | Health::Missing
-                | Health::Paced(_) => Self::Suspended { until: now, round },
+                HealthSignal::Good | HealthSignal::RateLimited(_) => Self::Accepted,
+                HealthSignal::AuthRejected => suspended(round.saturating_add(1)),
+                HealthSignal::Unknown
+                | HealthSignal::Failed
+                | HealthSignal::TimedOut
+                | HealthSignal::Broken
+                | HealthSignal::ModelForbidden
+                | HealthSignal::ModelMissing
+                | HealthSignal::Overloaded(_) => Self::Suspended { until: now, round },
             },
-            (elsewhere @ (Self::Known | Self::Suspended { .. } | Self::Probing { .. }), _) => elsewhere,
+            (unchanged @ (Self::Accepted | Self::Suspended { .. } | Self::Probing { .. }), _) => unchanged,
         }
     }
 }

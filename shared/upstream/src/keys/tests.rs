@@ -3,7 +3,7 @@ use std::collections::BTreeMap;
 use proptest::prelude::*;
 
 use super::*;
-use crate::Left;
+use crate::QuotaRemainder;
 
 const fn at(ms: u64) -> Mono {
     Mono::from_nanos(ms * 1_000_000)
@@ -13,9 +13,12 @@ fn name(name: &str) -> Name {
     name.parse().unwrap()
 }
 
-fn terms(keys: &[(&str, u32)]) -> Vec<KeyTerms> {
-    let key =
-        |(key, weight): &(&str, u32)| KeyTerms { name: name(key), weight: *weight, terms: Terms::default() };
+fn terms(keys: &[(&str, u32)]) -> Vec<KeySettings> {
+    let key = |(key, weight): &(&str, u32)| KeySettings {
+        name: name(key),
+        weight: *weight,
+        limits: UpstreamLimits::default(),
+    };
     keys.iter().map(key).collect()
 }
 
@@ -24,116 +27,117 @@ fn model(name: &str) -> ModelName {
 }
 
 /// What they can do for a call of model `m`.
-fn offer(keys: &Keys, tokens: u64, tried: &[Name], now: Mono) -> KeysOffer {
-    keys.offer(KeyCall { model: &model("m"), tokens }, tried, now)
+fn offer(keys: &KeyPool, tokens: u64, tried: &[Name], now: Mono) -> KeyAvailability {
+    keys.availability(KeyRequest { model: &model("m"), tokens }, tried, now)
 }
 
 /// Takes a call of model `m`.
-fn take(keys: &mut Keys, tokens: u64, tried: &[Name], now: Mono, draw: u64) -> Option<KeyTicket> {
-    keys.take(KeyCall { model: &model("m"), tokens }, tried, now, draw)
+fn take(keys: &mut KeyPool, tokens: u64, tried: &[Name], now: Mono, random: u64) -> Option<KeyTicket> {
+    keys.acquire(KeyRequest { model: &model("m"), tokens }, tried, now, random)
 }
 
 /// One call of a model that ends as told; the key that it was made with.
-fn call_of(of: &str, keys: &mut Keys, now: Mono, health: Health) -> String {
-    let ticket = keys.take(KeyCall { model: &model(of), tokens: 0 }, &[], now, 0).unwrap();
+fn call_of(of: &str, keys: &mut KeyPool, now: Mono, health: HealthSignal) -> String {
+    let ticket = keys.acquire(KeyRequest { model: &model(of), tokens: 0 }, &[], now, 0).unwrap();
     keys.end(&ticket, health, now, 0);
     ticket.name().to_string()
 }
 
-fn two() -> Keys {
-    Keys::new(&terms(&[("a", 1), ("b", 1)]))
+fn two() -> KeyPool {
+    KeyPool::new(&terms(&[("a", 1), ("b", 1)]))
 }
 
 /// One call that ends as told; the key that it was made with.
-fn call(keys: &mut Keys, now: Mono, health: Health) -> String {
+fn call(keys: &mut KeyPool, now: Mono, health: HealthSignal) -> String {
     call_of("m", keys, now, health)
 }
 
 #[test]
 fn calls_follow_weights_and_the_heavy_key_does_not_serve_in_bursts() {
-    let mut keys = Keys::new(&terms(&[("a", 3), ("b", 1)]));
-    let served: String = (0..8).map(|_call| call(&mut keys, at(0), Health::Good)).collect();
+    let mut keys = KeyPool::new(&terms(&[("a", 3), ("b", 1)]));
+    let served: String = (0..8).map(|_call| call(&mut keys, at(0), HealthSignal::Good)).collect();
     assert_eq!(served, "aabaaaba");
 }
 
 #[test]
 fn a_refused_key_is_suspended_twice_as_long_each_time_and_a_probe_brings_it_back() {
     let mut keys = two();
-    assert_eq!(call(&mut keys, at(0), Health::Refused), "a");
+    assert_eq!(call(&mut keys, at(0), HealthSignal::AuthRejected), "a");
     for now in [1, 5_000, 9_999] {
-        assert_eq!(call(&mut keys, at(now), Health::Good), "b");
+        assert_eq!(call(&mut keys, at(now), HealthSignal::Good), "b");
     }
-    assert_eq!(call(&mut keys, at(10_000), Health::Refused), "a");
-    assert_eq!(call(&mut keys, at(29_999), Health::Good), "b");
-    assert_eq!(call(&mut keys, at(30_000), Health::Good), "a");
-    let served: String = (0..4).map(|_call| call(&mut keys, at(30_000), Health::Good)).collect();
+    assert_eq!(call(&mut keys, at(10_000), HealthSignal::AuthRejected), "a");
+    assert_eq!(call(&mut keys, at(29_999), HealthSignal::Good), "b");
+    assert_eq!(call(&mut keys, at(30_000), HealthSignal::Good), "a");
+    let served: String = (0..4).map(|_call| call(&mut keys, at(30_000), HealthSignal::Good)).collect();
     assert_eq!(served.matches('a').count(), 2, "{served}");
 }
 
 #[test]
 fn one_probe_at_a_time_and_a_probe_without_a_verdict_leaves_the_next_call_to_find_out() {
-    let mut keys = Keys::new(&terms(&[("a", 1)]));
-    call(&mut keys, at(0), Health::Refused);
+    let mut keys = KeyPool::new(&terms(&[("a", 1)]));
+    call(&mut keys, at(0), HealthSignal::AuthRejected);
     let probe = take(&mut keys, 0, &[], at(10_000), 0).unwrap();
-    let barred = Barred { until: at(20_000), why: Barrier::Suspended };
-    assert_eq!(offer(&keys, 0, &[], at(10_000)), KeysOffer::Barred(barred));
-    keys.end(&probe, Health::Failed, at(10_001), 0);
+    let barred = KeyBlock { until: at(20_000), reason: KeyBlockReason::Suspended };
+    assert_eq!(offer(&keys, 0, &[], at(10_000)), KeyAvailability::Blocked(barred));
+    keys.end(&probe, HealthSignal::Failed, at(10_001), 0);
     let probe = take(&mut keys, 0, &[], at(10_001), 0).unwrap();
-    keys.answered(&probe);
-    assert_eq!(offer(&keys, 0, &[], at(10_001)), KeysOffer::Free);
+    keys.record_response(&probe);
+    assert_eq!(offer(&keys, 0, &[], at(10_001)), KeyAvailability::Free);
 }
 
 #[test]
 fn a_new_credential_ends_a_suspension_and_new_terms_do_not() {
-    let mut keys = Keys::new(&terms(&[("a", 1)]));
-    call(&mut keys, at(0), Health::Refused);
+    let mut keys = KeyPool::new(&terms(&[("a", 1)]));
+    call(&mut keys, at(0), HealthSignal::AuthRejected);
     let late = take(&mut keys, 0, &[], at(10_000), 0).unwrap();
-    keys.change(&terms(&[("a", 5)]), |_name| false, at(10_001));
-    assert!(matches!(offer(&keys, 0, &[], at(10_001)), KeysOffer::Barred(_)));
-    keys.change(&terms(&[("a", 5)]), |_name| true, at(10_001));
-    assert_eq!(offer(&keys, 0, &[], at(10_001)), KeysOffer::Free);
-    keys.end(&late, Health::Good, at(10_002), 0);
+    keys.reconfigure(&terms(&[("a", 5)]), |_name| false, at(10_001));
+    assert!(matches!(offer(&keys, 0, &[], at(10_001)), KeyAvailability::Blocked(_)));
+    keys.reconfigure(&terms(&[("a", 5)]), |_name| true, at(10_001));
+    assert_eq!(offer(&keys, 0, &[], at(10_001)), KeyAvailability::Free);
+    keys.end(&late, HealthSignal::Good, at(10_002), 0);
     assert_eq!(keys.status(at(10_002))[0].outstanding, 0);
 }
 
 #[test]
 fn a_limit_paces_its_key_alone_and_the_first_that_is_back_is_told() {
     let mut keys = two();
-    assert_eq!(call(&mut keys, at(0), Health::Limited(Some(Duration::from_secs(7)))), "a");
-    assert_eq!(offer(&keys, 0, &[], at(0)), KeysOffer::Free);
-    assert_eq!(call(&mut keys, at(0), Health::Refused), "b");
-    let paced = Barred { until: at(7_000), why: Barrier::Paced };
-    assert_eq!(offer(&keys, 0, &[], at(0)), KeysOffer::Barred(paced));
+    assert_eq!(call(&mut keys, at(0), HealthSignal::RateLimited(Some(Duration::from_secs(7)))), "a");
+    assert_eq!(offer(&keys, 0, &[], at(0)), KeyAvailability::Free);
+    assert_eq!(call(&mut keys, at(0), HealthSignal::AuthRejected), "b");
+    let paced = KeyBlock { until: at(7_000), reason: KeyBlockReason::RateLimited };
+    assert_eq!(offer(&keys, 0, &[], at(0)), KeyAvailability::Blocked(paced));
     assert_eq!(take(&mut keys, 0, &[], at(6_999), 0), None);
-    assert_eq!(call(&mut keys, at(7_000), Health::Good), "a");
+    assert_eq!(call(&mut keys, at(7_000), HealthSignal::Good), "a");
     let status = keys.status(at(1));
-    assert_eq!((status[0].paced, status[1].suspended), (Some(at(7_000)), Some(at(10_000))));
+    assert_eq!((status[0].rate_limited, status[1].suspended), (Some(at(7_000)), Some(at(10_000))));
 }
 
 #[test]
 fn a_limit_without_a_time_slows_its_key_twice_as_long_each_time_until_it_serves() {
-    let mut keys = Keys::new(&terms(&[("a", 1)]));
-    let paced = |ms| KeysOffer::Barred(Barred { until: at(ms), why: Barrier::Paced });
+    let mut keys = KeyPool::new(&terms(&[("a", 1)]));
+    let paced =
+        |ms| KeyAvailability::Blocked(KeyBlock { until: at(ms), reason: KeyBlockReason::RateLimited });
     // Calls that were under way together are limited together.
     let tickets: Vec<_> = (0..4).map(|_call| take(&mut keys, 0, &[], at(0), 0).unwrap()).collect();
     for ticket in &tickets {
-        keys.end(ticket, Health::Limited(None), at(0), 0);
+        keys.end(ticket, HealthSignal::RateLimited(None), at(0), 0);
     }
     assert_eq!(offer(&keys, 0, &[], at(0)), paced(1_000));
-    call(&mut keys, at(1_000), Health::Limited(None));
+    call(&mut keys, at(1_000), HealthSignal::RateLimited(None));
     assert_eq!(offer(&keys, 0, &[], at(1_000)), paced(3_000));
     let late = take(&mut keys, 0, &[], at(3_000), 0).unwrap();
-    call(&mut keys, at(3_000), Health::Limited(None));
+    call(&mut keys, at(3_000), HealthSignal::RateLimited(None));
     assert_eq!(offer(&keys, 0, &[], at(3_000)), paced(7_000));
     // One that began before says nothing about what came after.
-    keys.end(&late, Health::Good, at(3_001), 0);
-    call(&mut keys, at(7_000), Health::Limited(None));
+    keys.end(&late, HealthSignal::Good, at(3_001), 0);
+    call(&mut keys, at(7_000), HealthSignal::RateLimited(None));
     assert_eq!(offer(&keys, 0, &[], at(7_000)), paced(15_000));
-    call(&mut keys, at(15_000), Health::Good);
-    call(&mut keys, at(15_000), Health::Limited(None));
+    call(&mut keys, at(15_000), HealthSignal::Good);
+    call(&mut keys, at(15_000), HealthSignal::RateLimited(None));
     assert_eq!(offer(&keys, 0, &[], at(15_000)), paced(16_000));
     for round in 0..9 {
-        call(&mut keys, at(100_000 * (round + 1)), Health::Limited(None));
+        call(&mut keys, at(100_000 * (round + 1)), HealthSignal::RateLimited(None));
     }
     assert_eq!(offer(&keys, 0, &[], at(900_000)), paced(930_000));
 }
@@ -141,122 +145,124 @@ fn a_limit_without_a_time_slows_its_key_twice_as_long_each_time_until_it_serves(
 #[test]
 fn a_limited_key_leaves_the_call_to_the_next() {
     let mut keys = two();
-    call(&mut keys, at(0), Health::Limited(None));
+    call(&mut keys, at(0), HealthSignal::RateLimited(None));
     let other = take(&mut keys, 0, &[name("a")], at(0), 0).unwrap();
     assert_eq!(other.name(), &name("b"));
-    keys.end(&other, Health::Failed, at(0), 0);
-    assert_eq!(offer(&keys, 0, &[name("a"), name("b")], at(1_000)), KeysOffer::None);
-    assert_eq!(offer(&keys, 0, &[], at(1_000)), KeysOffer::Free);
+    keys.end(&other, HealthSignal::Failed, at(0), 0);
+    assert_eq!(offer(&keys, 0, &[name("a"), name("b")], at(1_000)), KeyAvailability::None);
+    assert_eq!(offer(&keys, 0, &[], at(1_000)), KeyAvailability::Free);
 }
 
 #[test]
 fn a_model_that_is_refused_to_a_key_leaves_its_other_models_and_other_keys_alone() {
-    for health in [Health::Forbidden, Health::Missing] {
+    for health in [HealthSignal::ModelForbidden, HealthSignal::ModelMissing] {
         let mut keys = two();
         assert_eq!(call_of("m", &mut keys, at(0), health), "a");
-        let served: String = (0..4).map(|_call| call_of("m", &mut keys, at(0), Health::Good)).collect();
+        let served: String = (0..4).map(|_call| call_of("m", &mut keys, at(0), HealthSignal::Good)).collect();
         assert_eq!(served, "bbbb");
-        let served: String = (0..4).map(|_call| call_of("n", &mut keys, at(0), Health::Good)).collect();
+        let served: String = (0..4).map(|_call| call_of("n", &mut keys, at(0), HealthSignal::Good)).collect();
         assert_eq!(served.matches('a').count(), 2, "{served}");
         let status = keys.status(at(0));
         assert_eq!((status[0].suspended, status[0].models[0].suspended), (None, Some(at(10_000))));
         assert_eq!(call_of("m", &mut keys, at(10_000), health), "a");
-        assert_eq!(call_of("m", &mut keys, at(29_999), Health::Good), "b");
-        assert_eq!(call_of("m", &mut keys, at(30_000), Health::Good), "a");
+        assert_eq!(call_of("m", &mut keys, at(29_999), HealthSignal::Good), "b");
+        assert_eq!(call_of("m", &mut keys, at(30_000), HealthSignal::Good), "a");
         assert!(keys.status(at(30_000))[0].models.is_empty());
     }
 }
 
 #[test]
 fn two_models_forbidden_in_a_row_suspend_a_key_for_all_and_a_success_between_them_does_not() {
-    let one = || Keys::new(&terms(&[("a", 1)]));
-    let away = |keys: &Keys| keys.status(at(0))[0].suspended;
+    let one = || KeyPool::new(&terms(&[("a", 1)]));
+    let away = |keys: &KeyPool| keys.status(at(0))[0].suspended;
     let mut keys = one();
-    call_of("m", &mut keys, at(0), Health::Forbidden);
-    call_of("n", &mut keys, at(0), Health::Good);
-    call_of("o", &mut keys, at(0), Health::Forbidden);
+    call_of("m", &mut keys, at(0), HealthSignal::ModelForbidden);
+    call_of("n", &mut keys, at(0), HealthSignal::Good);
+    call_of("o", &mut keys, at(0), HealthSignal::ModelForbidden);
     assert_eq!(away(&keys), None);
-    call_of("n", &mut keys, at(0), Health::Forbidden);
+    call_of("n", &mut keys, at(0), HealthSignal::ModelForbidden);
     assert_eq!(away(&keys), Some(at(10_000)));
     // A model that was refused before tells nothing new: the next call finds out.
-    call_of("m", &mut keys, at(10_000), Health::Forbidden);
-    call_of("p", &mut keys, at(10_000), Health::Good);
+    call_of("m", &mut keys, at(10_000), HealthSignal::ModelForbidden);
+    call_of("p", &mut keys, at(10_000), HealthSignal::Good);
     assert_eq!(away(&keys), None);
     // Two models that do not exist are no fault of the key.
     let mut keys = one();
-    call_of("m", &mut keys, at(0), Health::Missing);
-    call_of("n", &mut keys, at(0), Health::Missing);
+    call_of("m", &mut keys, at(0), HealthSignal::ModelMissing);
+    call_of("n", &mut keys, at(0), HealthSignal::ModelMissing);
     assert_eq!(away(&keys), None);
 }
 
 #[test]
 fn what_leaves_a_key_alone_is_told_once() {
-    let mut keys = Keys::new(&terms(&[("a", 1)]));
+    let mut keys = KeyPool::new(&terms(&[("a", 1)]));
     let mut end = |now, health| {
         let tickets = [(); 2].map(|()| take(&mut keys, 0, &[], at(now), 0));
         tickets.map(|ticket| keys.end(&ticket?, health, at(now), 0))
     };
-    assert_eq!(end(0, Health::Limited(None)), [Some(Away::Paced), None]);
-    assert_eq!(end(10_000, Health::Forbidden), [Some(Away::SuspendedForModel), None]);
+    assert_eq!(end(0, HealthSignal::RateLimited(None)), [Some(CooldownCause::RateLimited), None]);
+    assert_eq!(end(10_000, HealthSignal::ModelForbidden), [Some(CooldownCause::SuspendedForModel), None]);
     // As a probe, one call at a time.
-    assert_eq!(end(20_000, Health::Missing), [Some(Away::SuspendedForModel), None]);
-    assert_eq!(end(60_000, Health::Good), [None, None]);
-    assert_eq!(end(60_000, Health::Refused), [Some(Away::Suspended), None]);
-    assert_eq!(end(70_000, Health::Unknown), [None, None]);
-    assert_eq!(end(70_000, Health::Refused), [Some(Away::Suspended), None]);
+    assert_eq!(end(20_000, HealthSignal::ModelMissing), [Some(CooldownCause::SuspendedForModel), None]);
+    assert_eq!(end(60_000, HealthSignal::Good), [None, None]);
+    assert_eq!(end(60_000, HealthSignal::AuthRejected), [Some(CooldownCause::Suspended), None]);
+    assert_eq!(end(70_000, HealthSignal::Unknown), [None, None]);
+    assert_eq!(end(70_000, HealthSignal::AuthRejected), [Some(CooldownCause::Suspended), None]);
     let mut keys = two();
     let ticket = take(&mut keys, 0, &[], at(0), 0).unwrap();
-    let told = [(1, 0), (0, 0), (0, 1)].map(|(left, ms)| keys.learn(&ticket, &says(left, 9, 1_000), at(ms)));
-    assert_eq!(told, [None, Some(Away::Spent), None]);
+    let told =
+        [(1, 0), (0, 0), (0, 1)].map(|(left, ms)| keys.update_quota(&ticket, &says(left, 9, 1_000), at(ms)));
+    assert_eq!(told, [None, Some(CooldownCause::QuotaExhausted), None]);
 }
 
-fn says(requests: u64, tokens: u64, reset_ms: u64) -> Quota {
-    let left = |remaining| Some(Left { limit: None, remaining, reset: Duration::from_millis(reset_ms) });
-    Quota { requests: left(requests), tokens: left(tokens), ..Quota::default() }
+fn says(requests: u64, tokens: u64, reset_ms: u64) -> ProviderQuota {
+    let left =
+        |remaining| Some(QuotaRemainder { limit: None, remaining, reset: Duration::from_millis(reset_ms) });
+    ProviderQuota { requests: left(requests), tokens: left(tokens), ..ProviderQuota::default() }
 }
 
 #[test]
 fn a_key_of_whose_limits_too_little_is_left_is_not_asked_for_that_model_until_they_are_whole() {
     let mut keys = two();
     let ticket = take(&mut keys, 0, &[], at(0), 0).unwrap();
-    keys.learn(&ticket, &says(5, 100, 60_000), at(0));
-    keys.end(&ticket, Health::Good, at(0), 0);
-    let one = |keys: &Keys, tokens| offer(keys, tokens, &[name("b")], at(0));
-    assert_eq!(one(&keys, 100), KeysOffer::Free);
-    let paced = KeysOffer::Barred(Barred { until: at(60_000), why: Barrier::Paced });
+    keys.update_quota(&ticket, &says(5, 100, 60_000), at(0));
+    keys.end(&ticket, HealthSignal::Good, at(0), 0);
+    let one = |keys: &KeyPool, tokens| offer(keys, tokens, &[name("b")], at(0));
+    assert_eq!(one(&keys, 100), KeyAvailability::Free);
+    let paced = KeyAvailability::Blocked(KeyBlock { until: at(60_000), reason: KeyBlockReason::RateLimited });
     assert_eq!(one(&keys, 101), paced);
     for _call in 0..3 {
         assert_eq!(take(&mut keys, 101, &[], at(59_999), 0).unwrap().name(), &name("b"));
     }
     let spent = take(&mut keys, 0, &[name("b")], at(0), 0).unwrap();
-    keys.learn(&spent, &says(0, 100, 60_000), at(0));
+    keys.update_quota(&spent, &says(0, 100, 60_000), at(0));
     assert_eq!(one(&keys, 0), paced);
-    let elsewhere = KeyCall { model: &model("n"), tokens: 1_000 };
-    assert_eq!(keys.offer(elsewhere, &[name("b")], at(0)), KeysOffer::Free);
+    let elsewhere = KeyRequest { model: &model("n"), tokens: 1_000 };
+    assert_eq!(keys.availability(elsewhere, &[name("b")], at(0)), KeyAvailability::Free);
     let known = &keys.status(at(0))[0].models[0];
-    assert_eq!((known.requests, known.tokens, known.spent), (Some(0), Some(100), Some(at(60_000))));
-    assert_eq!(offer(&keys, 1_000, &[name("b")], at(60_000)), KeysOffer::Free);
+    assert_eq!((known.requests, known.tokens, known.exhausted), (Some(0), Some(100), Some(at(60_000))));
+    assert_eq!(offer(&keys, 1_000, &[name("b")], at(60_000)), KeyAvailability::Free);
 }
 
 #[test]
 fn what_is_whole_again_soon_is_waited_for() {
-    let mut keys = Keys::new(&terms(&[("a", 1)]));
+    let mut keys = KeyPool::new(&terms(&[("a", 1)]));
     let ticket = take(&mut keys, 0, &[], at(0), 0).unwrap();
-    keys.learn(&ticket, &says(0, 9, 20_000), at(0));
-    assert_eq!(offer(&keys, 0, &[], at(0)), KeysOffer::Full { until: Some(at(20_000)) });
-    keys.learn(&ticket, &says(1, 9, 20_000), at(1));
-    assert_eq!(offer(&keys, 0, &[], at(1)), KeysOffer::Free);
+    keys.update_quota(&ticket, &says(0, 9, 20_000), at(0));
+    assert_eq!(offer(&keys, 0, &[], at(0)), KeyAvailability::Full { until: Some(at(20_000)) });
+    keys.update_quota(&ticket, &says(1, 9, 20_000), at(1));
+    assert_eq!(offer(&keys, 0, &[], at(1)), KeyAvailability::Free);
 }
 
 #[test]
 fn what_is_known_of_models_is_bounded() {
-    let mut keys = Keys::new(&terms(&[("a", 1)]));
+    let mut keys = KeyPool::new(&terms(&[("a", 1)]));
     for number in 0..3_000 {
         let ticket = keys
-            .take(KeyCall { model: &model(&format!("m{number}")), tokens: 0 }, &[], at(number), 0)
+            .acquire(KeyRequest { model: &model(&format!("m{number}")), tokens: 0 }, &[], at(number), 0)
             .unwrap();
-        keys.learn(&ticket, &says(1, 1, 1_500), at(number));
-        keys.end(&ticket, Health::Good, at(number), 0);
+        keys.update_quota(&ticket, &says(1, 1, 1_500), at(number));
+        keys.end(&ticket, HealthSignal::Good, at(number), 0);
         assert!(keys.status(at(0))[0].models.len() <= 1_024);
     }
     // What is past made room for what is not.
@@ -265,28 +271,28 @@ fn what_is_known_of_models_is_bounded() {
 
 #[test]
 fn a_keys_own_limits_are_of_all_calls_and_others_take_what_it_cannot() {
-    let few = Terms { concurrency: Some(1), tokens_per_min: Some(600), ..Terms::default() };
-    let mut keys = Keys::new(&[KeyTerms { name: name("a"), weight: 1, terms: few }]);
+    let few = UpstreamLimits { concurrency: Some(1), tokens_per_min: Some(600), ..UpstreamLimits::default() };
+    let mut keys = KeyPool::new(&[KeySettings { name: name("a"), weight: 1, limits: few }]);
     let mut first = take(&mut keys, 500, &[], at(0), 0).unwrap();
-    assert_eq!(offer(&keys, 1, &[], at(0)), KeysOffer::Full { until: None });
+    assert_eq!(offer(&keys, 1, &[], at(0)), KeyAvailability::Full { until: None });
     keys.settle(&mut first, 400);
-    keys.end(&first, Health::Good, at(0), 0);
-    assert_eq!(offer(&keys, 300, &[], at(0)), KeysOffer::Full { until: Some(at(10_000)) });
+    keys.end(&first, HealthSignal::Good, at(0), 0);
+    assert_eq!(offer(&keys, 300, &[], at(0)), KeyAvailability::Full { until: Some(at(10_000)) });
     assert_eq!(take(&mut keys, 300, &[], at(0), 0), None);
-    assert_eq!(offer(&keys, 200, &[], at(0)), KeysOffer::Free);
+    assert_eq!(offer(&keys, 200, &[], at(0)), KeyAvailability::Free);
 }
 
 #[test]
 fn a_key_that_went_and_came_back_owes_nothing_to_its_old_calls() {
     let mut keys = two();
     let old = take(&mut keys, 0, &[], at(0), 0).unwrap();
-    keys.change(&terms(&[("b", 1)]), |_name| false, at(0));
-    keys.change(&terms(&[("a", 1)]), |_name| false, at(0));
+    keys.reconfigure(&terms(&[("b", 1)]), |_name| false, at(0));
+    keys.reconfigure(&terms(&[("a", 1)]), |_name| false, at(0));
     let new = take(&mut keys, 0, &[], at(0), 0).unwrap();
-    keys.end(&old, Health::Refused, at(0), 0);
+    keys.end(&old, HealthSignal::AuthRejected, at(0), 0);
     assert_eq!(keys.status(at(0))[0].outstanding, 1);
-    keys.end(&new, Health::Good, at(0), 0);
-    assert_eq!(offer(&keys, 0, &[], at(0)), KeysOffer::Free);
+    keys.end(&new, HealthSignal::Good, at(0), 0);
+    assert_eq!(offer(&keys, 0, &[], at(0)), KeyAvailability::Free);
 }
 
 proptest! {
@@ -295,10 +301,10 @@ proptest! {
     fn shares_follow_weights(weights in proptest::collection::vec(1u32..20, 1..6), calls in 1u32..400) {
         let names = ["a", "b", "c", "d", "e"];
         let given: Vec<_> = names.into_iter().zip(weights.iter().copied()).collect();
-        let mut keys = Keys::new(&terms(&given));
+        let mut keys = KeyPool::new(&terms(&given));
         let mut served: BTreeMap<String, i64> = BTreeMap::new();
         for _call in 0..calls {
-            *served.entry(call(&mut keys, at(0), Health::Good)).or_default() += 1;
+            *served.entry(call(&mut keys, at(0), HealthSignal::Good)).or_default() += 1;
         }
         let sum = i64::from(weights.iter().sum::<u32>());
         for (key, weight) in given {
@@ -313,52 +319,52 @@ proptest! {
     fn no_key_serves_that_may_not_and_each_comes_back(
         steps in proptest::collection::vec((0u64..30_000, 0u8..12, any::<u64>()), 0..80),
     ) {
-        let few = Terms { concurrency: Some(3), ..Terms::default() };
+        let few = UpstreamLimits { concurrency: Some(3), ..UpstreamLimits::default() };
         let given: Vec<_> =
-            ["a", "b", "c"].map(|key| KeyTerms { name: name(key), weight: 1, terms: few }).into();
-        let (mut keys, mut now, mut open) = (Keys::new(&given), at(0), Vec::new());
-        for (wait, step, draw) in steps {
+            ["a", "b", "c"].map(|key| KeySettings { name: name(key), weight: 1, limits: few }).into();
+        let (mut keys, mut now, mut open) = (KeyPool::new(&given), at(0), Vec::new());
+        for (wait, step, random) in steps {
             now = now + Duration::from_millis(wait);
             let before = keys.status(now);
-            let of = model(["m", "n"][usize::from(draw % 2 == 0)]);
-            let wanted = KeyCall { model: &of, tokens: draw % 100 };
-            let offered = keys.offer(wanted, &[], now) == KeysOffer::Free;
+            let of = model(["m", "n"][usize::from(random % 2 == 0)]);
+            let wanted = KeyRequest { model: &of, tokens: random % 100 };
+            let offered = keys.availability(wanted, &[], now) == KeyAvailability::Free;
             if step < 4 || open.is_empty() {
-                let ticket = keys.take(wanted, &[], now, draw);
+                let ticket = keys.acquire(wanted, &[], now, random);
                 prop_assert_eq!(ticket.is_some(), offered);
                 if let Some(ticket) = &ticket {
                     let was = before.iter().find(|key| key.name == *ticket.name()).unwrap();
-                    prop_assert!(was.suspended.is_none_or(|until| until <= now) && was.paced.is_none());
+                    prop_assert!(was.suspended.is_none_or(|until| until <= now) && was.rate_limited.is_none());
                     prop_assert!(was.outstanding < 3);
                     let known = was.models.iter().find(|known| known.model == of);
                     prop_assert!(known.is_none_or(|known| known.suspended.is_none_or(|until| until <= now)
-                        && known.spent.is_none()
+                        && known.exhausted.is_none()
                         && known.tokens.is_none_or(|left| left >= wanted.tokens)));
                 }
                 open.extend(ticket);
                 continue;
             }
             let health = match step {
-                4 => Health::Refused,
-                5 => Health::Limited(Some(Duration::from_millis(draw % 900_000))),
-                6 => Health::Limited(None),
-                7 => Health::Forbidden,
-                8 => Health::Missing,
-                9 => Health::Good,
-                10 => Health::Failed,
+                4 => HealthSignal::AuthRejected,
+                5 => HealthSignal::RateLimited(Some(Duration::from_millis(random % 900_000))),
+                6 => HealthSignal::RateLimited(None),
+                7 => HealthSignal::ModelForbidden,
+                8 => HealthSignal::ModelMissing,
+                9 => HealthSignal::Good,
+                10 => HealthSignal::Failed,
                 _ => {
-                    keys.learn(&open[0], &says(draw % 3, draw % 100, 1 + draw % 600_000), now);
+                    keys.update_quota(&open[0], &says(random % 3, random % 100, 1 + random % 600_000), now);
                     continue;
                 }
             };
-            keys.end(&open.remove(0), health, now, draw);
+            keys.end(&open.remove(0), health, now, random);
         }
         for ticket in open {
-            keys.end(&ticket, Health::Unknown, now, 0);
+            keys.end(&ticket, HealthSignal::Unknown, now, 0);
         }
-        now = now + SUSPENDED.cap.max(MAX_PACE);
+        now = now + SUSPENSION_BACKOFF.cap.max(MAX_RETRY_AFTER);
         for of in ["m", "n"] {
-            let mut served: Vec<_> = (0..6).map(|_call| call_of(of, &mut keys, now, Health::Good)).collect();
+            let mut served: Vec<_> = (0..6).map(|_call| call_of(of, &mut keys, now, HealthSignal::Good)).collect();
             served.sort();
             served.dedup();
             prop_assert_eq!(served, ["a", "b", "c"]);

@@ -5,17 +5,17 @@
 
 use base::Mono;
 
-use super::Replica;
-use crate::{Trip, Window};
+use super::ReplicaState;
+use crate::{OutcomeWindow, TripReason};
 
 /// Outcomes in its window before a replica is compared with its peers.
-const ENOUGH: u64 = 5;
+const MIN_SAMPLES: u64 = 5;
 
-pub(super) fn find(members: &[Replica], now: Mono) -> Option<(usize, Trip)> {
-    let serving = || members.iter().enumerate().filter(|(_, member)| member.is_in(now));
-    let (count, out) =
+pub(super) fn find(members: &[ReplicaState], now: Mono) -> Option<(usize, TripReason)> {
+    let serving = || members.iter().enumerate().filter(|(_, member)| member.is_in_service(now));
+    let (count, ejected) =
         (serving().count(), members.iter().filter_map(|member| member.breaker.tripped()).count());
-    if (out + 1) * 3 > count + out {
+    if (ejected + 1) * 3 > count + ejected {
         return None;
     }
     let (index, worst) = serving().max_by(|(_, a), (_, b)| a.slowdown.total_cmp(&b.slowdown))?;
@@ -25,11 +25,12 @@ pub(super) fn find(members: &[Replica], now: Mono) -> Option<(usize, Trip)> {
     // Peers that are much alike must not make an outlier of a small difference.
     let deviation = variance.sqrt().max(mean / 2.0);
     let window = worst.breaker.window();
-    if worst.slowdown > (mean + 3.0 * deviation).max(1.5) && window.counts(Window::SPAN, now).calls >= ENOUGH
+    if worst.slowdown > (mean + 3.0 * deviation).max(1.5)
+        && window.counts(OutcomeWindow::SPAN, now).calls >= MIN_SAMPLES
     {
-        return Some((index, Trip::Outlier));
+        return Some((index, TripReason::Outlier));
     }
     let late_peers =
-        || peers().filter(|peer| peer.breaker.window().counts(Window::SPAN, now).late > 0).count();
-    (window.is_slow(now) && late_peers() * 3 < count).then_some((index, Trip::Slow))
+        || peers().filter(|peer| peer.breaker.window().counts(OutcomeWindow::SPAN, now).late > 0).count();
+    (window.is_slow(now) && late_peers() * 3 < count).then_some((index, TripReason::Slow))
 }

@@ -1,5 +1,5 @@
 use super::*;
-use crate::Trip;
+use crate::TripReason;
 
 const NOW: Mono = Mono::ZERO;
 
@@ -8,7 +8,7 @@ const NOW: Mono = Mono::ZERO;
 fn tokens_in_flight_count_rather_than_calls() {
     let mut replicas = replicas(2);
     assert_eq!([900, 100, 100, 100].map(|input| take(&mut replicas, input, None).replica()), [0, 1, 1, 1]);
-    replicas.set_foreign([(0, Duration::ZERO), (1, Duration::from_secs(1))]);
+    replicas.set_remote_load([(0, Duration::ZERO), (1, Duration::from_secs(1))]);
     assert_eq!(take(&mut replicas, 100, None).replica(), 0);
 }
 
@@ -16,7 +16,7 @@ fn tokens_in_flight_count_rather_than_calls() {
 fn a_session_stays_until_its_replica_is_saturated() {
     let mut replicas = replicas(2);
     assert_eq!([500, 510].map(|input| take(&mut replicas, input, Some(7)).replica()), [0, 0]);
-    replicas.set_foreign([(1, Duration::from_secs(2))]);
+    replicas.set_remote_load([(1, Duration::from_secs(2))]);
     assert_eq!(take(&mut replicas, 520, Some(7)).replica(), 1);
 }
 
@@ -24,9 +24,9 @@ fn a_session_stays_until_its_replica_is_saturated() {
 fn an_idle_newcomer_starts_with_a_tenth_and_nothing_stays_counted() {
     let mut replicas = replicas(2);
     replicas.breaker(1).unwrap().reset(NOW);
-    replicas.set_foreign([(1, Duration::from_secs(9))]);
+    replicas.set_remote_load([(1, Duration::from_secs(9))]);
     let seats: Vec<_> =
-        (0..1_000).map(|draw| replicas.take(Tokens(1), None, |_| true, NOW, draw).unwrap()).collect();
+        (0..1_000).map(|random| replicas.acquire(Tokens(1), None, |_| true, NOW, random).unwrap()).collect();
     assert_eq!(seats.iter().filter(|seat| seat.replica() == 1).count(), 100);
     seats.into_iter().for_each(|seat| replicas.end(seat));
     assert!(replicas.in_flight().all(|left| left == (0, Duration::ZERO)));
@@ -38,15 +38,15 @@ fn one_slow_replica_is_removed_but_overload_removes_none() {
     let trips = |input, times_ms: [u64; 3]| {
         let mut replicas = replicas(3);
         for (index, ms) in times_ms.into_iter().enumerate().cycle().take(60) {
-            let mut seat = replicas.take(Tokens(input), None, |other| other == index, NOW, 0).unwrap();
-            replicas.record(&mut seat, Outcome::Answered(Duration::from_millis(ms)), NOW, 0);
+            let mut seat = replicas.acquire(Tokens(input), None, |other| other == index, NOW, 0).unwrap();
+            replicas.record(&mut seat, BreakerOutcome::Responded(Duration::from_millis(ms)), NOW, 0);
             replicas.end(seat);
         }
         replicas.tick(NOW, 0);
         [0, 1, 2].map(|index| replicas.breaker(index).unwrap().tripped())
     };
-    assert_eq!(trips(100, [100, 500, 110]), [None, Some(Trip::Outlier), None]);
-    assert_eq!(trips(2_000, [2_000, 2_000, 3_500]), [None, None, Some(Trip::Slow)]);
+    assert_eq!(trips(100, [100, 500, 110]), [None, Some(TripReason::Outlier), None]);
+    assert_eq!(trips(2_000, [2_000, 2_000, 3_500]), [None, None, Some(TripReason::Slow)]);
     assert_eq!(trips(2_000, [4_000, 5_000, 6_000]), [None; 3]);
 }
 
@@ -56,22 +56,22 @@ fn each_strategy_prefers_its_own_replica() {
     let chosen = |balance| {
         let mut all = replicas(3);
         all.configure(replicas(0), balance, BreakerOptions::default());
-        all.set_foreign(
+        all.set_remote_load(
             [(5, 1), (1, 2), (9, 3)].map(|(calls, seconds)| (calls, Duration::from_secs(seconds))),
         );
         for (index, percent) in [80, 60, 20].into_iter().enumerate() {
-            all.tell(index, Gauges { calls: Some(0), memory_percent: Some(percent) }, NOW);
+            all.report_load(index, ServerLoad { calls: Some(0), memory_percent: Some(percent) }, NOW);
         }
         take(&mut all, 100, None).replica()
     };
-    assert_eq!(Balance::ALL.map(chosen), [0, 1, 2]);
+    assert_eq!(BalancePolicy::ALL.map(chosen), [0, 1, 2]);
 }
 
 #[test]
 fn a_whole_answer_that_takes_long_is_no_queue_and_keeps_its_index_taken() {
     let mut replicas = replicas(1);
     let mut seat = take(&mut replicas, 500, None);
-    replicas.lose_sight(&mut seat, NOW);
+    replicas.mark_non_streaming(&mut seat, NOW);
     assert_eq!(
         [0, 30].map(|seconds| replicas.occupancy(NOW + Duration::from_secs(seconds)).waits[0].as_millis()),
         [500, 0]
@@ -82,13 +82,13 @@ fn a_whole_answer_that_takes_long_is_no_queue_and_keeps_its_index_taken() {
     assert_eq!(replicas.push(BreakerOptions::default(), NOW), 0);
 }
 
-fn take(replicas: &mut Replicas, input: u64, session: Option<u64>) -> Seat {
-    replicas.take(Tokens(input), session, |_| true, NOW, 0).unwrap()
+fn take(replicas: &mut ReplicaBalancer, input: u64, session: Option<u64>) -> ReplicaTicket {
+    replicas.acquire(Tokens(input), session, |_| true, NOW, 0).unwrap()
 }
 
 /// A token takes a millisecond.
-fn replicas(count: usize) -> Replicas {
-    let speed = Speed {
+fn replicas(count: usize) -> ReplicaBalancer {
+    let speed = ModelSpeed {
         prefill_us: 0,
         token_ns: 1_000_000,
         square_ps: 0,
@@ -96,7 +96,7 @@ fn replicas(count: usize) -> Replicas {
         slots: 1_000,
         call_ms: 1_000,
     };
-    let mut replicas = Replicas::new(speed, Duration::from_millis(750), 16);
+    let mut replicas = ReplicaBalancer::new(speed, Duration::from_millis(750), 16);
     for _ in 0..count {
         replicas.push(BreakerOptions::default(), NOW);
     }

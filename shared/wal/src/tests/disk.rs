@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use runtime::{Boxed, Disk, DiskLock, File, Host, Lock, Open};
+use runtime::{BoxFuture, Disk, DiskFile, DiskLock, Host, Lock, OpenMode};
 use tokio::sync::Notify;
 
 /// Sectors persist or not, each on its own.
@@ -160,10 +160,10 @@ fn absent() -> io::Error {
 }
 
 impl Disk for MemDisk {
-    fn open<'a>(&'a self, path: &'a Path, how: Open) -> Boxed<'a, io::Result<Box<dyn File>>> {
+    fn open<'a>(&'a self, path: &'a Path, how: OpenMode) -> BoxFuture<'a, io::Result<Box<dyn DiskFile>>> {
         Box::pin(async move {
-            let file = |inode| Box::new(MemFile { disk: self.clone(), inode }) as Box<dyn File>;
-            if how != Open::Create {
+            let file = |inode| Box::new(MemFile { disk: self.clone(), inode }) as Box<dyn DiskFile>;
+            if how != OpenMode::Create {
                 let inner = self.0.inner.lock();
                 return inner.live.get(path).map(|inode| file(*inode)).ok_or_else(absent);
             }
@@ -179,7 +179,7 @@ impl Disk for MemDisk {
         })
     }
 
-    fn read<'a>(&'a self, path: &'a Path) -> Boxed<'a, io::Result<Bytes>> {
+    fn read<'a>(&'a self, path: &'a Path) -> BoxFuture<'a, io::Result<Bytes>> {
         Box::pin(async move {
             let inner = self.0.inner.lock();
             let inode = inner.live.get(path).ok_or_else(absent)?;
@@ -187,7 +187,7 @@ impl Disk for MemDisk {
         })
     }
 
-    fn list<'a>(&'a self, _dir: &'a Path) -> Boxed<'a, io::Result<Vec<String>>> {
+    fn list<'a>(&'a self, _dir: &'a Path) -> BoxFuture<'a, io::Result<Vec<String>>> {
         Box::pin(async move {
             let inner = self.0.inner.lock();
             let names =
@@ -196,26 +196,26 @@ impl Disk for MemDisk {
         })
     }
 
-    fn create_dir_all<'a>(&'a self, _dir: &'a Path) -> Boxed<'a, io::Result<()>> {
+    fn create_dir_all<'a>(&'a self, _dir: &'a Path) -> BoxFuture<'a, io::Result<()>> {
         Box::pin(async { Ok(()) })
     }
 
-    fn rename<'a>(&'a self, _from: &'a Path, _to: &'a Path) -> Boxed<'a, io::Result<()>> {
+    fn rename<'a>(&'a self, _from: &'a Path, _to: &'a Path) -> BoxFuture<'a, io::Result<()>> {
         Box::pin(async { Err(io::ErrorKind::Unsupported.into()) })
     }
 
-    fn remove<'a>(&'a self, path: &'a Path) -> Boxed<'a, io::Result<()>> {
+    fn remove<'a>(&'a self, path: &'a Path) -> BoxFuture<'a, io::Result<()>> {
         Box::pin(self.change(|inner| inner.live.remove(path).map(drop).ok_or_else(absent)))
     }
 
-    fn sync_dir<'a>(&'a self, _dir: &'a Path) -> Boxed<'a, io::Result<()>> {
+    fn sync_dir<'a>(&'a self, _dir: &'a Path) -> BoxFuture<'a, io::Result<()>> {
         Box::pin(self.change(|inner| {
             inner.durable = inner.live.clone();
             Ok(())
         }))
     }
 
-    fn lock<'a>(&'a self, path: &'a Path) -> Boxed<'a, io::Result<Box<dyn DiskLock>>> {
+    fn lock<'a>(&'a self, path: &'a Path) -> BoxFuture<'a, io::Result<Box<dyn DiskLock>>> {
         Box::pin(async move {
             if !self.0.inner.lock().locks.insert(path.to_owned()) {
                 return Err(io::ErrorKind::WouldBlock.into());
@@ -245,8 +245,8 @@ struct MemFile {
     inode: usize,
 }
 
-impl File for MemFile {
-    fn write_at(&self, offset: u64, bytes: Bytes) -> Boxed<'_, io::Result<()>> {
+impl DiskFile for MemFile {
+    fn write_at(&self, offset: u64, bytes: Bytes) -> BoxFuture<'_, io::Result<()>> {
         Box::pin(self.disk.change(move |inner| {
             let inode = &mut inner.inodes[self.inode];
             let at = usize::try_from(offset).unwrap();
@@ -256,11 +256,11 @@ impl File for MemFile {
         }))
     }
 
-    fn read_at(&self, _offset: u64, _len: usize) -> Boxed<'_, io::Result<Bytes>> {
+    fn read_at(&self, _offset: u64, _len: usize) -> BoxFuture<'_, io::Result<Bytes>> {
         Box::pin(async { Err(io::ErrorKind::Unsupported.into()) })
     }
 
-    fn sync_data(&self) -> Boxed<'_, io::Result<()>> {
+    fn sync_data(&self) -> BoxFuture<'_, io::Result<()>> {
         Box::pin(self.disk.change(|inner| {
             if inner.fail_syncs {
                 return Err(io::Error::other("the disk is dying"));
@@ -272,11 +272,11 @@ impl File for MemFile {
         }))
     }
 
-    fn set_len(&self, _len: u64) -> Boxed<'_, io::Result<()>> {
+    fn set_len(&self, _len: u64) -> BoxFuture<'_, io::Result<()>> {
         Box::pin(async { Err(io::ErrorKind::Unsupported.into()) })
     }
 
-    fn allocate(&self, len: u64) -> Boxed<'_, io::Result<()>> {
+    fn allocate(&self, len: u64) -> BoxFuture<'_, io::Result<()>> {
         Box::pin(self.disk.change(move |inner| {
             let used: usize = inner.live.values().map(|inode| inner.inodes[*inode].live.len()).sum();
             if inner.capacity.is_some_and(|capacity| used as u64 + len > capacity) {
@@ -291,7 +291,7 @@ impl File for MemFile {
         }))
     }
 
-    fn size(&self) -> Boxed<'_, io::Result<u64>> {
+    fn size(&self) -> BoxFuture<'_, io::Result<u64>> {
         Box::pin(async { Ok(self.disk.0.inner.lock().inodes[self.inode].live.len() as u64) })
     }
 }

@@ -63,13 +63,13 @@ pub struct Hmac {
     /// Templates of the headers that carry the signature, by their names in lower case.
     pub headers: BTreeMap<String, String>,
     /// How the signature is written.
-    pub encoding: Encoding,
+    pub encoding: SignatureEncoding,
 }
 
 /// Bytes as text (RFC 4648).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Encoding {
+pub enum SignatureEncoding {
     /// Base 16, in lower case.
     Hex,
     /// Base 64, padded.

@@ -4,12 +4,12 @@ use base::{Amount, BudgetId, ModelName, Name, TenantName, Unit, WallMs, WindowId
 use serde::{Deserialize, Serialize};
 
 use super::{CreditPolicy, Threshold};
-use crate::calendar::Zone;
+use crate::calendar::BudgetTimeZone;
 
 /// Whose calls a budget pays for.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Scope {
+pub enum BudgetScope {
     /// All of a tenant's.
     Tenant(TenantName),
     /// One application's.
@@ -28,7 +28,7 @@ pub enum Scope {
     Overhead(Name),
 }
 
-impl Scope {
+impl BudgetScope {
     /// Its level, as metrics and records spell it.
     #[must_use]
     pub const fn level(&self) -> &'static str {
@@ -67,7 +67,7 @@ pub enum Window {
 
 /// What becomes of calls that a budget's credit does not cover.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Mode {
+pub enum BudgetMode {
     /// They wait a moment, and are refused: never overspent.
     #[default]
     Strict,
@@ -86,17 +86,17 @@ pub struct Budget {
     /// Its name.
     pub name: Name,
     /// Whose calls it pays for.
-    pub scope: Scope,
+    pub scope: BudgetScope,
     /// What it counts.
     pub unit: Unit,
     /// When it starts anew.
     pub window: Window,
     /// Where its days and months begin at midnight.
-    pub zone: Zone,
+    pub zone: BudgetTimeZone,
     /// What may be spent in one window.
     pub limit: Amount,
     /// What becomes of calls that its credit does not cover.
-    pub mode: Mode,
+    pub mode: BudgetMode,
     /// What happens before the limit is reached, and at it, in ascending order.
     pub thresholds: Vec<Threshold>,
     /// How long an edge should be able to spend without central, in milliseconds; longer strands more.
@@ -109,8 +109,8 @@ pub struct Budget {
 impl Budget {
     /// Whether each end user has an account, with the whole limit.
     #[must_use]
-    pub const fn is_each_users(&self) -> bool {
-        matches!(self.scope, Scope::EachUser(..))
+    pub const fn is_per_user(&self) -> bool {
+        matches!(self.scope, BudgetScope::EachUser(..))
     }
 
     /// The window that contains `at`.

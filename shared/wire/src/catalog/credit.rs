@@ -5,9 +5,9 @@ use serde::{Deserialize, Serialize};
 use super::Budget;
 
 /// The longest outage of central that standing credit can be sized for: an hour.
-pub const LONGEST_STANDING_MS: u32 = 3_600_000;
+pub const MAX_STANDING_MS: u32 = 3_600_000;
 /// By default, standing credit lasts this many times the budget's horizon: ten minutes with the default horizon.
-const HORIZONS: u32 = 10;
+const DEFAULT_STANDING_HORIZONS: u32 = 10;
 
 /// The credit settings of one budget.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -49,7 +49,7 @@ impl Budget {
     /// The outage of central that standing credit is sized for, in milliseconds.
     #[must_use]
     pub fn standing_ms(&self) -> u32 {
-        let default = self.horizon_ms.saturating_mul(HORIZONS);
-        self.credit.standing_ms.unwrap_or(default).min(LONGEST_STANDING_MS)
+        let default = self.horizon_ms.saturating_mul(DEFAULT_STANDING_HORIZONS);
+        self.credit.standing_ms.unwrap_or(default).min(MAX_STANDING_MS)
     }
 }

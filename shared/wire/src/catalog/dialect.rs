@@ -54,7 +54,7 @@ impl Dialect {
 
     /// Whether it has words for an operation.
     #[must_use]
-    pub const fn offers(self, operation: Operation) -> bool {
+    pub const fn supports(self, operation: Operation) -> bool {
         use Operation::{Chat, Embeddings, Infer, Rerank, Speech, Transcriptions};
         match self {
             Self::Openai => operation.openai_path().is_some(),
@@ -68,7 +68,7 @@ impl Dialect {
 
     /// Whether it is spoken over a transport.
     #[must_use]
-    pub fn goes_over(self, transport: Transport) -> bool {
+    pub fn supports_transport(self, transport: Transport) -> bool {
         self == Self::Mapped || transport == if self.is_grpc() { Transport::Grpc } else { Transport::Http }
     }
 

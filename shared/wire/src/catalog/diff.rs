@@ -2,7 +2,7 @@
 
 use base::SharedMap;
 
-use super::{Catalog, Change, Object, ObjectId};
+use super::{Catalog, CatalogObject, Change, ObjectId};
 use crate::codec;
 
 /// Takes changes until they reach `size` bytes, as [`codec::decoded_size`] counts them. Empty only when none are left.
@@ -23,14 +23,14 @@ impl Catalog {
     #[must_use]
     pub fn changes_to(&self, new: &Self) -> Vec<Change> {
         let mut changes = Changes::default();
-        changes.add(&self.tenants, &new.tenants, Object::Tenant);
-        changes.add(&self.apps, &new.apps, Object::App);
-        changes.add(&self.keys, &new.keys, Object::Key);
-        changes.add(&self.providers, &new.providers, Object::Provider);
-        changes.add(&self.models, &new.models, Object::Model);
-        changes.add(&self.groups, &new.groups, Object::Group);
-        changes.add(&self.routes, &new.routes, Object::Route);
-        changes.add(&self.budgets, &new.budgets, Object::Budget);
+        changes.add(&self.tenants, &new.tenants, CatalogObject::Tenant);
+        changes.add(&self.apps, &new.apps, CatalogObject::App);
+        changes.add(&self.keys, &new.keys, CatalogObject::Key);
+        changes.add(&self.providers, &new.providers, CatalogObject::Provider);
+        changes.add(&self.models, &new.models, CatalogObject::Model);
+        changes.add(&self.groups, &new.groups, CatalogObject::Group);
+        changes.add(&self.routes, &new.routes, CatalogObject::Route);
+        changes.add(&self.budgets, &new.budgets, CatalogObject::Budget);
         let Changes { mut removals, mut puts } = changes;
         removals.reserve_exact(puts.len());
         removals.append(&mut puts);
@@ -39,18 +39,18 @@ impl Catalog {
 
     /// A copy of one object.
     #[must_use]
-    pub fn object(&self, id: &ObjectId) -> Option<Object> {
+    pub fn object(&self, id: &ObjectId) -> Option<CatalogObject> {
         match id {
-            ObjectId::Tenant(name) => self.tenants.get(name).cloned().map(Object::Tenant),
+            ObjectId::Tenant(name) => self.tenants.get(name).cloned().map(CatalogObject::Tenant),
             ObjectId::App(tenant, name) => {
-                self.apps.get(&(tenant.clone(), name.clone())).cloned().map(Object::App)
+                self.apps.get(&(tenant.clone(), name.clone())).cloned().map(CatalogObject::App)
             }
-            ObjectId::Key(name) => self.keys.get(name).cloned().map(Object::Key),
-            ObjectId::Provider(name) => self.providers.get(name).cloned().map(Object::Provider),
-            ObjectId::Model(name) => self.models.get(name).cloned().map(Object::Model),
-            ObjectId::Group(name) => self.groups.get(name).cloned().map(Object::Group),
-            ObjectId::Route(name) => self.routes.get(name).cloned().map(Object::Route),
-            ObjectId::Budget(name) => self.budgets.get(name).cloned().map(Object::Budget),
+            ObjectId::Key(name) => self.keys.get(name).cloned().map(CatalogObject::Key),
+            ObjectId::Provider(name) => self.providers.get(name).cloned().map(CatalogObject::Provider),
+            ObjectId::Model(name) => self.models.get(name).cloned().map(CatalogObject::Model),
+            ObjectId::Group(name) => self.groups.get(name).cloned().map(CatalogObject::Group),
+            ObjectId::Route(name) => self.routes.get(name).cloned().map(CatalogObject::Route),
+            ObjectId::Budget(name) => self.budgets.get(name).cloned().map(CatalogObject::Budget),
         }
     }
 
@@ -82,7 +82,7 @@ impl Changes {
         &mut self,
         old: &SharedMap<K, V>,
         new: &SharedMap<K, V>,
-        object: fn(V) -> Object,
+        object: fn(V) -> CatalogObject,
     ) {
         for difference in old.diff(new) {
             match (difference.old, difference.new) {

@@ -51,29 +51,29 @@ pub struct Mapping {
     /// What it calls `system`, `user` and `assistant`, where not so.
     pub roles: BTreeMap<String, String>,
     /// Where a whole answer says what.
-    pub answer: Pointers,
+    pub answer: ResponsePointers,
     /// `None`: it gives whole answers only.
-    pub stream: Option<Stream>,
+    pub stream: Option<StreamMapping>,
     /// What its finish reasons mean.
-    pub finish: BTreeMap<String, Finish>,
+    pub finish: BTreeMap<String, MappedFinish>,
     /// `None`: its errors look like OpenAI's.
-    pub error: Option<Errors>,
+    pub error: Option<ErrorMapping>,
     /// How its values are written.
-    pub encoding: Encoding,
+    pub encoding: PayloadEncoding,
 }
 
 impl Mapping {
     /// Whether it answers a call with a stream, which was or was not `wanted`.
     #[must_use]
-    pub fn streams(&self, wanted: bool) -> bool {
-        self.stream.as_ref().is_some_and(|stream| wanted || stream.always)
+    pub fn streams(&self, requested: bool) -> bool {
+        self.stream.as_ref().is_some_and(|stream| requested || stream.always)
     }
 }
 
 /// How values are written.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Encoding {
+pub enum PayloadEncoding {
     /// As JSON.
     #[default]
     Json,
@@ -83,11 +83,12 @@ pub enum Encoding {
 
 /// Where an answer, or an event of a stream, says what.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Pointers {
+pub struct ResponsePointers {
     /// The text: a string, or a list of them.
     pub text: String,
     /// Thoughts, in the same form.
-    pub thought: Option<String>,
+    #[serde(rename = "thought")]
+    pub reasoning: Option<String>,
     /// Why it ended.
     pub finish: Option<String>,
     /// Tokens of the whole prompt.
@@ -100,11 +101,11 @@ pub struct Pointers {
 
 /// An API's streams.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Stream {
+pub struct StreamMapping {
     /// How events are strung together.
-    pub framing: Framing,
+    pub framing: MappedFraming,
     /// Where an event says what.
-    pub event: Pointers,
+    pub event: ResponsePointers,
     /// Where `true` says that an event's text is no part of the answer.
     pub skip: Option<String>,
     /// Whether each event repeats the text before it.
@@ -120,7 +121,7 @@ pub struct Stream {
 /// How events are strung together.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Framing {
+pub enum MappedFraming {
     /// Server-sent events.
     Sse,
     /// One a line.
@@ -134,7 +135,7 @@ pub enum Framing {
 /// Why an answer ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Finish {
+pub enum MappedFinish {
     /// The model was done.
     Stop,
     /// It came to its cap.
@@ -147,7 +148,7 @@ pub enum Finish {
 
 /// An API's errors, whichever HTTP status they come with.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Errors {
+pub struct ErrorMapping {
     /// Where their words are.
     pub message: String,
     /// Where their code is; `None`: words alone make an error.

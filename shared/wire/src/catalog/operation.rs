@@ -95,25 +95,25 @@ impl Operation {
 
     /// Whether it makes text of a recording.
     #[must_use]
-    pub const fn hears(self) -> bool {
+    pub const fn takes_audio(self) -> bool {
         matches!(self, Self::Transcriptions | Self::Translations)
     }
 
     /// Whether it makes images.
     #[must_use]
-    pub const fn draws(self) -> bool {
+    pub const fn generates_images(self) -> bool {
         matches!(self, Self::Images | Self::ImageEdits)
     }
 
     /// Whether its calls are `multipart/form-data`.
     #[must_use]
-    pub const fn takes_files(self) -> bool {
-        self.hears() || matches!(self, Self::ImageEdits)
+    pub const fn is_multipart(self) -> bool {
+        self.takes_audio() || matches!(self, Self::ImageEdits)
     }
 
     /// Whether its streams are of server-sent events; others are of their protocol's own messages.
     #[must_use]
-    pub const fn has_events(self) -> bool {
+    pub const fn uses_sse(self) -> bool {
         !matches!(self, Self::Realtime | Self::Infer)
     }
 }

@@ -9,7 +9,7 @@ use super::{Operation, UnpricedPolicy};
 
 /// Paths, headers, and members of the body's outermost object. Paths go behind the upstream's root, and may name `{{model}}`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Overrides {
+pub struct RequestOverrides {
     /// Of conversations.
     pub chat_path: Option<String>,
     /// Of conversations that are streamed; `None`: as `chat_path`.
@@ -33,7 +33,7 @@ pub struct Overrides {
     pub unpriced: Since<2, UnpricedPolicy>,
 }
 
-impl Overrides {
+impl RequestOverrides {
     /// The path that they give an operation.
     #[must_use]
     pub fn path(&self, operation: Operation, stream: bool) -> Option<&String> {
@@ -52,11 +52,11 @@ impl Overrides {
 
     /// These, and those of `below` where these say nothing.
     #[must_use]
-    pub fn over(&self, below: &Self) -> Self {
+    pub fn merged_over(&self, below: &Self) -> Self {
         let (above, below) = (self.clone(), below.clone());
         let streams_below = below.stream_path.filter(|_path| above.chat_path.is_none());
         Self {
-            unpriced: Since(above.unpriced.over(&below.unpriced)),
+            unpriced: Since(above.unpriced.merged_over(&below.unpriced)),
             stream_path: above.stream_path.or(streams_below),
             chat_path: above.chat_path.or(below.chat_path),
             embeddings_path: above.embeddings_path.or(below.embeddings_path),

@@ -40,8 +40,8 @@ pub struct DefaultPrices {
 /// The policy for request fields that would raise the price, or change the model or the output cap, and have no price.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct UnpricedPolicy {
-    /// `None`: as the provider's, or else [`Unpriced::Drop`].
-    pub action: Option<Unpriced>,
+    /// `None`: as the provider's, or else [`UnpricedAction::Drop`].
+    pub action: Option<UnpricedAction>,
     /// Fields and tools that are sent whatever `action` is.
     pub allowed: BTreeSet<String>,
 }
@@ -49,7 +49,7 @@ pub struct UnpricedPolicy {
 /// The treatment of a request field that has no price.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Unpriced {
+pub enum UnpricedAction {
     /// The request is sent without the field, and the loss is reported.
     #[default]
     Drop,
@@ -62,13 +62,13 @@ pub enum Unpriced {
 impl UnpricedPolicy {
     /// The treatment of the field or tool of this name.
     #[must_use]
-    pub fn of(&self, field: &str) -> Unpriced {
-        if self.allowed.contains(field) { Unpriced::Allow } else { self.action.unwrap_or_default() }
+    pub fn action_for(&self, field: &str) -> UnpricedAction {
+        if self.allowed.contains(field) { UnpricedAction::Allow } else { self.action.unwrap_or_default() }
     }
 
     /// This policy over that of `below`. A policy with its own action inherits no exceptions.
     #[must_use]
-    pub fn over(&self, below: &Self) -> Self {
+    pub fn merged_over(&self, below: &Self) -> Self {
         match self.action {
             Some(_) => self.clone(),
             None => Self { action: below.action, allowed: &self.allowed | &below.allowed },
@@ -79,7 +79,7 @@ impl UnpricedPolicy {
 impl Model {
     /// Takes over the provider's default prices, its policy for unpriced fields, and a service tier that it sets or removes.
     pub fn inherit_pricing(&mut self, provider: &Provider) {
-        self.request.unpriced.0 = self.request.unpriced.over(&provider.request.unpriced);
+        self.request.unpriced.0 = self.request.unpriced.merged_over(&provider.request.unpriced);
         for (name, value) in TIER_FIELDS.iter().filter_map(|name| provider.request.set.get_key_value(*name)) {
             self.request.set.entry(name.clone()).or_insert_with(|| value.clone());
         }
@@ -103,19 +103,19 @@ impl Model {
     pub fn image_bound(&self) -> Tokens {
         self.image_tokens.unwrap_or_else(|| {
             let name = self.upstream_name().to_ascii_lowercase();
-            let family = IMAGE_TOKENS.iter().find(|(family, _most)| name.contains(family));
-            let unknown = if self.provider.is_some() { LARGEST_IMAGE } else { OPEN_MODEL_IMAGE };
-            let most = Tokens(family.map_or(unknown, |(_family, most)| *most));
-            self.context.map_or(most, |context| most.min(context))
+            let family = IMAGE_TOKENS.iter().find(|(family, _max)| name.contains(family));
+            let unknown = if self.provider.is_some() { MAX_IMAGE_TOKENS } else { OPEN_MODEL_IMAGE_TOKENS };
+            let max = Tokens(family.map_or(unknown, |(_family, max)| *max));
+            self.context.map_or(max, |context| max.min(context))
         })
     }
 }
 
 /// `gpt-4o-mini`: 2,833 tokens and eight tiles of 5,667. No hosted model is known to count more.
-const LARGEST_IMAGE: u64 = 48_169;
+const MAX_IMAGE_TOKENS: u64 = 48_169;
 
 /// Qwen-VL's default limit of 16,384 patches, and the marks around an image.
-const OPEN_MODEL_IMAGE: u64 = 16_400;
+const OPEN_MODEL_IMAGE_TOKENS: u64 = 16_400;
 
 /// The most tokens of one image by a part of the model's name, as of December 2026. The first match counts.
 const IMAGE_TOKENS: [(&str, u64); 6] = [
@@ -123,7 +123,7 @@ const IMAGE_TOKENS: [(&str, u64); 6] = [
     ("claude", 4_800),
     // Gemini 2: 17 tiles of 258 at 3,072 pixels square. Gemini 3 counts at most 2,240.
     ("gemini", 4_400),
-    ("gpt-4o-mini", LARGEST_IMAGE),
+    ("gpt-4o-mini", MAX_IMAGE_TOKENS),
     // 85 tokens and eight tiles of 170.
     ("gpt-4o", 1_445),
     // 6,144 patches at the largest multiplier of the family, 2.46.

@@ -4,22 +4,22 @@ use serde::{Deserialize, Serialize};
 
 /// What a model takes and gives.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Schema {
+pub struct ModelSchema {
     /// JSON Schema of the JSON that its server is sent.
     pub request: Option<String>,
     /// JSON Schema of its server's whole answers.
     pub response: Option<String>,
     /// The tensors that it takes.
-    pub inputs: Vec<Tensor>,
+    pub inputs: Vec<TensorSpec>,
     /// The tensors that it gives.
-    pub outputs: Vec<Tensor>,
+    pub outputs: Vec<TensorSpec>,
     /// The only recordings that it takes.
-    pub wav: Option<Wav>,
+    pub wav: Option<WavSpec>,
 }
 
 /// One of a model's tensors.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Tensor {
+pub struct TensorSpec {
     /// Its name.
     pub name: String,
     /// What its elements are.
@@ -106,9 +106,9 @@ impl Datatype {
 
 /// Uncompressed sound.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Wav {
+pub struct WavSpec {
     /// How a sample is written.
-    pub sample: Sample,
+    pub sample: SampleFormat,
     /// Samples a second; `None`: any.
     pub rate: Option<u32>,
     /// Channels; `None`: any.
@@ -118,7 +118,7 @@ pub struct Wav {
 /// How a sample is written, little-endian.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
-pub enum Sample {
+pub enum SampleFormat {
     /// 8 bits, with silence at 128.
     U8,
     /// 16 bits, signed.

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 
 /// One part of a model's score.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub enum Term {
+pub enum ScoreTerm {
     /// As the operator rates it.
     Quality,
     /// How soon its answers have begun lately.
@@ -22,7 +22,7 @@ pub enum Term {
     Queue,
 }
 
-impl Term {
+impl ScoreTerm {
     /// Each of them.
     pub const ALL: [Self; 6] =
         [Self::Quality, Self::Latency, Self::Cost, Self::Health, Self::Affinity, Self::Queue];
@@ -42,27 +42,27 @@ impl Term {
 }
 
 /// How much terms count against each other; those that are absent do not. At least one is above 0.
-pub type Emphasis = BTreeMap<Term, u16>;
+pub type ScoreWeights = BTreeMap<ScoreTerm, u16>;
 
 /// What a group's models are scored by.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Scoring {
+pub struct GroupScoring {
     /// For tenants that have none of their own.
-    pub emphasis: Emphasis,
-    /// Those that differ from [`Rating::default`].
-    pub ratings: BTreeMap<ModelName, Rating>,
+    pub score_weights: ScoreWeights,
+    /// Those that differ from [`ModelRating::default`].
+    pub ratings: BTreeMap<ModelName, ModelRating>,
 }
 
 /// What an operator says of a model in one group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Rating {
+pub struct ModelRating {
     /// How good it is at what the group is for, 0 to 100.
     pub quality: u8,
     /// Its share of calls against others of the same score, from 1.
     pub weight: u32,
 }
 
-impl Default for Rating {
+impl Default for ModelRating {
     fn default() -> Self {
         Self { quality: 50, weight: 1 }
     }

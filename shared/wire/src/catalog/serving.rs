@@ -8,15 +8,15 @@ use serde::{Deserialize, Serialize};
 use super::{Catalog, Model, Replica, Residency};
 
 /// How the names of replicas begin that placement started.
-pub const PLACED: &str = "placed-";
+pub const PLACED_PREFIX: &str = "placed-";
 
 /// How a model's servers are used.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Serving {
+pub struct ServingPolicy {
     /// Without it calls go to the nearest healthy region, however busy that is.
-    pub speed: Option<Measured>,
+    pub speed: Option<SpeedProfile>,
     /// How a region chooses among its replicas.
-    pub balance: Balance,
+    pub balance: BalancePolicy,
     /// Limit of the 99th percentile of first bytes, in milliseconds.
     pub slow_ms: u32,
     /// Whether a late call may be sent to a second region.
@@ -26,20 +26,20 @@ pub struct Serving {
     /// After how many seconds of failing a replica stays out until an operator returns it.
     pub latch_after_s: Option<u32>,
     /// What else keeps its calls from a site until an operator returns that.
-    pub latch_on: BTreeSet<Alarm>,
+    pub latch_on: BTreeSet<LatchAlarm>,
     /// Path of a replica's Prometheus metrics.
     pub metrics_path: Option<String>,
     /// Their port, where it is not the API's.
     pub metrics_port: Option<u16>,
     /// What a replica needs, where the mesh starts them.
-    pub placement: Option<Resources>,
+    pub placement: Option<ResourceProfile>,
 }
 
-impl Default for Serving {
+impl Default for ServingPolicy {
     fn default() -> Self {
         Self {
             speed: None,
-            balance: Balance::default(),
+            balance: BalancePolicy::default(),
             slow_ms: 3_000,
             hedge: true,
             probe: true,
@@ -54,7 +54,7 @@ impl Default for Serving {
 
 /// What was measured of one replica, and of a usual call. Only `output_tokens` may be 0.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Measured {
+pub struct SpeedProfile {
     /// Milliseconds until the first token of a short input.
     pub first_token_ms: u32,
     /// Input tokens that it reads in a second.
@@ -71,7 +71,7 @@ pub struct Measured {
 
 /// How a region chooses among its replicas.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Balance {
+pub enum BalancePolicy {
     /// The one that has the call's prefix until it is saturated, else the least uncached input in flight.
     #[default]
     Affinity,
@@ -81,7 +81,7 @@ pub enum Balance {
     Headroom,
 }
 
-impl Balance {
+impl BalancePolicy {
     /// Each of them.
     pub const ALL: [Self; 3] = [Self::Affinity, Self::LeastOutstanding, Self::Headroom];
 
@@ -98,14 +98,14 @@ impl Balance {
 
 /// A kind of failure that a human may want to look at before calls return.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub enum Alarm {
+pub enum LatchAlarm {
     /// Central's verdict that a region is down.
     RegionDown,
     /// A site keeps reporting more tokens than its calls can have had.
     Overbilling,
 }
 
-impl Alarm {
+impl LatchAlarm {
     /// Each of them.
     pub const ALL: [Self; 2] = [Self::RegionDown, Self::Overbilling];
 
@@ -121,7 +121,7 @@ impl Alarm {
 
 /// A model's resource profile.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Resources {
+pub struct ResourceProfile {
     /// GPU memory of its weights, in GB.
     pub weights_gb: u32,
     /// GPU memory of a replica's KV cache, in GB.
@@ -148,7 +148,7 @@ impl Replica {
     /// Whether placement started it, rather than an operator.
     #[must_use]
     pub fn is_placed(&self) -> bool {
-        self.name.as_str().starts_with(PLACED)
+        self.name.as_str().starts_with(PLACED_PREFIX)
     }
 }
 

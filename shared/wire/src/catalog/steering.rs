@@ -7,7 +7,7 @@ use std::sync::Arc;
 use base::{NanoUsd, RegionName};
 use serde::{Deserialize, Serialize};
 
-use super::Emphasis;
+use super::ScoreWeights;
 
 /// Stands for the country of an address that no database knows.
 pub const UNKNOWN_COUNTRY: &str = "unknown";
@@ -31,7 +31,7 @@ impl Residency {
 
     /// What both allow.
     #[must_use]
-    pub fn and(&self, other: &Self) -> Self {
+    pub fn intersect(&self, other: &Self) -> Self {
         match self.regions() {
             None => other.clone(),
             Some(own) => own.iter().filter(|region| other.allows(*region)).cloned().collect(),
@@ -54,7 +54,7 @@ impl fmt::Display for Residency {
 
 /// How a tenant's calls are steered.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Steering {
+pub struct TenantSteering {
     /// Of all its calls.
     pub residency: Residency,
     /// What narrows that for callers in a country (ISO 3166-1, or [`UNKNOWN_COUNTRY`]).
@@ -62,16 +62,16 @@ pub struct Steering {
     /// What it would pay for a first byte that comes a second sooner.
     pub second_worth: Option<NanoUsd>,
     /// What it wants of the models of groups that score them, in place of what those say.
-    pub emphasis: Option<Emphasis>,
+    pub score_weights: Option<ScoreWeights>,
 }
 
-impl Steering {
+impl TenantSteering {
     /// The residency of a call from `country`.
     #[must_use]
     pub fn of_country(&self, country: &str) -> Residency {
         self.countries
             .get(country)
-            .map_or_else(|| self.residency.clone(), |narrower| self.residency.and(narrower))
+            .map_or_else(|| self.residency.clone(), |narrower| self.residency.intersect(narrower))
     }
 
     /// The residency of work that some caller left in `region`: that of every country whose callers may have.
@@ -80,7 +80,7 @@ impl Steering {
         self.countries
             .values()
             .filter(|rule| rule.allows(region))
-            .fold(self.residency.clone(), |all, rule| all.and(rule))
+            .fold(self.residency.clone(), |all, rule| all.intersect(rule))
     }
 }
 

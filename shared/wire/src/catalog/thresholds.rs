@@ -9,7 +9,7 @@ pub struct Threshold {
     /// From which share of the limit on, in thousandths.
     pub at_per_mille: u16,
     /// What happens.
-    pub action: Action,
+    pub action: ThresholdAction,
     /// Keys whose calls it does not concern.
     pub except_keys: Vec<Name>,
     /// Tenants whose calls it does not concern.
@@ -18,7 +18,7 @@ pub struct Threshold {
 
 /// What a threshold does to calls.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Action {
+pub enum ThresholdAction {
     /// Their answers say how much is spent.
     Warn,
     /// They are made cheaper, and their answers say so.
@@ -38,14 +38,14 @@ pub enum Action {
         /// Only the cheapest of the route's models may answer.
         cheapest: bool,
         /// Features that are off.
-        off: Vec<Feature>,
+        off: Vec<CallFeature>,
     },
 }
 
 /// What a call may use beyond a plain answer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Feature {
+pub enum CallFeature {
     /// Tools.
     Tools,
     /// More than one answer.
@@ -58,7 +58,7 @@ pub enum Feature {
     Audio,
 }
 
-impl Feature {
+impl CallFeature {
     /// Every feature.
     pub const ALL: [Self; 5] = [Self::Tools, Self::Choices, Self::Reasoning, Self::Images, Self::Audio];
 

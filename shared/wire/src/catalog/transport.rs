@@ -18,7 +18,7 @@ pub enum Transport {
 impl Transport {
     /// That of a URL, and whether it has TLS.
     #[must_use]
-    pub fn of(url: &str) -> Option<(Self, bool)> {
+    pub fn from_url(url: &str) -> Option<(Self, bool)> {
         Some(match url.split_once("://")?.0 {
             "http" => (Self::Http, false),
             "https" => (Self::Http, true),

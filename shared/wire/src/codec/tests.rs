@@ -73,7 +73,10 @@ fn a_new_variant_without_its_prefix_and_a_prefix_of_level_one_are_malformed() {
 fn a_root_that_begins_with_raw_bytes_is_not_taken_for_a_prefix() {
     let mut digest = [2; 32];
     digest[0] = 0xFF;
-    let request = stored::Question { api_key: KeyHash::of_digest(&digest), ask: stored::Ask::Files };
+    let request = stored::StoredRequest {
+        api_key: KeyHash::of_digest(&digest),
+        operation: stored::StoredOperation::Files,
+    };
     let bytes = encode(&request).unwrap();
     assert_eq!(bytes[..2], [0xFF, 2]);
     assert_eq!(decode(&bytes), Ok(request));
@@ -85,23 +88,23 @@ fn every_other_root_of_a_mesh_message_can_carry_a_level() {
         ($($root:ty),* $(,)?) => { $(assert!(can_carry_level::<$root>(), stringify!($root));)* };
     }
     check!(
-        control::Opening,
+        control::StreamPurpose,
         control::ToCentral,
         control::ToEdge,
         Vec<control::MissingTokenizer>,
         call::CallHead,
         call::ReplyHead,
-        call::Failure,
-        call::Tail,
-        Vec<call::Note>,
-        Result<(), call::Failure>,
-        idempotency::Ask,
-        Option<refusal::Refusal>,
-        regions::Beacon,
-        health::Vitals,
+        call::CallFailure,
+        call::CallTail,
+        Vec<call::AttemptNote>,
+        Result<(), call::CallFailure>,
+        idempotency::ClaimRequest,
+        Option<refusal::RefusalRecord>,
+        regions::LoadDatagram,
+        health::HealthReport,
         base::RequestId,
     );
-    assert!(!can_carry_level::<stored::Question>());
+    assert!(!can_carry_level::<stored::StoredRequest>());
 }
 
 #[test]

@@ -15,14 +15,15 @@ pub struct Fleet {
     /// What a GPU costs here, in percent of the usual.
     pub cost_percent: u16,
     /// What runs.
-    pub replicas: Vec<Placed>,
+    pub replicas: Vec<PlacedReplica>,
     /// What keeps it from being as wanted, in words.
-    pub troubles: Vec<String>,
+    #[serde(rename = "troubles")]
+    pub problems: Vec<String>,
 }
 
 /// A replica that a driver was asked to start.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Placed {
+pub struct PlacedReplica {
     /// Of which model.
     pub model: ModelName,
     /// Of which version of it.
@@ -32,12 +33,12 @@ pub struct Placed {
     /// Root of its API; empty until it is known.
     pub url: String,
     /// How far it is.
-    pub stage: Stage,
+    pub stage: ReplicaStage,
     /// When it was started.
     pub since: WallMs,
 }
 
-impl Placed {
+impl PlacedReplica {
     /// As the configuration has it.
     #[must_use]
     pub fn replica(&self, region: &RegionName) -> Replica {
@@ -57,7 +58,7 @@ impl Placed {
 /// How far a placed replica is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Stage {
+pub enum ReplicaStage {
     /// It loads, and has not answered yet.
     Starting,
     /// It has answered, and is to get calls.

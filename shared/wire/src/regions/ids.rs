@@ -57,15 +57,15 @@ impl From<SiteName> for String {
 
 /// The numbers in force.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Legend {
-    sites: Numbers<SiteName>,
-    pools: Numbers<ModelName>,
-    classes: Numbers<(PoolId, Residency)>,
+pub struct IdMap {
+    sites: IdAllocator<SiteName>,
+    pools: IdAllocator<ModelName>,
+    classes: IdAllocator<(PoolId, Residency)>,
 }
 
-impl Legend {
+impl IdMap {
     /// Numbers what `catalog` has, and the regions of `edges`.
-    pub fn renew<'a>(&mut self, catalog: &'a Catalog, edges: impl Iterator<Item = &'a RegionName>) {
+    pub fn reassign<'a>(&mut self, catalog: &'a Catalog, edges: impl Iterator<Item = &'a RegionName>) {
         let models = || {
             catalog
                 .models
@@ -74,16 +74,16 @@ impl Legend {
         };
         let regions = edges.chain(models().flat_map(|model| &model.replicas).map(|replica| &replica.region));
         let providers = catalog.providers.keys().cloned().map(SiteName::Provider);
-        self.sites.renew(regions.cloned().map(SiteName::Region).chain(providers).collect(), Site::COUNT);
-        self.pools.renew(models().map(|model| model.name.clone()).collect(), u16::MAX.into());
+        self.sites.reassign(regions.cloned().map(SiteName::Region).chain(providers).collect(), Site::COUNT);
+        self.pools.reassign(models().map(|model| model.name.clone()).collect(), u16::MAX.into());
 
-        let bound = catalog.residencies();
+        let residencies = catalog.residencies();
         let mut classes = BTreeSet::new();
         for (model, pool) in models().filter_map(|model| Some((model, self.pool(&model.name)?))) {
-            let planned = bound.iter().filter(|_| model.serving.speed.is_some()).cloned();
+            let planned = residencies.iter().filter(|_| model.serving.speed.is_some()).cloned();
             classes.extend(planned.chain([Residency::default()]).map(|residency| (pool, residency)));
         }
-        self.classes.renew(classes, u16::MAX.into());
+        self.classes.reassign(classes, u16::MAX.into());
     }
 
     /// A site's number.
@@ -149,19 +149,19 @@ impl Legend {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-struct Numbers<K: Ord> {
+struct IdAllocator<K: Ord> {
     given: BTreeMap<K, u16>,
     next: u16,
 }
 
-impl<K: Ord> Default for Numbers<K> {
+impl<K: Ord> Default for IdAllocator<K> {
     fn default() -> Self {
         Self { given: BTreeMap::new(), next: 0 }
     }
 }
 
-impl<K: Ord> Numbers<K> {
-    fn renew(&mut self, mut wanted: BTreeSet<K>, count: usize) {
+impl<K: Ord> IdAllocator<K> {
+    fn reassign(&mut self, mut wanted: BTreeSet<K>, count: usize) {
         let taken: BTreeSet<_> = self.given.values().copied().collect();
         self.given.retain(|key, _| wanted.remove(key));
         let ahead = (self.next..u16::MAX).take_while(|number| usize::from(*number) < count);
@@ -179,11 +179,11 @@ mod tests {
 
     #[test]
     fn numbers_stay_and_free_ones_are_given_last() {
-        let mut numbers = Numbers::default();
-        let mut renew = |keys: &str| {
-            numbers.renew(keys.chars().collect(), 3);
+        let mut numbers = IdAllocator::default();
+        let mut reassign = |keys: &str| {
+            numbers.reassign(keys.chars().collect(), 3);
             numbers.given.iter().map(|(key, number)| format!("{key}{number}")).collect::<String>()
         };
-        assert_eq!(["bc", "c", "ac", "acde"].map(&mut renew), ["b0c1", "c1", "a2c1", "a2c1d0"]);
+        assert_eq!(["bc", "c", "ac", "acde"].map(&mut reassign), ["b0c1", "c1", "a2c1", "a2c1d0"]);
     }
 }

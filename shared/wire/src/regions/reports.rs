@@ -1,4 +1,4 @@
-//! What is said on the stream that every edge keeps to every central node: a [`Digest`] up each second, a [`Bulletin`] down
+//! What is said on the stream that every edge keeps to every central node: a [`EdgeObservations`] up each second, a [`PlanUpdate`] down
 //! when there is news. So a new leader needs no time to learn, and any node can tell operators how regions are.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -6,12 +6,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use base::{Epoch, ModelName, Name, Stamp};
 use serde::{Deserialize, Serialize};
 
-use super::{Delta, EdgeReport, Fleet, Legend, Load, PoolId, Site, SiteName, Sites, Table};
+use super::{
+    EdgeReport, Fleet, IdMap, PoolId, PoolLoadReport, Site, SiteName, SiteSet, TableDelta, TrafficTable,
+};
 use crate::catalog::{Catalog, Replica};
 
 /// What one edge sees.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Digest {
+pub struct EdgeObservations {
     /// Its configuration.
     pub epoch: Epoch,
     /// Its plan.
@@ -19,11 +21,11 @@ pub struct Digest {
     /// Round trips that QUIC measured, in microseconds; to a provider, that to the nearest relay.
     pub rtts_us: BTreeMap<Site, u32>,
     /// Regions of which no edge answers.
-    pub silent: Sites,
+    pub silent: SiteSet,
     /// By pool.
-    pub pools: BTreeMap<PoolId, PoolDigest>,
+    pub pools: BTreeMap<PoolId, PoolObservations>,
     /// Replicas of its region that it gives no calls.
-    pub outages: Vec<Outage>,
+    pub outages: Vec<ReplicaOutage>,
     /// What is to be latched since it keeps reporting more tokens than calls can have had.
     pub overbilling: Vec<Latch>,
     /// Its region's GPUs, if it has their driver.
@@ -32,21 +34,21 @@ pub struct Digest {
 
 /// What one edge sees of one pool.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct PoolDigest {
+pub struct PoolObservations {
     /// Demand and outcomes.
     pub report: EdgeReport,
     /// Of its own region's replicas.
-    pub load: Option<Load>,
+    pub load: Option<PoolLoadReport>,
     /// Percent of GPU memory in use at the fullest of those that tell it.
     pub memory_percent: Option<u8>,
     /// Sites that are not simply up.
-    pub doubts: BTreeMap<Site, Status>,
+    pub unhealthy_sites: BTreeMap<Site, SiteStatus>,
 }
 
 /// What an edge thinks of a site.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Status {
+pub enum SiteStatus {
     /// It gets all its calls.
     Up,
     /// It gets a quarter, and a probe every 200 ms until it has answered five in a row.
@@ -61,7 +63,7 @@ pub enum Status {
     Latched,
 }
 
-impl Status {
+impl SiteStatus {
     /// As metrics and tables spell it.
     #[must_use]
     pub const fn as_str(self) -> &'static str {
@@ -78,13 +80,14 @@ impl Status {
 
 /// A replica whose breaker is not closed.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub struct Outage {
+pub struct ReplicaOutage {
     /// Of which model.
     pub model: ModelName,
     /// Which.
     pub replica: Name,
     /// The rule that took it out; `None`: it failed for so long that it is to be latched.
-    pub why: Option<String>,
+    #[serde(rename = "why")]
+    pub reason: Option<String>,
 }
 
 /// What gets no calls until an operator returns it (RES-7).
@@ -123,35 +126,35 @@ impl std::fmt::Display for Latch {
 
 /// Central's news for one edge.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Bulletin {
+pub struct PlanUpdate {
     /// `None`: as before on this stream.
-    pub notice: Option<Notice>,
+    pub metadata: Option<PlanMetadata>,
     /// The plan.
-    pub update: Update,
+    pub update: TableUpdate,
     /// Milliseconds since the plan was made.
     pub age_ms: u64,
 }
 
 /// The plan, given the one before it on the stream.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Update {
+pub enum TableUpdate {
     /// The first.
-    Whole(Table),
+    Full(TrafficTable),
     /// The next.
-    Delta(Delta),
+    Delta(TableDelta),
     /// A majority still stands by it.
     Current,
 }
 
 /// What comes with the plan and seldom changes.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Notice {
+pub struct PlanMetadata {
     /// What its numbers stand for.
-    pub legend: Legend,
+    pub ids: IdMap,
     /// What is latched.
     pub latches: BTreeSet<Latch>,
     /// When operators last returned each site: edges then forget that it flapped.
     pub returns: BTreeMap<Site, Stamp>,
     /// Replicas that this edge's driver is to run.
-    pub wanted: BTreeMap<ModelName, u16>,
+    pub desired_replicas: BTreeMap<ModelName, u16>,
 }

@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 pub struct Site(u8);
 
 impl Site {
-    /// How many a mesh may have: the bits of [`Sites`].
+    /// How many a mesh may have: the bits of [`SiteSet`].
     pub const COUNT: usize = 64;
 
     /// The site of this number, if there can be one.
@@ -36,9 +36,9 @@ impl TryFrom<u8> for Site {
 
 /// A set of sites: bit `n` stands for site `n`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub struct Sites(pub u64);
+pub struct SiteSet(pub u64);
 
-impl Sites {
+impl SiteSet {
     /// No site.
     pub const NONE: Self = Self(0);
     /// Every site.
@@ -84,13 +84,13 @@ impl Sites {
     }
 }
 
-impl FromIterator<Site> for Sites {
+impl FromIterator<Site> for SiteSet {
     fn from_iter<I: IntoIterator<Item = Site>>(sites: I) -> Self {
         sites.into_iter().map(Self::only).fold(Self::NONE, BitOr::bitor)
     }
 }
 
-impl BitAnd for Sites {
+impl BitAnd for SiteSet {
     type Output = Self;
 
     fn bitand(self, other: Self) -> Self {
@@ -98,7 +98,7 @@ impl BitAnd for Sites {
     }
 }
 
-impl BitOr for Sites {
+impl BitOr for SiteSet {
     type Output = Self;
 
     fn bitor(self, other: Self) -> Self {
@@ -106,7 +106,7 @@ impl BitOr for Sites {
     }
 }
 
-impl Sub for Sites {
+impl Sub for SiteSet {
     type Output = Self;
 
     fn sub(self, other: Self) -> Self {

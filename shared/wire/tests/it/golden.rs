@@ -6,31 +6,34 @@
 use std::fmt::Debug;
 
 use base::{
-    Amount, BudgetId, Code, Epoch, Era, Incarnation, KeyHash, NanoUsd, Price, PriceVersion, Priority, Rates,
-    RequestId, Revision, Stamp, Tier, Tokens, Unit, UserHash, WallMs, WindowId,
+    Amount, BudgetId, Code, Epoch, Era, Incarnation, KeyHash, LongInputTier, NanoUsd, Price, PriceVersion,
+    Priority, Rates, RequestId, Revision, Stamp, Tokens, Unit, UserHash, WallMs, WindowId,
 };
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-use wire::calendar::Zone;
-use wire::call::{CallHead, Failure, Hop, ReplyHead, ServeAt, Tail};
+use wire::calendar::BudgetTimeZone;
+use wire::call::{CallFailure, CallHead, CallTail, Hop, ReplyHead, ServeAt};
 use wire::catalog::{
-    Action, App, Audio, Auth, Budget, Change, Dialect, Feature, Group, Key, Limits, Mode, Model, Object,
-    ObjectId, Operation, Overrides, Provider, ProviderKey, Rating, Replica, Route, Scope, Scoring, Strategy,
-    Target, Tenant, Term, Threshold, Timeouts, Window,
+    App, AudioBounds, Auth, Budget, BudgetMode, BudgetScope, CallFeature, CatalogObject, Change, Dialect,
+    GroupScoring, Key, Limits, Model, ModelGroup, ModelRating, ObjectId, Operation, Provider, ProviderKey,
+    Replica, RequestOverrides, Route, RouteStrategy, RouteTarget, ScoreTerm, Tenant, Threshold,
+    ThresholdAction, Timeouts, Window,
 };
-use wire::control::{Health, Hello, MissingTokenizer, NodeAddr, Opening, ToCentral, ToEdge, Welcome};
+use wire::control::{
+    EdgeHealth, Hello, MissingTokenizer, NodeAddr, StreamPurpose, ToCentral, ToEdge, Welcome,
+};
 use wire::ledger::{
-    Charge, FinalReport, GrantRow, Grants, Outcome, Receipt, ReceiptBatch, ReceiptKind, Report, Usage,
-    UsageRow, WindowState,
+    Charge, CreditGrants, CreditReport, CreditReportRow, FinalReport, GrantRow, Outcome, Receipt,
+    ReceiptBatch, ReceiptKind, Usage, WindowState,
 };
-use wire::refusal::{Refusal, Said, Stood};
+use wire::refusal::{BudgetAtRefusal, LastGrantInfo, RefusalRecord};
 
 #[test]
 fn missing_tokenizers() {
     let missing = MissingTokenizer {
         name: "qwen3".to_owned(),
-        why: "it cannot be read".to_owned(),
-        mend: "put it there".to_owned(),
+        error: "it cannot be read".to_owned(),
+        hint: "put it there".to_owned(),
     };
     golden("missing-tokenizers", &vec![missing]);
 }
@@ -46,8 +49,12 @@ fn detours_and_credentials() {
         (UpstreamId::Provider("p".parse().unwrap()), issued([("k".parse().unwrap(), secret)].into())),
         (UpstreamId::Replica("m".parse().unwrap(), "r".parse().unwrap()), issued([].into())),
     ];
-    let openings = (Opening::Credentials(Only(())), Opening::Detour(Only(())), Opening::Ping(Only(())));
-    let detour = wire::control::Detour { to: "e".parse().unwrap(), opening: Opening::Call };
+    let openings = (
+        StreamPurpose::Credentials(Only(())),
+        StreamPurpose::Detour(Only(())),
+        StreamPurpose::Ping(Only(())),
+    );
+    let detour = wire::control::Detour { to: "e".parse().unwrap(), opening: StreamPurpose::Call };
     let set = CredentialSet { stamp: stamp(), upstreams: upstreams.into() };
     golden("detours-and-credentials", &(openings, detour, set));
 }
@@ -55,30 +62,38 @@ fn detours_and_credentials() {
 #[test]
 fn regions() {
     use wire::regions::{
-        Beacon, Bulletin, Digest, Fleet, Load, Notice, PoolDigest, PoolId, Signal, Table, Update, replica_key,
+        EdgeObservations, Fleet, LoadDatagram, LoadSignal, PlanMetadata, PlanUpdate, PoolId, PoolLoadReport,
+        PoolObservations, TableUpdate, TrafficTable, replica_key,
     };
 
-    let load = Load { sequence: 1, age_ms: 2, replicas: 3, calls: 4, waits_ms: [5, 6, 7, 8] };
+    let load = PoolLoadReport { sequence: 1, age_ms: 2, replicas: 3, calls: 4, waits_ms: [5, 6, 7, 8] };
     let replica = replica_key(&"m".parse().unwrap(), &"r".parse().unwrap());
-    let beacon = Beacon {
+    let beacon = LoadDatagram {
         sequence: 9,
-        is_deaf: true,
-        signals: vec![Signal::Load(PoolId(1), load), Signal::InFlight { replica, calls: 1, prefill_us: 2 }],
+        receives_nothing: true,
+        signals: vec![
+            LoadSignal::Load(PoolId(1), load),
+            LoadSignal::InFlight { replica, calls: 1, prefill_us: 2 },
+        ],
     };
-    let digest = Digest {
-        pools: [(PoolId(1), PoolDigest { load: Some(load), ..PoolDigest::default() })].into(),
+    let digest = EdgeObservations {
+        pools: [(PoolId(1), PoolObservations { load: Some(load), ..PoolObservations::default() })].into(),
         fleet: Some(Fleet::default()),
-        ..Digest::default()
+        ..EdgeObservations::default()
     };
-    let mut notice = Notice::default();
-    notice.legend.renew(&wire::catalog::Catalog::default(), ["eu".parse().unwrap()].iter());
+    let mut notice = PlanMetadata::default();
+    notice.ids.reassign(&wire::catalog::Catalog::default(), ["eu".parse().unwrap()].iter());
     golden(
         "regions",
         &(
-            Opening::Regions,
+            StreamPurpose::Regions,
             beacon,
             digest,
-            Bulletin { notice: Some(notice), update: Update::Whole(Table::default()), age_ms: 3 },
+            PlanUpdate {
+                metadata: Some(notice),
+                update: TableUpdate::Full(TrafficTable::default()),
+                age_ms: 3,
+            },
         ),
     );
 }
@@ -90,72 +105,91 @@ fn dialects() {
 
 #[test]
 fn idempotency() {
-    use wire::idempotency::{Ask, Claim, Conclusion, Digest, Holder, Key, Replay, StoredAnswer, Verdict};
+    use wire::idempotency::{
+        ClaimConclusion, ClaimHolder, ClaimRequest, ClaimResponse, IdempotencyKey, KeyClaim, ReplayRequest,
+        ReplayedResponse, ShortDigest,
+    };
 
-    let (request, fingerprint) = (RequestId(7), Digest([2; 16]));
-    let claim =
-        Claim { key: Key { hash: Digest([1; 16]), tenant: "acme".parse().unwrap() }, fingerprint, request };
-    let ends = [Conclusion::Release, Conclusion::Keep(Outcome::Cut)].map(|end| (claim.clone(), end));
-    let holder = Holder { request, fingerprint, edge: "e1".parse().unwrap(), outcome: Some(Outcome::Lost) };
-    let verdicts = [Verdict::Granted, Verdict::Taken(holder), Verdict::Full, Verdict::Concluded];
-    golden("claims", &(Opening::Claims, Ask::Claim(claim), Ask::Conclude(ends.into()), verdicts));
+    let (request, fingerprint) = (RequestId(7), ShortDigest([2; 16]));
+    let claim = KeyClaim {
+        key: IdempotencyKey { hash: ShortDigest([1; 16]), tenant: "acme".parse().unwrap() },
+        fingerprint,
+        request,
+    };
+    let ends =
+        [ClaimConclusion::Release, ClaimConclusion::Keep(Outcome::Cut)].map(|end| (claim.clone(), end));
+    let holder =
+        ClaimHolder { request, fingerprint, edge: "e1".parse().unwrap(), outcome: Some(Outcome::Lost) };
+    let verdicts =
+        [ClaimResponse::Granted, ClaimResponse::Taken(holder), ClaimResponse::Full, ClaimResponse::Concluded];
+    golden(
+        "claims",
+        &(StreamPurpose::Claims, ClaimRequest::Claim(claim), ClaimRequest::Conclude(ends.into()), verdicts),
+    );
     let head =
-        StoredAnswer { status: 200, headers: vec![("a".to_owned(), vec![1])], body: bytes::Bytes::new() };
-    golden("replay", &(Opening::Replay, Replay { request, api_key: KeyHash([3; 32]) }, head));
+        ReplayedResponse { status: 200, headers: vec![("a".to_owned(), vec![1])], body: bytes::Bytes::new() };
+    golden("replay", &(StreamPurpose::Replay, ReplayRequest { request, api_key: KeyHash([3; 32]) }, head));
 }
 
 #[test]
 fn kept() {
-    use wire::stored::{Ask, Question};
+    use wire::stored::{StoredOperation, StoredRequest};
     let id = || "x".to_owned();
     let asks = [
-        Ask::Files,
-        Ask::File(id()),
-        Ask::Content(id()),
-        Ask::Delete(id()),
-        Ask::Batches,
-        Ask::Batch(id()),
-        Ask::Cancel(id()),
+        StoredOperation::Files,
+        StoredOperation::File(id()),
+        StoredOperation::Content(id()),
+        StoredOperation::Delete(id()),
+        StoredOperation::Batches,
+        StoredOperation::Batch(id()),
+        StoredOperation::Cancel(id()),
     ];
     golden(
         "kept",
         &(
-            Opening::Kept,
+            StreamPurpose::Stored,
             asks,
-            Question { api_key: KeyHash([3; 32]), ask: Ask::Submit("{}".into(), Vec::new()) },
+            StoredRequest {
+                api_key: KeyHash([3; 32]),
+                operation: StoredOperation::Submit("{}".into(), Vec::new()),
+            },
         ),
     );
 }
 
 #[test]
 fn openings() {
-    golden("openings", &[Opening::Control, Opening::Call, Opening::Rpc]);
-    golden("opening-status", &Opening::Status);
-    golden("opening-usage", &Opening::Usage);
-    golden("opening-refusal", &Opening::Refusal);
-    golden("vitals", &(Opening::Vitals, wire::health::Vitals { ready: true, load_per_mille: 750 }));
+    golden("openings", &[StreamPurpose::Control, StreamPurpose::Call, StreamPurpose::Rpc]);
+    golden("opening-status", &StreamPurpose::Status);
+    golden("opening-usage", &StreamPurpose::Usage);
+    golden("opening-refusal", &StreamPurpose::Refusal);
+    golden(
+        "vitals",
+        &(StreamPurpose::Health, wire::health::HealthReport { ready: true, load_per_mille: 750 }),
+    );
 }
 
 #[test]
 fn refusals() {
-    let said = Said { limit: Amount(1_000), spent: Amount(990), left: Amount(2), ms_before: 40 };
-    let budget = Stood {
+    let said =
+        LastGrantInfo { limit: Amount(1_000), spent: Amount(990), remaining: Amount(2), ms_before: 40 };
+    let budget = BudgetAtRefusal {
         account: BudgetId(7),
         name: "b".parse().unwrap(),
         needed: Amount(11),
         free: Amount(8),
         held: Amount(3),
-        said: Some(said),
+        last_grant: Some(said),
     };
-    let refusal = Refusal {
+    let refusal = RefusalRecord {
         request: RequestId(1),
         at: WallMs::from_millis(5),
         tenant: "acme".parse().unwrap(),
         app: "chat".parse().unwrap(),
         key: "k1".parse().unwrap(),
-        asked: Some("m".parse().unwrap()),
+        requested_model: Some("m".parse().unwrap()),
         code: Code::BudgetExceeded,
-        told: "no".into(),
+        message: "no".into(),
         limit: Some("key.streams".into()),
         budget: Some("b".parse().unwrap()),
         attached: true,
@@ -187,7 +221,7 @@ fn calls() {
     );
     golden(
         "failure",
-        &Failure {
+        &CallFailure {
             code: Code::ModelOverloaded,
             message: "busy".into(),
             upstream_status: Some(503),
@@ -223,15 +257,15 @@ fn stamp() -> Stamp {
 }
 
 fn to_central() -> Vec<ToCentral> {
-    let row = UsageRow {
+    let row = CreditReportRow {
         budget: BudgetId(7),
         window: WindowId(1_700_000_000_000),
         spent: Amount(10),
         returned: Amount(2),
-        want: Amount(100),
-        waiting: Amount(5),
-        number: 9,
-        forgotten: false,
+        demand: Amount(100),
+        shortfall: Amount(5),
+        sequence: 9,
+        evicted: false,
     };
     let hello = Hello {
         level: 1,
@@ -244,19 +278,19 @@ fn to_central() -> Vec<ToCentral> {
     };
     vec![
         ToCentral::Hello(hello),
-        ToCentral::Report(Report { era: Era(1), incarnation: Incarnation(5), rows: vec![row] }),
+        ToCentral::Report(CreditReport { era: Era(1), incarnation: Incarnation(5), rows: vec![row] }),
         ToCentral::Receipts(ReceiptBatch {
             incarnation: Incarnation(5),
             first: 12,
             receipts: vec![receipt()],
         }),
-        ToCentral::Final(FinalReport {
+        ToCentral::FinalReport(FinalReport {
             incarnation: Incarnation(4),
             rows: vec![(BudgetId(7), WindowId(0), Amount(3))],
             receipts: 12,
         }),
         ToCentral::Applied { stamp: stamp(), epoch: Epoch(9) },
-        ToCentral::Health(Health {
+        ToCentral::Health(EdgeHealth {
             in_flight: 3,
             draining: false,
             links: vec![("c1".parse().unwrap(), 30_000)],
@@ -270,14 +304,14 @@ fn to_edge() -> Vec<ToEdge> {
         budget: BudgetId(7),
         window: WindowId(0),
         granted: Amount(50),
-        heard: 8,
-        heard_spent: Amount(12),
-        heard_returned: Amount(3),
+        acked_sequence: 8,
+        acked_spent: Amount(12),
+        acked_returned: Amount(3),
         state: WindowState::Open,
         keep: Some(Amount(1)),
         limit: Amount(1_000),
         spent: Amount(10),
-        left: Amount(940),
+        remaining: Amount(940),
         exhausted: false,
     };
     let node = NodeAddr {
@@ -296,12 +330,12 @@ fn to_edge() -> Vec<ToEdge> {
             changes: vec![Change::Remove(ObjectId::Model("m".parse().unwrap()))],
         },
         ToEdge::Nodes { stamp: stamp(), nodes: vec![node] },
-        ToEdge::Grants(Grants { era: Era(1), incarnation: Incarnation(5), rows: vec![row] }),
+        ToEdge::Grants(CreditGrants { era: Era(1), incarnation: Incarnation(5), rows: vec![row] }),
         ToEdge::ReceiptsApplied { incarnation: Incarnation(5), next: 13 },
         ToEdge::Closed { incarnation: Incarnation(4) },
         ToEdge::Current { stamp: stamp() },
         ToEdge::Superseded,
-        ToEdge::Unavailable { why: "no leader".into() },
+        ToEdge::Unavailable { reason: "no leader".into() },
     ]
 }
 
@@ -365,7 +399,7 @@ fn call_head() -> CallHead {
         stream: true,
         hide_usage: true,
         timeouts: Timeouts::default(),
-        place_ms: 20_000,
+        queue_timeout_ms: 20_000,
         headers: vec![("content-type".into(), b"application/json".to_vec())],
         traceparent: Some("00-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-01".into()),
         tokens: 1_500,
@@ -378,7 +412,7 @@ fn call_head() -> CallHead {
     }
 }
 
-fn tail() -> Tail {
+fn tail() -> CallTail {
     let hop = |result| Hop {
         node: "edge-eu".parse().unwrap(),
         upstream: "a".parse().unwrap(),
@@ -388,7 +422,7 @@ fn tail() -> Tail {
         first_byte_us: Some(2_000),
         total_us: 900_000,
     };
-    Tail {
+    CallTail {
         outcome: Outcome::Complete,
         code: None,
         usage: Some(usage()),
@@ -412,7 +446,7 @@ fn price() -> Price {
         call: NanoUsd(10),
         ..Rates::default()
     };
-    let tiers = vec![Tier { above: Tokens(200_000), rates: Rates::default() }];
+    let tiers = vec![LongInputTier { above: Tokens(200_000), rates: Rates::default() }];
     let later = PriceVersion {
         from: WallMs::from_millis(1_700_000_000_000),
         rates,
@@ -422,14 +456,14 @@ fn price() -> Price {
     Price { versions: vec![PriceVersion::default(), later] }
 }
 
-fn group() -> Group {
-    Group {
+fn group() -> ModelGroup {
+    ModelGroup {
         name: "g".parse().unwrap(),
         models: vec!["m".parse().unwrap()],
         scoring: Some(
-            Scoring {
-                emphasis: Term::ALL.into_iter().zip(1..).collect(),
-                ratings: [("m".parse().unwrap(), Rating::default())].into(),
+            GroupScoring {
+                score_weights: ScoreTerm::ALL.into_iter().zip(1..).collect(),
+                ratings: [("m".parse().unwrap(), ModelRating::default())].into(),
             }
             .into(),
         ),
@@ -442,7 +476,7 @@ fn provider() -> Provider {
         name: "p".parse().unwrap(),
         dialect: Dialect::Openai,
         auth: Auth::Dialect,
-        request: Overrides::default(),
+        request: RequestOverrides::default(),
         base_url: "https://api.example".into(),
         keys: vec![ProviderKey {
             name: "team-a".parse().unwrap(),
@@ -470,7 +504,7 @@ fn model() -> Model {
         output_cap: None,
         tokenizer: Some("cl100k_base".into()),
         image_tokens: Some(Tokens(1_445)),
-        audio: Some(Audio { tokens_per_s: Some(10), least_kbps: Some(16), most_tokens: None }),
+        audio: Some(AudioBounds { tokens_per_s: Some(10), least_kbps: Some(16), most_tokens: None }),
         file_tokens: Some(Tokens(9)),
         replicas: vec![Replica {
             name: "a".parse().unwrap(),
@@ -489,7 +523,7 @@ fn model() -> Model {
     }
 }
 
-fn all_objects() -> Vec<Object> {
+fn all_objects() -> Vec<CatalogObject> {
     let limits = Limits {
         requests_per_s: Some(10),
         concurrency: None,
@@ -499,36 +533,36 @@ fn all_objects() -> Vec<Object> {
         tokens_per_day: Some(5_000_000),
     };
     let budget = |scope, window, unit| {
-        Object::Budget(Budget {
+        CatalogObject::Budget(Budget {
             id: BudgetId(7),
             name: "b".parse().unwrap(),
             scope,
             unit,
             window,
-            zone: Zone::default(),
+            zone: BudgetTimeZone::default(),
             limit: Amount(1_000),
-            mode: Mode::Strict,
+            mode: BudgetMode::Strict,
             thresholds: Vec::new(),
             horizon_ms: 60_000,
             credit: base::Since::default(),
         })
     };
     vec![
-        Object::Tenant(Tenant {
+        CatalogObject::Tenant(Tenant {
             name: "acme".parse().unwrap(),
             limits,
             max_stale_s: 86_400,
-            idempotency_fallback: wire::idempotency::Fallback::Refuse,
+            idempotency_fallback: wire::idempotency::IdempotencyFallback::Refuse,
             weight: 3,
             priority: Priority::Interactive,
             steering: std::sync::Arc::default(),
         }),
-        Object::App(App {
+        CatalogObject::App(App {
             tenant: "acme".parse().unwrap(),
             name: "chat".parse().unwrap(),
             limits: Limits { concurrency: Some(2), ..Limits::default() },
         }),
-        Object::Key(Key {
+        CatalogObject::Key(Key {
             name: "k1".parse().unwrap(),
             tenant: "acme".parse().unwrap(),
             app: "chat".parse().unwrap(),
@@ -539,47 +573,58 @@ fn all_objects() -> Vec<Object> {
             revoked: false,
             priority: Priority::Batch,
         }),
-        Object::Provider(provider()),
-        Object::Model(model()),
-        Object::Group(group()),
-        Object::Route(Route {
+        CatalogObject::Provider(provider()),
+        CatalogObject::Model(model()),
+        CatalogObject::Group(group()),
+        CatalogObject::Route(Route {
             name: "r".parse().unwrap(),
             aliases: vec!["smart".parse().unwrap()],
-            strategy: Strategy::Weighted,
-            targets: vec![Target { model: "g".parse().unwrap(), weight: 3 }],
+            strategy: RouteStrategy::Weighted,
+            targets: vec![RouteTarget { model: "g".parse().unwrap(), weight: 3 }],
             stale_if_error_s: Some(60),
             last_resort: Some("small".parse().unwrap()),
         }),
-        budget(Scope::Tenant("acme".parse().unwrap()), Window::Hour, Unit::Requests),
-        budget(Scope::App("acme".parse().unwrap(), "chat".parse().unwrap()), Window::Month, Unit::Tokens),
-        budget(Scope::Key("k1".parse().unwrap()), Window::Total, Unit::NanoUsd),
+        budget(BudgetScope::Tenant("acme".parse().unwrap()), Window::Hour, Unit::Requests),
         budget(
-            Scope::Scenario("acme".parse().unwrap(), "support".parse().unwrap()),
+            BudgetScope::App("acme".parse().unwrap(), "chat".parse().unwrap()),
+            Window::Month,
+            Unit::Tokens,
+        ),
+        budget(BudgetScope::Key("k1".parse().unwrap()), Window::Total, Unit::NanoUsd),
+        budget(
+            BudgetScope::Scenario("acme".parse().unwrap(), "support".parse().unwrap()),
             Window::Minute,
             Unit::InputTokens,
         ),
-        budget(Scope::Model(None, "m".parse().unwrap()), Window::Rolling { seconds: 60 }, Unit::OutputTokens),
-        budget(Scope::Provider("p".parse().unwrap()), Window::Day, Unit::NanoUsd),
-        budget(Scope::EachUser("acme".parse().unwrap(), None), Window::Day, Unit::NanoUsd),
+        budget(
+            BudgetScope::Model(None, "m".parse().unwrap()),
+            Window::Rolling { seconds: 60 },
+            Unit::OutputTokens,
+        ),
+        budget(BudgetScope::Provider("p".parse().unwrap()), Window::Day, Unit::NanoUsd),
+        budget(BudgetScope::EachUser("acme".parse().unwrap(), None), Window::Day, Unit::NanoUsd),
         soft_budget(),
     ]
 }
 
-fn soft_budget() -> Object {
-    Object::Budget(Budget {
+fn soft_budget() -> CatalogObject {
+    CatalogObject::Budget(Budget {
         id: BudgetId(8),
         name: "soft".parse().unwrap(),
-        scope: Scope::Tenant("acme".parse().unwrap()),
+        scope: BudgetScope::Tenant("acme".parse().unwrap()),
         unit: Unit::NanoUsd,
         window: Window::Month,
-        zone: Zone { name: "Europe/Berlin".into(), offsets: vec![(WallMs::from_millis(5), -3_600)] },
+        zone: BudgetTimeZone {
+            name: "Europe/Berlin".into(),
+            offsets: vec![(WallMs::from_millis(5), -3_600)],
+        },
         limit: Amount(9),
-        mode: Mode::Soft { overdraft: Amount(3) },
+        mode: BudgetMode::Soft { overdraft: Amount(3) },
         thresholds: [
-            Action::Warn,
-            Action::Downgrade { output_cap: Some(Tokens(4)), cheapest: true },
-            Action::Refuse,
-            Action::Restrict { output_cap: None, cheapest: true, off: Feature::ALL.into() },
+            ThresholdAction::Warn,
+            ThresholdAction::Downgrade { output_cap: Some(Tokens(4)), cheapest: true },
+            ThresholdAction::Refuse,
+            ThresholdAction::Restrict { output_cap: None, cheapest: true, off: CallFeature::ALL.into() },
         ]
         .map(|action| Threshold {
             at_per_mille: 800,

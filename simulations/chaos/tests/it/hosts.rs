@@ -8,12 +8,13 @@ use std::net::Ipv4Addr;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-use simulation_chaos::{Actor, Host, Namespace, Process, SmallDisk};
+use simulation_chaos::{ActorThread, HostProcess, HostSpec, Namespace, SmallDisk};
 
 /// A host, or that this machine gives none.
 fn host(name: &str) -> Option<Namespace> {
     let prefix = format!("portolan-test-{}", std::process::id());
-    let made = Namespace::new(&prefix, &Host { name: name.to_owned(), address: Ipv4Addr::new(10, 9, 1, 1) });
+    let made =
+        Namespace::new(&prefix, &HostSpec { name: name.to_owned(), address: Ipv4Addr::new(10, 9, 1, 1) });
     made.map_err(|error| eprintln!("SKIPPED: no network namespaces here: {error}")).ok()
 }
 
@@ -28,9 +29,9 @@ fn network(of: &str) -> PathBuf {
     std::fs::read_link(format!("/proc/{of}/ns/net")).unwrap()
 }
 
-fn start(host: &Namespace, log: &Path, arguments: &[&str]) -> Process {
+fn start(host: &Namespace, log: &Path, arguments: &[&str]) -> HostProcess {
     let arguments: Vec<&OsStr> = arguments.iter().map(OsStr::new).collect();
-    Process::start(Some(host), Path::new("/bin/sh"), &arguments, &[], log).unwrap()
+    HostProcess::start(Some(host), Path::new("/bin/sh"), &arguments, &[], log).unwrap()
 }
 
 fn wait_for<T>(look: impl Fn() -> Option<T>) -> T {
@@ -77,7 +78,7 @@ fn a_process_that_ends_by_itself_says_how() {
 fn an_actor_lives_in_its_host_and_ends_when_dropped() {
     let Some(host) = host("actor") else { return };
     let (gone, is_gone) = std::sync::mpsc::channel::<()>();
-    let (actor, told) = Actor::start(Some(&host), move |tell, ending| {
+    let (actor, told) = ActorThread::start(Some(&host), move |tell, ending| {
         tell(network("thread-self"));
         ending.wait();
         drop(gone);

@@ -8,28 +8,35 @@ use std::net::{Ipv4Addr, TcpListener, TcpStream, UdpSocket};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use netem::{Fate, Fates};
-use simulation_chaos::{ChaosError, Host, Namespace};
+use netem::{LinkModel, PacketFate};
+use simulation_chaos::{ChaosError, HostSpec, Namespace};
 
 const MS: Duration = Duration::from_millis(1);
 
 /// The same link in both directions.
 #[derive(Clone, Copy)]
-struct Link {
+struct SymmetricLink {
     delay: Duration,
-    cut: Option<Fate>,
+    cut: Option<PacketFate>,
 }
 
-impl Fates for Link {
-    fn fate(&mut self, _from: usize, _to: usize, _bytes: usize, _is_datagram: bool, now: Duration) -> Fate {
-        self.cut.unwrap_or(Fate::Arrives(now + self.delay))
+impl LinkModel for SymmetricLink {
+    fn fate(
+        &mut self,
+        _from: usize,
+        _to: usize,
+        _bytes: usize,
+        _is_datagram: bool,
+        now: Duration,
+    ) -> PacketFate {
+        self.cut.unwrap_or(PacketFate::Arrives(now + self.delay))
     }
 }
 
 /// Two hosts, or that this machine gives none.
 fn pair() -> Option<Vec<Namespace>> {
     let prefix = format!("portolan-test-{}", std::process::id());
-    let host = |name: &str, last| Host { name: name.to_owned(), address: Ipv4Addr::new(10, 9, 0, last) };
+    let host = |name: &str, last| HostSpec { name: name.to_owned(), address: Ipv4Addr::new(10, 9, 0, last) };
     match [host("one", 1), host("two", 2)].iter().map(|host| Namespace::new(&prefix, host)).collect() {
         Ok(pair) => Some(pair),
         Err(ChaosError::Ip { said, .. }) => {
@@ -57,7 +64,8 @@ fn within<T: Send>(host: &Namespace, work: impl FnOnce() -> T + Send) -> T {
 #[test]
 fn what_the_kernel_sends_is_delayed_held_and_lost() {
     let Some(mut hosts) = pair() else { return };
-    let links = simulation_chaos::connect_namespaces(&mut hosts, Link { delay: 20 * MS, cut: None }).unwrap();
+    let links = simulation_chaos::connect_namespaces(&mut hosts, SymmetricLink { delay: 20 * MS, cut: None })
+        .unwrap();
     let [one, two] = hosts.as_slice() else { return };
     let (echo, server) = within(two, || {
         (UdpSocket::bind("10.9.0.2:7000").unwrap(), TcpListener::bind("10.9.0.2:7001").unwrap())
@@ -79,11 +87,11 @@ fn what_the_kernel_sends_is_delayed_held_and_lost() {
     assert!(ping() >= 40 * MS);
 
     // What is held passes when the link is whole again, and what is lost never.
-    links.change(|link| link.cut = Some(Fate::Lost));
+    links.change(|link| link.cut = Some(PacketFate::Lost));
     client.send(b"lost").unwrap();
     echo.set_read_timeout(Some(100 * MS)).unwrap();
     assert!(echo.recv(&mut [0; 16]).is_err());
-    links.change(|link| link.cut = Some(Fate::Held));
+    links.change(|link| link.cut = Some(PacketFate::Held));
     client.send(b"held").unwrap();
     assert!(echo.recv(&mut [0; 16]).is_err());
     links.change(|link| link.cut = None);

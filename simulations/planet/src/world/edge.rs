@@ -1,16 +1,18 @@
-//! An edge: the shell around a [`Router`] or a baseline. All policies retry by the rules of running edges.
+//! An edge: the shell around a [`PoolRouter`] or a baseline. All policies retry by the rules of running edges.
 
 use std::time::Duration;
 
 use base::{Code, Mono, NanoUsd, Rates, Tokens};
-use edge_core::retry::{Budget, Failed, Next, Tries};
-use steering::{Attempt, Call, Decision, Options, Profile, Router, Schedule, Status};
-use upstream::Outcome;
-use wire::regions::{ClassId, Sites};
+use edge_core::retry::{FailedAttempt, RetryBudget, RetryDecision, RetryState};
+use steering::{
+    PlanState, PoolRouter, RouterOptions, SiteAttempt, SiteDecision, SiteProfile, SiteStatus, SteeringRequest,
+};
+use upstream::BreakerOutcome;
+use wire::regions::{ClassId, SiteSet};
 
-use super::{Event, Reply, World};
-use crate::baselines::{Balancer, Place, Report};
-use crate::fault::{CENTRAL, Fault, STRUCK};
+use super::{AttemptReply, PlanetEvent, PlanetWorld};
+use crate::baselines::{BaselineBalancer, Destination, RegionReport};
+use crate::fault::{CENTRAL, PlanetFault, STRUCK};
 use crate::policy::Policy;
 use crate::setup::{GROUP, Planet, site};
 use crate::workload::session;
@@ -21,53 +23,53 @@ const EGRESS: NanoUsd = NanoUsd(80_000);
 /// What the provider asks for a million tokens.
 const PRICE: NanoUsd = NanoUsd(1_000_000_000);
 
-pub(super) struct Edge<'a> {
-    pub(super) router: Router,
-    pub(super) schedule: Schedule,
-    balancer: Balancer<'a>,
-    retries: Budget,
+pub(super) struct PlanetEdge<'a> {
+    pub(super) router: PoolRouter,
+    pub(super) schedule: PlanState,
+    balancer: BaselineBalancer<'a>,
+    retries: RetryBudget,
 }
 
 /// An attempt of a call, or a probe.
-pub(super) struct Flight {
+pub(super) struct InFlightAttempt {
     pub(super) edge: usize,
-    pub(super) place: Place,
+    pub(super) place: Destination,
     pub(super) request: Option<usize>,
     pub(super) began: Mono,
-    attempt: Option<Attempt>,
+    attempt: Option<SiteAttempt>,
     is_streaming: bool,
 }
 
 #[derive(Default)]
-pub(super) struct Progress {
-    tries: Tries,
-    tried: Sites,
+pub(super) struct CallProgress {
+    tries: RetryState,
+    tried: SiteSet,
     flights: Vec<u64>,
 }
 
-impl<'a> Edge<'a> {
+impl<'a> PlanetEdge<'a> {
     pub(super) fn new(planet: &'a Planet<'a>, edge: usize) -> Self {
         let (setup, now) = (planet.setup, planet.setup.span().start);
-        let options = Options {
+        let options = RouterOptions {
             report_period: setup.report_period(),
             slow: setup.workload.slow(),
-            ..Options::default()
+            ..RouterOptions::default()
         };
-        let mut router = Router::new(options, now);
+        let mut router = PoolRouter::new(options, now);
         router.configure(
             &planet.regions().map(|region| (site(region), profile(planet, edge, region))).collect(),
         );
         Self {
             router,
-            schedule: Schedule::default(),
-            balancer: Balancer::new(planet, edge),
-            retries: Budget::new(now),
+            schedule: PlanState::default(),
+            balancer: BaselineBalancer::new(planet, edge),
+            retries: RetryBudget::new(now),
         }
     }
 }
 
-pub(super) fn profile(planet: &Planet<'_>, edge: usize, region: usize) -> Profile {
-    Profile {
+pub(super) fn profile(planet: &Planet<'_>, edge: usize, region: usize) -> SiteProfile {
+    SiteProfile {
         rtt: planet.rtt(edge, region),
         replicas: planet.replicas[region] as u32,
         speed: planet.speed,
@@ -77,43 +79,43 @@ pub(super) fn profile(planet: &Planet<'_>, edge: usize, region: usize) -> Profil
     }
 }
 
-impl World<'_> {
+impl PlanetWorld<'_> {
     pub(super) fn call(&mut self, request: usize) {
         let call = self.describe(request);
         let edge = &mut self.edges[self.requests[request].origin];
         edge.router.arrive(&call);
-        edge.retries.call();
+        edge.retries.deposit();
         self.attempt(request);
     }
 
-    pub(super) fn reply(&mut self, id: u64, reply: Reply) {
+    pub(super) fn reply(&mut self, id: u64, reply: AttemptReply) {
         let Some(flight) = self.flights.get_mut(&id) else { return };
         match reply {
-            Reply::FirstByte => {
+            AttemptReply::FirstByte => {
                 flight.is_streaming = true;
                 let (request, is_remote, after) =
                     (flight.request, flight.edge != flight.place.0, self.now.since(flight.began));
-                self.record(id, Outcome::Answered(after));
+                self.record(id, BreakerOutcome::Responded(after));
                 let Some(request) = request else { return };
                 self.figures.answered(request, is_remote, self.now);
                 let losers = self.waiting.remove(&request).into_iter().flat_map(|progress| progress.flights);
                 losers.filter(|other| *other != id).for_each(|other| self.abandon(other));
             }
-            Reply::Done => drop(self.land(id)),
+            AttemptReply::Done => drop(self.land(id)),
             _ if flight.is_streaming => {
                 self.figures.cut += u32::from(flight.request.is_some());
                 self.land(id);
             }
-            Reply::RateLimited if self.policy.is_ours() => {
+            AttemptReply::RateLimited if self.policy.is_ours() => {
                 self.edges[flight.edge].router.pace(site(flight.place.0), Duration::from_secs(1), self.now);
                 self.retry(id, Code::UpstreamRateLimited);
             }
-            Reply::Error | Reply::RateLimited => {
-                self.record(id, Outcome::Failed);
+            AttemptReply::Error | AttemptReply::RateLimited => {
+                self.record(id, BreakerOutcome::Failed);
                 self.retry(id, Code::UpstreamError);
             }
-            Reply::Unreachable => {
-                self.record(id, Outcome::Unreachable);
+            AttemptReply::Unreachable => {
+                self.record(id, BreakerOutcome::Unreachable);
                 self.retry(id, Code::MeshUnreachable);
             }
         }
@@ -138,30 +140,30 @@ impl World<'_> {
             && decision.first_byte < waited
             && self.may_retry(request, Code::UpstreamTimeout)
         {
-            self.record(id, Outcome::TimedOut);
+            self.record(id, BreakerOutcome::TimedOut);
             self.abandon(id);
             self.follow(request, &call, decision);
         }
     }
 
-    pub(super) fn hear(&mut self, edge: usize, region: usize, report: &Report) {
+    pub(super) fn hear(&mut self, edge: usize, region: usize, report: &RegionReport) {
         if self.policy.is_ours() {
-            self.edges[edge].router.hear(site(region), report.load, self.now, self.rng.u64(..));
+            self.edges[edge].router.apply_load_report(site(region), report.load, self.now, self.rng.u64(..));
         } else {
             self.edges[edge].balancer.hear(region, report, self.now);
         }
     }
 
     pub(super) fn tick_edge(&mut self, edge: usize, reports: bool) {
-        let Edge { router, schedule, .. } = &mut self.edges[edge];
+        let PlanetEdge { router, schedule, .. } = &mut self.edges[edge];
         let actions = router.tick(schedule, self.now, self.rng.u64(..));
-        if self.fault != Fault::None && router.status(site(STRUCK)) == Some(Status::Down) {
+        if self.fault != PlanetFault::None && router.status(site(STRUCK)) == Some(SiteStatus::Down) {
             self.figures.detected.entry(edge).or_insert(self.now);
         }
         if let Some(report) =
             reports.then(|| router.report(self.now)).filter(|_| self.fault.has_central(edge))
         {
-            let demand = Event::Demand(edge, schedule.table().stamp, Box::new(report));
+            let demand = PlanetEvent::Demand(edge, schedule.table().stamp, Box::new(report));
             self.send(edge, CENTRAL, demand);
         }
         for site in actions.probe.iter() {
@@ -172,15 +174,15 @@ impl World<'_> {
         }
     }
 
-    fn describe(&self, index: usize) -> Call {
+    fn describe(&self, index: usize) -> SteeringRequest {
         let request = &self.requests[index];
         let (class, input) =
             (ClassId((request.allowed == GROUP).into()), Tokens(request.traced.input_length.into()));
-        Call {
-            tried: self.waiting.get(&index).map_or(Sites::NONE, |progress| progress.tried),
+        SteeringRequest {
+            tried: self.waiting.get(&index).map_or(SiteSet::NONE, |progress| progress.tried),
             session: session(request.traced),
             priority: request.priority,
-            ..Call::new(class, request.allowed, input, self.planet.output)
+            ..SteeringRequest::new(class, request.allowed, input, self.planet.output)
         }
     }
 
@@ -199,24 +201,30 @@ impl World<'_> {
         Some(self.launch(request.origin, place, Some(index), None))
     }
 
-    fn follow(&mut self, request: usize, call: &Call, decision: Decision) -> u64 {
+    fn follow(&mut self, request: usize, call: &SteeringRequest, decision: SiteDecision) -> u64 {
         let edge = self.requests[request].origin;
         let router = &mut self.edges[edge].router;
         let (attempt, hedge) = (router.begin(call, decision, self.now), router.hedge_after(call, &decision));
         let id = self.launch(edge, (decision.site.index(), None), Some(request), Some(attempt));
-        self.after(decision.patience(), Event::Impatience(id));
+        self.after(decision.first_byte_timeout(), PlanetEvent::Impatience(id));
         if let Some(delay) = hedge.filter(|_| self.policy == Policy::Portolan) {
-            self.after(delay, Event::Hedge(id));
+            self.after(delay, PlanetEvent::Hedge(id));
         }
         id
     }
 
-    fn launch(&mut self, edge: usize, place: Place, request: Option<usize>, attempt: Option<Attempt>) -> u64 {
+    fn launch(
+        &mut self,
+        edge: usize,
+        place: Destination,
+        request: Option<usize>,
+        attempt: Option<SiteAttempt>,
+    ) -> u64 {
         self.next_flight += 1;
         let id = self.next_flight;
         self.flights.insert(
             id,
-            Box::new(Flight { edge, place, request, began: self.now, attempt, is_streaming: false }),
+            Box::new(InFlightAttempt { edge, place, request, began: self.now, attempt, is_streaming: false }),
         );
         if let Some(request) = request {
             let progress = self.waiting.entry(request).or_default();
@@ -224,19 +232,19 @@ impl World<'_> {
             progress.flights.push(id);
             self.figures.strayed += u32::from(!self.requests[request].allowed.contains(site(place.0)));
         }
-        self.after(self.way(edge, place.0), Event::Arrival(id));
+        self.after(self.way(edge, place.0), PlanetEvent::Arrival(id));
         id
     }
 
-    fn record(&mut self, id: u64, outcome: Outcome) {
+    fn record(&mut self, id: u64, outcome: BreakerOutcome) {
         let Some(flight) = self.flights.get_mut(&id) else { return };
         let (edge, place, draw) = (flight.edge, flight.place, self.rng.u64(..));
-        let Edge { router, balancer, .. } = &mut self.edges[edge];
+        let PlanetEdge { router, balancer, .. } = &mut self.edges[edge];
         if let Some(attempt) = &mut flight.attempt {
             router.record(attempt, outcome, self.now, draw);
         } else if flight.request.is_none() {
-            router.probed(site(place.0), outcome, flight.began, self.now, draw);
-        } else if balancer.record(place, outcome, self.now) && outcome == Outcome::Unreachable {
+            router.record_probe(site(place.0), outcome, flight.began, self.now, draw);
+        } else if balancer.record(place, outcome, self.now) && outcome == BreakerOutcome::Unreachable {
             self.evacuate(edge, place.0);
         }
     }
@@ -262,12 +270,13 @@ impl World<'_> {
     }
 
     fn may_retry(&mut self, request: usize, code: Code) -> bool {
-        let failed = Failed { code, reached_upstream: code != Code::MeshUnreachable, retry_after: None };
+        let failed =
+            FailedAttempt { code, reached_upstream: code != Code::MeshUnreachable, retry_after: None };
         let may = self
             .waiting
             .get_mut(&request)
-            .is_some_and(|progress| progress.tries.after(&failed, 0) != Next::Stop)
-            && self.edges[self.requests[request].origin].retries.take(self.now);
+            .is_some_and(|progress| progress.tries.on_failure(&failed, 0) != RetryDecision::Stop)
+            && self.edges[self.requests[request].origin].retries.try_withdraw(self.now);
         self.figures.retries += u32::from(may);
         may
     }
@@ -280,11 +289,15 @@ impl World<'_> {
 
     fn abandon(&mut self, id: u64) {
         if let Some(flight) = self.land(id) {
-            self.send(flight.edge, flight.place.0, Event::Cancel { region: flight.place.0, flight: id });
+            self.send(
+                flight.edge,
+                flight.place.0,
+                PlanetEvent::Cancel { region: flight.place.0, flight: id },
+            );
         }
     }
 
-    fn land(&mut self, id: u64) -> Option<Box<Flight>> {
+    fn land(&mut self, id: u64) -> Option<Box<InFlightAttempt>> {
         let mut flight = self.flights.remove(&id)?;
         match flight.attempt.take() {
             Some(attempt) => self.edges[flight.edge].router.end(attempt, self.now),

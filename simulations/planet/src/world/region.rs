@@ -1,47 +1,49 @@
-//! A region's serving side: the shell around [`Replicas`], and the servers behind it. It is the same for all policies.
+//! A region's serving side: the shell around [`ReplicaBalancer`], and the servers behind it. It is the same for all policies.
 
 use std::rc::Rc;
 use std::time::Duration;
 
 use base::{Mono, Tokens};
-use upstream::{BreakerOptions, Outcome, Replicas};
-use wire::regions::{Load, Sites};
+use upstream::{BreakerOptions, BreakerOutcome, ReplicaBalancer};
+use wire::regions::{PoolLoadReport, SiteSet};
 
 use super::edge::profile;
-use super::{Event, PROBE, Reply, World};
-use crate::baselines::{Place, Report};
-use crate::fault::{CENTRAL, Fault, SLOWED};
-use crate::inputs::Traced;
-use crate::server::{Job, Server};
+use super::{AttemptReply, PROBE, PlanetEvent, PlanetWorld};
+use crate::baselines::{Destination, RegionReport};
+use crate::fault::{CENTRAL, PlanetFault, SLOWED};
+use crate::inputs::TraceEntry;
+use crate::server::{InferenceJob, InferenceServer};
 use crate::setup::{Planet, site};
 use crate::workload::session;
 
 /// After this long every policy learns that a call was swallowed which had been acknowledged.
 const SILENCE: Duration = Duration::from_secs(2);
 
-pub(super) struct Region<'a> {
-    replicas: Replicas,
-    servers: Vec<Server<'a>>,
+pub(super) struct PlanetRegion<'a> {
+    replicas: ReplicaBalancer,
+    servers: Vec<InferenceServer<'a>>,
     /// What the oracle has on its way here, by time of arrival: when, to which replica, what.
-    coming: Vec<(Mono, usize, &'a Traced)>,
+    coming: Vec<(Mono, usize, &'a TraceEntry)>,
 }
 
-impl Region<'_> {
+impl PlanetRegion<'_> {
     pub(super) fn new(planet: &Planet<'_>, region: usize) -> Self {
         let workload = planet.setup.workload;
         let stickiness = Duration::from_millis((workload.objective() / 2).min(5_000).into());
-        let (mut replicas, mut servers) = (Replicas::new(planet.speed, stickiness, 4_096), Vec::new());
+        let (mut replicas, mut servers) = (ReplicaBalancer::new(planet.speed, stickiness, 4_096), Vec::new());
         for _ in 0..planet.replicas[region] {
             replicas
                 .push(BreakerOptions { slow: workload.slow(), latch_after: None }, planet.setup.span().start);
-            servers.push(Server::default());
+            servers.push(InferenceServer::default());
         }
         Self { replicas, servers, coming: Vec::new() }
     }
 
-    fn report(&mut self, sequence: u64, in_full: bool, now: Mono) -> Report {
-        let mut report =
-            Report { load: steering::report(&self.replicas.occupancy(now), sequence), ..Report::default() };
+    fn report(&mut self, sequence: u64, in_full: bool, now: Mono) -> RegionReport {
+        let mut report = RegionReport {
+            load: steering::report(&self.replicas.occupancy(now), sequence),
+            ..RegionReport::default()
+        };
         if in_full {
             report.replicas = self.replicas.in_flight().map(Some).collect();
             for (index, told) in report.replicas.iter_mut().enumerate() {
@@ -59,11 +61,11 @@ impl Region<'_> {
     }
 }
 
-impl<'a> World<'a> {
+impl<'a> PlanetWorld<'a> {
     /// How long a call takes to a region.
     pub(super) fn way(&self, edge: usize, region: usize) -> Duration {
         self.planet.rtt(edge, region) / 2
-            + Duration::from_millis(if self.fault == Fault::InstancesKilled { 200 } else { 0 })
+            + Duration::from_millis(if self.fault == PlanetFault::InstancesKilled { 200 } else { 0 })
     }
 
     pub(super) fn admit(&mut self, id: u64) {
@@ -77,8 +79,14 @@ impl<'a> World<'a> {
         let (call, luck) =
             request.map_or_else(|| (&PROBE, self.rng.u8(..100)), |request| (request.traced, request.luck));
         if luck < self.fault.errors(region) {
-            return self
-                .tell(id, if self.fault == Fault::RateLimited { Reply::RateLimited } else { Reply::Error });
+            return self.tell(
+                id,
+                if self.fault == PlanetFault::RateLimited {
+                    AttemptReply::RateLimited
+                } else {
+                    AttemptReply::Error
+                },
+            );
         }
         // A replica that refuses the connection is followed by another of the region, as in running nodes.
         let mut refused = Vec::new();
@@ -86,23 +94,27 @@ impl<'a> World<'a> {
             let usable =
                 |replica| wanted.is_none_or(|wanted| wanted == replica) && !refused.contains(&replica);
             let input = Tokens(call.input_length.into());
-            if let Some(seat) =
-                self.regions[region].replicas.take(input, session(call), usable, self.now, self.rng.u64(..))
-            {
+            if let Some(seat) = self.regions[region].replicas.acquire(
+                input,
+                session(call),
+                usable,
+                self.now,
+                self.rng.u64(..),
+            ) {
                 let replica = seat.replica();
-                if self.enqueue(region, Job { flight: Some(id), call, seat, arrived: self.now }) {
+                if self.enqueue(region, InferenceJob { flight: Some(id), call, seat, arrived: self.now }) {
                     return;
                 }
                 refused.push(replica);
             } else if wanted.take().is_none() {
-                return self.tell(id, Reply::Error);
+                return self.tell(id, AttemptReply::Error);
             }
         }
     }
 
     pub(super) fn wake(&mut self, region: usize, replica: usize) {
         let (now, slowdown) = (self.now, self.fault.slowdown(region, replica));
-        let Region { replicas, servers, .. } = &mut self.regions[region];
+        let PlanetRegion { replicas, servers, .. } = &mut self.regions[region];
         let server = &mut servers[replica];
         let (mut done, mut answered) = (None, None);
         if server.decoding.front().is_some_and(|(until, _)| *until <= now)
@@ -112,22 +124,28 @@ impl<'a> World<'a> {
             replicas.end(job.seat);
         }
         if let Some((_, mut job)) = server.prefilling.take_if(|(until, _)| *until <= now) {
-            replicas.record(&mut job.seat, Outcome::Answered(now.since(job.arrived)), now, self.rng.u64(..));
+            replicas.record(
+                &mut job.seat,
+                BreakerOutcome::Responded(now.since(job.arrived)),
+                now,
+                self.rng.u64(..),
+            );
             answered = job.flight.filter(|id| self.flights.contains_key(id));
             match answered {
                 Some(_) => {
-                    self.agenda.push(server.decode(job, slowdown, now), Event::Wake { region, replica });
+                    self.agenda
+                        .push(server.decode(job, slowdown, now), PlanetEvent::Wake { region, replica });
                 }
                 None => replicas.end(job.seat),
             }
         }
         if let Some((until, input, cached)) = server.begin(slowdown, now) {
-            self.agenda.push(until, Event::Wake { region, replica });
+            self.agenda.push(until, PlanetEvent::Wake { region, replica });
             self.figures.input += u64::from(input);
             self.figures.cached += u64::from(cached);
         }
-        done.into_iter().for_each(|id| self.tell(id, Reply::Done));
-        answered.into_iter().for_each(|id| self.tell(id, Reply::FirstByte));
+        done.into_iter().for_each(|id| self.tell(id, AttemptReply::Done));
+        answered.into_iter().for_each(|id| self.tell(id, AttemptReply::FirstByte));
     }
 
     pub(super) fn cancel(&mut self, region: usize, flight: u64) {
@@ -139,24 +157,27 @@ impl<'a> World<'a> {
     }
 
     pub(super) fn report(&mut self, region: usize, sequence: u64) {
-        self.after(self.planet.setup.report_period(), Event::Report { region, sequence: sequence + 1 });
+        self.after(self.planet.setup.report_period(), PlanetEvent::Report { region, sequence: sequence + 1 });
         let (fault, is_ours) = (self.fault, self.policy.is_ours());
-        if fault.is_lost(region) || fault == Fault::NoReports || (is_ours && self.planet.is_provider(region))
+        if fault.is_lost(region)
+            || fault == PlanetFault::NoReports
+            || (is_ours && self.planet.is_provider(region))
         {
             return;
         }
         let mut report = self.regions[region].report(sequence, !is_ours, self.now);
-        if (fault, region) == (Fault::Lying, SLOWED) {
-            report.load = Load { sequence, replicas: report.load.replicas, ..Load::default() };
+        if (fault, region) == (PlanetFault::Lying, SLOWED) {
+            report.load =
+                PoolLoadReport { sequence, replicas: report.load.replicas, ..PoolLoadReport::default() };
             report.replicas.fill(Some((0, Duration::ZERO)));
             report.all_queue = false;
         }
         if is_ours && fault.has_central(region) {
-            self.send(region, CENTRAL, Event::Load(region, report.load));
+            self.send(region, CENTRAL, PlanetEvent::Load(region, report.load));
         }
         let report = Rc::new(report);
         for edge in self.planet.regions().filter(|edge| !fault.separates(*edge, region)) {
-            self.send(edge, region, Event::Heard { edge, region, report: Rc::clone(&report) });
+            self.send(edge, region, PlanetEvent::Heard { edge, region, report: Rc::clone(&report) });
         }
     }
 
@@ -167,7 +188,7 @@ impl<'a> World<'a> {
                 let Some(seat) = self.regions[region].replicas.probe(replica, Tokens(1), self.now) else {
                     continue;
                 };
-                self.enqueue(region, Job { flight: None, call: &PROBE, seat, arrived: self.now });
+                self.enqueue(region, InferenceJob { flight: None, call: &PROBE, seat, arrived: self.now });
             }
         }
     }
@@ -180,14 +201,14 @@ impl<'a> World<'a> {
             {
                 for job in std::mem::take(&mut self.regions[region].servers[replica]).into_jobs() {
                     self.regions[region].replicas.end(job.seat);
-                    job.flight.into_iter().for_each(|id| self.tell(id, Reply::Error));
+                    job.flight.into_iter().for_each(|id| self.tell(id, AttemptReply::Error));
                 }
             }
         }
     }
 
     /// The oracle's choice; of equals, the one with the smallest batch.
-    pub(super) fn foresee(&mut self, request: usize, untried: Sites) -> Option<Place> {
+    pub(super) fn foresee(&mut self, request: usize, untried: SiteSet) -> Option<Destination> {
         let (request, fault, now) = (&self.requests[request], self.fault, self.now);
         let serves = |region| {
             untried.contains(site(region))
@@ -200,7 +221,7 @@ impl<'a> World<'a> {
         let (region, replica) = all
             .filter(|(region, replica)| !fault.is_dead(*region, *replica))
             .min_by_key(|&(region, replica)| {
-                let (Region { servers, coming, .. }, arrives) =
+                let (PlanetRegion { servers, coming, .. }, arrives) =
                     (&self.regions[region], now + self.way(request.origin, region));
                 let ahead =
                     coming.iter().filter(|(at, to, _)| *to == replica && (now..=arrives).contains(at));
@@ -216,10 +237,11 @@ impl<'a> World<'a> {
     }
 
     /// Says whether the job's server is alive to take it.
-    fn enqueue(&mut self, region: usize, mut job: Job<'a>) -> bool {
-        let (Region { replicas, servers, .. }, replica) = (&mut self.regions[region], job.seat.replica());
+    fn enqueue(&mut self, region: usize, mut job: InferenceJob<'a>) -> bool {
+        let (PlanetRegion { replicas, servers, .. }, replica) =
+            (&mut self.regions[region], job.seat.replica());
         if self.fault.is_dead(region, replica) {
-            replicas.record(&mut job.seat, Outcome::Unreachable, self.now, self.rng.u64(..));
+            replicas.record(&mut job.seat, BreakerOutcome::Unreachable, self.now, self.rng.u64(..));
             replicas.end(job.seat);
             return false;
         }
@@ -228,10 +250,10 @@ impl<'a> World<'a> {
         true
     }
 
-    fn tell(&mut self, id: u64, reply: Reply) {
+    fn tell(&mut self, id: u64, reply: AttemptReply) {
         let Some(flight) = self.flights.get(&id) else { return };
         if self.fault.reaches(flight.edge, flight.place.0) {
-            self.send(flight.edge, flight.place.0, Event::Reply(id, reply));
+            self.send(flight.edge, flight.place.0, PlanetEvent::AttemptReply(id, reply));
         } else {
             self.swallow(id, self.now + SILENCE);
         }
@@ -242,8 +264,8 @@ impl<'a> World<'a> {
         let flight = &self.flights[&id];
         let reset = self.now + self.planet.rtt(flight.edge, flight.place.0) / 2;
         self.agenda.push(
-            if self.fault == Fault::Reset { reset } else { timeout.max(reset) },
-            Event::Reply(id, Reply::Unreachable),
+            if self.fault == PlanetFault::Reset { reset } else { timeout.max(reset) },
+            PlanetEvent::AttemptReply(id, AttemptReply::Unreachable),
         );
     }
 }

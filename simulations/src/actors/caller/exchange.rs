@@ -10,9 +10,9 @@ use hyper_util::rt::TokioIo;
 use runtime::{ByteStream, Host};
 use serde_json::{Value, json};
 
-use super::HangUp;
+use super::DisconnectPoint;
 use crate::deployment::CALLS;
-use crate::history::{Call, CallOutcome, Extra, Recorder};
+use crate::history::{CallDetails, CallOutcome, HistoryRecorder, ObservedCall};
 use crate::scenario::SCENARIO;
 
 /// An edge that takes longer to accept is not there.
@@ -25,9 +25,9 @@ const DONE: &str = "data: [DONE]\n\n";
 const FINISHED: &str = r#""finish_reason":"stop""#;
 
 /// One request.
-pub(super) struct Request {
+pub(super) struct CallerRequest {
     pub(super) host: Host,
-    pub(super) recorder: Recorder,
+    pub(super) recorder: HistoryRecorder,
     pub(super) id: u64,
     pub(super) key: String,
     /// The tenant of a population that the key belongs to.
@@ -36,13 +36,13 @@ pub(super) struct Request {
     pub(super) most: Option<u64>,
     /// Whether a tool is offered.
     pub(super) tools: bool,
-    pub(super) hang_up: HangUp,
+    pub(super) hang_up: DisconnectPoint,
     pub(super) idempotency_key: Option<u64>,
 }
 
-impl Request {
+impl CallerRequest {
     /// Asks the first of `edges` that accepts.
-    pub(super) async fn run(self, call: &Call, edges: &[String]) -> Call {
+    pub(super) async fn run(self, call: &ObservedCall, edges: &[String]) -> ObservedCall {
         let outcome = match self.connect(edges).await {
             None => CallOutcome::Unreachable,
             Some(stream) => {
@@ -73,7 +73,7 @@ impl Request {
         None
     }
 
-    fn body(&self, call: &Call) -> Bytes {
+    fn body(&self, call: &ObservedCall) -> Bytes {
         let name =
             self.idempotency_key.map_or_else(|| format!("call-{}", self.id), |_key| "again".to_owned());
         let mut body = json!({
@@ -98,13 +98,13 @@ impl Request {
         body
     }
 
-    async fn ask(&self, call: &Call, stream: ByteStream) -> CallOutcome {
+    async fn ask(&self, call: &ObservedCall, stream: ByteStream) -> CallOutcome {
         let edge = self.note(|call| call.edge.clone()).unwrap_or_default();
         let request = http::Request::post("/v1/chat/completions")
             .header(http::header::HOST, edge)
             .header(http::header::CONTENT_TYPE, "application/json")
             .header(http::header::AUTHORIZATION, format!("Bearer {}", self.key))
-            .header("traceparent", Call::traceparent(self.id))
+            .header("traceparent", ObservedCall::traceparent(self.id))
             .header("x-portolan-scenario", SCENARIO)
             .header("x-portolan-user", &call.caller);
         let request = if call.batch { request.header("x-portolan-priority", "batch") } else { request };
@@ -115,16 +115,19 @@ impl Request {
             return CallOutcome::Broken;
         };
         // How the connection ends shows in the exchange; it ends with it.
-        let connection = self.host.spawn("call", async move { drop(connection.await) }).bound();
+        let connection = self.host.spawn("call", async move { drop(connection.await) }).abort_on_drop();
         let sent = self.recorder.now();
         self.note(|call| call.sent = Some(sent));
         let answering = sender.send_request(request);
         let answer = match self.hang_up {
-            HangUp::BeforeHead(after) => match self.host.timeout(after, answering).await {
+            DisconnectPoint::BeforeHead(after) => match self.host.timeout(after, answering).await {
                 Ok(answer) => answer,
                 Err(_left) => return CallOutcome::HungUp,
             },
-            HangUp::Never | HangUp::Midway(_) | HangUp::AtFinish | HangUp::AtDone => answering.await,
+            DisconnectPoint::Never
+            | DisconnectPoint::Midway(_)
+            | DisconnectPoint::AtFinish
+            | DisconnectPoint::AtDone => answering.await,
         };
         let outcome = match answer {
             Ok(answer) => self.read(call, answer).await,
@@ -141,7 +144,7 @@ impl Request {
         request.header("idempotency-key", key).header("baggage", format!("name=call-{}", self.id))
     }
 
-    async fn read(&self, call: &Call, answer: http::Response<Incoming>) -> CallOutcome {
+    async fn read(&self, call: &ObservedCall, answer: http::Response<Incoming>) -> CallOutcome {
         let status = answer.status().as_u16();
         let request = answer.headers().get("x-request-id").and_then(|value| value.to_str().ok());
         let (request, now) = (request.map(str::to_owned), self.recorder.now());
@@ -175,7 +178,7 @@ impl Request {
                 self.note(|call| call.first_byte = Some(now));
             }
             pieces += 1;
-            if self.hang_up == HangUp::AtDone && bytes.ends_with(DONE.as_bytes()) {
+            if self.hang_up == DisconnectPoint::AtDone && bytes.ends_with(DONE.as_bytes()) {
                 break;
             }
             if self.leaves(pieces, &bytes) {
@@ -196,15 +199,15 @@ impl Request {
     /// Whether the caller hangs up once it has read `bytes` in so many `pieces`.
     fn leaves(&self, pieces: u64, bytes: &[u8]) -> bool {
         let is_finished = || String::from_utf8_lossy(bytes).contains(FINISHED);
-        let leaves =
-            self.hang_up == HangUp::Midway(pieces) || (self.hang_up == HangUp::AtFinish && is_finished());
+        let leaves = self.hang_up == DisconnectPoint::Midway(pieces)
+            || (self.hang_up == DisconnectPoint::AtFinish && is_finished());
         if leaves && is_finished() {
             self.note_extra(|extra| extra.left_at_finish = true);
         }
         leaves
     }
 
-    fn judge(&self, call: &Call, status: u16, text: &str) -> CallOutcome {
+    fn judge(&self, call: &ObservedCall, status: u16, text: &str) -> CallOutcome {
         if status != 200 {
             let code = code_of(text);
             self.note(|call| call.code = code);
@@ -228,11 +231,11 @@ impl Request {
         }
     }
 
-    fn note_extra(&self, change: impl FnOnce(&mut Extra)) {
+    fn note_extra(&self, change: impl FnOnce(&mut CallDetails)) {
         self.recorder.write(|history| change(history.extras.entry(self.id).or_default()));
     }
 
-    fn note<T>(&self, change: impl FnOnce(&mut Call) -> T) -> Option<T> {
+    fn note<T>(&self, change: impl FnOnce(&mut ObservedCall) -> T) -> Option<T> {
         let at = usize::try_from(self.id).unwrap_or(usize::MAX);
         self.recorder.write(|history| history.calls.get_mut(at).map(change))
     }

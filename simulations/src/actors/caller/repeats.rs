@@ -5,7 +5,7 @@ use std::time::Duration;
 use futures_util::future::join;
 use simulation_hooks::Random;
 
-use super::Caller;
+use super::CallerActor;
 use crate::history::CallOutcome;
 
 /// Repeats after the first two requests, at most.
@@ -17,7 +17,7 @@ const WITHIN: Duration = Duration::from_secs(5);
 
 /// What all requests with one key have in common.
 #[derive(Clone, Debug)]
-pub(super) struct Repeated {
+pub(super) struct IdempotentRequest {
     pub(super) key: u64,
     pub(super) model: String,
     pub(super) stream: bool,
@@ -25,12 +25,12 @@ pub(super) struct Repeated {
     pub(super) most: u64,
 }
 
-impl Caller {
+impl CallerActor {
     /// Sends a request with a new key, races a second one against it, and repeats it until it is replayed.
     pub(super) async fn call_repeatedly(&mut self) {
         let (model, stream) = self.wish();
         let most = self.setup.load.max_tokens.draw(&mut self.random).max(1);
-        let repeated = Some(Repeated { key: self.random.draw(), model, stream, most });
+        let repeated = Some(IdempotentRequest { key: self.random.draw(), model, stream, most });
         let randoms = [self.random.draw(), self.random.draw()].map(Random::new);
         let [mut first, mut second] =
             randoms.map(|random| Self { random, repeated: repeated.clone(), ..self.clone() });

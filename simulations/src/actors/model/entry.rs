@@ -1,24 +1,24 @@
 //! One request in a model server's log; what is dropped before its end was left by the gateway or killed.
 
-use crate::history::{Recorder, Served, ServedEnd};
+use crate::history::{HistoryRecorder, ServedEnd, ServedRequest};
 
-use super::reply::Ask;
+use super::reply::ParsedChatRequest;
 
 /// One request in the log.
 #[derive(Debug)]
-pub(super) struct Entry {
-    recorder: Recorder,
+pub(super) struct RequestLogEntry {
+    recorder: HistoryRecorder,
     at: usize,
 }
 
-impl Entry {
+impl RequestLogEntry {
     pub(super) fn new(
-        recorder: &Recorder,
+        recorder: &HistoryRecorder,
         server: &str,
         (by, credential): (Option<String>, Option<String>),
-        ask: &Ask,
+        ask: &ParsedChatRequest,
     ) -> Self {
-        let served = Served {
+        let served = ServedRequest {
             server: server.to_owned(),
             by,
             call: ask.call,
@@ -66,7 +66,7 @@ impl Entry {
         });
     }
 
-    fn change(&self, change: impl FnOnce(&mut Served)) {
+    fn change(&self, change: impl FnOnce(&mut ServedRequest)) {
         self.recorder.write(|history| {
             if let Some(served) = history.served.get_mut(self.at) {
                 change(served);
@@ -75,7 +75,7 @@ impl Entry {
     }
 }
 
-impl Drop for Entry {
+impl Drop for RequestLogEntry {
     fn drop(&mut self) {
         self.end(ServedEnd::Left);
     }

@@ -2,14 +2,14 @@
 
 use serde_json::{Value, json};
 
-use super::Usage;
+use super::UsageReporting;
 
 /// What stands before a call's number in prompts and answers.
 const CALL: &str = "call-";
 
 /// A chat request, as far as the server reads it.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Ask {
+pub(super) struct ParsedChatRequest {
     /// The call whose number stands in the prompt.
     pub(super) call: Option<u64>,
     pub(super) model: String,
@@ -23,14 +23,14 @@ pub(super) struct Ask {
 
 /// The answer to one request.
 #[derive(Clone, Debug)]
-pub(super) struct Reply {
+pub(super) struct ChatReply {
     server: String,
-    ask: Ask,
+    ask: ParsedChatRequest,
     tokens: u64,
-    usage: Usage,
+    usage: UsageReporting,
 }
 
-impl Ask {
+impl ParsedChatRequest {
     pub(super) fn read(body: &[u8]) -> Option<Self> {
         let request: Value = serde_json::from_slice(body).ok()?;
         let messages = request.get("messages")?.as_array()?;
@@ -57,8 +57,8 @@ pub(super) fn call_in(text: &str) -> Option<u64> {
     after.get(..digits)?.parse().ok()
 }
 
-impl Reply {
-    pub(super) fn new(server: &str, ask: Ask, tokens: u64, usage: Usage) -> Self {
+impl ChatReply {
+    pub(super) fn new(server: &str, ask: ParsedChatRequest, tokens: u64, usage: UsageReporting) -> Self {
         Self { server: server.to_owned(), ask, tokens, usage }
     }
 
@@ -73,9 +73,9 @@ impl Reply {
     /// The usage that the answer tells, if it does.
     pub(super) fn usage(&self) -> Option<(u64, u64)> {
         match self.usage {
-            Usage::True => Some((self.ask.input, self.tokens)),
-            Usage::None => None,
-            Usage::Lie(drawn) => {
+            UsageReporting::True => Some((self.ask.input, self.tokens)),
+            UsageReporting::None => None,
+            UsageReporting::Lie(drawn) => {
                 Some((drawn % (self.ask.input + 1), (drawn >> 32) % self.ask.most.min(64) + 1))
             }
         }
@@ -163,9 +163,9 @@ mod tests {
     fn an_answer_names_the_call_and_tells_the_usage() {
         let body = br#"{"model":"m","stream":true,"stream_options":{"include_usage":true},"max_tokens":9,
             "messages":[{"role":"user","content":"call-17: where are you?"}]}"#;
-        let ask = Ask::read(body).unwrap();
+        let ask = ParsedChatRequest::read(body).unwrap();
         assert_eq!((ask.call, ask.most), (Some(17), 9));
-        let reply = Reply::new("model-eu", ask, 3, Usage::True);
+        let reply = ChatReply::new("model-eu", ask, 3, UsageReporting::True);
         assert_eq!(call_in(&reply.event(0)), Some(17));
         assert!(reply.closing().contains("\"completion_tokens\":3"), "{}", reply.closing());
     }

@@ -22,16 +22,16 @@ static ZEROS: LazyLock<Page> = LazyLock::new(|| Arc::new([0; PAGE]));
 
 /// A file's contents.
 #[derive(Debug, Default)]
-pub(super) struct Contents {
-    live: Version,
-    durable: Version,
+pub(super) struct FileContents {
+    live: FileVersion,
+    durable: FileVersion,
     /// Pages written since they were last synced, with the count of writes at the last of them.
     dirty: BTreeMap<u64, u64>,
     writes: u64,
 }
 
 #[derive(Clone, Debug, Default)]
-struct Version {
+struct FileVersion {
     len: u64,
     /// Pages from the start of the file whose space was claimed, written or not.
     claimed: u64,
@@ -40,7 +40,7 @@ struct Version {
 
 /// What was dirty when a sync began.
 #[derive(Debug)]
-pub(super) struct Dirty {
+pub(super) struct DirtyPages {
     len: u64,
     claimed: u64,
     pages: BTreeMap<u64, Option<Page>>,
@@ -48,7 +48,7 @@ pub(super) struct Dirty {
     writes: u64,
 }
 
-impl Contents {
+impl FileContents {
     pub(super) const fn len(&self) -> u64 {
         self.live.len
     }
@@ -138,12 +138,12 @@ impl Contents {
     }
 
     /// What a sync that begins now has to write.
-    pub(super) fn dirty(&self) -> Dirty {
+    pub(super) fn dirty(&self) -> DirtyPages {
         let pages = self.dirty.keys().map(|page| (*page, self.live.pages.get(page).cloned())).collect();
-        Dirty { len: self.live.len, claimed: self.live.claimed, pages, writes: self.writes }
+        DirtyPages { len: self.live.len, claimed: self.live.claimed, pages, writes: self.writes }
     }
 
-    pub(super) fn make_durable(&mut self, began: Dirty) {
+    pub(super) fn make_durable(&mut self, began: DirtyPages) {
         self.forget_dirty(&began);
         for (page, bytes) in began.pages {
             put(&mut self.durable.pages, page, bytes);
@@ -153,7 +153,7 @@ impl Contents {
     }
 
     /// Takes for clean what was dirty when a sync began, unless it was written again since.
-    pub(super) fn forget_dirty(&mut self, began: &Dirty) {
+    pub(super) fn forget_dirty(&mut self, began: &DirtyPages) {
         self.dirty.retain(|page, written| !began.pages.contains_key(page) || *written > began.writes);
     }
 
@@ -225,8 +225,8 @@ fn within(page: u64, start: u64, end: u64) -> (usize, usize) {
 mod tests {
     use super::*;
 
-    fn synced(bytes: &[u8]) -> Contents {
-        let mut file = Contents::default();
+    fn synced(bytes: &[u8]) -> FileContents {
+        let mut file = FileContents::default();
         file.write(0, bytes);
         let began = file.dirty();
         file.make_durable(began);

@@ -11,22 +11,22 @@ use super::PowerLoss;
 
 /// The tree of names.
 #[derive(Debug, Default)]
-pub(super) struct Names {
+pub(super) struct DirectoryTree {
     dirs: BTreeSet<PathBuf>,
     live: BTreeMap<PathBuf, u64>,
     durable: BTreeMap<PathBuf, u64>,
     /// Changes that are not durable, oldest first.
-    pending: Vec<Change>,
+    pending: Vec<NameChange>,
 }
 
 #[derive(Clone, Debug)]
-enum Change {
+enum NameChange {
     Create(PathBuf, u64),
     Rename(PathBuf, PathBuf),
     Remove(PathBuf),
 }
 
-impl Names {
+impl DirectoryTree {
     pub(super) fn get(&self, path: &Path) -> io::Result<u64> {
         self.live.get(path).copied().ok_or_else(|| io::ErrorKind::NotFound.into())
     }
@@ -52,20 +52,20 @@ impl Names {
         if self.live.contains_key(path) {
             return Err(io::ErrorKind::AlreadyExists.into());
         }
-        self.change(Change::Create(path.to_owned(), file));
+        self.change(NameChange::Create(path.to_owned(), file));
         Ok(())
     }
 
     pub(super) fn rename(&mut self, from: &Path, to: &Path) -> io::Result<()> {
         self.get(from)?;
         self.check_parent(to)?;
-        self.change(Change::Rename(from.to_owned(), to.to_owned()));
+        self.change(NameChange::Rename(from.to_owned(), to.to_owned()));
         Ok(())
     }
 
     pub(super) fn remove(&mut self, path: &Path) -> io::Result<()> {
         self.get(path)?;
-        self.change(Change::Remove(path.to_owned()));
+        self.change(NameChange::Remove(path.to_owned()));
         Ok(())
     }
 
@@ -102,7 +102,7 @@ impl Names {
         path.parent().map_or(Ok(()), |dir| self.check_dir(dir))
     }
 
-    fn change(&mut self, change: Change) {
+    fn change(&mut self, change: NameChange) {
         change.apply(&mut self.live);
         self.pending.push(change);
     }
@@ -114,7 +114,7 @@ impl Names {
     }
 }
 
-impl Change {
+impl NameChange {
     fn apply(&self, names: &mut BTreeMap<PathBuf, u64>) {
         match self {
             Self::Create(path, file) => drop(names.insert(path.clone(), *file)),

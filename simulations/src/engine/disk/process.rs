@@ -8,10 +8,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use runtime::{Boxed, DiskLock, File, Open};
+use runtime::{BoxFuture, DiskFile, DiskLock, OpenMode};
 
-use super::super::machine::Core;
-use super::{Disk, State};
+use super::super::machine::MachineInner;
+use super::{DiskState, SimDisk};
 
 /// The most that one read gives.
 const READ_ALL: usize = 1 << 30;
@@ -19,8 +19,8 @@ const READ_ALL: usize = 1 << 30;
 /// A process's way to its disk.
 #[derive(Clone)]
 pub(in crate::engine) struct ProcessDisk {
-    pub(in crate::engine) disk: Arc<Disk>,
-    pub(in crate::engine) machine: Arc<Core>,
+    pub(in crate::engine) disk: Arc<SimDisk>,
+    pub(in crate::engine) machine: Arc<MachineInner>,
     pub(in crate::engine) generation: u64,
 }
 
@@ -30,7 +30,7 @@ impl ProcessDisk {
     async fn after<T>(
         &self,
         time: Duration,
-        work: impl FnOnce(&mut State) -> io::Result<T>,
+        work: impl FnOnce(&mut DiskState) -> io::Result<T>,
     ) -> io::Result<T> {
         if !time.is_zero() {
             tokio::time::sleep(time).await;
@@ -41,47 +41,48 @@ impl ProcessDisk {
         pending().await
     }
 
-    async fn at_once<T>(&self, work: impl FnOnce(&mut State) -> io::Result<T>) -> io::Result<T> {
+    async fn at_once<T>(&self, work: impl FnOnce(&mut DiskState) -> io::Result<T>) -> io::Result<T> {
         self.after(Duration::ZERO, work).await
     }
 }
 
 impl runtime::Disk for ProcessDisk {
-    fn open<'a>(&'a self, path: &'a Path, how: Open) -> Boxed<'a, io::Result<Box<dyn File>>> {
+    fn open<'a>(&'a self, path: &'a Path, how: OpenMode) -> BoxFuture<'a, io::Result<Box<dyn DiskFile>>> {
         Box::pin(async move {
             let id = self
                 .at_once(|state| {
                     let id = match how {
-                        Open::Read | Open::Write => state.names.get(path)?,
-                        Open::Create => state.create(path)?,
+                        OpenMode::Read | OpenMode::Write => state.names.get(path)?,
+                        OpenMode::Create => state.create(path)?,
                     };
                     state.opened(id);
                     Ok(id)
                 })
                 .await?;
-            Ok(Box::new(ProcessFile { disk: self.clone(), id, writes: how != Open::Read }) as Box<dyn File>)
+            Ok(Box::new(ProcessFile { disk: self.clone(), id, writes: how != OpenMode::Read })
+                as Box<dyn DiskFile>)
         })
     }
 
-    fn read<'a>(&'a self, path: &'a Path) -> Boxed<'a, io::Result<Bytes>> {
+    fn read<'a>(&'a self, path: &'a Path) -> BoxFuture<'a, io::Result<Bytes>> {
         Box::pin(self.at_once(|state| {
             let id = state.names.get(path)?;
             Ok(state.file(id)?.read(0, READ_ALL))
         }))
     }
 
-    fn list<'a>(&'a self, dir: &'a Path) -> Boxed<'a, io::Result<Vec<String>>> {
+    fn list<'a>(&'a self, dir: &'a Path) -> BoxFuture<'a, io::Result<Vec<String>>> {
         Box::pin(self.at_once(|state| state.names.list(dir)))
     }
 
-    fn create_dir_all<'a>(&'a self, dir: &'a Path) -> Boxed<'a, io::Result<()>> {
+    fn create_dir_all<'a>(&'a self, dir: &'a Path) -> BoxFuture<'a, io::Result<()>> {
         Box::pin(self.at_once(|state| {
             state.names.create_dir_all(dir);
             Ok(())
         }))
     }
 
-    fn rename<'a>(&'a self, from: &'a Path, to: &'a Path) -> Boxed<'a, io::Result<()>> {
+    fn rename<'a>(&'a self, from: &'a Path, to: &'a Path) -> BoxFuture<'a, io::Result<()>> {
         Box::pin(self.at_once(|state| {
             state.names.rename(from, to)?;
             state.forget_unnamed();
@@ -89,7 +90,7 @@ impl runtime::Disk for ProcessDisk {
         }))
     }
 
-    fn remove<'a>(&'a self, path: &'a Path) -> Boxed<'a, io::Result<()>> {
+    fn remove<'a>(&'a self, path: &'a Path) -> BoxFuture<'a, io::Result<()>> {
         Box::pin(self.at_once(|state| {
             state.names.remove(path)?;
             state.forget_unnamed();
@@ -97,14 +98,14 @@ impl runtime::Disk for ProcessDisk {
         }))
     }
 
-    fn sync_dir<'a>(&'a self, dir: &'a Path) -> Boxed<'a, io::Result<()>> {
+    fn sync_dir<'a>(&'a self, dir: &'a Path) -> BoxFuture<'a, io::Result<()>> {
         Box::pin(self.after(self.disk.sync_delay(), |state| {
             state.names.check_dir(dir)?;
             state.end_sync_dir(dir)
         }))
     }
 
-    fn lock<'a>(&'a self, path: &'a Path) -> Boxed<'a, io::Result<Box<dyn DiskLock>>> {
+    fn lock<'a>(&'a self, path: &'a Path) -> BoxFuture<'a, io::Result<Box<dyn DiskLock>>> {
         Box::pin(async move {
             let ticket = self
                 .at_once(|state| {
@@ -121,12 +122,12 @@ impl runtime::Disk for ProcessDisk {
                     Ok(ticket)
                 })
                 .await?;
-            Ok(Box::new(Held { disk: Arc::clone(&self.disk), path: path.to_owned(), ticket })
+            Ok(Box::new(HeldFileLock { disk: Arc::clone(&self.disk), path: path.to_owned(), ticket })
                 as Box<dyn DiskLock>)
         })
     }
 
-    fn boot_id(&self) -> Boxed<'_, Option<String>> {
+    fn boot_id(&self) -> BoxFuture<'_, Option<String>> {
         Box::pin(async { self.at_once(|state| Ok(format!("boot-{}", state.boots))).await.ok() })
     }
 }
@@ -138,15 +139,15 @@ impl fmt::Debug for ProcessDisk {
 }
 
 #[derive(Debug)]
-struct Held {
-    disk: Arc<Disk>,
+struct HeldFileLock {
+    disk: Arc<SimDisk>,
     path: PathBuf,
     ticket: (u64, u64),
 }
 
-impl DiskLock for Held {}
+impl DiskLock for HeldFileLock {}
 
-impl Drop for Held {
+impl Drop for HeldFileLock {
     fn drop(&mut self) {
         let mut state = self.disk.0.lock();
         if state.locks.get(&self.path) == Some(&self.ticket) {
@@ -174,8 +175,8 @@ impl Drop for ProcessFile {
     }
 }
 
-impl File for ProcessFile {
-    fn write_at(&self, offset: u64, bytes: Bytes) -> Boxed<'_, io::Result<()>> {
+impl DiskFile for ProcessFile {
+    fn write_at(&self, offset: u64, bytes: Bytes) -> BoxFuture<'_, io::Result<()>> {
         Box::pin(async move {
             self.check_writes()?;
             let delay = self.disk.disk.write_delay();
@@ -192,11 +193,11 @@ impl File for ProcessFile {
         self.disk.disk.0.lock().write(self.id, offset, bytes)
     }
 
-    fn read_at(&self, offset: u64, len: usize) -> Boxed<'_, io::Result<Bytes>> {
+    fn read_at(&self, offset: u64, len: usize) -> BoxFuture<'_, io::Result<Bytes>> {
         Box::pin(self.disk.at_once(move |state| Ok(state.file(self.id)?.read(offset, len))))
     }
 
-    fn sync_data(&self) -> Boxed<'_, io::Result<()>> {
+    fn sync_data(&self) -> BoxFuture<'_, io::Result<()>> {
         Box::pin(async move {
             let began = self.disk.at_once(|state| Ok(state.file(self.id)?.dirty())).await?;
             let delay = self.disk.disk.sync_delay();
@@ -204,7 +205,7 @@ impl File for ProcessFile {
         })
     }
 
-    fn set_len(&self, len: u64) -> Boxed<'_, io::Result<()>> {
+    fn set_len(&self, len: u64) -> BoxFuture<'_, io::Result<()>> {
         Box::pin(async move {
             self.check_writes()?;
             self.disk
@@ -217,7 +218,7 @@ impl File for ProcessFile {
         })
     }
 
-    fn allocate(&self, len: u64) -> Boxed<'_, io::Result<()>> {
+    fn allocate(&self, len: u64) -> BoxFuture<'_, io::Result<()>> {
         Box::pin(async move {
             self.check_writes()?;
             let delay = self.disk.disk.write_delay();
@@ -225,7 +226,7 @@ impl File for ProcessFile {
         })
     }
 
-    fn size(&self) -> Boxed<'_, io::Result<u64>> {
+    fn size(&self) -> BoxFuture<'_, io::Result<u64>> {
         Box::pin(self.disk.at_once(|state| Ok(state.file(self.id)?.len())))
     }
 }

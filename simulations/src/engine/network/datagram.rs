@@ -12,7 +12,7 @@ use quinn::udp::{RecvMeta, Transmit};
 use quinn::{AsyncUdpSocket, UdpPoller};
 use runtime::Lock;
 
-use super::{Event, Network, Presence, State, at_machine};
+use super::{HostStatus, NetworkEvent, NetworkState, SimNetwork, at_machine};
 
 /// Datagrams a socket keeps for its process before it drops more (a kernel's default buffer holds about as many).
 const INBOX_LEN: usize = 4096;
@@ -21,10 +21,10 @@ const TRACED_AS: u8 = 0;
 
 /// What arrived at a socket.
 #[derive(Debug, Default)]
-pub(super) struct Inbox(Lock<Arrived>);
+pub(super) struct SocketInbox(Lock<InboxState>);
 
 #[derive(Debug, Default)]
-struct Arrived {
+struct InboxState {
     datagrams: VecDeque<(SocketAddr, Bytes)>,
     reader: Option<Waker>,
 }
@@ -32,13 +32,13 @@ struct Arrived {
 /// A bound socket.
 #[derive(Debug)]
 pub(in crate::engine) struct Socket {
-    network: Arc<Network>,
+    network: Arc<SimNetwork>,
     bound: SocketAddr,
     generation: u64,
-    inbox: Arc<Inbox>,
+    inbox: Arc<SocketInbox>,
 }
 
-impl Network {
+impl SimNetwork {
     /// Binds a datagram socket for a process.
     pub(in crate::engine) fn datagram(
         self: &Arc<Self>,
@@ -46,10 +46,10 @@ impl Network {
         generation: u64,
         at: SocketAddr,
     ) -> io::Result<Arc<Socket>> {
-        let inbox = Arc::new(Inbox::default());
+        let inbox = Arc::new(SocketInbox::default());
         let bound = self.with(|state| {
             let bound = state.bindable(machine, at, |state, at| state.inboxes.contains_key(&at))?;
-            if state.presence(machine) == Presence::Up(generation) {
+            if state.presence(machine) == HostStatus::Up(generation) {
                 state.inboxes.insert(bound, Arc::clone(&inbox));
             }
             io::Result::Ok(bound)
@@ -58,7 +58,7 @@ impl Network {
     }
 }
 
-impl State {
+impl NetworkState {
     pub(super) fn deliver_datagram(&mut self, from: SocketAddr, to: SocketAddr, bytes: Bytes) {
         let Some(inbox) = self.inboxes.get(&to) else { return };
         let mut arrived = inbox.0.lock();
@@ -73,7 +73,7 @@ impl State {
         if let Some(capture) = &mut self.capture {
             capture.datagram(self.now, (from, to), bytes);
         }
-        let event = Event::Datagram { from, to, bytes: Bytes::copy_from_slice(bytes) };
+        let event = NetworkEvent::Datagram { from, to, bytes: Bytes::copy_from_slice(bytes) };
         // Whether a datagram is lost is nobody's to know.
         let _lost = self.transmit(from.ip(), to.ip(), bytes.len(), event);
     }
@@ -88,7 +88,7 @@ impl AsyncUdpSocket for Socket {
         let to = at_machine(self.bound.ip(), transmit.destination);
         let segment = transmit.segment_size.unwrap_or(transmit.contents.len()).max(1);
         self.network.with(|state| {
-            if state.presence(self.bound.ip()) == Presence::Up(self.generation) {
+            if state.presence(self.bound.ip()) == HostStatus::Up(self.generation) {
                 for datagram in transmit.contents.chunks(segment) {
                     state.send_datagram(self.bound, to, datagram);
                 }

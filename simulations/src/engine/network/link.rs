@@ -31,7 +31,7 @@ pub struct Link {
     /// The largest datagram that passes, in bytes.
     pub mtu: usize,
     /// Whether packets pass at all.
-    pub cut: Option<Cut>,
+    pub cut: Option<CutMode>,
 }
 
 /// How some datagrams are overtaken.
@@ -45,7 +45,7 @@ pub struct Reorder {
 
 /// What a cut link does with packets.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Cut {
+pub enum CutMode {
     /// Loses them.
     Drop,
     /// Keeps them, and sends them on when the link is whole again.
@@ -71,7 +71,7 @@ impl Default for Link {
 
 /// What happens to one packet.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) enum Fate {
+pub(crate) enum LinkDecision {
     Lost,
     Held,
     Arrives(Mono),
@@ -80,7 +80,7 @@ pub(crate) enum Fate {
 
 /// A link and what is on it; `H` is what it holds back.
 #[derive(Debug)]
-pub(crate) struct Path<H> {
+pub(crate) struct LinkState<H> {
     pub(crate) link: Link,
     /// Until when the sender's interface is busy with packets before this one.
     busy_until: Mono,
@@ -89,38 +89,44 @@ pub(crate) struct Path<H> {
     held: VecDeque<H>,
 }
 
-impl<H> Path<H> {
+impl<H> LinkState<H> {
     pub(crate) const fn new(link: Link) -> Self {
         Self { link, busy_until: Mono::ZERO, last_arrival: Mono::ZERO, held: VecDeque::new() }
     }
 
     /// What happens to a packet of `len` bytes sent `now`.
-    pub(crate) fn fate(&mut self, now: Mono, len: usize, is_datagram: bool, random: &mut Random) -> Fate {
+    pub(crate) fn fate(
+        &mut self,
+        now: Mono,
+        len: usize,
+        is_datagram: bool,
+        random: &mut Random,
+    ) -> LinkDecision {
         match self.link.cut {
-            Some(Cut::Drop) => return Fate::Lost,
-            Some(Cut::Hold) => return Fate::Held,
+            Some(CutMode::Drop) => return LinkDecision::Lost,
+            Some(CutMode::Hold) => return LinkDecision::Held,
             None => {}
         }
         if (is_datagram && len > self.link.mtu) || random.chance(self.link.loss) {
-            return Fate::Lost;
+            return LinkDecision::Lost;
         }
-        let Some(sent) = self.leaves(now, len) else { return Fate::Lost };
+        let Some(sent) = self.leaves(now, len) else { return LinkDecision::Lost };
         let jitter = draw(self.link.jitter, random);
         let due = sent + self.link.delay + jitter;
         if !is_datagram {
-            return Fate::Arrives(self.in_order(due));
+            return LinkDecision::Arrives(self.in_order(due));
         }
         if let Some(reorder) = self.link.reorder
             && random.chance(reorder.chance)
         {
-            return Fate::Arrives(due.max(self.last_arrival) + draw(reorder.late, random));
+            return LinkDecision::Arrives(due.max(self.last_arrival) + draw(reorder.late, random));
         }
         let due = self.in_order(due);
         if random.chance(self.link.duplicate) {
             let again = due + draw(self.link.delay, random);
-            return Fate::ArrivesTwice(due, again);
+            return LinkDecision::ArrivesTwice(due, again);
         }
-        Fate::Arrives(due)
+        LinkDecision::Arrives(due)
     }
 
     pub(super) fn hold(&mut self, event: H) {
@@ -130,8 +136,8 @@ impl<H> Path<H> {
     /// What was held, once packets pass (to arrive) or are dropped (to be lost) instead.
     pub(super) fn take_freed(&mut self) -> VecDeque<H> {
         match self.link.cut {
-            Some(Cut::Hold) => VecDeque::new(),
-            Some(Cut::Drop) | None => std::mem::take(&mut self.held),
+            Some(CutMode::Hold) => VecDeque::new(),
+            Some(CutMode::Drop) | None => std::mem::take(&mut self.held),
         }
     }
 
@@ -167,10 +173,10 @@ mod tests {
 
     const MS: Duration = Duration::from_millis(1);
 
-    fn path(change: impl FnOnce(&mut Link)) -> Path<()> {
+    fn path(change: impl FnOnce(&mut Link)) -> LinkState<()> {
         let mut link = Link { delay: 10 * MS, ..Link::default() };
         change(&mut link);
-        Path::new(link)
+        LinkState::new(link)
     }
 
     fn at(ms: u32) -> Mono {
@@ -182,10 +188,10 @@ mod tests {
         let mut random = Random::new(1);
         let mut jittery = path(|link| link.jitter = 50 * MS);
         let mut shuffled = path(|link| link.reorder = Some(Reorder { chance: 500_000, late: 50 * MS }));
-        let mut arrivals = |path: &mut Path<()>| -> Vec<Mono> {
+        let mut arrivals = |path: &mut LinkState<()>| -> Vec<Mono> {
             (0..100)
                 .map(|ms| match path.fate(at(ms), 100, true, &mut random) {
-                    Fate::Arrives(due) => due,
+                    LinkDecision::Arrives(due) => due,
                     fate => panic!("{fate:?}"),
                 })
                 .collect()
@@ -202,20 +208,25 @@ mod tests {
             link.queue = 20 * MS;
         });
         let fates: Vec<_> = (0..5).map(|_| slow.fate(at(0), 1000, true, &mut random)).collect();
-        let expected =
-            [Fate::Arrives(at(20)), Fate::Arrives(at(30)), Fate::Arrives(at(40)), Fate::Lost, Fate::Lost];
+        let expected = [
+            LinkDecision::Arrives(at(20)),
+            LinkDecision::Arrives(at(30)),
+            LinkDecision::Arrives(at(40)),
+            LinkDecision::Lost,
+            LinkDecision::Lost,
+        ];
         assert_eq!(fates, expected);
     }
 
     #[test]
     fn a_cut_loses_or_holds_and_what_is_too_large_never_passes() {
         let mut random = Random::new(1);
-        let mut dropping = path(|link| link.cut = Some(Cut::Drop));
-        assert_eq!(dropping.fate(at(0), 100, true, &mut random), Fate::Lost);
-        let mut holding = path(|link| link.cut = Some(Cut::Hold));
-        assert_eq!(holding.fate(at(0), 100, true, &mut random), Fate::Held);
+        let mut dropping = path(|link| link.cut = Some(CutMode::Drop));
+        assert_eq!(dropping.fate(at(0), 100, true, &mut random), LinkDecision::Lost);
+        let mut holding = path(|link| link.cut = Some(CutMode::Hold));
+        assert_eq!(holding.fate(at(0), 100, true, &mut random), LinkDecision::Held);
         let mut narrow = path(|link| link.mtu = 1200);
-        assert_eq!(narrow.fate(at(0), 1201, true, &mut random), Fate::Lost);
-        assert_eq!(narrow.fate(at(0), 1200, true, &mut random), Fate::Arrives(at(10)));
+        assert_eq!(narrow.fate(at(0), 1201, true, &mut random), LinkDecision::Lost);
+        assert_eq!(narrow.fate(at(0), 1200, true, &mut random), LinkDecision::Arrives(at(10)));
     }
 }

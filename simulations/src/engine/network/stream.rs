@@ -9,11 +9,11 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 
 use bytes::{Buf as _, Bytes};
-use runtime::{Boxed, ByteStream};
+use runtime::{BoxFuture, ByteStream};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
-use super::tcp::{End, Frame, ListenQueue, Progress, Side, WINDOW};
-use super::{Network, Presence, State, at_machine};
+use super::tcp::{ConnectState, ListenQueue, StreamEnd, StreamSide, TcpFrame, WINDOW};
+use super::{HostStatus, NetworkState, SimNetwork, at_machine};
 
 /// The most that one frame carries, as an interface that splits segments itself takes it.
 const FRAME: usize = 16 * 1024;
@@ -21,9 +21,9 @@ const FRAME: usize = 16 * 1024;
 /// One end of a stream.
 #[derive(Debug)]
 pub(in crate::engine) struct SimStream {
-    network: Arc<Network>,
+    network: Arc<SimNetwork>,
     id: u64,
-    side: Side,
+    side: StreamSide,
     machine: IpAddr,
     generation: u64,
 }
@@ -31,12 +31,12 @@ pub(in crate::engine) struct SimStream {
 /// A listening port.
 #[derive(Debug)]
 pub(in crate::engine) struct SimListener {
-    network: Arc<Network>,
+    network: Arc<SimNetwork>,
     bound: SocketAddr,
     generation: u64,
 }
 
-impl Network {
+impl SimNetwork {
     /// Listens for a process.
     pub(in crate::engine) fn listen(
         self: &Arc<Self>,
@@ -46,7 +46,7 @@ impl Network {
     ) -> io::Result<SimListener> {
         let bound = self.with(|state| {
             let bound = state.bindable(machine, at, |state, at| state.listeners.contains_key(&at))?;
-            if state.presence(machine) == Presence::Up(generation) {
+            if state.presence(machine) == HostStatus::Up(generation) {
                 let queue = ListenQueue { generation, ready: VecDeque::new(), acceptor: None };
                 state.listeners.insert(bound, queue);
             }
@@ -63,17 +63,17 @@ impl Network {
         to: SocketAddr,
     ) -> io::Result<SimStream> {
         let id = self.with(|state| {
-            let taken = |state: &State, at| state.conns.values().any(|conn| conn.connector.at == at);
+            let taken = |state: &NetworkState, at| state.conns.values().any(|conn| conn.connector.at == at);
             let from = state.bindable(machine, SocketAddr::new(machine, 0), taken)?;
             io::Result::Ok(state.open_stream(from, generation, at_machine(machine, to)))
         })?;
         let network = Arc::clone(self);
-        let stream = SimStream { network, id, side: Side::Connector, machine, generation };
+        let stream = SimStream { network, id, side: StreamSide::Connector, machine, generation };
         poll_fn(|cx| {
             stream.poll_end(cx, |_, end, cx| match end.progress {
-                Progress::Open => Poll::Ready(Ok(())),
-                Progress::Failed(kind) => Poll::Ready(Err(kind.into())),
-                Progress::Opening => {
+                ConnectState::Open => Poll::Ready(Ok(())),
+                ConnectState::Failed(kind) => Poll::Ready(Err(kind.into())),
+                ConnectState::Opening => {
                     end.reader = Some(cx.waker().clone());
                     Poll::Pending
                 }
@@ -85,23 +85,23 @@ impl Network {
 }
 
 /// What one poll asks the kernel to send afterwards.
-type Sends = Vec<Frame>;
+type OutgoingFrames = Vec<TcpFrame>;
 
 impl SimStream {
     /// Works on this end. A process that is over never gets an answer.
     fn poll_end<T>(
         &self,
         cx: &mut Context<'_>,
-        work: impl FnOnce(&mut Sends, &mut End, &mut Context<'_>) -> Poll<io::Result<T>>,
+        work: impl FnOnce(&mut OutgoingFrames, &mut StreamEnd, &mut Context<'_>) -> Poll<io::Result<T>>,
     ) -> Poll<io::Result<T>> {
         self.network.with(|state| {
-            if state.presence(self.machine) != Presence::Up(self.generation) {
+            if state.presence(self.machine) != HostStatus::Up(self.generation) {
                 return Poll::Pending;
             }
             let Some(conn) = state.conns.get_mut(&self.id) else {
                 return Poll::Ready(Err(io::ErrorKind::NotConnected.into()));
             };
-            let mut sends = Sends::new();
+            let mut sends = OutgoingFrames::new();
             let polled = work(&mut sends, conn.end(self.side), cx);
             for frame in sends {
                 state.send_frame(self.id, self.side, frame);
@@ -117,8 +117,8 @@ impl AsyncRead for SimStream {
             let Some(first) = end.inbox.front_mut() else {
                 return match end.progress {
                     _ if end.ended_by_peer => Poll::Ready(Ok(())),
-                    Progress::Failed(kind) => Poll::Ready(Err(kind.into())),
-                    Progress::Opening | Progress::Open => {
+                    ConnectState::Failed(kind) => Poll::Ready(Err(kind.into())),
+                    ConnectState::Opening | ConnectState::Open => {
                         end.reader = Some(cx.waker().clone());
                         Poll::Pending
                     }
@@ -131,7 +131,7 @@ impl AsyncRead for SimStream {
             }
             end.read += len;
             if end.read >= WINDOW / 2 {
-                sends.push(Frame::Credit(std::mem::take(&mut end.read)));
+                sends.push(TcpFrame::Credit(std::mem::take(&mut end.read)));
             }
             Poll::Ready(Ok(()))
         })
@@ -141,7 +141,7 @@ impl AsyncRead for SimStream {
 impl AsyncWrite for SimStream {
     fn poll_write(self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &[u8]) -> Poll<io::Result<usize>> {
         self.poll_end(cx, |sends, end, cx| {
-            if let Progress::Failed(kind) = end.progress {
+            if let ConnectState::Failed(kind) = end.progress {
                 return Poll::Ready(Err(kind.into()));
             }
             if end.end_sent {
@@ -154,7 +154,7 @@ impl AsyncWrite for SimStream {
             }
             let sent = buf.get(..room).unwrap_or(buf);
             end.unread_by_peer += sent.len();
-            sends.push(Frame::Data(Bytes::copy_from_slice(sent)));
+            sends.push(TcpFrame::Data(Bytes::copy_from_slice(sent)));
             Poll::Ready(Ok(sent.len()))
         })
     }
@@ -165,9 +165,9 @@ impl AsyncWrite for SimStream {
 
     fn poll_shutdown(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         self.poll_end(cx, |sends, end, _| {
-            if end.progress == Progress::Open && !end.end_sent {
+            if end.progress == ConnectState::Open && !end.end_sent {
                 end.end_sent = true;
-                sends.push(Frame::End);
+                sends.push(TcpFrame::Fin);
             }
             Poll::Ready(Ok(()))
         })
@@ -177,15 +177,15 @@ impl AsyncWrite for SimStream {
 impl Drop for SimStream {
     fn drop(&mut self) {
         self.network.with(|state| {
-            if state.presence(self.machine) == Presence::Up(self.generation) {
+            if state.presence(self.machine) == HostStatus::Up(self.generation) {
                 state.close_stream(self.id, self.side);
             }
         });
     }
 }
 
-impl runtime::Listener for SimListener {
-    fn accept(&self) -> Boxed<'_, io::Result<(ByteStream, SocketAddr)>> {
+impl runtime::StreamListener for SimListener {
+    fn accept(&self) -> BoxFuture<'_, io::Result<(ByteStream, SocketAddr)>> {
         Box::pin(poll_fn(|cx| {
             self.network.with(|state| {
                 let Some(queue) =
@@ -201,7 +201,7 @@ impl runtime::Listener for SimListener {
                 let stream = SimStream {
                     network: Arc::clone(&self.network),
                     id,
-                    side: Side::Acceptor,
+                    side: StreamSide::Acceptor,
                     machine: self.bound.ip(),
                     generation: self.generation,
                 };
@@ -222,7 +222,7 @@ impl Drop for SimListener {
                 state.listeners.get(&self.bound).is_some_and(|queue| queue.generation == self.generation);
             if is_mine && let Some(queue) = state.listeners.remove(&self.bound) {
                 for id in queue.ready {
-                    state.close_stream(id, Side::Acceptor);
+                    state.close_stream(id, StreamSide::Acceptor);
                 }
             }
         });

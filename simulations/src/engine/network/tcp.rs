@@ -14,7 +14,7 @@ use base::Mono;
 use bytes::Bytes;
 
 use super::super::capture;
-use super::{Event, Presence, State};
+use super::{HostStatus, NetworkEvent, NetworkState};
 
 /// Bytes under way or unread before the writer waits.
 pub(super) const WINDOW: usize = 256 * 1024;
@@ -34,14 +34,14 @@ const HEADER: usize = 40;
 
 /// One of a stream's two ends.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Side {
+pub(super) enum StreamSide {
     Connector,
     Acceptor,
 }
 
 /// What one end sends to the other.
 #[derive(Clone, Debug)]
-pub(super) enum Frame {
+pub(super) enum TcpFrame {
     /// Asks to open.
     Open,
     /// Opened.
@@ -50,7 +50,7 @@ pub(super) enum Frame {
     /// So many bytes were read.
     Credit(usize),
     /// No more data comes.
-    End,
+    Fin,
     /// There is no such stream.
     Reset,
 }
@@ -66,13 +66,13 @@ pub(super) struct ListenQueue {
 
 /// One stream.
 #[derive(Debug)]
-pub(super) struct Conn {
-    pub(super) connector: End,
-    pub(super) acceptor: End,
+pub(super) struct TcpConnection {
+    pub(super) connector: StreamEnd,
+    pub(super) acceptor: StreamEnd,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Progress {
+pub(super) enum ConnectState {
     Opening,
     Open,
     Failed(io::ErrorKind),
@@ -80,10 +80,10 @@ pub(super) enum Progress {
 
 /// One end of a stream.
 #[derive(Debug)]
-pub(super) struct End {
+pub(super) struct StreamEnd {
     pub(super) at: SocketAddr,
     pub(super) generation: u64,
-    pub(super) progress: Progress,
+    pub(super) progress: ConnectState,
     /// The process has let go of it.
     pub(super) closed: bool,
     /// Bytes sent for which no credit came back.
@@ -96,13 +96,13 @@ pub(super) struct End {
     pub(super) reader: Option<Waker>,
     pub(super) writer: Option<Waker>,
     /// Frames that wait for the first of them to pass, and since when it was tried.
-    stuck: VecDeque<Frame>,
+    stuck: VecDeque<TcpFrame>,
     stuck_since: Mono,
     resend_after: Duration,
 }
 
-impl End {
-    const fn new(at: SocketAddr, generation: u64, progress: Progress) -> Self {
+impl StreamEnd {
+    const fn new(at: SocketAddr, generation: u64, progress: ConnectState) -> Self {
         Self {
             at,
             generation,
@@ -122,13 +122,13 @@ impl End {
     }
 
     fn fail(&mut self, kind: io::ErrorKind) -> impl Iterator<Item = Waker> + use<> {
-        self.progress = Progress::Failed(kind);
+        self.progress = ConnectState::Failed(kind);
         self.stuck.clear();
         self.reader.take().into_iter().chain(self.writer.take())
     }
 }
 
-impl Side {
+impl StreamSide {
     const fn other(self) -> Self {
         match self {
             Self::Connector => Self::Acceptor,
@@ -137,23 +137,23 @@ impl Side {
     }
 }
 
-impl Conn {
-    pub(super) const fn end(&mut self, side: Side) -> &mut End {
+impl TcpConnection {
+    pub(super) const fn end(&mut self, side: StreamSide) -> &mut StreamEnd {
         match side {
-            Side::Connector => &mut self.connector,
-            Side::Acceptor => &mut self.acceptor,
+            StreamSide::Connector => &mut self.connector,
+            StreamSide::Acceptor => &mut self.acceptor,
         }
     }
 }
 
-impl Frame {
+impl TcpFrame {
     const fn traced_as(&self) -> u8 {
         match self {
             Self::Open => 1,
             Self::Opened => 2,
             Self::Data(_) => 3,
             Self::Credit(_) => 4,
-            Self::End => 5,
+            Self::Fin => 5,
             Self::Reset => 6,
         }
     }
@@ -165,7 +165,7 @@ impl Frame {
             Self::Opened => capture::SYN | capture::ACK,
             Self::Data(_) => capture::PSH | capture::ACK,
             Self::Credit(_) => capture::ACK,
-            Self::End => capture::FIN | capture::ACK,
+            Self::Fin => capture::FIN | capture::ACK,
             Self::Reset => capture::RST,
         }
     }
@@ -173,7 +173,7 @@ impl Frame {
     fn payload(&self) -> &[u8] {
         match self {
             Self::Data(bytes) => bytes,
-            Self::Open | Self::Opened | Self::Credit(_) | Self::End | Self::Reset => &[],
+            Self::Open | Self::Opened | Self::Credit(_) | Self::Fin | Self::Reset => &[],
         }
     }
 
@@ -181,28 +181,28 @@ impl Frame {
     const fn patience(&self) -> (Duration, Duration) {
         match self {
             Self::Open => (REOPEN_FIRST, GIVE_UP_OPENING),
-            Self::Opened | Self::Data(_) | Self::Credit(_) | Self::End | Self::Reset => {
+            Self::Opened | Self::Data(_) | Self::Credit(_) | Self::Fin | Self::Reset => {
                 (RESEND_FIRST, GIVE_UP)
             }
         }
     }
 }
 
-impl State {
+impl NetworkState {
     /// Starts to open a stream.
     pub(super) fn open_stream(&mut self, from: SocketAddr, generation: u64, to: SocketAddr) -> u64 {
         let id = self.next_conn;
         self.next_conn += 1;
-        let connector = End::new(from, generation, Progress::Opening);
+        let connector = StreamEnd::new(from, generation, ConnectState::Opening);
         // Its generation is known once a listener takes it.
-        let acceptor = End::new(to, 0, Progress::Opening);
-        self.conns.insert(id, Conn { connector, acceptor });
-        self.send_frame(id, Side::Connector, Frame::Open);
+        let acceptor = StreamEnd::new(to, 0, ConnectState::Opening);
+        self.conns.insert(id, TcpConnection { connector, acceptor });
+        self.send_frame(id, StreamSide::Connector, TcpFrame::Open);
         id
     }
 
     /// Sends a frame, after those that wait to be sent again.
-    pub(super) fn send_frame(&mut self, id: u64, from: Side, frame: Frame) {
+    pub(super) fn send_frame(&mut self, id: u64, from: StreamSide, frame: TcpFrame) {
         let Some(conn) = self.conns.get_mut(&id) else { return };
         let end = conn.end(from);
         if end.stuck.is_empty() {
@@ -213,7 +213,7 @@ impl State {
     }
 
     /// Sends the first waiting frame again, and those behind it when it passed.
-    pub(super) fn retry(&mut self, id: u64, from: Side) {
+    pub(super) fn retry(&mut self, id: u64, from: StreamSide) {
         loop {
             let Some(conn) = self.conns.get_mut(&id) else { return };
             let end = conn.end(from);
@@ -231,24 +231,24 @@ impl State {
     }
 
     /// Puts a frame on the link, or in front of those that wait when the link loses it. Says whether it passed.
-    fn try_frame(&mut self, id: u64, from: Side, frame: Frame) -> bool {
+    fn try_frame(&mut self, id: u64, from: StreamSide, frame: TcpFrame) -> bool {
         let Some(conn) = self.conns.get_mut(&id) else { return false };
         let ends = (conn.end(from).at, conn.end(from.other()).at);
         let payload = frame.payload();
         self.trace.record(self.now, ends, frame.traced_as(), payload);
         let len = payload.len() + HEADER;
-        let event = Event::Frame { conn: id, to: from.other(), frame: frame.clone() };
+        let event = NetworkEvent::Frame { conn: id, to: from.other(), frame: frame.clone() };
         let passed = self.transmit(ends.0.ip(), ends.1.ip(), len, event);
         if let Some(capture) = &mut self.capture {
             capture.segment(self.now, ends, (frame.flags(), frame.payload()), passed);
         }
-        if !passed && !matches!(frame, Frame::Reset) {
+        if !passed && !matches!(frame, TcpFrame::Reset) {
             self.wait_to_resend(id, from, frame);
         }
         passed
     }
 
-    fn wait_to_resend(&mut self, id: u64, from: Side, frame: Frame) {
+    fn wait_to_resend(&mut self, id: u64, from: StreamSide, frame: TcpFrame) {
         let now = self.now;
         let Some(conn) = self.conns.get_mut(&id) else { return };
         let end = conn.end(from);
@@ -260,12 +260,12 @@ impl State {
         }
         end.stuck.push_front(frame);
         let due = now + end.resend_after;
-        self.schedule(due, Event::Retry { conn: id, from });
+        self.schedule(due, NetworkEvent::Retry { conn: id, from });
     }
 
     /// Sends again what nobody took. Its place among the others does not matter: a machine that comes back knows
     /// nothing of the stream.
-    fn lose_at_machine(&mut self, id: u64, from: Side, frame: Frame) {
+    fn lose_at_machine(&mut self, id: u64, from: StreamSide, frame: TcpFrame) {
         let Some(conn) = self.conns.get_mut(&id) else { return };
         let end = conn.end(from);
         if end.stuck.is_empty() {
@@ -276,61 +276,61 @@ impl State {
     }
 
     /// Hands a frame that arrived to the end it was for.
-    pub(super) fn deliver_frame(&mut self, id: u64, to: Side, frame: Frame) {
+    pub(super) fn deliver_frame(&mut self, id: u64, to: StreamSide, frame: TcpFrame) {
         let Some(conn) = self.conns.get_mut(&id) else { return };
         let (machine, generation) = (conn.end(to).at.ip(), conn.end(to).generation);
         match self.presence(machine) {
-            Presence::Off => self.lose_at_machine(id, to.other(), frame),
-            Presence::Killed => self.refuse(id, to, &frame),
-            Presence::Up(_) if matches!(frame, Frame::Open) => self.answer_open(id),
-            Presence::Up(current) if current != generation => self.refuse(id, to, &frame),
-            Presence::Up(_) => self.take_frame(id, to, frame),
+            HostStatus::Off => self.lose_at_machine(id, to.other(), frame),
+            HostStatus::Killed => self.refuse(id, to, &frame),
+            HostStatus::Up(_) if matches!(frame, TcpFrame::Open) => self.answer_open(id),
+            HostStatus::Up(current) if current != generation => self.refuse(id, to, &frame),
+            HostStatus::Up(_) => self.take_frame(id, to, frame),
         }
     }
 
     fn answer_open(&mut self, id: u64) {
         let Some(conn) = self.conns.get_mut(&id) else { return };
         let Some(listener) = self.listeners.get_mut(&conn.acceptor.at) else {
-            self.refuse(id, Side::Acceptor, &Frame::Open);
+            self.refuse(id, StreamSide::Acceptor, &TcpFrame::Open);
             return;
         };
         if listener.ready.len() >= BACKLOG {
-            self.lose_at_machine(id, Side::Connector, Frame::Open);
+            self.lose_at_machine(id, StreamSide::Connector, TcpFrame::Open);
             return;
         }
         conn.connector.resend_after = Duration::ZERO;
         conn.acceptor.generation = listener.generation;
-        conn.acceptor.progress = Progress::Open;
+        conn.acceptor.progress = ConnectState::Open;
         listener.ready.push_back(id);
         self.woken.extend(listener.acceptor.take());
-        self.send_frame(id, Side::Acceptor, Frame::Opened);
+        self.send_frame(id, StreamSide::Acceptor, TcpFrame::Opened);
     }
 
-    fn take_frame(&mut self, id: u64, to: Side, frame: Frame) {
+    fn take_frame(&mut self, id: u64, to: StreamSide, frame: TcpFrame) {
         let Some(conn) = self.conns.get_mut(&id) else { return };
         conn.end(to.other()).resend_after = Duration::ZERO;
         let end = conn.end(to);
         match frame {
-            Frame::Open => {}
-            Frame::Opened | Frame::Data(_) if end.closed => self.refuse(id, to, &frame),
-            Frame::Opened => {
-                end.progress = Progress::Open;
+            TcpFrame::Open => {}
+            TcpFrame::Opened | TcpFrame::Data(_) if end.closed => self.refuse(id, to, &frame),
+            TcpFrame::Opened => {
+                end.progress = ConnectState::Open;
                 self.woken.extend(end.reader.take());
             }
-            Frame::Data(bytes) => {
+            TcpFrame::Data(bytes) => {
                 end.inbox.push_back(bytes);
                 self.woken.extend(end.reader.take());
             }
-            Frame::Credit(bytes) => {
+            TcpFrame::Credit(bytes) => {
                 end.unread_by_peer = end.unread_by_peer.saturating_sub(bytes);
                 self.woken.extend(end.writer.take());
             }
-            Frame::End => {
+            TcpFrame::Fin => {
                 end.ended_by_peer = true;
                 self.woken.extend(end.reader.take());
             }
-            Frame::Reset => {
-                let refused = end.progress == Progress::Opening;
+            TcpFrame::Reset => {
+                let refused = end.progress == ConnectState::Opening;
                 let kind =
                     if refused { io::ErrorKind::ConnectionRefused } else { io::ErrorKind::ConnectionReset };
                 self.woken.extend(end.fail(kind));
@@ -340,31 +340,31 @@ impl State {
     }
 
     /// Answers a frame for a stream that the machine does not have.
-    fn refuse(&mut self, id: u64, to: Side, frame: &Frame) {
-        if !matches!(frame, Frame::Reset) {
+    fn refuse(&mut self, id: u64, to: StreamSide, frame: &TcpFrame) {
+        if !matches!(frame, TcpFrame::Reset) {
             self.reset_peer(id, to);
         }
     }
 
-    fn reset_peer(&mut self, id: u64, from: Side) {
+    fn reset_peer(&mut self, id: u64, from: StreamSide) {
         if let Some(conn) = self.conns.get_mut(&id) {
             conn.end(from).stuck.clear();
-            self.try_frame(id, from, Frame::Reset);
+            self.try_frame(id, from, TcpFrame::Reset);
         }
     }
 
     /// The process lets go of its end.
-    pub(super) fn close_stream(&mut self, id: u64, side: Side) {
+    pub(super) fn close_stream(&mut self, id: u64, side: StreamSide) {
         let Some(conn) = self.conns.get_mut(&id) else { return };
         let end = conn.end(side);
         end.closed = true;
-        let is_open = end.progress == Progress::Open;
+        let is_open = end.progress == ConnectState::Open;
         let unread = !std::mem::take(&mut end.inbox).is_empty();
-        if unread || end.progress == Progress::Opening {
+        if unread || end.progress == ConnectState::Opening {
             self.reset_peer(id, side);
         } else if is_open && !end.end_sent {
             end.end_sent = true;
-            self.send_frame(id, side, Frame::End);
+            self.send_frame(id, side, TcpFrame::Fin);
         }
         self.forget_when_over(id);
     }
@@ -373,17 +373,17 @@ impl State {
     pub(super) fn end_streams_of(&mut self, machine: IpAddr, tell: bool) {
         let ids: Vec<u64> = self.conns.keys().copied().collect();
         for id in ids {
-            for side in [Side::Connector, Side::Acceptor] {
+            for side in [StreamSide::Connector, StreamSide::Acceptor] {
                 let Some(conn) = self.conns.get_mut(&id) else { continue };
                 let end = conn.end(side);
-                let not_taken = side == Side::Acceptor && end.progress == Progress::Opening;
+                let not_taken = side == StreamSide::Acceptor && end.progress == ConnectState::Opening;
                 if end.at.ip() != machine || end.closed || not_taken {
                     continue;
                 }
                 end.closed = true;
                 end.stuck.clear();
-                let was_open = matches!(end.progress, Progress::Open);
-                end.progress = Progress::Failed(io::ErrorKind::ConnectionAborted);
+                let was_open = matches!(end.progress, ConnectState::Open);
+                end.progress = ConnectState::Failed(io::ErrorKind::ConnectionAborted);
                 if tell && was_open {
                     self.reset_peer(id, side);
                 }
@@ -395,7 +395,7 @@ impl State {
     /// Forgets a stream once neither process holds an end. What is still under way then has no reader.
     fn forget_when_over(&mut self, id: u64) {
         let over = self.conns.get(&id).is_some_and(|conn| {
-            let nobody_waits = |end: &End| end.closed || matches!(end.progress, Progress::Opening);
+            let nobody_waits = |end: &StreamEnd| end.closed || matches!(end.progress, ConnectState::Opening);
             conn.connector.closed && nobody_waits(&conn.acceptor)
         });
         if over {

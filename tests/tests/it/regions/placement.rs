@@ -6,7 +6,7 @@ use std::sync::Arc;
 use http::request::Parts;
 use tokio::sync::Mutex;
 
-use super::server::{Model, Mood, Server};
+use super::server::{MockModel, ModelBehaviour, TestServer};
 use super::*;
 
 fn equip(mesh: &mut Mesh, region: &str, driver: &str) {
@@ -50,21 +50,21 @@ async fn everywhere(mesh: &Mesh, wanted: &str) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_webhook_moves_and_swaps_a_model_and_stops_nothing_that_has_a_call() {
-    let running = Arc::<Mutex<BTreeMap<String, Model>>>::default();
+    let running = Arc::<Mutex<BTreeMap<String, MockModel>>>::default();
     let fleet = Arc::clone(&running);
-    let hook = Server::start("127.0.0.1:0", move |head, asked| {
+    let hook = TestServer::start("127.0.0.1:0", move |head, asked| {
         let fleet = Arc::clone(&fleet);
         async move {
             if head.uri == "/hook/stop" {
                 fleet.lock().await.remove(&asked["replica"].to_string());
                 return (204, String::new());
             }
-            let model = Model::start(
+            let model = MockModel::start(
                 &["region", "version", "node", "gpus"].map(|fact| asked[fact].as_str().unwrap()).join(" "),
             )
             .await;
             let answer = json!({"url": format!("http://{}", model.server.at)}).to_string();
-            model.mood.send_replace(Mood::Holding);
+            model.mood.send_replace(ModelBehaviour::Holding);
             fleet.lock().await.insert(asked["replica"].to_string(), model);
             (200, answer)
         }
@@ -103,7 +103,7 @@ async fn a_webhook_moves_and_swaps_a_model_and_stops_nothing_that_has_a_call() {
         profile(&mesh, "regions: [us], version: v2").await;
         served_until(&mesh, &["eu v1 draining", "us v2 ready"]).await;
         for model in running.lock().await.values() {
-            model.mood.send_replace(Mood::Well);
+            model.mood.send_replace(ModelBehaviour::Well);
         }
     });
     assert_eq!(said(long), "eu v1 small 0,1");
@@ -114,7 +114,7 @@ async fn a_webhook_moves_and_swaps_a_model_and_stops_nothing_that_has_a_call() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn commands_keep_a_critical_model_in_two_regions_by_themselves_and_their_failure_is_told() {
-    let (mut mesh, model) = (start(), Model::start("it").await);
+    let (mut mesh, model) = (start(), MockModel::start("it").await);
     let log = mesh.dir().join("commands");
     let command = |verb| {
         format!(
@@ -148,13 +148,13 @@ async fn commands_keep_a_critical_model_in_two_regions_by_themselves_and_their_f
 }
 
 /// As much of an API server as one Deployment needs. A pod is ready when it is listed for the second time.
-struct Cluster {
+struct MockKubernetes {
     port: u16,
     made: u8,
-    pods: Vec<(Value, Model)>,
+    pods: Vec<(Value, MockModel)>,
 }
 
-impl Cluster {
+impl MockKubernetes {
     async fn answer(&mut self, head: Parts, body: Value) -> (u16, Value) {
         let has = |name, value| head.headers.get(name).is_some_and(|given| given == value);
         match (head.method.as_str(), head.uri.to_string().as_str()) {
@@ -170,7 +170,7 @@ impl Cluster {
                 while self.pods.len() < wanted {
                     self.made += 1;
                     let (name, ip) = (format!("pod-{}", self.made), format!("127.0.7.{}", self.made));
-                    let model = Model::start_at(&format!("{ip}:{}", self.port), &name).await;
+                    let model = MockModel::start_at(&format!("{ip}:{}", self.port), &name).await;
                     self.pods.push((json!({"metadata": {"name": name}, "status": {"podIP": ip, "conditions": [{"type": "Ready", "status": "False"}]}}), model));
                 }
                 (200, json!({"status": {"selector": "app=m"}}))
@@ -197,11 +197,11 @@ impl Cluster {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_deployment_grows_and_loses_the_very_pod_that_was_drained() {
-    let (mut mesh, reserved) = (start(), Model::start("").await);
+    let (mut mesh, reserved) = (start(), MockModel::start("").await);
     let (port, token) = (reserved.server.at.port(), mesh.dir().join("token"));
-    let cluster = Arc::new(Mutex::new(Cluster { port, made: 0, pods: Vec::new() }));
+    let cluster = Arc::new(Mutex::new(MockKubernetes { port, made: 0, pods: Vec::new() }));
     let served = Arc::clone(&cluster);
-    let api = Server::start("127.0.0.1:0", move |head, body| {
+    let api = TestServer::start("127.0.0.1:0", move |head, body| {
         let cluster = Arc::clone(&served);
         async move {
             let (status, answer) = cluster.lock().await.answer(head, body).await;
@@ -233,7 +233,7 @@ async fn a_deployment_grows_and_loses_the_very_pod_that_was_drained() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_start_that_does_not_end_stops_nothing_dies_with_its_edge_and_can_be_called_off() {
-    let (mut mesh, model) = (start(), Model::start("it").await);
+    let (mut mesh, model) = (start(), MockModel::start("it").await);
     let pids = mesh.dir().join("pids");
     for (region, start) in [
         ("eu", "true".to_owned()),

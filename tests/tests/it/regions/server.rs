@@ -12,17 +12,17 @@ use http::request::Parts;
 use http_body_util::{BodyExt as _, Full};
 use hyper::body::Incoming;
 use hyper_util::rt::TokioIo;
-use runtime::{Bound, Host, Lock};
+use runtime::{AbortOnDrop, Host, Lock};
 use serde_json::{Value, json};
 use tokio::sync::watch;
 
 /// Dropping it breaks its connections.
-pub(crate) struct Server {
+pub(crate) struct TestServer {
     pub(crate) at: SocketAddr,
-    _serving: Bound<()>,
+    _serving: AbortOnDrop<()>,
 }
 
-impl Server {
+impl TestServer {
     pub(crate) async fn start<F>(at: &str, answer: impl Fn(Parts, Value) -> F + Send + Sync + 'static) -> Self
     where
         F: Future<Output = (u16, String)> + Send + 'static,
@@ -55,12 +55,12 @@ impl Server {
                 }
             }
         });
-        Self { at, _serving: serving.bound() }
+        Self { at, _serving: serving.abort_on_drop() }
     }
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Mood {
+pub(crate) enum ModelBehaviour {
     Well,
     Failing,
     /// It answers no call that says `wait`.
@@ -71,30 +71,30 @@ pub(crate) enum Mood {
     Greedy,
 }
 
-pub(crate) struct Model {
-    pub(crate) server: Server,
-    pub(crate) mood: watch::Sender<Mood>,
+pub(crate) struct MockModel {
+    pub(crate) server: TestServer,
+    pub(crate) mood: watch::Sender<ModelBehaviour>,
     heard: Arc<Lock<Vec<Value>>>,
 }
 
-impl Model {
+impl MockModel {
     pub(crate) async fn start(name: &str) -> Self {
         Self::start_at("127.0.0.1:0", name).await
     }
 
     pub(crate) async fn start_at(at: &str, name: &str) -> Self {
         let ((mood, moods), heard, name) =
-            (watch::channel(Mood::Well), Arc::<Lock<Vec<_>>>::default(), name.to_owned());
+            (watch::channel(ModelBehaviour::Well), Arc::<Lock<Vec<_>>>::default(), name.to_owned());
         let log = Arc::clone(&heard);
-        let server = Server::start(at, move |head, body| {
+        let server = TestServer::start(at, move |head, body| {
             let (mut moods, said, text) = (moods.clone(), json!({"role": "assistant", "content": name}), body["messages"][0]["content"].clone());
             log.lock().push(text.clone());
             async move {
-                let mood = moods.wait_for(|mood| *mood != Mood::Holding || text != "wait").await.map_or(Mood::Failing, |mood| *mood);
-                let answer = |field: &str| json!({"choices": [{"index": 0, field: said, "finish_reason": "stop"}], "usage": {"prompt_tokens": 1, "completion_tokens": if mood == Mood::Greedy { 500 } else { 1 }}});
+                let mood = moods.wait_for(|mood| *mood != ModelBehaviour::Holding || text != "wait").await.map_or(ModelBehaviour::Failing, |mood| *mood);
+                let answer = |field: &str| json!({"choices": [{"index": 0, field: said, "finish_reason": "stop"}], "usage": {"prompt_tokens": 1, "completion_tokens": if mood == ModelBehaviour::Greedy { 500 } else { 1 }}});
                 match mood {
-                    Mood::Busy if head.uri == "/metrics" => (200, "vllm:num_requests_waiting 500\nvllm:kv_cache_usage_perc 0.9".to_owned()),
-                    Mood::Failing => (500, "{}".to_owned()),
+                    ModelBehaviour::Busy if head.uri == "/metrics" => (200, "vllm:num_requests_waiting 500\nvllm:kv_cache_usage_perc 0.9".to_owned()),
+                    ModelBehaviour::Failing => (500, "{}".to_owned()),
                     _ if body["stream"] == true => (200, format!("data: {}\n\ndata: [DONE]\n\n", answer("delta"))),
                     _ => (200, answer("message").to_string()),
                 }

@@ -1,11 +1,11 @@
 //! Where calls go, by orders, residency and load.
 
-use super::server::{Model, Mood};
+use super::server::{MockModel, ModelBehaviour};
 use super::*;
 
 /// The model `m` in `eu` and in `us`.
-async fn pair(mesh: &Mesh, serving: &str) -> [Model; 2] {
-    let [eu, us] = [Model::start("eu").await, Model::start("us").await];
+async fn pair(mesh: &Mesh, serving: &str) -> [MockModel; 2] {
+    let [eu, us] = [MockModel::start("eu").await, MockModel::start("us").await];
     apply(
         mesh,
         &format!(
@@ -67,7 +67,8 @@ async fn orders_move_calls_expire_and_hold_at_an_edge_that_starts_without_centra
 #[tokio::test(flavor = "multi_thread")]
 async fn a_bound_call_leaves_its_regions_by_no_path() {
     let mesh = start();
-    let [eu, us, vendor] = [Model::start("eu").await, Model::start("us").await, Model::start("vendor").await];
+    let [eu, us, vendor] =
+        [MockModel::start("eu").await, MockModel::start("us").await, MockModel::start("vendor").await];
     let provider =
         |region| format!("providers: [{{name: v, base_url: 'http://{}'{region}}}]", vendor.server.at);
     let model =
@@ -75,7 +76,7 @@ async fn a_bound_call_leaves_its_regions_by_no_path() {
     apply(&mesh, &format!("tenants: [{{name: t, residency: [eu, ap]}}]\n{model}\n{}", provider(""))).await;
     comes(&mesh, "ap", "eu").await;
     assert_eq!(outcome(&mesh, "us").await, "residency_denied");
-    let listed = tests::client::get("/v1/models", &Story::new("t").key());
+    let listed = tests::client::get("/v1/models", &TenantConfig::new("t").key());
     let listed = mesh.client().ask(&mesh.plain("eu"), listed).await.unwrap().json().to_string();
     assert!(listed.contains("\"m\"") && !listed.contains("demo-large"), "{listed}");
     drop(eu);
@@ -100,7 +101,7 @@ async fn a_bound_call_leaves_its_regions_by_no_path() {
     for (region, status) in [("eu", 200), ("eu", 200), ("us", 409)] {
         let mut request = post(
             "/v1/chat/completions",
-            &Story::new("t").key(),
+            &TenantConfig::new("t").key(),
             r#"{"model": "m", "messages": [{"role": "user", "content": "a"}]}"#,
         );
         request.headers_mut().insert("idempotency-key", "once".parse().unwrap());
@@ -124,7 +125,7 @@ async fn calls_are_planned_leave_a_busy_region_and_do_not_wait_for_one_that_hang
     })
     .await;
 
-    eu.mood.send_replace(Mood::Busy);
+    eu.mood.send_replace(ModelBehaviour::Busy);
     shown(&mesh, "regions", |all| all["models"]["m"]["regions"]["eu"]["memory_percent"] == 90).await;
     until("twenty in a row", async || {
         for _ in 0..20 {
@@ -134,7 +135,7 @@ async fn calls_are_planned_leave_a_busy_region_and_do_not_wait_for_one_that_hang
     })
     .await;
 
-    eu.mood.send_replace(Mood::Holding);
+    eu.mood.send_replace(ModelBehaviour::Holding);
     shown(&mesh, "regions", |all| all["models"]["m"]["regions"]["eu"]["wait_ms"] == 0).await;
     until("a second copy", async || {
         assert_eq!(ask(&mesh, "eu", "wait", true).await?.status, 200);
@@ -171,7 +172,7 @@ async fn what_is_latched_is_no_headroom_and_is_not_planned_with() {
 async fn a_replica_that_keeps_failing_its_probes_waits_for_an_operator() {
     let mesh = start();
     let [eu, _us] = pair(&mesh, "latch_after_s: 1").await;
-    eu.mood.send_replace(Mood::Failing);
+    eu.mood.send_replace(ModelBehaviour::Failing);
     until("one failure", async || {
         assert_eq!(outcome(&mesh, "eu").await, "us");
         (eu.heard("secret") > 0).then_some(())
@@ -182,7 +183,7 @@ async fn a_replica_that_keeps_failing_its_probes_waits_for_an_operator() {
     })
     .await;
     assert!(eu.heard("Hi") >= 3);
-    eu.mood.send_replace(Mood::Well);
+    eu.mood.send_replace(ModelBehaviour::Well);
     assert_eq!(outcome(&mesh, "eu").await, "us");
     operate(&mesh, "return eu --model m").unwrap();
     comes(&mesh, "eu", "eu").await;
@@ -192,7 +193,7 @@ async fn a_replica_that_keeps_failing_its_probes_waits_for_an_operator() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_site_that_overbills_and_a_region_that_was_down_wait_for_an_operator() {
     let mut mesh = start();
-    Story::new("u").apply(&mesh);
+    TenantConfig::new("u").apply(&mesh);
     let [eu, _us] = pair(&mesh, "latch_on: [overbilling, region_down]").await;
     let latched = async |mesh: &Mesh, site: &str, cause: &str| {
         let is_only = |all: &Value| all["latches"][0]["site"] == site && all["latches"][1].is_null();
@@ -203,17 +204,17 @@ async fn a_site_that_overbills_and_a_region_that_was_down_wait_for_an_operator()
         let line = format!("latched: m at {site} ({cause}, ");
         until("the table", async || operate(mesh, "regions").ok().filter(|told| told.contains(&line))).await;
     };
-    eu.mood.send_replace(Mood::Greedy);
+    eu.mood.send_replace(ModelBehaviour::Greedy);
     let body =
         json!({"model": "m", "messages": [{"role": "user", "content": "Who?"}], "max_tokens": 1}).to_string();
     until("another tenant's call in eu", async || {
-        let request = post("/v1/chat/completions", &Story::new("u").key(), body.clone());
+        let request = post("/v1/chat/completions", &TenantConfig::new("u").key(), body.clone());
         (said(mesh.client().ask(&mesh.plain("eu"), request).await.ok()) == "eu").then_some(())
     })
     .await;
     comes(&mesh, "eu", "us").await;
     latched(&mesh, "eu", "overbilling").await;
-    eu.mood.send_replace(Mood::Well);
+    eu.mood.send_replace(ModelBehaviour::Well);
     operate(&mesh, "return eu").unwrap();
     comes(&mesh, "eu", "eu").await;
 
@@ -254,7 +255,7 @@ async fn an_edge_that_starts_does_not_take_a_dead_region_for_well() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_conversation_keeps_its_replica_and_edges_of_a_region_know_each_others_calls() {
     let mut mesh = start();
-    let [a, b] = [Model::start("a").await, Model::start("b").await];
+    let [a, b] = [MockModel::start("a").await, MockModel::start("b").await];
     apply(
         &mesh,
         &format!(
@@ -284,7 +285,7 @@ async fn a_conversation_keeps_its_replica_and_edges_of_a_region_know_each_others
     mesh.reconfigure("ap", |text| text.replace("edge-ap", "edge-eu2"));
     comes(&mesh, "ap", "a").await;
     for model in [&a, &b] {
-        model.mood.send_replace(Mood::Holding);
+        model.mood.send_replace(ModelBehaviour::Holding);
     }
     tokio::join!(ask(&mesh, "ap", "wait", false), async {
         let idle = until("the long call", async || match (a.heard("wait"), b.heard("wait")) {
@@ -301,7 +302,7 @@ async fn a_conversation_keeps_its_replica_and_edges_of_a_region_know_each_others
         })
         .await;
         for model in [&a, &b] {
-            model.mood.send_replace(Mood::Well);
+            model.mood.send_replace(ModelBehaviour::Well);
         }
     });
 }

@@ -3,21 +3,21 @@
 use base::SharedMap;
 use wire::catalog::Catalog;
 
-use super::Report;
+use super::Checker;
 
 /// Whether the objects that are new or changed in `new` have no fault. Providers, models, groups and routes depend on one
 /// another, so all of them are checked when one changes. The caller checks for duplicate secrets, and for references to
 /// removed objects from unchanged apps, keys and budgets.
 pub(in crate::catalog) fn are_valid(old: &Catalog, new: &Catalog) -> bool {
-    let mut report = Report { catalog: new, problems: Vec::new() };
-    changed(&old.tenants, &new.tenants).for_each(|tenant| report.tenant(tenant));
-    changed(&old.apps, &new.apps).for_each(|app| report.app(app));
-    changed(&old.keys, &new.keys).for_each(|key| report.key(key));
+    let mut checker = Checker { catalog: new, problems: Vec::new() };
+    changed(&old.tenants, &new.tenants).for_each(|tenant| checker.tenant(tenant));
+    changed(&old.apps, &new.apps).for_each(|app| checker.app(app));
+    changed(&old.keys, &new.keys).for_each(|key| checker.key(key));
     if !old.has_same_serving(new) {
-        report.serving();
+        checker.serving();
     }
-    changed(&old.budgets, &new.budgets).for_each(|budget| report.budget(budget));
-    report.problems.is_empty()
+    changed(&old.budgets, &new.budgets).for_each(|budget| checker.budget(budget));
+    checker.problems.is_empty()
 }
 
 fn changed<'a, K: Ord, V: PartialEq>(

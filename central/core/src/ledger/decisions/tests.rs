@@ -1,9 +1,9 @@
 use proptest::prelude::*;
-use wire::catalog::{Scope, Window};
-use wire::ledger::{FinalReport, UsageRow};
+use wire::catalog::{BudgetScope, Window};
+use wire::ledger::{CreditReportRow, FinalReport};
 
 use super::super::tests::{BUDGET, NOON, balanced, batch, budget, ledger_with, name, report, row, when};
-use super::super::{LedgerRow, Registered};
+use super::super::{LedgerRow, RegisterOutcome};
 use super::*;
 
 const LIMIT: u64 = 200;
@@ -41,18 +41,18 @@ fn a_decision_is_made_once_under_its_number() {
     let first = ledger.decide(WallMs::from_millis(NOON), &charge).unwrap();
     assert_eq!(ledger.decide(WallMs::from_millis(NOON + 5), &charge), Ok(first));
     let credited = ledger.decide(WallMs::from_millis(NOON), &correction("two", 60, true));
-    assert_eq!(credited, Err(Undecided::TooMuch(Amount(50))));
+    assert_eq!(credited, Err(DecisionError::CreditExceedsSpend(Amount(50))));
     ledger.decide(WallMs::from_millis(NOON), &correction("three", 20, true)).unwrap();
     let row = balanced(&ledger);
     assert_eq!((row.corrected, row.left), (30, Amount(170)));
-    assert_eq!(ledger.decided().count(), 2);
+    assert_eq!(ledger.decisions().count(), 2);
 }
 
 #[test]
 fn one_users_account_is_corrected_and_no_others() {
     let mut ledger = Ledger::default();
     ledger.set_budget(&Budget {
-        scope: Scope::EachUser("acme".parse().unwrap(), None),
+        scope: BudgetScope::EachUser("acme".parse().unwrap(), None),
         ..budget(100, Window::Total)
     });
     let at = WallMs::from_millis(NOON);
@@ -60,7 +60,7 @@ fn one_users_account_is_corrected_and_no_others() {
     let of = |user, id: &str, amount, credit| {
         decision(
             id,
-            Verdict::CorrectUser {
+            DecisionKind::CorrectUser {
                 budget: name("daily"),
                 user,
                 window: None,
@@ -71,18 +71,24 @@ fn one_users_account_is_corrected_and_no_others() {
     };
     let charged = ledger.decide(at, &of(ann, "a", 60, false)).unwrap();
     assert_eq!((charged.rows[0].budget, charged.rows[0].amount), (BUDGET.of_user(ann.0), Amount(60)));
-    assert_eq!(ledger.decide(at, &of(UserHash(8), "b", 1, true)), Err(Undecided::TooMuch(Amount(0))));
-    assert_eq!(ledger.decide(at, &of(ann, "c", 61, true)), Err(Undecided::TooMuch(Amount(60))));
+    assert_eq!(
+        ledger.decide(at, &of(UserHash(8), "b", 1, true)),
+        Err(DecisionError::CreditExceedsSpend(Amount(0)))
+    );
+    assert_eq!(
+        ledger.decide(at, &of(ann, "c", 61, true)),
+        Err(DecisionError::CreditExceedsSpend(Amount(60)))
+    );
     ledger.decide(at, &of(ann, "d", 20, true)).unwrap();
     assert_eq!(balanced(&ledger).corrected, 40);
     // What is left to her is granted, and no more.
     ledger.register(&name("a"), 1, None, None);
-    let asked = UsageRow { budget: BUDGET.of_user(ann.0), waiting: Amount(60), ..row(0, 0, 60) };
+    let asked = CreditReportRow { budget: BUDGET.of_user(ann.0), shortfall: Amount(60), ..row(0, 0, 60) };
     let answers = ledger.report(when(NOON), &[(name("a"), report(Incarnation(1), asked))]);
     assert_eq!((answers[0].1.rows[0].granted, answers[0].1.rows[0].spent), (Amount(60), Amount(40)));
-    assert_eq!(ledger.decide(at, &correction("e", 1, false)), Err(Undecided::EachUsers));
+    assert_eq!(ledger.decide(at, &correction("e", 1, false)), Err(DecisionError::UserRequired));
     let mut whole = ledger_with(LIMIT, Window::Total);
-    assert_eq!(whole.decide(at, &of(ann, "a", 60, false)), Err(Undecided::NotEachUsers));
+    assert_eq!(whole.decide(at, &of(ann, "a", 60, false)), Err(DecisionError::NotPerUser));
 }
 
 #[test]
@@ -91,21 +97,27 @@ fn what_fits_nothing_changes_nothing() {
     ledger.register(&name("a"), 1, None, None);
     let before = ledger.clone();
     let at = WallMs::from_millis(NOON);
-    let unknown = Verdict::Lost { edge: name("nobody"), life: None, refund: true };
-    assert_eq!(ledger.decide(at, &decision("a", unknown)), Err(Undecided::NoEdge(name("nobody"))));
-    assert_eq!(ledger.decide(at, &correction("b", 1, false)), Err(Undecided::Rolling));
+    let unknown = DecisionKind::Lost { edge: name("nobody"), incarnation: None, refund: true };
+    assert_eq!(ledger.decide(at, &decision("a", unknown)), Err(DecisionError::NoEdge(name("nobody"))));
+    assert_eq!(ledger.decide(at, &correction("b", 1, false)), Err(DecisionError::Rolling));
     let never = Incarnation(99);
-    let unknown = Verdict::Lost { edge: name("a"), life: Some(never), refund: false };
-    assert_eq!(ledger.decide(at, &decision("c", unknown)), Err(Undecided::NoLife(name("a"), never)));
+    let unknown = DecisionKind::Lost { edge: name("a"), incarnation: Some(never), refund: false };
+    assert_eq!(
+        ledger.decide(at, &decision("c", unknown)),
+        Err(DecisionError::NoIncarnation(name("a"), never))
+    );
     assert_eq!(ledger, before);
 }
 
-fn decision(id: &str, what: Verdict) -> Decision {
-    Decision { id: id.to_owned(), by: "ops".to_owned(), reason: "the disk burnt".to_owned(), what }
+fn decision(id: &str, kind: DecisionKind) -> Decision {
+    Decision { id: id.to_owned(), by: "ops".to_owned(), reason: "the disk burnt".to_owned(), kind }
 }
 
 fn correction(id: &str, amount: u64, credit: bool) -> Decision {
-    decision(id, Verdict::Correct { budget: name("daily"), window: None, amount: Amount(amount), credit })
+    decision(
+        id,
+        DecisionKind::Correct { budget: name("daily"), window: None, amount: Amount(amount), credit },
+    )
 }
 
 /// What truly happens at edges, in the simplest form: each life has credit, spends it, and keeps bills.
@@ -120,11 +132,11 @@ struct World {
 struct Edge {
     name: Name,
     boot: u64,
-    lives: Vec<Life>,
+    lives: Vec<EdgeRun>,
 }
 
 #[derive(Default)]
-struct Life {
+struct EdgeRun {
     number: u32,
     granted: u64,
     spent: u64,
@@ -135,8 +147,11 @@ struct Life {
 
 impl World {
     fn new() -> Self {
-        let edge =
-            |of: &str| Edge { name: name(of), boot: 1, lives: vec![Life { number: 1, ..Life::default() }] };
+        let edge = |of: &str| Edge {
+            name: name(of),
+            boot: 1,
+            lives: vec![EdgeRun { number: 1, ..EdgeRun::default() }],
+        };
         let edges = [edge("a"), edge("b")];
         let ledger = ledger_with(LIMIT, Window::Total);
         Self { ledger, edges, decisions: 0, refunds: false, corrected: 0 }
@@ -162,7 +177,7 @@ impl World {
     fn ask(&mut self, at: usize, amount: u64) {
         let Edge { name, lives, .. } = &mut self.edges[at];
         let life = lives.last_mut().unwrap();
-        let asked = UsageRow { waiting: Amount(amount), ..row(life.spent, 0, amount) };
+        let asked = CreditReportRow { shortfall: Amount(amount), ..row(life.spent, 0, amount) };
         let report = report(Incarnation(life.number), asked);
         let answers = self.ledger.report(when(NOON), &[(name.clone(), report)]);
         for (to, grants) in answers {
@@ -200,7 +215,7 @@ impl World {
     fn lose(&mut self, at: usize, refund: bool) {
         self.decisions += 1;
         self.refunds |= refund;
-        let what = Verdict::Lost { edge: self.edges[at].name.clone(), life: None, refund };
+        let what = DecisionKind::Lost { edge: self.edges[at].name.clone(), incarnation: None, refund };
         let decision = decision(&self.decisions.to_string(), what);
         self.ledger.decide(WallMs::from_millis(NOON), &decision).unwrap();
     }
@@ -227,11 +242,12 @@ impl World {
             last.bills.truncate(kept);
         }
         let resume = if resumes { known } else { None };
-        let Registered::Welcome { incarnation, .. } = self.ledger.register(name, *boot, resume, known) else {
+        let RegisterOutcome::Welcome { incarnation, .. } = self.ledger.register(name, *boot, resume, known)
+        else {
             panic!("it is the newest process")
         };
         if incarnation.0 != last.number {
-            lives.push(Life { number: incarnation.0, ..Life::default() });
+            lives.push(EdgeRun { number: incarnation.0, ..EdgeRun::default() });
         }
     }
 

@@ -8,12 +8,12 @@
 use std::collections::BTreeMap;
 
 use base::{BudgetId, Name, NanoUsd, TenantName, Unit};
-use wire::catalog::{Budget, Scope};
+use wire::catalog::{Budget, BudgetScope};
 use wire::ledger::Receipt;
 
 /// The smallest part of the hierarchy that contains all requests of a budget, narrowest first.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-enum Within {
+enum EnclosingScope {
     Key(Name),
     App(TenantName, Name),
     Tenant(TenantName),
@@ -26,34 +26,43 @@ pub(super) fn assign<'a>(receipts: &mut [Receipt], budget: impl Fn(BudgetId) -> 
         let charge = *receipt.charges.first()?;
         let budget = budget(charge.budget).filter(|budget| budget.unit == Unit::NanoUsd)?;
         // A budget of the whole scope comes after those of its parts, whose receipts say more about who pays.
-        let is_whole = matches!(budget.scope, Scope::Key(_) | Scope::App(..) | Scope::Tenant(_));
-        Some(((within(&budget.scope), is_whole), charge, receipt))
+        let is_whole =
+            matches!(budget.scope, BudgetScope::Key(_) | BudgetScope::App(..) | BudgetScope::Tenant(_));
+        Some(((enclosing_scope(&budget.scope), is_whole), charge, receipt))
     });
     let mut placed: Vec<_> = placed.collect();
     placed.sort_by(|(one, ..), (other, ..)| one.cmp(other));
     let mut charged: BTreeMap<BudgetId, u64> = BTreeMap::new();
-    let mut given: BTreeMap<Within, u64> = BTreeMap::new();
-    for ((within, _is_whole), charge, receipt) in placed {
+    let mut given: BTreeMap<EnclosingScope, u64> = BTreeMap::new();
+    for ((enclosing_scope, _is_whole), charge, receipt) in placed {
         let sum = charged.entry(charge.budget.budget()).or_default();
         *sum = sum.saturating_add(charge.amount.0).saturating_add(charge.overrun.0);
-        receipt.cost = NanoUsd(sum.saturating_sub(given.get(&within).copied().unwrap_or(0)));
+        receipt.cost = NanoUsd(sum.saturating_sub(given.get(&enclosing_scope).copied().unwrap_or(0)));
         let Receipt { tenant, app, key, .. } = receipt.clone();
-        for part in [Within::Key(key), Within::App(tenant.clone(), app), Within::Tenant(tenant), Within::Mesh]
-        {
+        for part in [
+            EnclosingScope::Key(key),
+            EnclosingScope::App(tenant.clone(), app),
+            EnclosingScope::Tenant(tenant),
+            EnclosingScope::Mesh,
+        ] {
             let given = given.entry(part).or_default();
             *given = given.saturating_add(receipt.cost.0);
         }
     }
 }
 
-fn within(scope: &Scope) -> Within {
+fn enclosing_scope(scope: &BudgetScope) -> EnclosingScope {
     match scope.clone() {
-        Scope::Key(key) => Within::Key(key),
-        Scope::App(tenant, app) | Scope::EachUser(tenant, Some(app)) => Within::App(tenant, app),
-        Scope::Tenant(tenant)
-        | Scope::Scenario(tenant, _)
-        | Scope::Model(Some(tenant), _)
-        | Scope::EachUser(tenant, None) => Within::Tenant(tenant),
-        Scope::Model(None, _) | Scope::Provider(_) | Scope::Overhead(_) => Within::Mesh,
+        BudgetScope::Key(key) => EnclosingScope::Key(key),
+        BudgetScope::App(tenant, app) | BudgetScope::EachUser(tenant, Some(app)) => {
+            EnclosingScope::App(tenant, app)
+        }
+        BudgetScope::Tenant(tenant)
+        | BudgetScope::Scenario(tenant, _)
+        | BudgetScope::Model(Some(tenant), _)
+        | BudgetScope::EachUser(tenant, None) => EnclosingScope::Tenant(tenant),
+        BudgetScope::Model(None, _) | BudgetScope::Provider(_) | BudgetScope::Overhead(_) => {
+            EnclosingScope::Mesh
+        }
     }
 }

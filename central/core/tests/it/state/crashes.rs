@@ -1,12 +1,12 @@
 //! Crash charges: their cost, and their refund.
 
 use base::{Amount, BudgetId, Era, Incarnation, NanoUsd, Only, RequestId, Unit, WindowId};
-use central_core::ledger::{Decision, EdgeLife, Verdict};
-use wire::ledger::{Charge, FinalReport, Receipt, ReceiptBatch, ReceiptKind, Report, UsageRow};
+use central_core::ledger::{Decision, DecisionKind, IncarnationId};
+use wire::ledger::{Charge, CreditReport, CreditReportRow, FinalReport, Receipt, ReceiptBatch, ReceiptKind};
 
 use super::*;
 
-const LIFE: Incarnation = Incarnation(1);
+const INCARNATION: Incarnation = Incarnation(1);
 /// Money of the tenant, of its application and of its key, and the key's requests.
 const BUDGETS: [BudgetId; 4] = [BudgetId(1), BudgetId(2), BudgetId(3), BudgetId(4)];
 
@@ -39,11 +39,11 @@ fn an_edges_crash_receipts_are_booked_as_crash_charges_and_refunded_without_its_
         vec![receipt(ReceiptKind::Call, 90), receipt(ReceiptKind::Crash, 30), receipt(ReceiptKind::Crash, 5)];
     log.apply(Command::Receipts {
         edge: edge(),
-        batch: ReceiptBatch { incarnation: LIFE, first: 0, receipts },
+        batch: ReceiptBatch { incarnation: INCARNATION, first: 0, receipts },
     });
-    log.apply(Command::Final {
+    log.apply(Command::FinalReport {
         edge: edge(),
-        report: FinalReport { incarnation: LIFE, rows: Vec::new(), receipts: 3 },
+        report: FinalReport { incarnation: INCARNATION, rows: Vec::new(), receipts: 3 },
     });
 
     let rows = log.state.ledger().check();
@@ -68,29 +68,34 @@ fn funded(level: u16) -> Log {
     let mut log = Log::new();
     log.apply(Command::RaiseLevel { to: level });
     log.change(base_objects());
-    let (acme, key) = ("acme".parse::<base::TenantName>().unwrap(), Scope::Key("k".parse().unwrap()));
-    let scopes = [Scope::Tenant(acme.clone()), Scope::App(acme, "chat".parse().unwrap()), key.clone(), key];
+    let (acme, key) = ("acme".parse::<base::TenantName>().unwrap(), BudgetScope::Key("k".parse().unwrap()));
+    let scopes = [
+        BudgetScope::Tenant(acme.clone()),
+        BudgetScope::App(acme, "chat".parse().unwrap()),
+        key.clone(),
+        key,
+    ];
     for (id, scope) in BUDGETS.into_iter().zip(scopes) {
         let unit = if id == BUDGETS[3] { Unit::Requests } else { Unit::NanoUsd };
         let mut object = budget(unit, 1_000_000);
-        if let Object::Budget(budget) = &mut object {
+        if let CatalogObject::Budget(budget) = &mut object {
             (budget.name, budget.scope) = (format!("b{}", id.0).parse().unwrap(), scope);
         }
         log.change(vec![Change::Put(object)]);
     }
     log.apply(registration(1));
-    let (zero, want) = (Amount::ZERO, Amount(1_000));
-    let row = |budget| UsageRow {
+    let (zero, demand) = (Amount::ZERO, Amount(1_000));
+    let row = |budget| CreditReportRow {
         budget,
         window: WindowId(0),
         spent: zero,
         returned: zero,
-        want,
-        waiting: want,
-        number: 1,
-        forgotten: false,
+        demand,
+        shortfall: demand,
+        sequence: 1,
+        evicted: false,
     };
-    let report = Report { era: Era(0), incarnation: LIFE, rows: BUDGETS.map(row).into() };
+    let report = CreditReport { era: Era(0), incarnation: INCARNATION, rows: BUDGETS.map(row).into() };
     log.apply(Command::Reports(vec![(edge(), report)]));
     log
 }
@@ -99,18 +104,18 @@ fn funded(level: u16) -> Log {
 fn power_loss(log: &mut Log, ceilings: [u64; 4]) -> Vec<Receipt> {
     let rows =
         BUDGETS.into_iter().zip(ceilings).map(|(budget, ceiling)| (budget, WindowId(0), Amount(ceiling)));
-    let report = FinalReport { incarnation: LIFE, rows: rows.collect(), receipts: 0 };
-    let effects = log.apply(Command::Final { edge: edge(), report }).effects;
+    let report = FinalReport { incarnation: INCARNATION, rows: rows.collect(), receipts: 0 };
+    let effects = log.apply(Command::FinalReport { edge: edge(), report }).effects;
     let receipts =
-        |effect| if let Effect::Receipts(receipts) = effect { receipts.to_vec() } else { Vec::new() };
+        |effect| if let StateEffect::Receipts(receipts) = effect { receipts.to_vec() } else { Vec::new() };
     effects.into_iter().flat_map(receipts).map(|(_edge, receipt)| receipt).collect()
 }
 
 fn refund(log: &mut Log, id: &str) -> Vec<u64> {
-    let what = Verdict::RefundCrash(Only(EdgeLife { edge: edge(), life: LIFE }));
-    let decision = Decision { id: id.into(), by: "ops".into(), reason: "our fault".into(), what };
+    let kind = DecisionKind::RefundCrash(Only(IncarnationId { edge: edge(), incarnation: INCARNATION }));
+    let decision = Decision { id: id.into(), by: "ops".into(), reason: "our fault".into(), kind };
     let reply = log.apply(Command::Decide(decision)).reply;
-    let decided = if let Reply::Decided(decided) = reply { Some(decided) } else { None };
+    let decided = if let CommandReply::Decided(decided) = reply { Some(decided) } else { None };
     decided.unwrap().rows.iter().map(|row| row.amount.0).collect()
 }
 

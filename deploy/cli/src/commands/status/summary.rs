@@ -1,47 +1,47 @@
 //! Shortens the lists of a status to fit a screen: a long list keeps only the rows that need attention.
 
 use base::Epoch;
-use central::api::{BudgetRow, EdgeRow, KeyModelRow, KeyRow, ModelRow, Status};
+use central::api::{BudgetRow, EdgeRow, KeyModelRow, KeyRow, ModelRow, StatusResponse};
 
 /// Most rows shown of one list.
-const ROWS: usize = 12;
+const MAX_ROWS: usize = 12;
 
 /// A budget needs attention from this share of its limit on, in percent.
-const NEARLY_SPENT: u128 = 90;
+const NEARLY_SPENT_PERCENT: u128 = 90;
 
 /// The rows that were left out.
 #[derive(Debug, Default)]
-pub(super) struct Summary {
+pub(super) struct OmittedRows {
     /// One line for each list that was shortened.
     counts: Vec<String>,
     /// Whether there are too many nodes for a table of round trips.
     pub(super) omits_links: bool,
 }
 
-impl Summary {
-    pub(super) fn shorten(status: &mut Status) -> Self {
-        let mut summary = Self { counts: Vec::new(), omits_links: status.edges.len() > ROWS };
+impl OmittedRows {
+    pub(super) fn shorten(status: &mut StatusResponse) -> Self {
+        let mut summary = Self { counts: Vec::new(), omits_links: status.edges.len() > MAX_ROWS };
         let epoch = status.epoch;
         summary.list(&mut status.edges, "edges", "away, draining, behind or lacking a tokenizer", |edge| {
-            is_troubled(edge, epoch)
+            is_unhealthy(edge, epoch)
         });
         summary.list(&mut status.models, "models", "without a price or an upstream", is_unusable);
         summary.list(
             &mut status.budgets,
             "budgets",
-            &format!("at least {NEARLY_SPENT} % spent"),
+            &format!("at least {NEARLY_SPENT_PERCENT} % spent"),
             is_nearly_spent,
         );
-        let is_held_back = |of: &KeyModelRow| of.suspended_ms.is_some() || of.spent_ms.is_some();
+        let is_throttled = |of: &KeyModelRow| of.suspended_ms.is_some() || of.spent_ms.is_some();
         summary.list(&mut status.keys, "provider keys, by central node", "held back", |key: &KeyRow| {
-            key.suspended_ms.is_some() || key.paced_ms.is_some() || key.models.iter().any(is_held_back)
+            key.suspended_ms.is_some() || key.paced_ms.is_some() || key.models.iter().any(is_throttled)
         });
         let keys = status.keys.iter_mut().enumerate();
         let mut of_models: Vec<_> = keys
             .flat_map(|(at, key)| std::mem::take(&mut key.models).into_iter().map(move |of| (at, of)))
             .collect();
         summary.list(&mut of_models, "provider keys, for single models", "held back", |(_at, of)| {
-            is_held_back(of)
+            is_throttled(of)
         });
         for (at, of) in of_models {
             if let Some(key) = status.keys.get_mut(at) {
@@ -67,17 +67,18 @@ impl Summary {
         needs_attention: impl Fn(&T) -> bool,
     ) {
         let total = rows.len();
-        if total <= ROWS {
+        if total <= MAX_ROWS {
             return;
         }
         rows.retain(needs_attention);
-        let shown = if rows.len() > ROWS { format!(" (the first {ROWS} are shown)") } else { String::new() };
+        let shown =
+            if rows.len() > MAX_ROWS { format!(" (the first {MAX_ROWS} are shown)") } else { String::new() };
         self.counts.push(format!("{name}: {total}, of which {} {condition}{shown}", rows.len()));
-        rows.truncate(ROWS);
+        rows.truncate(MAX_ROWS);
     }
 }
 
-fn is_troubled(edge: &EdgeRow, epoch: Epoch) -> bool {
+fn is_unhealthy(edge: &EdgeRow, epoch: Epoch) -> bool {
     let is_behind = edge.epoch.is_none_or(|applied| applied < epoch);
     !edge.left && (is_behind || edge.draining || !edge.missing_tokenizers.is_empty())
 }
@@ -87,7 +88,7 @@ const fn is_unusable(model: &ModelRow) -> bool {
 }
 
 fn is_nearly_spent(budget: &BudgetRow) -> bool {
-    u128::from(budget.spent.0) * 100 >= u128::from(budget.limit.0) * NEARLY_SPENT
+    u128::from(budget.spent.0) * 100 >= u128::from(budget.limit.0) * NEARLY_SPENT_PERCENT
 }
 
 #[cfg(test)]
@@ -96,7 +97,7 @@ mod tests {
 
     #[test]
     fn a_short_list_stays_and_a_long_one_keeps_the_first_rows_that_need_attention() {
-        let mut summary = Summary::default();
+        let mut summary = OmittedRows::default();
         let mut shorten = |count: u32, every: u32| {
             let mut rows: Vec<u32> = (0..count).collect();
             summary.list(&mut rows, "budgets", "spent", |row| row % every == 0);

@@ -11,12 +11,14 @@ use std::time::Duration;
 use base::{Amount, BudgetId, Era, Incarnation, Mono, Name, Unit, WallMs};
 use central_core::LogMs;
 use central_core::ledger::Ledger;
-use wire::calendar::Zone;
-use wire::catalog::{Budget, Mode, Scope, Window};
+use wire::calendar::BudgetTimeZone;
+use wire::catalog::{Budget, BudgetMode, BudgetScope, Window};
 use wire::control::Welcome;
-use wire::ledger::{Grants, Report};
+use wire::ledger::{CreditGrants, CreditReport};
 
-use crate::wallet::{Decision, Held, Record, Recovered, TICK, WaitId, Wallet, Why};
+use crate::wallet::{
+    HoldDecision, HoldRejectReason, JournalRecord, RecoveredJournal, TICK, WaitId, Wallet, WalletHold,
+};
 
 const BUDGET: BudgetId = BudgetId(1);
 const STEP: Duration = Duration::from_millis(1);
@@ -95,11 +97,11 @@ struct Call {
 
 #[derive(Debug)]
 enum Event {
-    Report(usize, Report),
-    Commit(Vec<(usize, Report)>),
-    Grants(usize, Grants),
-    Synced(usize, Vec<Record>),
-    Settle(usize, Held, Call),
+    Report(usize, CreditReport),
+    Commit(Vec<(usize, CreditReport)>),
+    Grants(usize, CreditGrants),
+    Synced(usize, Vec<JournalRecord>),
+    Settle(usize, WalletHold, Call),
     Late(usize, WaitId),
     Again(usize, Call),
 }
@@ -110,7 +112,7 @@ struct Edge {
     delay: u64,
     syncing: bool,
     /// Durable records.
-    journal: Vec<Record>,
+    journal: Vec<JournalRecord>,
     /// Gone with its disk: it says and hears nothing more.
     lost: bool,
     /// Without a session: messages are lost both ways.
@@ -121,11 +123,11 @@ struct Edge {
 
 impl Edge {
     fn held(&self) -> u64 {
-        self.wallet.stands(BUDGET).unwrap().held.0
+        self.wallet.status(BUDGET).unwrap().held.0
     }
 
     fn unspent(&self) -> u64 {
-        self.wallet.stands(BUDGET).unwrap().free.0 + self.held()
+        self.wallet.status(BUDGET).unwrap().free.0 + self.held()
     }
 }
 
@@ -142,7 +144,7 @@ struct World {
     served: u64,
     charged: u64,
     refused: u64,
-    reasons: Vec<Why>,
+    reasons: Vec<HoldRejectReason>,
     waited: u64,
     /// Calls whose hold was on offer to the fast path.
     fast: u64,
@@ -159,12 +161,12 @@ impl World {
         let budget = Budget {
             id: BUDGET,
             name: name.clone(),
-            scope: Scope::Key("key".parse().unwrap()),
+            scope: BudgetScope::Key("key".parse().unwrap()),
             unit: Unit::Requests,
             window: Window::Total,
-            zone: Zone::default(),
+            zone: BudgetTimeZone::default(),
             limit: Amount(limit),
-            mode: Mode::Strict,
+            mode: BudgetMode::Strict,
             thresholds: Vec::new(),
             horizon_ms: 60_000,
             credit: base::Since::default(),
@@ -174,7 +176,7 @@ impl World {
         let budgets = [(name, budget.clone())].into();
         let edge = |(at, delay): (usize, &u64)| {
             ledger.register(&edge_name(at), 1, None, None);
-            let mut wallet = Wallet::new(Recovered::default());
+            let mut wallet = Wallet::new(RecoveredJournal::default());
             wallet.install(&budgets);
             wallet.welcome(&Welcome { level: 1, era: Era(0), incarnation: Incarnation(1) });
             Edge {
@@ -229,9 +231,9 @@ impl World {
     }
 
     /// Milliseconds until it is so; ten seconds at most.
-    fn time_until(&mut self, is_so: impl Fn(&Self) -> bool) -> u64 {
+    fn time_until(&mut self, condition: impl Fn(&Self) -> bool) -> u64 {
         let began = self.ms;
-        while !is_so(self) && self.ms < began + 10_000 {
+        while !condition(self) && self.ms < began + 10_000 {
             self.run(1);
         }
         self.ms - began
@@ -248,28 +250,28 @@ impl World {
 
     fn call(&mut self, at: usize, call: Call) {
         let now = self.now();
-        let open = self.edges[at].wallet.lines.get(&BUDGET).and_then(|line| line.open());
+        let open = self.edges[at].wallet.budgets.get(&BUDGET).and_then(|line| line.open());
         self.fast +=
             u64::from(open.is_some_and(|(_window, account)| account.allowance.left().0 >= call.hold));
-        match self.edges[at].wallet.ask(&[(BUDGET, Amount(call.hold))], now) {
-            Decision::Held(held) => self.admit(at, held, call),
-            Decision::Wait { id, until } => {
+        match self.edges[at].wallet.request_hold(&[(BUDGET, Amount(call.hold))], now) {
+            HoldDecision::Granted(held) => self.admit(at, held, call),
+            HoldDecision::Wait { id, until } => {
                 self.waited += 1;
                 self.edges[at].waits.insert(id, call);
                 let patience = u64::try_from(until.since(now).as_millis()).unwrap();
                 self.after(patience, Event::Late(at, id));
             }
-            Decision::Refused(refused) => self.again(at, call, refused.why),
+            HoldDecision::Rejected(refused) => self.again(at, call, refused.reason),
         }
         self.pump(at);
     }
 
-    fn admit(&mut self, at: usize, held: Held, call: Call) {
+    fn admit(&mut self, at: usize, held: WalletHold, call: Call) {
         self.last_admitted = self.ms;
         self.after(call.time, Event::Settle(at, held, call));
     }
 
-    fn again(&mut self, at: usize, call: Call, why: Why) {
+    fn again(&mut self, at: usize, call: Call, why: HoldRejectReason) {
         self.refused += 1;
         self.reasons.push(why);
         let taken: u64 =
@@ -327,7 +329,7 @@ impl World {
             }
             Event::Grants(at, grants) => {
                 let now = self.now();
-                self.edges[at].wallet.granted(&grants, now);
+                self.edges[at].wallet.apply_grants(&grants, now);
                 self.pump(at);
             }
             Event::Synced(at, records) => {
@@ -357,16 +359,16 @@ impl World {
 
     /// Takes what the wallet decided, writes its records, and reports when it presses.
     fn pump(&mut self, at: usize) {
-        for (id, answer) in self.edges[at].wallet.decided() {
+        for (id, answer) in self.edges[at].wallet.take_decided() {
             let Some(call) = self.edges[at].waits.remove(&id) else { continue };
             match answer {
                 Ok(held) => self.admit(at, held, call),
-                Err(refused) => self.again(at, call, refused.why),
+                Err(refused) => self.again(at, call, refused.reason),
             }
         }
         if !self.edges[at].syncing && self.edges[at].wallet.has_records() {
             self.edges[at].syncing = true;
-            let records = self.edges[at].wallet.records();
+            let records = self.edges[at].wallet.take_records();
             self.after(SYNC_MS, Event::Synced(at, records));
         }
         if self.edges[at].wallet.is_urgent() && self.ms >= self.edges[at].reported + GATHER_MS {

@@ -14,7 +14,7 @@ use wire::control::Welcome;
 use wire::ledger::GrantRow;
 
 use super::{FIRST, ONE, START, TWO, flush, grant, grants, held, row, wallet};
-use crate::wallet::{Decision, Held, Record, Taken, Wallet};
+use crate::wallet::{FastPathResult, HoldDecision, JournalRecord, Wallet, WalletHold};
 pub(in crate::wallet) use atomic::AtomicU64;
 use atomic::{MODEL, Variant};
 
@@ -76,7 +76,7 @@ fn two_takes() -> bool {
 fn recall() -> bool {
     let mut wallet = funded();
     let call = take(&wallet, &[(ONE, HOLD)]);
-    wallet.granted(&grants(GrantRow { keep: Some(Amount::ZERO), ..row(ONE, CREDIT) }), START);
+    wallet.apply_grants(&grants(GrantRow { keep: Some(Amount::ZERO), ..row(ONE, CREDIT) }), START);
     let taken = amount(hold_of(call));
     marked(&flush(&mut wallet), WindowId(0)) == Some((taken, CREDIT - taken))
 }
@@ -85,24 +85,25 @@ fn undo() -> bool {
     let wallet = funded();
     let fast = wallet.fast_path();
     let wallet = Arc::new(Mutex::new(wallet));
-    let calls = [vec![(ONE, HOLD), (TWO, Amount(5_000))], vec![(ONE, HOLD)]].map(|asks| {
+    let calls = [vec![(ONE, HOLD), (TWO, Amount(5_000))], vec![(ONE, HOLD)]].map(|amounts| {
         let (fast, wallet) = (Arc::clone(&fast), Arc::clone(&wallet));
-        thread::spawn(move || match fast.take(&asks, START) {
-            Taken::All(held) | Taken::Low(held) => Decision::Held(held),
-            Taken::Short(partial) => wallet.lock().unwrap().ask_after(partial, &asks, START),
+        thread::spawn(move || match fast.take(&amounts, START) {
+            FastPathResult::All(held) | FastPathResult::Low(held) => HoldDecision::Granted(held),
+            FastPathResult::Short(partial) => wallet.lock().unwrap().finish_request(partial, &amounts, START),
         })
     });
     let [too_dear, other] = calls.map(|call| call.join().unwrap());
     let mut wallet = wallet.lock().unwrap();
-    let served = matches!(other, Decision::Held(_)) || matches!(wallet.decided()[..], [(_, Ok(_))]);
+    let served =
+        matches!(other, HoldDecision::Granted(_)) || matches!(wallet.take_decided()[..], [(_, Ok(_))]);
     let held = [ONE, TWO].map(|budget| held_under(&wallet, budget));
-    matches!(too_dear, Decision::Refused(_)) && served && held == [HOLD, Amount::ZERO]
+    matches!(too_dear, HoldDecision::Rejected(_)) && served && held == [HOLD, Amount::ZERO]
 }
 
 fn lower_ceiling() -> bool {
     let mut wallet = funded();
     let call = take(&wallet, &[(ONE, HOLD)]);
-    wallet.rest();
+    wallet.prepare_shutdown();
     marked(&flush(&mut wallet), WindowId(0)) == Some((amount(hold_of(call)), 0))
 }
 
@@ -110,19 +111,19 @@ fn raise_ceiling() -> bool {
     let mut wallet = funded();
     let _first = held(&mut wallet, &[(ONE, HOLD)]);
     let early = take(&wallet, &[(ONE, HOLD)]);
-    wallet.granted(&grants(row(ONE, 2 * CREDIT)), START);
+    wallet.apply_grants(&grants(row(ONE, 2 * CREDIT)), START);
     let early = hold_of(early);
     let call = take(&wallet, &[(ONE, Amount(3))]);
     flush(&mut wallet);
     let taken = amount(hold_of(call));
-    let left = wallet.lines[&ONE].open().unwrap().1.allowance.left();
+    let left = wallet.budgets[&ONE].open().unwrap().1.allowance.left();
     early.is_none() && taken == 3 && HOLD.0 + taken + left.0 == 2 * CREDIT
 }
 
 fn change_window() -> bool {
     let mut wallet = funded();
     let call = take(&wallet, &[(ONE, HOLD)]);
-    wallet.granted(&grants(GrantRow { window: WindowId(1), ..row(ONE, CREDIT) }), START);
+    wallet.apply_grants(&grants(GrantRow { window: WindowId(1), ..row(ONE, CREDIT) }), START);
     let records = flush(&mut wallet);
     let window = hold_of(call).map(|held| held.parts[0].window);
     let [old, new] = [0, 1].map(|number| if window == Some(WindowId(number)) { HOLD.0 } else { 0 });
@@ -135,16 +136,16 @@ fn change_incarnation() -> bool {
     let mut next = grants(row(TWO, CREDIT));
     next.incarnation = Incarnation(2);
     wallet.welcome(&Welcome { level: 1, era: Era(0), incarnation: next.incarnation });
-    wallet.granted(&next, START);
+    wallet.apply_grants(&next, START);
     flush(&mut wallet);
-    let waited = wallet.finals().is_empty();
+    let waited = wallet.final_reports().is_empty();
     match call.join().unwrap() {
-        Taken::All(held) | Taken::Low(held) => {
-            waited && wallet.settle(held, &[]).incarnation == Some(FIRST) && wallet.is_quiet()
+        FastPathResult::All(held) | FastPathResult::Low(held) => {
+            waited && wallet.settle(held, &[]).incarnation == Some(FIRST) && wallet.has_no_holds()
         }
-        Taken::Short(partial) => {
-            drop(wallet.ask_after(partial, &[], START));
-            wallet.is_quiet()
+        FastPathResult::Short(partial) => {
+            drop(wallet.finish_request(partial, &[], START));
+            wallet.has_no_holds()
         }
     }
 }
@@ -170,33 +171,33 @@ fn funded() -> Wallet {
     wallet
 }
 
-fn take(wallet: &Wallet, asks: &'static [(BudgetId, Amount)]) -> JoinHandle<Taken> {
+fn take(wallet: &Wallet, amounts: &'static [(BudgetId, Amount)]) -> JoinHandle<FastPathResult> {
     let fast = wallet.fast_path();
-    let call = thread::spawn(move || fast.take(asks, START));
+    let call = thread::spawn(move || fast.take(amounts, START));
     // Loom sees no race in the table: a call that began only after its account was unlisted would never be tried earlier.
     thread::yield_now();
     call
 }
 
-fn hold_of(call: JoinHandle<Taken>) -> Option<Held> {
+fn hold_of(call: JoinHandle<FastPathResult>) -> Option<WalletHold> {
     match call.join().unwrap() {
-        Taken::All(held) | Taken::Low(held) => Some(held),
-        Taken::Short(_partial) => None,
+        FastPathResult::All(held) | FastPathResult::Low(held) => Some(held),
+        FastPathResult::Short(_partial) => None,
     }
 }
 
-fn amount(held: Option<Held>) -> u64 {
+fn amount(held: Option<WalletHold>) -> u64 {
     held.map_or(0, |held| held.parts[0].amount.0)
 }
 
 fn held_under(wallet: &Wallet, budget: BudgetId) -> Amount {
-    wallet.stands(budget).unwrap().held
+    wallet.status(budget).unwrap().held
 }
 
 /// The ceiling and what is returned, by the last record of a window of the first budget.
-fn marked(records: &[Record], window: WindowId) -> Option<(u64, u64)> {
+fn marked(records: &[JournalRecord], window: WindowId) -> Option<(u64, u64)> {
     records.iter().rev().find_map(|record| {
-        let Record::Mark(mark) = record else { return None };
+        let JournalRecord::Mark(mark) = record else { return None };
         ((mark.budget, mark.window) == (ONE, window)).then_some((mark.ceiling.0, mark.returned.0))
     })
 }

@@ -6,24 +6,24 @@ use std::time::Duration;
 use base::{Amount, BudgetId, Era, Incarnation, Mono, Name, WallMs, WindowId};
 use central_core::LogMs;
 use central_core::ledger::Ledger;
-use wire::catalog::{Budget, Scope};
+use wire::catalog::{Budget, BudgetScope};
 use wire::control::Welcome;
-use wire::ledger::{FinalReport, Report};
+use wire::ledger::{CreditReport, FinalReport};
 
 use super::{FIRST, START, budget, flush};
-use crate::wallet::{Decision, REPORT_ROWS, Recovered, TICK, Wallet, Why};
+use crate::wallet::{HoldDecision, HoldRejectReason, MAX_REPORT_ROWS, RecoveredJournal, TICK, Wallet};
 
 const USED: u32 = 10_000;
 
 #[test]
 fn ticks_and_reports_visit_only_accounts_in_use_and_reports_are_bounded() {
     let mut edge = Edge::new(100_000);
-    assert_eq!((edge.wallet.lines.len(), edge.wallet.active_accounts()), (0, 0));
+    assert_eq!((edge.wallet.budgets.len(), edge.wallet.active_accounts()), (0, 0));
     edge.call(1..=USED);
     edge.now = edge.now + Duration::from_secs(2);
     (0..3).for_each(|_tick| edge.tick());
     assert_eq!(edge.ledger.leases().filter(|lease| lease.unspent > Amount::ZERO).count(), USED as usize);
-    assert_eq!((edge.wallet.active_accounts(), edge.largest_report), (0, REPORT_ROWS));
+    assert_eq!((edge.wallet.active_accounts(), edge.largest_report), (0, MAX_REPORT_ROWS));
 
     edge.wallet.detached();
     edge.wallet.welcome(&Welcome { level: 1, era: Era(0), incarnation: FIRST });
@@ -31,9 +31,14 @@ fn ticks_and_reports_visit_only_accounts_in_use_and_reports_are_bounded() {
     edge.call(7..=7);
     edge.wallet.update_budgets([&budget(BudgetId(100_001))], [BudgetId(9)]);
     assert_eq!(edge.wallet.active_accounts(), 2);
-    let removed = edge.wallet.ask(&[(BudgetId(9), Amount(1))], edge.now);
-    assert!(matches!(removed, Decision::Refused(refused) if refused.why == Why::Unavailable));
-    assert!(matches!(edge.wallet.ask(&[(BudgetId(100_001), Amount(1))], edge.now), Decision::Wait { .. }));
+    let removed = edge.wallet.request_hold(&[(BudgetId(9), Amount(1))], edge.now);
+    assert!(
+        matches!(removed, HoldDecision::Rejected(refused) if refused.reason == HoldRejectReason::Unavailable)
+    );
+    assert!(matches!(
+        edge.wallet.request_hold(&[(BudgetId(100_001), Amount(1))], edge.now),
+        HoldDecision::Wait { .. }
+    ));
 }
 
 #[test]
@@ -41,7 +46,8 @@ fn a_large_final_report_goes_ahead_in_pages_and_closes_at_the_same_figures() {
     let mut edge = Edge::new(u64::from(USED));
     edge.call(1..=USED);
     // Users that central has settled and forgotten make up the rest.
-    let each = Budget { scope: Scope::EachUser("acme".parse().unwrap(), None), ..budget(BudgetId(0xFFFF)) };
+    let each =
+        Budget { scope: BudgetScope::EachUser("acme".parse().unwrap(), None), ..budget(BudgetId(0xFFFF)) };
     edge.ledger.set_budget(&each);
     let accounts =
         (1..=USED).map(|id| BudgetId(id.into())).chain((1..=100_000).map(|user| each.id.of_user(user)));
@@ -59,7 +65,7 @@ fn a_large_final_report_goes_ahead_in_pages_and_closes_at_the_same_figures() {
         edge.send(page);
     }
     let rest = edge.wallet.fit_final(whole).unwrap();
-    assert_eq!((rest.rows.len(), edge.largest_report), (0, REPORT_ROWS));
+    assert_eq!((rest.rows.len(), edge.largest_report), (0, MAX_REPORT_ROWS));
     assert_eq!(expected.crash.len(), USED as usize);
     assert_eq!(edge.ledger.close(&name(), &rest), Some(expected));
     assert_eq!(edge.ledger.check(), unpaged.check());
@@ -76,7 +82,7 @@ impl Edge {
     fn new(count: u64) -> Self {
         let budgets = (1..=count).map(|id| budget(BudgetId(id.into())));
         let budgets: BTreeMap<_, _> = budgets.map(|budget| (budget.name.clone(), budget)).collect();
-        let (mut wallet, mut ledger) = (Wallet::new(Recovered::default()), Ledger::default());
+        let (mut wallet, mut ledger) = (Wallet::new(RecoveredJournal::default()), Ledger::default());
         budgets.values().for_each(|budget| ledger.set_budget(budget));
         ledger.register(&name(), 1, None, None);
         wallet.install(&budgets);
@@ -86,9 +92,10 @@ impl Edge {
 
     /// One call under each of these budgets, all at once.
     fn call(&mut self, budgets: std::ops::RangeInclusive<u32>) {
-        let count = budgets.map(|id| self.wallet.ask(&[(BudgetId(id.into()), Amount(2))], self.now)).count();
+        let count =
+            budgets.map(|id| self.wallet.request_hold(&[(BudgetId(id.into()), Amount(2))], self.now)).count();
         self.exchange();
-        let decided = self.wallet.decided();
+        let decided = self.wallet.take_decided();
         assert_eq!(decided.len(), count);
         for (_id, held) in decided {
             let held = held.unwrap();
@@ -111,10 +118,10 @@ impl Edge {
         }
     }
 
-    fn send(&mut self, report: Report) {
+    fn send(&mut self, report: CreditReport) {
         self.largest_report = self.largest_report.max(report.rows.len());
         for (_edge, grants) in self.ledger.report((WallMs::default(), LogMs(0)), &[(name(), report)]) {
-            self.wallet.granted(&grants, self.now);
+            self.wallet.apply_grants(&grants, self.now);
         }
     }
 }

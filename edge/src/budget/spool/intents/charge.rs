@@ -9,7 +9,7 @@ use base::{Amount, BudgetId, Incarnation, NanoUsd, PriceVersion, Tokens, Unit, U
 use serde::{Deserialize, Serialize};
 use wire::ledger::{Charge, Receipt, ReceiptKind};
 
-use super::PROGRESS_EACH;
+use super::PROGRESS_INTERVAL;
 
 /// The most output tokens per second that are charged unseen. Large hosted models reach about this; a higher measured
 /// speed may come from cached responses, and the caller is not to blame for the crash.
@@ -17,7 +17,7 @@ const MAX_PER_SECOND: Tokens = Tokens(300);
 
 /// An attempt that is dispatched and has no receipt yet.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(crate) struct Intent {
+pub(crate) struct AttemptIntent {
     /// The incarnation of the request's hold; `None` when no budget pays for it.
     pub(crate) incarnation: Option<Incarnation>,
     /// The crash receipt as of the dispatch: the estimated input, no output, no cost and no charges.
@@ -34,7 +34,7 @@ pub(crate) struct Intent {
     pub(crate) price: Option<PriceVersion>,
     pub(crate) output_cap: Option<Tokens>,
     pub(crate) budgets: Vec<HeldBudget>,
-    pub(crate) progress: Option<Progress>,
+    pub(crate) progress: Option<OutputProgress>,
 }
 
 /// The hold under one budget.
@@ -52,12 +52,12 @@ pub(crate) struct HeldBudget {
 
 /// The output that a response had at a time, in milliseconds since the process started.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
-pub(crate) struct Progress {
+pub(crate) struct OutputProgress {
     pub(super) output: Tokens,
     pub(super) at_ms: u64,
 }
 
-impl Intent {
+impl AttemptIntent {
     pub(super) fn holds_credit(&self) -> bool {
         self.budgets.iter().any(|budget| budget.held > Amount::ZERO)
     }
@@ -106,10 +106,10 @@ impl Intent {
 
     fn usage(&self, elapsed: Duration) -> Usage {
         let (seen, unseen) = match self.progress {
-            // Output that came more than `PROGRESS_EACH` after the mark would have made another.
-            Some(Progress { output, at_ms }) => {
+            // Output that came more than `PROGRESS_INTERVAL` after the mark would have made another.
+            Some(OutputProgress { output, at_ms }) => {
                 let until_mark = Duration::from_millis(at_ms.saturating_sub(self.begun_ms));
-                (output, elapsed.saturating_sub(until_mark).min(PROGRESS_EACH))
+                (output, elapsed.saturating_sub(until_mark).min(PROGRESS_INTERVAL))
             }
             None if self.streams => (Tokens(0), Duration::ZERO),
             None => (Tokens(0), elapsed),

@@ -8,21 +8,21 @@
 use std::io;
 use std::path::Path;
 
-use runtime::{File, Host, Open};
+use runtime::{DiskFile, Host, OpenMode};
 use wire::codec;
 
-use super::table::{Record, Table};
+use super::table::{IntentRecord, IntentTable};
 
 const NAMES: [&str; 2] = ["0.log", "1.log"];
 const HEADER: usize = 16;
 /// Bytes that are allocated for each file. It is used up to here, or to twice its checkpoint if that is more.
-const ALLOCATED: u64 = 1024 * 1024;
+const ALLOCATED_BYTES: u64 = 1024 * 1024;
 
 #[derive(Debug)]
-pub(super) struct Files {
+pub(super) struct IntentFiles {
     host: Host,
-    active: Box<dyn File>,
-    spare: Box<dyn File>,
+    active: Box<dyn DiskFile>,
+    spare: Box<dyn DiskFile>,
     generation: u64,
     /// The checksum of the active file's header.
     seed: u32,
@@ -33,16 +33,20 @@ pub(super) struct Files {
 
 /// The result of an append.
 #[derive(Clone, Copy, Debug)]
-pub(super) enum Appended {
+pub(super) enum AppendResult {
     Written,
     /// Nothing was written; a checkpoint is due.
     Full,
 }
 
-impl Files {
+impl IntentFiles {
     /// Opens or creates the files. Returns the table in the newer one if it was written under `boot_id`. Nothing may be
     /// appended before the first checkpoint.
-    pub(super) async fn open(host: &Host, dir: &Path, boot_id: &str) -> io::Result<(Self, Option<Table>)> {
+    pub(super) async fn open(
+        host: &Host,
+        dir: &Path,
+        boot_id: &str,
+    ) -> io::Result<(Self, Option<IntentTable>)> {
         host.disk().create_dir_all(dir).await?;
         let [first, second] = NAMES;
         let mut newer = open_one(host, &dir.join(first)).await?;
@@ -60,20 +64,20 @@ impl Files {
         Ok((Self { host: host.clone(), active, spare, generation, seed: 0, end: 0, limit: 0 }, found))
     }
 
-    pub(super) fn append(&mut self, record: &Record) -> io::Result<Appended> {
+    pub(super) fn append(&mut self, record: &IntentRecord) -> io::Result<AppendResult> {
         let payload = codec::encode(record).map_err(io::Error::other)?;
         let bytes = framed(&[], self.seed, &payload)?;
         let end = self.end.saturating_add(bytes.len() as u64);
         if end > self.limit {
-            return Ok(Appended::Full);
+            return Ok(AppendResult::Full);
         }
         self.active.write_now(self.end, &bytes)?;
         self.end = end;
-        Ok(Appended::Written)
+        Ok(AppendResult::Written)
     }
 
     /// Writes `table` to the spare file, which becomes the active one.
-    pub(super) fn checkpoint(&mut self, table: &Table) -> io::Result<()> {
+    pub(super) fn checkpoint(&mut self, table: &IntentTable) -> io::Result<()> {
         let generation = self.generation.saturating_add(1);
         let header = [generation.to_le_bytes(), self.host.random_u64().to_le_bytes()].concat();
         let seed = crc32c::crc32c(&header);
@@ -81,7 +85,8 @@ impl Files {
         self.spare.write_now(0, &bytes)?;
         std::mem::swap(&mut self.active, &mut self.spare);
         let end = bytes.len() as u64;
-        (self.generation, self.seed, self.end, self.limit) = (generation, seed, end, ALLOCATED.max(2 * end));
+        (self.generation, self.seed, self.end, self.limit) =
+            (generation, seed, end, ALLOCATED_BYTES.max(2 * end));
         Ok(())
     }
 }
@@ -93,14 +98,14 @@ pub(super) async fn remove(host: &Host, dir: &Path) {
     }
 }
 
-async fn open_one(host: &Host, path: &Path) -> io::Result<(Box<dyn File>, bytes::Bytes)> {
+async fn open_one(host: &Host, path: &Path) -> io::Result<(Box<dyn DiskFile>, bytes::Bytes)> {
     let disk = host.disk();
-    let file = match disk.open(path, Open::Write).await {
-        Err(absent) if absent.kind() == io::ErrorKind::NotFound => disk.open(path, Open::Create).await?,
+    let file = match disk.open(path, OpenMode::Write).await {
+        Err(absent) if absent.kind() == io::ErrorKind::NotFound => disk.open(path, OpenMode::Create).await?,
         opened => opened?,
     };
     let bytes = disk.read(path).await?;
-    file.allocate(ALLOCATED).await?;
+    file.allocate(ALLOCATED_BYTES).await?;
     Ok((file, bytes))
 }
 
@@ -129,9 +134,9 @@ fn generation(file: &[u8]) -> Option<u64> {
     file.first_chunk().copied().map(u64::from_le_bytes)
 }
 
-fn read(file: &[u8]) -> Option<Table> {
+fn read(file: &[u8]) -> Option<IntentTable> {
     let mut frames = frames(file);
-    let mut table: Table = codec::decode_state(frames.next()?).ok()?;
+    let mut table: IntentTable = codec::decode_state(frames.next()?).ok()?;
     for payload in frames {
         table.apply(codec::decode(payload).ok()?);
     }

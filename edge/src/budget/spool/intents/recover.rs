@@ -5,12 +5,16 @@ use std::sync::Arc;
 
 use base::Incarnation;
 
-use super::table::Table;
-use crate::budget::spool::{Entry, Spool, UNASSIGNED};
+use super::table::IntentTable;
+use crate::budget::spool::{ReceiptSpool, SpoolEntry, UNASSIGNED};
 
 /// Spools the receipts that were not synced, and crash receipts for the requests in flight. Returns the incarnations
 /// whose receipts then cover all that they spent. `last` is the highest incarnation in the journal.
-pub(super) fn recover(found: Table, spool: &mut Spool, last: Option<Incarnation>) -> BTreeSet<Incarnation> {
+pub(super) fn recover(
+    found: IntentTable,
+    spool: &mut ReceiptSpool,
+    last: Option<Incarnation>,
+) -> BTreeSet<Incarnation> {
     // A build that keeps no intent log may have used the directory in between.
     if last > found.last || is_behind(&found, spool) {
         tracing::warn!("the intent log is out of date: a crash is charged up to the journal's ceilings");
@@ -38,41 +42,41 @@ pub(super) fn recover(found: Table, spool: &mut Spool, last: Option<Incarnation>
 }
 
 /// Whether the spool has receipts that the log does not know of.
-fn is_behind(found: &Table, spool: &Spool) -> bool {
+fn is_behind(found: &IntentTable, spool: &ReceiptSpool) -> bool {
     let mut known: BTreeMap<Incarnation, u64> = found.counts.clone();
     // The spool still has these incarnations if the entry that removes them was not synced.
     known.extend(found.unsynced.iter().filter_map(|(_number, entry)| match entry {
-        Entry::Assigned { .. } => Some((UNASSIGNED, u64::MAX)),
-        Entry::Closed { incarnation } => Some((*incarnation, u64::MAX)),
-        Entry::Receipt { .. } | Entry::Acked { .. } => None,
+        SpoolEntry::Assigned { .. } => Some((UNASSIGNED, u64::MAX)),
+        SpoolEntry::Closed { incarnation } => Some((*incarnation, u64::MAX)),
+        SpoolEntry::Receipt { .. } | SpoolEntry::Acked { .. } => None,
     }));
     spool.counts().any(|(incarnation, count)| count > known.get(&incarnation).copied().unwrap_or(0))
 }
 
 /// Makes again the entries that the spool lost. It has a prefix of them, since it is written in order.
-fn replay(found: &Table, spool: &mut Spool) {
+fn replay(found: &IntentTable, spool: &mut ReceiptSpool) {
     let entries = || found.unsynced.iter().map(|(_number, entry)| entry);
     let closed = entries().filter_map(|entry| match entry {
-        Entry::Closed { incarnation } => Some(*incarnation),
-        Entry::Receipt { .. } | Entry::Acked { .. } | Entry::Assigned { .. } => None,
+        SpoolEntry::Closed { incarnation } => Some(*incarnation),
+        SpoolEntry::Receipt { .. } | SpoolEntry::Acked { .. } | SpoolEntry::Assigned { .. } => None,
     });
     let closed: BTreeSet<Incarnation> = closed.collect();
     // Positions of unassigned receipts start anew at each assignment, so those before one that is synced are skipped.
-    let is_synced = |entry: &Entry| {
-        matches!(entry, Entry::Assigned { incarnation, base }
+    let is_synced = |entry: &SpoolEntry| {
+        matches!(entry, SpoolEntry::Assigned { incarnation, base }
             if closed.contains(incarnation) || spool.next(*incarnation) > *base)
     };
     let first = entries().rposition(is_synced).map_or(0, |synced| synced + 1);
     for entry in entries().skip(first) {
         match entry {
-            Entry::Receipt { incarnation, position, receipt } => {
+            SpoolEntry::Receipt { incarnation, position, receipt } => {
                 if !closed.contains(incarnation) && *position == spool.next(*incarnation) {
                     spool.push(Some(*incarnation), Arc::clone(receipt));
                 }
             }
-            Entry::Assigned { incarnation, .. } => spool.assign(*incarnation),
-            Entry::Closed { incarnation } => spool.closed(*incarnation),
-            Entry::Acked { .. } => {}
+            SpoolEntry::Assigned { incarnation, .. } => spool.assign(*incarnation),
+            SpoolEntry::Closed { incarnation } => spool.closed(*incarnation),
+            SpoolEntry::Acked { .. } => {}
         }
     }
 }

@@ -8,23 +8,23 @@ use base::{Incarnation, RequestId, Tokens};
 use serde::{Deserialize, Serialize};
 use wire::ledger::{Receipt, ReceiptKind};
 
-use super::charge::{Intent, Progress};
-use crate::budget::spool::{Entry, Spool, UNASSIGNED};
+use super::charge::{AttemptIntent, OutputProgress};
+use crate::budget::spool::{ReceiptSpool, SpoolEntry, UNASSIGNED};
 
-/// One change of a [`Table`]. Times are milliseconds since the process started.
+/// One change of a [`IntentTable`]. Times are milliseconds since the process started.
 #[derive(Debug, Serialize, Deserialize)]
-pub(super) enum Record {
+pub(super) enum IntentRecord {
     Began(Incarnation),
-    Attempt(Box<Intent>),
+    Attempt(Box<AttemptIntent>),
     Progress { request: RequestId, output: Tokens, at_ms: u64 },
     AttemptEnded(RequestId),
-    Spooled { number: u64, entry: Entry, next: u64 },
+    Spooled { number: u64, entry: SpoolEntry, next: u64 },
     Alive { at_ms: u64 },
 }
 
 /// Everything that the next process needs after a crash.
 #[derive(Debug, Serialize, Deserialize)]
-pub(super) struct Table {
+pub(super) struct IntentTable {
     pub(super) boot_id: String,
     /// The highest incarnation known.
     pub(super) last: Option<Incarnation>,
@@ -35,14 +35,14 @@ pub(super) struct Table {
     /// Receipts ever spooled, by incarnation.
     pub(super) counts: BTreeMap<Incarnation, u64>,
     /// Spool entries that may not be synced, with their numbers, oldest first.
-    pub(super) unsynced: VecDeque<(u64, Entry)>,
-    pub(super) in_flight: BTreeMap<RequestId, Intent>,
+    pub(super) unsynced: VecDeque<(u64, SpoolEntry)>,
+    pub(super) in_flight: BTreeMap<RequestId, AttemptIntent>,
     /// The latest time at which the process is known to have run.
     pub(super) alive_ms: u64,
 }
 
-impl Table {
-    pub(super) fn new(boot_id: String, last: Option<Incarnation>, spool: &Spool) -> Self {
+impl IntentTable {
+    pub(super) fn new(boot_id: String, last: Option<Incarnation>, spool: &ReceiptSpool) -> Self {
         Self {
             boot_id,
             last,
@@ -55,28 +55,28 @@ impl Table {
         }
     }
 
-    pub(super) fn apply(&mut self, record: Record) {
+    pub(super) fn apply(&mut self, record: IntentRecord) {
         match record {
-            Record::Began(incarnation) => {
+            IntentRecord::Began(incarnation) => {
                 self.last = Some(incarnation);
                 self.itemized.insert(incarnation);
             }
-            Record::Attempt(intent) => {
+            IntentRecord::Attempt(intent) => {
                 self.alive_ms = self.alive_ms.max(intent.begun_ms);
                 self.in_flight.insert(intent.receipt.request, *intent);
             }
-            Record::Progress { request, output, at_ms } => {
+            IntentRecord::Progress { request, output, at_ms } => {
                 self.alive_ms = self.alive_ms.max(at_ms);
                 if let Some(intent) = self.in_flight.get_mut(&request) {
-                    intent.progress = Some(Progress { output, at_ms });
+                    intent.progress = Some(OutputProgress { output, at_ms });
                 }
             }
-            Record::AttemptEnded(request) => drop(self.in_flight.remove(&request)),
-            Record::Spooled { number, entry, next } => {
+            IntentRecord::AttemptEnded(request) => drop(self.in_flight.remove(&request)),
+            IntentRecord::Spooled { number, entry, next } => {
                 self.spooled(&entry, next);
                 self.unsynced.push_back((number, entry));
             }
-            Record::Alive { at_ms } => self.alive_ms = self.alive_ms.max(at_ms),
+            IntentRecord::Alive { at_ms } => self.alive_ms = self.alive_ms.max(at_ms),
         }
     }
 
@@ -86,22 +86,22 @@ impl Table {
         self.unsynced.drain(..synced);
     }
 
-    fn spooled(&mut self, entry: &Entry, next: u64) {
+    fn spooled(&mut self, entry: &SpoolEntry, next: u64) {
         match entry {
-            Entry::Receipt { incarnation, receipt, .. } => {
+            SpoolEntry::Receipt { incarnation, receipt, .. } => {
                 self.counts.insert(*incarnation, next);
                 self.billed(receipt);
             }
-            Entry::Assigned { incarnation, .. } => {
+            SpoolEntry::Assigned { incarnation, .. } => {
                 self.counts.remove(&UNASSIGNED);
                 self.counts.insert(*incarnation, next);
             }
-            Entry::Closed { incarnation } => {
+            SpoolEntry::Closed { incarnation } => {
                 self.counts.remove(incarnation);
                 self.itemized.remove(incarnation);
                 self.recovered.remove(incarnation);
             }
-            Entry::Acked { .. } => {}
+            SpoolEntry::Acked { .. } => {}
         }
     }
 

@@ -2,7 +2,7 @@
 //! directory.
 
 use base::{Amount, BudgetId, NanoUsd, PriceVersion, Rates, Unit, Usage, WindowId};
-use runtime::Open;
+use runtime::OpenMode;
 use tempfile::TempDir;
 use wire::ledger::{Receipt, ReceiptKind};
 
@@ -10,7 +10,7 @@ use super::*;
 use crate::budget::spool::SpoolLog;
 use crate::budget::spool::tests::receipt;
 
-const LIFE: Incarnation = Incarnation(1);
+const INCARNATION: Incarnation = Incarnation(1);
 const TENANT: BudgetId = BudgetId(1);
 const PROVIDER: BudgetId = BudgetId(2);
 /// 1,000 input tokens at 1 and 64,000 output tokens at 10 nano-dollars.
@@ -22,7 +22,7 @@ async fn receipts_survive_whether_or_not_they_were_synced_and_none_is_doubled() 
     let mut process = Process::attached(&dir).await;
     for request in 1..=5 {
         assert!(process.intents.begin(intent(request, 0)));
-        process.spool.push(Some(LIFE), Arc::new(receipt(request)));
+        process.spool.push(Some(INCARNATION), Arc::new(receipt(request)));
         if request == 2 {
             process.sync().await;
         }
@@ -31,7 +31,7 @@ async fn receipts_survive_whether_or_not_they_were_synced_and_none_is_doubled() 
     let mut next = process.crash(&dir).await.crash(&dir).await;
     let found: Vec<_> = next.receipts().await.iter().map(|one| (one.request.0, one.kind)).collect();
     assert_eq!(found, [1, 2, 3, 4, 5].map(|request| (request, ReceiptKind::Call)));
-    assert!(next.intents.is_recovered(LIFE));
+    assert!(next.intents.is_recovered(INCARNATION));
 }
 
 #[tokio::test]
@@ -42,14 +42,14 @@ async fn a_request_in_flight_is_charged_its_input_and_the_output_of_its_time() {
     intents.begin(intent(1, 1_000));
     intents.begin(intent(2, 1_000));
     intents.progress(RequestId(2), Tokens(60), at(2_500));
-    intents.begin(Intent { output_cap: Some(Tokens(16)), ..intent(3, 1_000) });
-    intents.begin(Intent { waiting: true, ..intent(4, 1_000) });
+    intents.begin(AttemptIntent { output_cap: Some(Tokens(16)), ..intent(3, 1_000) });
+    intents.begin(AttemptIntent { waiting: true, ..intent(4, 1_000) });
     intents.begin(intent(5, 1_000));
     intents.attempt_ended(RequestId(5));
-    intents.begin(Intent { streams: true, ..intent(6, 1_000) });
+    intents.begin(AttemptIntent { streams: true, ..intent(6, 1_000) });
     intents.begin(intent(7, 1_000));
     intents.progress(RequestId(7), Tokens(5), at(1_100));
-    intents.begin(Intent { per_second: Tokens(2_000), ..intent(8, 1_000) });
+    intents.begin(AttemptIntent { per_second: Tokens(2_000), ..intent(8, 1_000) });
     intents.tick(at(3_000));
 
     let receipts = process.crash(&dir).await.crash(&dir).await.receipts().await;
@@ -73,7 +73,7 @@ async fn a_providers_budget_pays_its_whole_hold_once() {
     let paid =
         wire::ledger::Charge { budget: PROVIDER, window: WindowId(1), amount: HOLD, overrun: Amount(0) };
     let overhead = Receipt { kind: ReceiptKind::Overhead, charges: vec![paid], ..receipt(2) };
-    process.spool.push(Some(LIFE), Arc::new(overhead));
+    process.spool.push(Some(INCARNATION), Arc::new(overhead));
 
     let receipts = process.crash(&dir).await.receipts().await;
     let found: Vec<_> =
@@ -94,15 +94,15 @@ async fn receipts_from_before_the_first_incarnation_are_kept_once_wherever_the_s
         let mut process = Process::start(&dir, None).await;
         process.spool.push(None, Arc::new(receipt(1)));
         process.spool.push(None, Arc::new(receipt(2)));
-        process.spool.assign(LIFE);
-        process.spool.push(Some(LIFE), Arc::new(receipt(3)));
+        process.spool.assign(INCARNATION);
+        process.spool.push(Some(INCARNATION), Arc::new(receipt(3)));
         let entries = process.spool.take_pending(synced);
         if !entries.is_empty() {
             process.log.write(&entries).await.unwrap();
         }
         let mut next = process.crash(&dir).await;
         let requests: Vec<_> = next.receipts().await.iter().map(|one| one.request.0).collect();
-        assert_eq!((requests, next.spool.kept()), (vec![1, 2, 3], 3), "{synced} synced");
+        assert_eq!((requests, next.spool.unacknowledged()), (vec![1, 2, 3], 3), "{synced} synced");
     }
 }
 
@@ -131,7 +131,7 @@ async fn a_log_of_another_boot_is_not_trusted() {
         log.checkpoint();
     });
     let mut next = process.crash(&dir).await;
-    assert_eq!((next.receipts().await, next.intents.is_recovered(LIFE)), (Vec::new(), false));
+    assert_eq!((next.receipts().await, next.intents.is_recovered(INCARNATION)), (Vec::new(), false));
 }
 
 #[tokio::test]
@@ -141,11 +141,11 @@ async fn a_log_that_missed_a_receipt_is_not_trusted_and_takes_no_strict_request(
     process.intents.begin(intent(1, 0));
     process.intents.close();
     assert!(!process.intents.begin(intent(2, 0)));
-    assert!(process.intents.begin(Intent { budgets: Vec::new(), ..intent(3, 0) }));
-    process.spool.push(Some(LIFE), Arc::new(receipt(1)));
+    assert!(process.intents.begin(AttemptIntent { budgets: Vec::new(), ..intent(3, 0) }));
+    process.spool.push(Some(INCARNATION), Arc::new(receipt(1)));
     process.sync().await;
     let mut next = process.crash(&dir).await;
-    assert_eq!((next.receipts().await, next.intents.is_recovered(LIFE)), (vec![receipt(1)], false));
+    assert_eq!((next.receipts().await, next.intents.is_recovered(INCARNATION)), (vec![receipt(1)], false));
 }
 
 #[tokio::test]
@@ -153,36 +153,36 @@ async fn a_checkpoint_that_the_crash_cut_short_leaves_the_previous_file_in_force
     let dir = tempfile::tempdir().unwrap();
     let process = Process::attached(&dir).await;
     process.intents.begin(intent(1, 0));
-    process.intents.with(Log::checkpoint);
-    let torn = Host::real().disk().open(&dir.path().join("intents/0.log"), Open::Write).await.unwrap();
+    process.intents.with(IntentLogInner::checkpoint);
+    let torn = Host::real().disk().open(&dir.path().join("intents/0.log"), OpenMode::Write).await.unwrap();
     torn.write_now(40, &[0; 200]).unwrap();
     let mut next = process.crash(&dir).await;
-    assert_eq!((next.receipts().await.len(), next.intents.is_recovered(LIFE)), (1, true));
+    assert_eq!((next.receipts().await.len(), next.intents.is_recovered(INCARNATION)), (1, true));
 }
 
 struct Process {
     log: SpoolLog,
-    spool: Spool,
-    intents: Intents,
+    spool: ReceiptSpool,
+    intents: IntentLog,
 }
 
 impl Process {
     async fn start(dir: &TempDir, last: Option<Incarnation>) -> Self {
         let host = Host::real();
         let (log, mut spool) = SpoolLog::open(&host, &dir.path().join("spool")).await.unwrap();
-        let intents = Intents::open(&host, &dir.path().join("intents"), &mut spool, last).await;
+        let intents = IntentLog::open(&host, &dir.path().join("intents"), &mut spool, last).await;
         Self { log, spool, intents }
     }
 
     async fn attached(dir: &TempDir) -> Self {
         let mut process = Self::start(dir, None).await;
-        process.spool.assign(LIFE);
+        process.spool.assign(INCARNATION);
         process
     }
 
     async fn crash(self, dir: &TempDir) -> Self {
         self.log.close().await;
-        Self::start(dir, Some(LIFE)).await
+        Self::start(dir, Some(INCARNATION)).await
     }
 
     async fn sync(&mut self) {
@@ -195,15 +195,15 @@ impl Process {
 
     async fn receipts(&mut self) -> Vec<Receipt> {
         self.sync().await;
-        self.spool.batch(LIFE, 0, 100).map(|batch| batch.receipts).unwrap_or_default()
+        self.spool.batch(INCARNATION, 0, 100).map(|batch| batch.receipts).unwrap_or_default()
     }
 }
 
-fn intent(request: u128, begun_ms: u64) -> Intent {
+fn intent(request: u128, begun_ms: u64) -> AttemptIntent {
     let rates = Rates { input: NanoUsd(1_000_000), output: NanoUsd(10_000_000), ..Rates::default() };
     let usage = Usage::of_text(Tokens(1_000), Tokens(0));
-    Intent {
-        incarnation: Some(LIFE),
+    AttemptIntent {
+        incarnation: Some(INCARNATION),
         receipt: Receipt { kind: ReceiptKind::Crash, usage, ..receipt(request) },
         begun_ms,
         waiting: false,

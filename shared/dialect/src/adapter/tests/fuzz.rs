@@ -4,7 +4,7 @@
 use bolero::check;
 
 use super::*;
-use crate::{Api, Form, Meter, Place, Translator};
+use crate::{ClientApi, ClientFormat, StreamTranslator, UpstreamStreamMeter, UrlParams};
 
 /// Which sample, where it is split, and edits: what kind, where, and with what.
 type Case = (u8, u16, [(u8, u16, u16); 3]);
@@ -14,17 +14,19 @@ const VALUES: [&str; 10] =
 
 #[test]
 fn damaged_calls_are_refused_or_written_as_json() {
-    let (place, mut losses) = (Place { model: "m", stream: true }, Api::Anthropic.losses());
-    let call = Api::Anthropic.read_call(place, asking::agent().to_string().as_bytes(), &mut losses).unwrap();
-    let mut bodies = Target::ALL.map(|target| target.write_call(&call, None, &mut losses).unwrap()).to_vec();
-    bodies.push(Adapter::Responses.write_call(&call, &mut losses).unwrap());
-    let samples: Vec<_> = Api::ALL.into_iter().zip(bodies).collect();
-    let adapters = [Adapter::Responses, Adapter::Bedrock, mapped(|_stream| ())];
+    let (place, mut losses) = (UrlParams { model: "m", stream: true }, ClientApi::Anthropic.losses());
+    let call =
+        ClientApi::Anthropic.read_call(place, requests::agent().to_string().as_bytes(), &mut losses).unwrap();
+    let mut bodies =
+        UpstreamApi::ALL.map(|target| target.write_call(&call, None, &mut losses).unwrap()).to_vec();
+    bodies.push(ApiAdapter::Responses.write_call(&call, &mut losses).unwrap());
+    let samples: Vec<_> = ClientApi::ALL.into_iter().zip(bodies).collect();
+    let adapters = [ApiAdapter::Responses, ApiAdapter::Bedrock, mapped(|_stream| ())];
     check!().with_type().for_each(|case: &Case| {
         let (api, body) = damaged(&samples, case);
         drop(openai::scan_chat(&body.clone().into()));
         let Ok(call) = api.read_call(place, &body, &mut api.losses()) else { return };
-        let native = Target::ALL.map(|target| target.write_call(&call, Some(9), &mut api.losses()));
+        let native = UpstreamApi::ALL.map(|target| target.write_call(&call, Some(9), &mut api.losses()));
         let adapted = adapters.iter().map(|adapter| adapter.write_call(&call, &mut api.losses()));
         adapted.chain(native).flatten().for_each(|sent| assert!(json::parse(&sent).unwrap().is_object()));
     });
@@ -32,19 +34,20 @@ fn damaged_calls_are_refused_or_written_as_json() {
 
 #[test]
 fn damaged_answers_are_refused_or_told_as_json() {
-    let whole = answer(&Adapter::Bedrock, &converse());
-    let samples = Api::ALL.map(|api| (api, api.write_answer(&whole, &stamp())));
+    let whole = answer(&ApiAdapter::Bedrock, &converse());
+    let samples = ClientApi::ALL.map(|api| (api, api.write_response(&whole, &stamp())));
     check!().with_type().for_each(|case: &Case| {
         let (_api, body) = damaged(&samples, case);
-        drop(Adapter::Responses.completion(&body, &STAMP));
-        for target in Target::ALL {
+        drop(ApiAdapter::Responses.to_chat_completion(&body, &STAMP));
+        for target in UpstreamApi::ALL {
             drop((
                 target.upstream_error(&body),
-                target.check_answer(&body),
-                target.stream_of_whole(&body, true),
+                target.check_response(&body),
+                target.response_to_stream(&body, true),
             ));
-            let told =
-                target.read_answer(&body).map(|read| Api::ALL.map(|api| api.write_answer(&read, &stamp())));
+            let told = target
+                .read_response(&body)
+                .map(|read| ClientApi::ALL.map(|api| api.write_response(&read, &stamp())));
             told.iter().flatten().for_each(|told| assert!(json::parse(told).unwrap().is_object()));
         }
     });
@@ -52,18 +55,22 @@ fn damaged_answers_are_refused_or_told_as_json() {
 
 #[test]
 fn damaged_streams_are_told_in_whole_events() {
-    let translator =
-        |target, api| Translator::new(target, Form { api, ..Form::default() }, &stamp(), 1 << 20);
-    let chunks = Bytes::from(transcoded(&Adapter::Bedrock, &[&converse()], true).0);
-    let sample = |(target, api)| (target, translator(Target::Openai, api).push(&chunks).unwrap().to_vec());
-    let samples: Vec<_> = Target::ALL.into_iter().zip(Api::ALL).map(sample).collect();
+    let translator = |target, api| {
+        StreamTranslator::new(target, ClientFormat { api, ..ClientFormat::default() }, &stamp(), 1 << 20)
+    };
+    let chunks = Bytes::from(transcoded(&ApiAdapter::Bedrock, &[&converse()], true).0);
+    let sample =
+        |(target, api)| (target, translator(UpstreamApi::Openai, api).push(&chunks).unwrap().to_vec());
+    let samples: Vec<_> = UpstreamApi::ALL.into_iter().zip(ClientApi::ALL).map(sample).collect();
     check!().with_type().for_each(|case: &Case| {
         let (target, stream) = damaged(&samples, case);
-        let (stream, mut meter) = (Bytes::from(stream), Meter::new(*target, true));
-        crate::framing::sse::Splitter::new(1 << 20).push(&stream, |event| meter.judge(event), drop).unwrap();
-        drop(target.whole_of_stream(&stream));
-        for api in Api::ALL {
-            let told = translator(*target, api).push(&stream).unwrap_or_else(|untold| untold.before);
+        let (stream, mut meter) = (Bytes::from(stream), UpstreamStreamMeter::new(*target, true));
+        crate::framing::sse::SseSplitter::new(1 << 20)
+            .push(&stream, |event| meter.inspect(event), drop)
+            .unwrap();
+        drop(target.stream_to_response(&stream));
+        for api in ClientApi::ALL {
+            let told = translator(*target, api).push(&stream).unwrap_or_else(|untold| untold.partial_output);
             assert!(
                 str::from_utf8(&told).unwrap().trim().is_empty() || crate::framing::sse::ends_event(&told)
             );
@@ -90,7 +97,7 @@ fn damage_under_good_checksums_is_no_answer() {
     let payloads = [((), br#"{"contentBlockIndex":0,"delta":{"reasoningContent":{"text":"hm"}}}"#.to_vec())];
     check!().with_type().for_each(|(one, other): &(Case, Case)| {
         let message = aws_message(&damaged(&headers, one).1, &damaged(&payloads, other).1);
-        assert!(!transcoded(&Adapter::Bedrock, &[&message], true).0.contains("[DONE]"));
+        assert!(!transcoded(&ApiAdapter::Bedrock, &[&message], true).0.contains("[DONE]"));
     });
 }
 
@@ -120,6 +127,11 @@ fn damaged<'a, T>(samples: &'a [(T, Vec<u8>)], (which, _split, edits): &Case) ->
     (of, bytes)
 }
 
-fn stamp() -> crate::Stamp {
-    crate::Stamp { id: "c".into(), created: 1, model: "m".into(), echo: openai::responses::Echo::default() }
+fn stamp() -> crate::ResponseDefaults {
+    crate::ResponseDefaults {
+        id: "c".into(),
+        created: 1,
+        model: "m".into(),
+        echo: openai::responses::EchoedSettings::default(),
+    }
 }

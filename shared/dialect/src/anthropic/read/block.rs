@@ -6,30 +6,35 @@ use serde_json::{Value, json};
 
 use super::options::mark;
 use crate::canon::{
-    Items, Losses, Media, MediaKind, Members, Part, Source, ToolCall, ToolResult, Unfit, numbered,
+    ArrayItems, ContentPart, ConversionError, LossReport, Media, MediaKind, MediaSource, ObjectReader,
+    ToolCall, ToolResult, with_paths,
 };
 
-const ITS_OWN: &str =
+const PROVIDER_ONLY_BLOCK: &str =
     "is a block that only its own provider knows; leave it out or ask that provider's model";
 
 /// The blocks of a content; a text alone is one block.
-pub(super) fn items(path: &str, content: Value) -> Result<Items, Unfit> {
+pub(super) fn items(path: &str, content: Value) -> Result<ArrayItems, ConversionError> {
     match content {
         Value::String(text) => Ok(vec![(path.to_owned(), json!({"type": "text", "text": text}))]),
-        Value::Array(items) => Ok(numbered(path, items)),
+        Value::Array(items) => Ok(with_paths(path, items)),
         Value::Null | Value::Bool(_) | Value::Number(_) | Value::Object(_) => {
-            Err(Unfit::new(path, "must be a string or an array of blocks"))
+            Err(ConversionError::new(path, "must be a string or an array of blocks"))
         }
     }
 }
 
 /// Texts alone, as instructions are.
-pub(super) fn texts(path: &str, content: Value, losses: &mut Losses) -> Result<Vec<Part>, Unfit> {
+pub(super) fn texts(
+    path: &str,
+    content: Value,
+    losses: &mut LossReport,
+) -> Result<Vec<ContentPart>, ConversionError> {
     let mut parts = Vec::new();
     for (path, item) in items(path, content)? {
-        let mut item = Members::of(path, item)?;
-        if item.need_text("type")? != "text" {
-            return Err(Unfit::new(item.path("type"), "must be \"text\""));
+        let mut item = ObjectReader::new(path, item)?;
+        if item.require_string("type")? != "text" {
+            return Err(ConversionError::new(item.path("type"), "must be \"text\""));
         }
         parts.extend(text(&mut item, losses)?);
         item.finish(losses);
@@ -38,11 +43,14 @@ pub(super) fn texts(path: &str, content: Value, losses: &mut Losses) -> Result<V
 }
 
 /// Instructions in the middle of a message.
-pub(super) fn instructions(mut item: Members, losses: &mut Losses) -> Result<Vec<Part>, Unfit> {
-    let content = item.need("content")?;
+pub(super) fn instructions(
+    mut item: ObjectReader,
+    losses: &mut LossReport,
+) -> Result<Vec<ContentPart>, ConversionError> {
+    let content = item.require("content")?;
     let mut parts = texts(&item.path("content"), content, losses)?;
     let marked = mark(&mut item, losses)?;
-    if let Some(Part::Text { cache, .. }) = parts.last_mut() {
+    if let Some(ContentPart::Text { cache, .. }) = parts.last_mut() {
         *cache |= marked;
     }
     item.finish(losses);
@@ -50,68 +58,72 @@ pub(super) fn instructions(mut item: Members, losses: &mut Losses) -> Result<Vec
 }
 
 /// One block, whose type is taken; `None` when it says nothing.
-pub(super) fn part(kind: &str, mut item: Members, losses: &mut Losses) -> Result<Option<Part>, Unfit> {
+pub(super) fn part(
+    kind: &str,
+    mut item: ObjectReader,
+    losses: &mut LossReport,
+) -> Result<Option<ContentPart>, ConversionError> {
     let part = match kind {
         "text" => text(&mut item, losses)?,
-        "image" => Some(Part::Media(image(&mut item, losses)?)),
-        "document" => Some(Part::Media(document(&mut item, losses)?)),
-        "tool_use" => Some(Part::ToolCall(tool_call(&mut item, losses)?)),
-        "tool_result" => Some(Part::ToolResult(tool_result(&mut item, losses)?)),
-        "thinking" => Some(thought(&mut item)?),
-        "redacted_thinking" => Some(Part::SealedThought { data: item.need_text("data")? }),
-        _other => return Err(Unfit::new(item.path("type"), ITS_OWN)),
+        "image" => Some(ContentPart::Media(image(&mut item, losses)?)),
+        "document" => Some(ContentPart::Media(document(&mut item, losses)?)),
+        "tool_use" => Some(ContentPart::ToolCall(tool_call(&mut item, losses)?)),
+        "tool_result" => Some(ContentPart::ToolResult(tool_result(&mut item, losses)?)),
+        "thinking" => Some(read_reasoning(&mut item)?),
+        "redacted_thinking" => Some(ContentPart::EncryptedReasoning { data: item.require_string("data")? }),
+        _other => return Err(ConversionError::new(item.path("type"), PROVIDER_ONLY_BLOCK)),
     };
     item.finish(losses);
     Ok(part)
 }
 
-fn text(item: &mut Members, losses: &mut Losses) -> Result<Option<Part>, Unfit> {
-    let text = item.need_text("text")?;
+fn text(item: &mut ObjectReader, losses: &mut LossReport) -> Result<Option<ContentPart>, ConversionError> {
+    let text = item.require_string("text")?;
     let cache = mark(item, losses)?;
-    Ok((!text.is_empty()).then_some(Part::Text { text, cache }))
+    Ok((!text.is_empty()).then_some(ContentPart::Text { text, cache }))
 }
 
-fn thought(item: &mut Members) -> Result<Part, Unfit> {
-    let text = item.text("thinking")?.unwrap_or_default();
-    let signature = item.text("signature")?.filter(|signature| !signature.is_empty());
-    Ok(Part::Thought { text, signature })
+fn read_reasoning(item: &mut ObjectReader) -> Result<ContentPart, ConversionError> {
+    let text = item.string("thinking")?.unwrap_or_default();
+    let signature = item.string("signature")?.filter(|signature| !signature.is_empty());
+    Ok(ContentPart::Reasoning { text, signature })
 }
 
-fn tool_call(item: &mut Members, losses: &mut Losses) -> Result<ToolCall, Unfit> {
+fn tool_call(item: &mut ObjectReader, losses: &mut LossReport) -> Result<ToolCall, ConversionError> {
     let input = item.take("input").unwrap_or_else(|| json!({}));
     if !input.is_object() {
-        return Err(Unfit::new(item.path("input"), "must be an object"));
+        return Err(ConversionError::new(item.path("input"), "must be an object"));
     }
-    let id = item.need_text("id")?;
+    let id = item.require_string("id")?;
     if id.is_empty() {
-        return Err(Unfit::new(item.path("id"), "is empty; its result could not name it"));
+        return Err(ConversionError::new(item.path("id"), "is empty; its result could not name it"));
     }
     if item.take("caller").is_some_and(|caller| caller.get("type").and_then(Value::as_str) != Some("direct"))
     {
-        return Err(Unfit::new(item.path("caller"), ITS_OWN));
+        return Err(ConversionError::new(item.path("caller"), PROVIDER_ONLY_BLOCK));
     }
     Ok(ToolCall {
         id,
-        name: item.need_text("name")?,
+        name: item.require_string("name")?,
         arguments: input.to_string(),
         signature: None,
         cache: mark(item, losses)?,
     })
 }
 
-fn tool_result(item: &mut Members, losses: &mut Losses) -> Result<ToolResult, Unfit> {
+fn tool_result(item: &mut ObjectReader, losses: &mut LossReport) -> Result<ToolResult, ConversionError> {
     let mut parts = Vec::new();
     if let Some(content) = item.take("content") {
         for (path, inner) in items(&item.path("content"), content)? {
-            let mut inner = Members::of(path, inner)?;
-            match inner.need_text("type")?.as_str() {
+            let mut inner = ObjectReader::new(path, inner)?;
+            match inner.require_string("type")?.as_str() {
                 kind @ ("text" | "image" | "document") => parts.extend(part(kind, inner, losses)?),
-                _other => return Err(Unfit::new(inner.path("type"), ITS_OWN)),
+                _other => return Err(ConversionError::new(inner.path("type"), PROVIDER_ONLY_BLOCK)),
             }
         }
     }
     Ok(ToolResult {
-        id: item.need_text("tool_use_id")?,
+        id: item.require_string("tool_use_id")?,
         name: String::new(),
         parts,
         failed: item.flag("is_error")?,
@@ -119,16 +131,16 @@ fn tool_result(item: &mut Members, losses: &mut Losses) -> Result<ToolResult, Un
     })
 }
 
-fn image(item: &mut Members, losses: &mut Losses) -> Result<Media, Unfit> {
+fn image(item: &mut ObjectReader, losses: &mut LossReport) -> Result<Media, ConversionError> {
     let (source, media_type) = source(item, losses)?;
-    if matches!(source, Source::Text(_)) {
-        return Err(Unfit::new(item.path("source"), "must hold an image"));
+    if matches!(source, MediaSource::Text(_)) {
+        return Err(ConversionError::new(item.path("source"), "must hold an image"));
     }
     let cache = mark(item, losses)?;
     Ok(Media { kind: MediaKind::Image, source, media_type, name: None, detail: None, cache })
 }
 
-fn document(item: &mut Members, losses: &mut Losses) -> Result<Media, Unfit> {
+fn document(item: &mut ObjectReader, losses: &mut LossReport) -> Result<Media, ConversionError> {
     let (source, media_type) = source(item, losses)?;
     if let Some(mut citations) = item.object("citations")? {
         // Not to cite is what models of other APIs do by themselves.
@@ -137,42 +149,48 @@ fn document(item: &mut Members, losses: &mut Losses) -> Result<Media, Unfit> {
         }
         citations.finish(losses);
     }
-    let name = item.text("title")?;
+    let name = item.string("title")?;
     Ok(Media { kind: MediaKind::File, source, media_type, name, detail: None, cache: mark(item, losses)? })
 }
 
-fn source(item: &mut Members, losses: &mut Losses) -> Result<(Source, Option<String>), Unfit> {
-    let mut source = item.object("source")?.ok_or_else(|| Unfit::new(item.path("source"), "is missing"))?;
-    let media_type = source.text("media_type")?;
-    let found = match source.need_text("type")?.as_str() {
-        "base64" => Source::Bytes(bytes(&mut source)?.into()),
-        "url" => Source::Url(source.need_text("url")?),
-        "file" => Source::Stored(source.need_text("file_id")?),
-        "text" => Source::Text(source.need_text("data")?),
-        "content" => Source::Text(plain(&mut source, losses)?),
-        _other => return Err(Unfit::new(source.path("type"), ITS_OWN)),
+fn source(
+    item: &mut ObjectReader,
+    losses: &mut LossReport,
+) -> Result<(MediaSource, Option<String>), ConversionError> {
+    let mut source =
+        item.object("source")?.ok_or_else(|| ConversionError::new(item.path("source"), "is missing"))?;
+    let media_type = source.string("media_type")?;
+    let found = match source.require_string("type")?.as_str() {
+        "base64" => MediaSource::Bytes(bytes(&mut source)?.into()),
+        "url" => MediaSource::Url(source.require_string("url")?),
+        "file" => MediaSource::Stored(source.require_string("file_id")?),
+        "text" => MediaSource::Text(source.require_string("data")?),
+        "content" => MediaSource::Text(read_plain_text(&mut source, losses)?),
+        _other => return Err(ConversionError::new(source.path("type"), PROVIDER_ONLY_BLOCK)),
     };
     source.finish(losses);
     Ok((found, media_type))
 }
 
-fn bytes(source: &mut Members) -> Result<Vec<u8>, Unfit> {
-    let data = source.need_text("data")?;
-    STANDARD.decode(&data).map_err(|error| Unfit::new(source.path("data"), format!("is not base64: {error}")))
+fn bytes(source: &mut ObjectReader) -> Result<Vec<u8>, ConversionError> {
+    let data = source.require_string("data")?;
+    STANDARD
+        .decode(&data)
+        .map_err(|error| ConversionError::new(source.path("data"), format!("is not base64: {error}")))
 }
 
 /// A document given as blocks, of which only texts are the same as plain text.
-fn plain(source: &mut Members, losses: &mut Losses) -> Result<String, Unfit> {
-    let content = source.need("content")?;
+fn read_plain_text(source: &mut ObjectReader, losses: &mut LossReport) -> Result<String, ConversionError> {
+    let content = source.require("content")?;
     let parts = texts(&source.path("content"), content, losses)?;
-    let said = parts.iter().filter_map(|part| match part {
-        Part::Text { text, .. } => Some(text.as_str()),
-        Part::Media(_)
-        | Part::ToolCall(_)
-        | Part::ToolResult(_)
-        | Part::Thought { .. }
-        | Part::SealedThought { .. }
-        | Part::Refusal { .. } => None,
+    let strings = parts.iter().filter_map(|part| match part {
+        ContentPart::Text { text, .. } => Some(text.as_str()),
+        ContentPart::Media(_)
+        | ContentPart::ToolCall(_)
+        | ContentPart::ToolResult(_)
+        | ContentPart::Reasoning { .. }
+        | ContentPart::EncryptedReasoning { .. }
+        | ContentPart::Refusal { .. } => None,
     });
-    Ok(said.collect::<Vec<_>>().join("\n"))
+    Ok(strings.collect::<Vec<_>>().join("\n"))
 }

@@ -1,16 +1,17 @@
 //! All that a call asks beside its conversation.
 
 use crate::canon::{
-    Call, Effort, Format, Losses, Members, Sampling, Schema, Thinking, Tool, ToolChoice, Unfit,
+    ChatCall, ConversionError, Effort, LossReport, ObjectReader, ReasoningConfig, ResponseFormat,
+    SamplingParams, Schema, ToolChoice, ToolDefinition,
 };
 
 /// Whether the object is marked as the end of what may be cached.
-pub(super) fn mark(item: &mut Members, losses: &mut Losses) -> Result<bool, Unfit> {
+pub(super) fn mark(item: &mut ObjectReader, losses: &mut LossReport) -> Result<bool, ConversionError> {
     let Some(mut mark) = item.object("cache_control")? else { return Ok(false) };
-    if mark.need_text("type")? != "ephemeral" {
-        return Err(Unfit::new(mark.path("type"), "must be \"ephemeral\""));
+    if mark.require_string("type")? != "ephemeral" {
+        return Err(ConversionError::new(mark.path("type"), "must be \"ephemeral\""));
     }
-    if mark.text("ttl")?.is_some_and(|ttl| ttl != "5m") {
+    if mark.string("ttl")?.is_some_and(|ttl| ttl != "5m") {
         losses.drop(mark.path("ttl"), "the provider decides how long it keeps the prompt");
     }
     mark.finish(losses);
@@ -18,18 +19,25 @@ pub(super) fn mark(item: &mut Members, losses: &mut Losses) -> Result<bool, Unfi
 }
 
 /// Tools and the choice among them.
-pub(super) fn tools(body: &mut Members, call: &mut Call, losses: &mut Losses) -> Result<(), Unfit> {
+pub(super) fn tools(
+    body: &mut ObjectReader,
+    call: &mut ChatCall,
+    losses: &mut LossReport,
+) -> Result<(), ConversionError> {
     for (path, item) in body.items("tools")? {
-        call.tools.push(tool(Members::of(path, item)?, losses)?);
+        call.tools.push(tool(ObjectReader::new(path, item)?, losses)?);
     }
     let Some(mut choice) = body.object("tool_choice")? else { return Ok(()) };
-    call.tool_choice = Some(match choice.need_text("type")?.as_str() {
+    call.tool_choice = Some(match choice.require_string("type")?.as_str() {
         "auto" => ToolChoice::Auto,
         "any" => ToolChoice::Any,
         "none" => ToolChoice::None,
-        "tool" => ToolChoice::Named(vec![choice.need_text("name")?]),
+        "tool" => ToolChoice::Named(vec![choice.require_string("name")?]),
         _other => {
-            return Err(Unfit::new(choice.path("type"), "must be \"auto\", \"any\", \"tool\" or \"none\""));
+            return Err(ConversionError::new(
+                choice.path("type"),
+                "must be \"auto\", \"any\", \"tool\" or \"none\"",
+            ));
         }
     });
     call.parallel_tools = choice.flag("disable_parallel_tool_use")?.map(|disabled| !disabled);
@@ -37,21 +45,21 @@ pub(super) fn tools(body: &mut Members, call: &mut Call, losses: &mut Losses) ->
     Ok(())
 }
 
-fn tool(mut item: Members, losses: &mut Losses) -> Result<Tool, Unfit> {
-    match item.text("type")?.as_deref() {
+fn tool(mut item: ObjectReader, losses: &mut LossReport) -> Result<ToolDefinition, ConversionError> {
+    match item.string("type")?.as_deref() {
         None | Some("custom") => {}
         Some(_built_in) => {
-            let mend = "is a tool that only its own provider has; leave it out or ask that provider's model";
-            return Err(Unfit::new(item.path("type"), mend));
+            let hint = "is a tool that only its own provider has; leave it out or ask that provider's model";
+            return Err(ConversionError::new(item.path("type"), hint));
         }
     }
-    let schema = item.need("input_schema")?;
+    let schema = item.require("input_schema")?;
     if !schema.is_object() {
-        return Err(Unfit::new(item.path("input_schema"), "must be an object"));
+        return Err(ConversionError::new(item.path("input_schema"), "must be an object"));
     }
-    let tool = Tool {
-        name: item.need_text("name")?,
-        description: item.text("description")?,
+    let tool = ToolDefinition {
+        name: item.require_string("name")?,
+        description: item.string("description")?,
         schema: Some(schema),
         strict: item.flag("strict")?,
         cache: mark(&mut item, losses)?,
@@ -61,19 +69,23 @@ fn tool(mut item: Members, losses: &mut Losses) -> Result<Tool, Unfit> {
 }
 
 /// How tokens are drawn, and where they end.
-pub(super) fn sampling(body: &mut Members, call: &mut Call) -> Result<(), Unfit> {
-    call.sampling = Sampling {
+pub(super) fn sampling(body: &mut ObjectReader, call: &mut ChatCall) -> Result<(), ConversionError> {
+    call.sampling = SamplingParams {
         temperature: body.number("temperature")?,
         top_p: body.number("top_p")?,
         top_k: body.number("top_k")?,
-        ..Sampling::default()
+        ..SamplingParams::default()
     };
-    call.stops = body.texts("stop_sequences")?;
+    call.stops = body.strings("stop_sequences")?;
     Ok(())
 }
 
 /// Thinking and the form of the answer.
-pub(super) fn output(body: &mut Members, call: &mut Call, losses: &mut Losses) -> Result<(), Unfit> {
+pub(super) fn output(
+    body: &mut ObjectReader,
+    call: &mut ChatCall,
+    losses: &mut LossReport,
+) -> Result<(), ConversionError> {
     call.thinking = match body.object("thinking")? {
         Some(thinking) => Some(self::thinking(thinking, losses)?),
         None => None,
@@ -86,12 +98,12 @@ pub(super) fn output(body: &mut Members, call: &mut Call, losses: &mut Losses) -
     if let Some(format) = config.object("format")? {
         call.format = self::format(format, losses)?;
     }
-    if let Some(word) = config.text("effort")? {
+    if let Some(word) = config.string("effort")? {
         let path = config.path("effort");
-        let hard = effort(&path, &word, losses)?;
+        let level = effort(&path, &word, losses)?;
         match call.thinking {
-            None | Some(Thinking::Adaptive) => call.thinking = Some(Thinking::Effort(hard)),
-            Some(Thinking::Off | Thinking::Budget(_) | Thinking::Effort(_)) => {
+            None | Some(ReasoningConfig::Adaptive) => call.thinking = Some(ReasoningConfig::Effort(level)),
+            Some(ReasoningConfig::Off | ReasoningConfig::Budget(_) | ReasoningConfig::Effort(_)) => {
                 losses.drop(path, "`thinking` says how much to think");
             }
         }
@@ -100,29 +112,31 @@ pub(super) fn output(body: &mut Members, call: &mut Call, losses: &mut Losses) -
     Ok(())
 }
 
-fn thinking(mut thinking: Members, losses: &mut Losses) -> Result<Thinking, Unfit> {
-    let read = match thinking.need_text("type")?.as_str() {
-        "disabled" => Thinking::Off,
-        "adaptive" => Thinking::Adaptive,
+fn thinking(mut thinking: ObjectReader, losses: &mut LossReport) -> Result<ReasoningConfig, ConversionError> {
+    let read = match thinking.require_string("type")?.as_str() {
+        "disabled" => ReasoningConfig::Off,
+        "adaptive" => ReasoningConfig::Adaptive,
         "enabled" => {
             let budget = thinking.count("budget_tokens")?;
-            Thinking::Budget(budget.ok_or_else(|| Unfit::new(thinking.path("budget_tokens"), "is missing"))?)
+            ReasoningConfig::Budget(
+                budget.ok_or_else(|| ConversionError::new(thinking.path("budget_tokens"), "is missing"))?,
+            )
         }
         _other => {
-            return Err(Unfit::new(
+            return Err(ConversionError::new(
                 thinking.path("type"),
                 "must be \"enabled\", \"adaptive\" or \"disabled\"",
             ));
         }
     };
-    if thinking.text("display")?.is_some_and(|display| display != "summarized") {
+    if thinking.string("display")?.is_some_and(|display| display != "summarized") {
         losses.drop(thinking.path("display"), "thoughts are given as the model gives them");
     }
     thinking.finish(losses);
     Ok(read)
 }
 
-fn effort(path: &str, word: &str, losses: &mut Losses) -> Result<Effort, Unfit> {
+fn effort(path: &str, word: &str, losses: &mut LossReport) -> Result<Effort, ConversionError> {
     match word {
         "low" => Ok(Effort::Low),
         "medium" => Ok(Effort::Medium),
@@ -132,26 +146,32 @@ fn effort(path: &str, word: &str, losses: &mut Losses) -> Result<Effort, Unfit> 
             losses.drop(path, "the model thinks as hard as it can");
             Ok(Effort::Max)
         }
-        _other => Err(Unfit::new(path, "must be \"low\", \"medium\", \"high\", \"xhigh\" or \"max\"")),
+        _other => {
+            Err(ConversionError::new(path, "must be \"low\", \"medium\", \"high\", \"xhigh\" or \"max\""))
+        }
     }
 }
 
-fn format(mut format: Members, losses: &mut Losses) -> Result<Format, Unfit> {
-    if format.need_text("type")? != "json_schema" {
-        return Err(Unfit::new(format.path("type"), "must be \"json_schema\""));
+fn format(mut format: ObjectReader, losses: &mut LossReport) -> Result<ResponseFormat, ConversionError> {
+    if format.require_string("type")? != "json_schema" {
+        return Err(ConversionError::new(format.path("type"), "must be \"json_schema\""));
     }
-    let schema = format.need("schema")?;
+    let schema = format.require("schema")?;
     format.finish(losses);
     // The API promises that the answer follows the schema.
-    Ok(Format::Schema(Schema { name: String::new(), description: None, schema, strict: Some(true) }))
+    Ok(ResponseFormat::Schema(Schema { name: String::new(), description: None, schema, strict: Some(true) }))
 }
 
 /// Who asks, and for what class of service.
-pub(super) fn notes(body: &mut Members, call: &mut Call, losses: &mut Losses) -> Result<(), Unfit> {
+pub(super) fn read_metadata(
+    body: &mut ObjectReader,
+    call: &mut ChatCall,
+    losses: &mut LossReport,
+) -> Result<(), ConversionError> {
     if let Some(mut metadata) = body.object("metadata")? {
-        call.user = metadata.text("user_id")?;
+        call.user = metadata.string("user_id")?;
         metadata.finish(losses);
     }
-    call.service_tier = body.text("service_tier")?;
+    call.service_tier = body.string("service_tier")?;
     Ok(())
 }

@@ -2,74 +2,88 @@
 
 use serde_json::Value;
 
-use crate::canon::{Delta, Event, Members, Opening, Unfit};
+use crate::canon::{ChatEvent, ConversionError, ObjectReader, PartDelta, PartStart};
 
 /// A block that is open.
 #[derive(Debug)]
-pub(super) struct Block {
+pub(super) struct IncomingBlock {
     /// Its number among the parts of the answer.
     part: u32,
-    kind: Kind,
+    kind: IncomingBlockKind,
 }
 
 #[derive(Debug)]
-enum Kind {
+enum IncomingBlockKind {
     Text,
-    Thought,
-    Sealed,
+    Reasoning,
+    Encrypted,
     Call {
         /// What the block began with, until a delta says it anew: some servers send arguments whole.
         input: Option<String>,
     },
     /// Of a type that only its own provider knows.
-    Foreign,
+    Unknown,
 }
 
-impl Block {
+impl IncomingBlock {
     /// Begins a block, as the part of this number.
-    pub(super) fn open(part: u32, content: &mut Members, events: &mut Vec<Event>) -> Result<Self, Unfit> {
-        let (kind, opening) = match content.need_text("type")?.as_str() {
-            "text" => (Kind::Text, Opening::Text),
-            "thinking" => (Kind::Thought, Opening::Thought),
-            "redacted_thinking" => (Kind::Sealed, Opening::SealedThought(content.need_text("data")?)),
-            "tool_use" => (Kind::Call { input: input(content) }, call(content)?),
-            _its_own => return Ok(Self { part, kind: Kind::Foreign }),
+    pub(super) fn open(
+        part: u32,
+        content: &mut ObjectReader,
+        events: &mut Vec<ChatEvent>,
+    ) -> Result<Self, ConversionError> {
+        let (kind, opening) = match content.require_string("type")?.as_str() {
+            "text" => (IncomingBlockKind::Text, PartStart::Text),
+            "thinking" => (IncomingBlockKind::Reasoning, PartStart::Reasoning),
+            "redacted_thinking" => {
+                (IncomingBlockKind::Encrypted, PartStart::EncryptedReasoning(content.require_string("data")?))
+            }
+            "tool_use" => (IncomingBlockKind::Call { input: input(content) }, call(content)?),
+            _unknown => return Ok(Self { part, kind: IncomingBlockKind::Unknown }),
         };
-        events.push(Event::Open { choice: 0, part, opening });
+        events.push(ChatEvent::Open { choice: 0, part, opening });
         let block = Self { part, kind };
         match block.kind {
-            Kind::Text => block.add(content.text("text")?.map(Delta::Text), events),
-            Kind::Thought => {
-                block.add(content.text("thinking")?.map(Delta::Text), events);
-                block.add(content.text("signature")?.map(Delta::Signature), events);
+            IncomingBlockKind::Text => block.add(content.string("text")?.map(PartDelta::Text), events),
+            IncomingBlockKind::Reasoning => {
+                block.add(content.string("thinking")?.map(PartDelta::Text), events);
+                block.add(content.string("signature")?.map(PartDelta::Signature), events);
             }
-            Kind::Sealed | Kind::Call { .. } | Kind::Foreign => {}
+            IncomingBlockKind::Encrypted | IncomingBlockKind::Call { .. } | IncomingBlockKind::Unknown => {}
         }
         Ok(block)
     }
 
     /// Whether the answer has a part of it.
-    pub(super) const fn is_carried(&self) -> bool {
-        !matches!(self.kind, Kind::Foreign)
+    pub(super) const fn has_part(&self) -> bool {
+        !matches!(self.kind, IncomingBlockKind::Unknown)
     }
 
     /// Adds a delta. Those of types not known here say nothing that a part has a place for, such as citations.
-    pub(super) fn grow(&mut self, delta: &mut Members, events: &mut Vec<Event>) -> Result<(), Unfit> {
-        let kind = delta.need_text("type")?;
+    pub(super) fn apply_delta(
+        &mut self,
+        delta: &mut ObjectReader,
+        events: &mut Vec<ChatEvent>,
+    ) -> Result<(), ConversionError> {
+        let kind = delta.require_string("type")?;
         let added = match (&mut self.kind, kind.as_str()) {
-            (Kind::Foreign, _any) => None,
-            (Kind::Text, "text_delta") => Some(Delta::Text(delta.need_text("text")?)),
-            (Kind::Thought, "thinking_delta") => Some(Delta::Text(delta.need_text("thinking")?)),
-            (Kind::Thought, "signature_delta") => Some(Delta::Signature(delta.need_text("signature")?)),
-            (Kind::Call { input }, "input_json_delta") => {
-                let more = delta.need_text("partial_json")?;
+            (IncomingBlockKind::Unknown, _any) => None,
+            (IncomingBlockKind::Text, "text_delta") => Some(PartDelta::Text(delta.require_string("text")?)),
+            (IncomingBlockKind::Reasoning, "thinking_delta") => {
+                Some(PartDelta::Text(delta.require_string("thinking")?))
+            }
+            (IncomingBlockKind::Reasoning, "signature_delta") => {
+                Some(PartDelta::Signature(delta.require_string("signature")?))
+            }
+            (IncomingBlockKind::Call { input }, "input_json_delta") => {
+                let more = delta.require_string("partial_json")?;
                 if !more.is_empty() {
                     *input = None;
                 }
-                Some(Delta::Arguments(more))
+                Some(PartDelta::Arguments(more))
             }
             (_other, "text_delta" | "thinking_delta" | "signature_delta" | "input_json_delta") => {
-                return Err(Unfit::new("delta.type", "is of another kind than its block"));
+                return Err(ConversionError::new("delta.type", "is of another kind than its block"));
             }
             (_any, _newer) => None,
         };
@@ -78,36 +92,41 @@ impl Block {
     }
 
     /// Ends the block.
-    pub(super) fn close(self, events: &mut Vec<Event>) {
+    pub(super) fn close(self, events: &mut Vec<ChatEvent>) {
         let Self { part, kind } = self;
         match kind {
-            Kind::Foreign => return,
-            Kind::Call { input: Some(input) } => {
-                events.push(Event::Piece { choice: 0, part, delta: Delta::Arguments(input) });
+            IncomingBlockKind::Unknown => return,
+            IncomingBlockKind::Call { input: Some(input) } => {
+                events.push(ChatEvent::Delta { choice: 0, part, delta: PartDelta::Arguments(input) });
             }
-            Kind::Text | Kind::Thought | Kind::Sealed | Kind::Call { input: None } => {}
+            IncomingBlockKind::Text
+            | IncomingBlockKind::Reasoning
+            | IncomingBlockKind::Encrypted
+            | IncomingBlockKind::Call { input: None } => {}
         }
-        events.push(Event::Close { choice: 0, part });
+        events.push(ChatEvent::Close { choice: 0, part });
     }
 
-    fn add(&self, delta: Option<Delta>, events: &mut Vec<Event>) {
-        let says = |delta: &Delta| match delta {
-            Delta::Text(text) | Delta::Signature(text) | Delta::Arguments(text) => !text.is_empty(),
+    fn add(&self, delta: Option<PartDelta>, events: &mut Vec<ChatEvent>) {
+        let is_non_empty = |delta: &PartDelta| match delta {
+            PartDelta::Text(text) | PartDelta::Signature(text) | PartDelta::Arguments(text) => {
+                !text.is_empty()
+            }
         };
-        let piece = |delta| Event::Piece { choice: 0, part: self.part, delta };
-        events.extend(delta.filter(says).map(piece));
+        let piece = |delta| ChatEvent::Delta { choice: 0, part: self.part, delta };
+        events.extend(delta.filter(is_non_empty).map(piece));
     }
 }
 
-fn call(content: &mut Members) -> Result<Opening, Unfit> {
-    let id = content.need_text("id")?;
+fn call(content: &mut ObjectReader) -> Result<PartStart, ConversionError> {
+    let id = content.require_string("id")?;
     if id.is_empty() {
-        return Err(Unfit::new(content.path("id"), "is empty"));
+        return Err(ConversionError::new(content.path("id"), "is empty"));
     }
-    Ok(Opening::ToolCall { id, name: content.need_text("name")?, signature: None })
+    Ok(PartStart::ToolCall { id, name: content.require_string("name")?, signature: None })
 }
 
-fn input(content: &mut Members) -> Option<String> {
+fn input(content: &mut ObjectReader) -> Option<String> {
     match content.take("input") {
         Some(Value::Object(input)) if !input.is_empty() => Some(Value::Object(input).to_string()),
         Some(_) | None => None,

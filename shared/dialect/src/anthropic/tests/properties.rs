@@ -3,8 +3,9 @@ use proptest::prelude::*;
 
 use super::*;
 use crate::canon::{
-    Choice, Effort, Facet, Fidelity, Format, Media, MediaKind, Sampling, Schema, Source, Stop, Thinking,
-    Tool, ToolCall, ToolChoice, ToolResult, Usage, spread,
+    ApiFeature, ChatChoice, Effort, FeatureSupport, Media, MediaKind, MediaSource, ReasoningConfig,
+    ReportedUsage, ResponseFormat, SamplingParams, Schema, StopReason, ToolCall, ToolChoice, ToolDefinition,
+    ToolResult, response_to_events,
 };
 
 fn anything() -> impl Strategy<Value = Value> {
@@ -111,25 +112,25 @@ fn text() -> impl Strategy<Value = String> {
     "[a-zé你\"\\\\]{1,6}"
 }
 
-fn said() -> impl Strategy<Value = Part> {
+fn said() -> impl Strategy<Value = ContentPart> {
     let media = |kind, source, media_type: Option<&str>, name: Option<String>, cache| {
         let media_type = media_type.map(str::to_owned);
-        Part::Media(Media { kind, source, media_type, name, detail: None, cache })
+        ContentPart::Media(Media { kind, source, media_type, name, detail: None, cache })
     };
     let bytes = prop::collection::vec(any::<u8>(), 1..5);
     prop_oneof![
-        (text(), any::<bool>()).prop_map(|(text, cache)| Part::Text { text, cache }),
+        (text(), any::<bool>()).prop_map(|(text, cache)| ContentPart::Text { text, cache }),
         (bytes.clone(), any::<bool>()).prop_map(move |(bytes, cache)| {
-            media(MediaKind::Image, Source::Bytes(bytes.into()), Some("image/png"), None, cache)
+            media(MediaKind::Image, MediaSource::Bytes(bytes.into()), Some("image/png"), None, cache)
         }),
-        text().prop_map(move |url| media(MediaKind::Image, Source::Url(url), None, None, false)),
+        text().prop_map(move |url| media(MediaKind::Image, MediaSource::Url(url), None, None, false)),
         (bytes, some(text())).prop_map(move |(bytes, name)| {
-            media(MediaKind::File, Source::Bytes(bytes.into()), Some("application/pdf"), name, false)
+            media(MediaKind::File, MediaSource::Bytes(bytes.into()), Some("application/pdf"), name, false)
         }),
-        text().prop_map(move |url| media(MediaKind::File, Source::Url(url), None, None, true)),
+        text().prop_map(move |url| media(MediaKind::File, MediaSource::Url(url), None, None, true)),
         text().prop_map(move |text| media(
             MediaKind::File,
-            Source::Text(text),
+            MediaSource::Text(text),
             Some("text/plain"),
             None,
             false
@@ -137,35 +138,39 @@ fn said() -> impl Strategy<Value = Part> {
     ]
 }
 
-fn thought() -> impl Strategy<Value = Part> {
+fn thought() -> impl Strategy<Value = ContentPart> {
     prop_oneof![
-        (text(), text()).prop_map(|(text, signature)| Part::Thought { text, signature: Some(signature) }),
-        text().prop_map(|data| Part::SealedThought { data }),
+        (text(), text())
+            .prop_map(|(text, signature)| ContentPart::Reasoning { text, signature: Some(signature) }),
+        text().prop_map(|data| ContentPart::EncryptedReasoning { data }),
     ]
 }
 
 /// One round of a conversation: what the user says, what tools are called, what they give, what is answered.
-fn round(index: usize) -> impl Strategy<Value = Vec<Turn>> {
+fn round(index: usize) -> impl Strategy<Value = Vec<ChatTurn>> {
     let tool =
         (text(), prop::collection::vec(said(), 0..3), some(any::<bool>()), some(thought()), any::<bool>());
     (prop::collection::vec(said(), 1..3), some(tool), text()).prop_map(move |(question, called, answer)| {
-        let mut turns = vec![turn(Role::User, question)];
+        let mut turns = vec![turn(ChatRole::User, question)];
         if let Some((name, parts, failed, thought, cache)) = called {
             let id = format!("c{index}");
             let arguments = json!({"n": index}).to_string();
             let call = ToolCall { id: id.clone(), name: name.clone(), arguments, signature: None, cache };
-            turns.push(turn(Role::Assistant, thought.into_iter().chain([Part::ToolCall(call)]).collect()));
             turns.push(turn(
-                Role::User,
-                vec![Part::ToolResult(ToolResult { id, name, parts, failed, cache })],
+                ChatRole::Assistant,
+                thought.into_iter().chain([ContentPart::ToolCall(call)]).collect(),
+            ));
+            turns.push(turn(
+                ChatRole::User,
+                vec![ContentPart::ToolResult(ToolResult { id, name, parts, failed, cache })],
             ));
         }
-        turns.push(turn(Role::Assistant, vec![Part::text(answer)]));
+        turns.push(turn(ChatRole::Assistant, vec![ContentPart::text(answer)]));
         turns
     })
 }
 
-fn options() -> impl Strategy<Value = Call> {
+fn options() -> impl Strategy<Value = ChatCall> {
     let choice = prop_oneof![
         Just((None, None)),
         Just((Some(ToolChoice::Auto), Some(false))),
@@ -175,8 +180,8 @@ fn options() -> impl Strategy<Value = Call> {
         Just((Some(ToolChoice::Named(vec!["f".to_owned()])), None)),
     ];
     let format = some(text()).prop_map(|said| match said {
-        None => Format::Text,
-        Some(said) => Format::Schema(Schema {
+        None => ResponseFormat::Text,
+        Some(said) => ResponseFormat::Schema(Schema {
             name: String::new(),
             description: None,
             schema: json!({"type": "object", "title": said}),
@@ -186,10 +191,10 @@ fn options() -> impl Strategy<Value = Call> {
     let tier = some(prop::sample::select(vec!["auto", "standard_only"]));
     let strict = some(any::<bool>());
     (choice, format, 1_u64..9_999, some(text()), any::<bool>(), tier, strict).prop_map(
-        |((tool_choice, parallel_tools), format, cap, user, stream, tier, strict)| Call {
+        |((tool_choice, parallel_tools), format, cap, user, stream, tier, strict)| ChatCall {
             model: "m".to_owned(),
             stream,
-            tools: vec![Tool {
+            tools: vec![ToolDefinition {
                 name: "f".to_owned(),
                 description: Some("d".to_owned()),
                 schema: Some(json!({"type": "object"})),
@@ -200,107 +205,119 @@ fn options() -> impl Strategy<Value = Call> {
             parallel_tools,
             max_tokens: Some(cap),
             stops: user.iter().cloned().collect(),
-            sampling: Sampling {
+            sampling: SamplingParams {
                 temperature: user.as_ref().map(|_some| 1.into()),
                 top_k: user.as_ref().map(|_some| 7.into()),
-                ..Sampling::default()
+                ..SamplingParams::default()
             },
             format,
             user,
             service_tier: tier.map(str::to_owned),
-            ..Call::default()
+            ..ChatCall::default()
         },
     )
 }
 
-fn calls() -> impl Strategy<Value = Call> {
+fn calls() -> impl Strategy<Value = ChatCall> {
     let system = some((text(), any::<bool>()));
-    (options(), round(0), round(1), system).prop_map(|(call, one, other, system)| Call {
-        system: system.into_iter().map(|(text, cache)| Part::Text { text, cache }).collect(),
+    (options(), round(0), round(1), system).prop_map(|(call, one, other, system)| ChatCall {
+        system: system.into_iter().map(|(text, cache)| ContentPart::Text { text, cache }).collect(),
         turns: one.into_iter().chain(other).collect(),
         ..call
     })
 }
 
-fn thinkings() -> impl Strategy<Value = (Thinking, Thinks)> {
+fn thinkings() -> impl Strategy<Value = (ReasoningConfig, ThinkingMode)> {
     let effort = prop::sample::select(vec![Effort::Low, Effort::Medium, Effort::High, Effort::Max]);
     prop_oneof![
-        Just((Thinking::Off, Thinks::ByEffort)),
-        Just((Thinking::Adaptive, Thinks::ByEffort)),
-        effort.prop_map(|effort| (Thinking::Effort(effort), Thinks::ByEffort)),
-        (1_024_u64..9_000).prop_map(|budget| (Thinking::Budget(budget), Thinks::ByBudget)),
+        Just((ReasoningConfig::Off, ThinkingMode::ByEffort)),
+        Just((ReasoningConfig::Adaptive, ThinkingMode::ByEffort)),
+        effort.prop_map(|effort| (ReasoningConfig::Effort(effort), ThinkingMode::ByEffort)),
+        (1_024_u64..9_000).prop_map(|budget| (ReasoningConfig::Budget(budget), ThinkingMode::ByBudget)),
     ]
 }
 
-fn answers() -> impl Strategy<Value = Answer> {
+fn answers() -> impl Strategy<Value = ChatResponse> {
     let part = prop_oneof![
-        text().prop_map(Part::text),
+        text().prop_map(ContentPart::text),
         thought(),
         text().prop_map(|name| {
             let arguments = json!({"a": [name]}).to_string();
-            Part::ToolCall(ToolCall { id: "t".to_owned(), name, arguments, signature: None, cache: false })
+            ContentPart::ToolCall(ToolCall {
+                id: "t".to_owned(),
+                name,
+                arguments,
+                signature: None,
+                cache: false,
+            })
         }),
     ];
     let stop = prop_oneof![
-        Just(Stop::End),
-        Just(Stop::Length),
-        Just(Stop::Context),
-        Just(Stop::Tools),
-        Just(Stop::Filter),
-        Just(Stop::Pause),
-        some(text()).prop_map(Stop::Sequence),
+        Just(StopReason::End),
+        Just(StopReason::Length),
+        Just(StopReason::ContextWindow),
+        Just(StopReason::ToolCalls),
+        Just(StopReason::ContentFilter),
+        Just(StopReason::Pause),
+        some(text()).prop_map(StopReason::Sequence),
     ];
     let usage = (0_u64..99, some(0_u64..9), some(0_u64..9), 0_u64..99, any::<bool>()).prop_map(
-        |(plain, cached, cache_written, output, thinks)| Usage {
+        |(plain, cached, cache_written, output, thinks)| ReportedUsage {
             input: plain + cached.unwrap_or(0) + cache_written.unwrap_or(0),
             cached,
             cache_written,
             output,
             thinking: thinks.then_some(output / 2),
-            ..Usage::default()
+            ..ReportedUsage::default()
         },
     );
-    (prop::collection::vec(part, 0..5), stop, usage, text()).prop_map(|(parts, stop, usage, id)| Answer {
-        id,
-        model: "c".to_owned(),
-        created: None,
-        choices: vec![Choice { parts, stop: Some(stop), logprobs: None }],
-        usage: Some(usage),
-        service_tier: None,
+    (prop::collection::vec(part, 0..5), stop, usage, text()).prop_map(|(parts, stop, usage, id)| {
+        ChatResponse {
+            id,
+            model: "c".to_owned(),
+            created: None,
+            choices: vec![ChatChoice { parts, stop: Some(stop), logprobs: None }],
+            usage: Some(usage),
+            service_tier: None,
+        }
     })
 }
 
 /// A call that has each facet which this API drops, to show that none goes unseen.
-fn with_all_that_is_dropped() -> Call {
+fn with_all_that_is_dropped() -> ChatCall {
     let number = || Some(serde_json::Number::from(2));
-    let sampling = Sampling {
+    let sampling = SamplingParams {
         min_p: number(),
         seed: number(),
         frequency_penalty: number(),
         presence_penalty: number(),
         repetition_penalty: number(),
         logit_bias: [("5".to_owned(), json!(1))].into_iter().collect(),
-        ..Sampling::default()
+        ..SamplingParams::default()
     };
     let image = Media {
         kind: MediaKind::Image,
-        source: Source::Url("u".to_owned()),
+        source: MediaSource::Url("u".to_owned()),
         media_type: None,
         name: None,
         detail: Some("low".to_owned()),
         cache: false,
     };
-    let named = Turn { role: Role::User, name: Some("Ann".to_owned()), parts: vec![Part::Media(image)] };
-    let unsigned = Part::Thought { text: "hm".to_owned(), signature: None };
-    Call {
+    let named = ChatTurn {
+        role: ChatRole::User,
+        name: Some("Ann".to_owned()),
+        parts: vec![ContentPart::Media(image)],
+    };
+    let unsigned = ContentPart::Reasoning { text: "hm".to_owned(), signature: None };
+    ChatCall {
         sampling,
         metadata: [("k".to_owned(), json!("v"))].into_iter().collect(),
         max_tokens: Some(5),
         ..call_of(vec![
             named,
-            turn(Role::System, vec![Part::text("be brief")]),
-            turn(Role::Assistant, vec![unsigned, Part::text("so")]),
-            turn(Role::User, vec![Part::text("go on")]),
+            turn(ChatRole::System, vec![ContentPart::text("be brief")]),
+            turn(ChatRole::Assistant, vec![unsigned, ContentPart::text("so")]),
+            turn(ChatRole::User, vec![ContentPart::text("go on")]),
         ])
     }
 }
@@ -308,61 +325,61 @@ fn with_all_that_is_dropped() -> Call {
 #[test]
 fn whatever_is_dropped_is_told() {
     let all = [
-        Facet::SystemMidway,
-        Facet::ThoughtText,
-        Facet::SpeakerName,
-        Facet::ImageDetail,
-        Facet::MinP,
-        Facet::Seed,
-        Facet::FrequencyPenalty,
-        Facet::PresencePenalty,
-        Facet::RepetitionPenalty,
-        Facet::LogitBias,
-        Facet::Metadata,
+        ApiFeature::SystemMidway,
+        ApiFeature::ThoughtText,
+        ApiFeature::SpeakerName,
+        ApiFeature::ImageDetail,
+        ApiFeature::MinP,
+        ApiFeature::Seed,
+        ApiFeature::FrequencyPenalty,
+        ApiFeature::PresencePenalty,
+        ApiFeature::RepetitionPenalty,
+        ApiFeature::LogitBias,
+        ApiFeature::Metadata,
     ];
-    let name: crate::canon::Fields = |facet| match facet {
-        Facet::SystemMidway => "1",
-        Facet::ThoughtText => "2",
-        Facet::SpeakerName => "3",
-        Facet::ImageDetail => "4",
-        Facet::MinP => "5",
-        Facet::Seed => "6",
-        Facet::FrequencyPenalty => "7",
-        Facet::PresencePenalty => "8",
-        Facet::RepetitionPenalty => "9",
-        Facet::LogitBias => "10",
-        Facet::Metadata => "11",
+    let name: crate::canon::FieldPaths = |feature| match feature {
+        ApiFeature::SystemMidway => "1",
+        ApiFeature::ThoughtText => "2",
+        ApiFeature::SpeakerName => "3",
+        ApiFeature::ImageDetail => "4",
+        ApiFeature::MinP => "5",
+        ApiFeature::Seed => "6",
+        ApiFeature::FrequencyPenalty => "7",
+        ApiFeature::PresencePenalty => "8",
+        ApiFeature::RepetitionPenalty => "9",
+        ApiFeature::LogitBias => "10",
+        ApiFeature::Metadata => "11",
         _other => "other",
     };
-    let mut losses = Losses::of(name);
-    write_call(&with_all_that_is_dropped(), Target::default(), &mut losses).unwrap();
-    for facet in all {
-        assert!(matches!(fidelity(facet), Fidelity::Dropped(_)), "{facet:?}");
-        assert!(losses.told().iter().any(|loss| loss.path == name(facet)), "{facet:?}: {losses:?}");
+    let mut losses = LossReport::new(name);
+    write_call(&with_all_that_is_dropped(), AnthropicModelProfile::default(), &mut losses).unwrap();
+    for feature in all {
+        assert!(matches!(feature_support(feature), FeatureSupport::Dropped(_)), "{feature:?}");
+        assert!(losses.listed().iter().any(|loss| loss.path == name(feature)), "{feature:?}: {losses:?}");
     }
-    assert_eq!(losses.told().len(), all.len(), "{losses:?}");
+    assert_eq!(losses.listed().len(), all.len(), "{losses:?}");
 }
 
 #[test]
 fn whatever_is_refused_is_named() {
     let media = |kind, source| {
         let media = Media { kind, source, media_type: None, name: None, detail: None, cache: false };
-        call_of(vec![turn(Role::User, vec![Part::Media(media)])])
+        call_of(vec![turn(ChatRole::User, vec![ContentPart::Media(media)])])
     };
-    let url = || Source::Url("u".to_owned());
+    let url = || MediaSource::Url("u".to_owned());
     let all = [
-        (Facet::Audio, media(MediaKind::Audio, url())),
-        (Facet::Video, media(MediaKind::Video, url())),
-        (Facet::StoredMedia, media(MediaKind::Image, Source::Stored("f".to_owned()))),
-        (Facet::JsonObject, Call { format: Format::Json, ..asking() }),
-        (Facet::Answers, Call { answers: 2, ..asking() }),
-        (Facet::Logprobs, Call { logprobs: Some(0), ..asking() }),
+        (ApiFeature::Audio, media(MediaKind::Audio, url())),
+        (ApiFeature::Video, media(MediaKind::Video, url())),
+        (ApiFeature::StoredMedia, media(MediaKind::Image, MediaSource::Stored("f".to_owned()))),
+        (ApiFeature::JsonObject, ChatCall { format: ResponseFormat::Json, ..asking() }),
+        (ApiFeature::Answers, ChatCall { choice_count: 2, ..asking() }),
+        (ApiFeature::Logprobs, ChatCall { logprobs: Some(0), ..asking() }),
     ];
-    for (facet, call) in all {
-        let Fidelity::Refused(mend) = fidelity(facet) else { panic!("{facet:?}") };
-        let target = Target { max_tokens: Some(5), ..Target::default() };
-        let refused = write_call(&call, target, &mut Losses::of(|_facet| "there"));
-        assert_eq!(refused, Err(Unfit::new("there", mend)), "{facet:?}");
+    for (feature, call) in all {
+        let FeatureSupport::Refused(hint) = feature_support(feature) else { panic!("{feature:?}") };
+        let target = AnthropicModelProfile { max_tokens: Some(5), ..AnthropicModelProfile::default() };
+        let refused = write_call(&call, target, &mut LossReport::new(|_facet| "there"));
+        assert_eq!(refused, Err(ConversionError::new("there", hint)), "{feature:?}");
     }
 }
 
@@ -370,19 +387,19 @@ proptest! {
     #[test]
     fn what_is_written_is_read_again(call in calls(), thinking in some(thinkings())) {
         let mut call = call;
-        let mut target = Target::default();
+        let mut target = AnthropicModelProfile::default();
         if let Some((thinking, thinks)) = thinking {
-            call = Call {
+            call = ChatCall {
                 thinking: Some(thinking),
-                sampling: Sampling::default(),
+                sampling: SamplingParams::default(),
                 tool_choice: None,
                 parallel_tools: None,
                 max_tokens: Some(9_999),
                 ..call
             };
-            target.thinks = thinks;
+            target.thinking_mode = thinks;
         }
-        let mut losses = Losses::of(field);
+        let mut losses = LossReport::new(field_path);
         let body = write_call(&call, target, &mut losses).unwrap();
         prop_assert!(losses.is_empty(), "{losses:?}");
         prop_assert_eq!(read_call(&body, &mut losses).unwrap(), call);
@@ -391,37 +408,37 @@ proptest! {
 
     #[test]
     fn an_answer_is_the_same_whole_streamed_and_read_again(answer in answers()) {
-        let stamp = Stamp { id: "x", model: "x" };
-        let read = read_answer(&write_answer(&answer, &stamp)).unwrap();
+        let stamp = AnthropicResponseDefaults { id: "x", model: "x" };
+        let read = read_response(&write_response(&answer, &stamp)).unwrap();
         prop_assert_eq!(&read, &answer);
-        prop_assert_eq!(gathered(events(&told(&spread(&answer)))), read);
+        prop_assert_eq!(gathered(events(&told(&response_to_events(&answer)))), read);
     }
 
     #[test]
     fn no_body_makes_it_panic(body in prop_oneof![anything(), a_body()]) {
         let body = body.to_string();
-        let mut losses = Losses::of(field);
+        let mut losses = LossReport::new(field_path);
         if let Ok(call) = read_call(body.as_bytes(), &mut losses) {
-            for thinks in [Thinks::ByEffort, Thinks::ByBudget] {
-                write_call(&call, Target { max_tokens: None, thinks }, &mut losses).ok();
+            for thinking_mode in [ThinkingMode::ByEffort, ThinkingMode::ByBudget] {
+                write_call(&call, AnthropicModelProfile { max_tokens: None, thinking_mode }, &mut losses).ok();
             }
-            write_count(&call, Target::default(), &mut losses).ok();
+            write_count(&call, AnthropicModelProfile::default(), &mut losses).ok();
         }
-        prop_assert!(losses.told().iter().all(|loss| !loss.path.is_empty()), "{losses:?}");
-        if let Ok(answer) = read_answer(body.as_bytes()) {
-            prop_assert!(serde_json::from_slice::<Value>(&write_answer(&answer, &STAMP)).is_ok());
+        prop_assert!(losses.listed().iter().all(|loss| !loss.path.is_empty()), "{losses:?}");
+        if let Ok(answer) = read_response(body.as_bytes()) {
+            prop_assert!(serde_json::from_slice::<Value>(&write_response(&answer, &STAMP)).is_ok());
         }
-        read_counted(body.as_bytes()).ok();
+        read_token_count(body.as_bytes()).ok();
     }
 
     #[test]
     fn no_stream_makes_it_panic_or_gives_events_out_of_order(payloads in a_stream()) {
         let (events, _fault) = followed([&sse(&payloads)[..]]);
-        let mut gather = Gather::default();
+        let mut gather = ResponseAssembler::default();
         for event in events.clone() {
             prop_assert_eq!(gather.add(event), Ok(()));
         }
-        let whole = gather.is_whole();
+        let whole = gather.is_complete();
         let told = told(&events);
         prop_assert_eq!(told.iter().any(|payload| payload["type"] == "message_stop"), whole);
         let (again, fault) = followed([&sse(&told)[..]]);
@@ -439,7 +456,7 @@ proptest! {
 
     #[test]
     fn a_stream_is_the_same_wherever_it_is_cut(answer in answers(), at in any::<prop::sample::Index>()) {
-        let stream = sse(&told(&spread(&answer)));
+        let stream = sse(&told(&response_to_events(&answer)));
         let at = at.index(stream.len());
         prop_assert_eq!(followed([&stream[..at], &stream[at..]]), followed([&stream[..]]));
     }

@@ -1,5 +1,5 @@
 use super::*;
-use crate::canon::{Delta, Opening, Stop, Usage, spread};
+use crate::canon::{PartDelta, PartStart, ReportedUsage, StopReason, response_to_events};
 use crate::openai::UpstreamError;
 
 fn text(text: &str) -> Value {
@@ -52,12 +52,12 @@ fn b034_b036_parallel_calls_keep_their_arguments_apart() {
         .parts
         .iter()
         .filter_map(|part| match part {
-            Part::ToolCall(call) => Some((call.id.as_str(), call.arguments.as_str())),
+            ContentPart::ToolCall(call) => Some((call.id.as_str(), call.arguments.as_str())),
             _other => None,
         })
         .collect();
     assert_eq!(calls, [("t_a", "{\"q\":1}"), ("t_b", "{}")]);
-    assert_eq!(answer.choices[0].stop, Some(Stop::Tools));
+    assert_eq!(answer.choices[0].stop, Some(StopReason::ToolCalls));
 }
 
 /// Arguments that stand in the start of the block are the call's, unless pieces say them anew (as in case B033).
@@ -67,7 +67,7 @@ fn b033_arguments_that_come_whole_are_taken_once() {
     for pieces in [vec![], vec![grown(0, arguments("{\"q\":1}"))]] {
         let blocks = [vec![opened(0, whole.clone())], pieces, vec![closed(0)]].concat();
         let answer = gathered(events(&stream(blocks, "tool_use")));
-        let Part::ToolCall(call) = &answer.choices[0].parts[0] else { panic!("{answer:?}") };
+        let ContentPart::ToolCall(call) = &answer.choices[0].parts[0] else { panic!("{answer:?}") };
         assert_eq!(call.arguments, "{\"q\":1}");
     }
 }
@@ -77,12 +77,12 @@ fn b033_arguments_that_come_whole_are_taken_once() {
 fn b016_a_stream_that_was_cut_is_never_called_whole() {
     let half = [started(), opened(0, called("t")), grown(0, arguments("{\"path\":\"/a"))];
     let (events, fault) = followed([&sse(&half)[..]]);
-    assert_eq!(fault, Some(StreamFault::Cut));
-    let mut writer = Writer::new(&STAMP);
+    assert_eq!(fault, Some(StreamReadError::Truncated));
+    let mut writer = AnthropicStreamWriter::new(&STAMP);
     let mut out = Vec::new();
     events.iter().for_each(|event| writer.write(event, &mut out));
     writer.fail(base::Code::UpstreamCut, "broken off", &mut out);
-    writer.write(&Event::End, &mut out);
+    writer.write(&ChatEvent::End, &mut out);
     let payloads = payloads(&out);
     assert_eq!(
         kinds(&payloads),
@@ -90,8 +90,8 @@ fn b016_a_stream_that_was_cut_is_never_called_whole() {
         "the half call is not closed, and nothing says that the message is whole"
     );
     assert_eq!(payloads[3]["error"]["type"], "api_error");
-    assert_eq!(followed([&b""[..]]).1, Some(StreamFault::Cut));
-    assert_eq!(followed([&sse(&[started()])[..], b"data: [DONE]\n\n"]).1, Some(StreamFault::Cut));
+    assert_eq!(followed([&b""[..]]).1, Some(StreamReadError::Truncated));
+    assert_eq!(followed([&sse(&[started()])[..], b"data: [DONE]\n\n"]).1, Some(StreamReadError::Truncated));
 }
 
 /// Case B017, with this API's own proof of an end.
@@ -101,16 +101,16 @@ fn b017_a_reason_is_an_end_without_the_stop_of_the_message() {
     payloads.pop();
     payloads.push(closed(0));
     let read = events(&payloads);
-    let at = |event: &Event| read.iter().position(|one| one == event);
-    let close = at(&Event::Close { choice: 0, part: 0 });
-    assert!(close.is_some() && close < at(&Event::Stop { choice: 0, stop: Stop::End }), "{read:?}");
+    let at = |event: &ChatEvent| read.iter().position(|one| one == event);
+    let close = at(&ChatEvent::Close { choice: 0, part: 0 });
+    assert!(close.is_some() && close < at(&ChatEvent::Stop { choice: 0, stop: StopReason::End }), "{read:?}");
     let answer = gathered(read);
-    assert_eq!(answer.choices[0].parts, [Part::text("hi")]);
-    assert_eq!(answer.choices[0].stop, Some(Stop::End));
-    let told = told(&spread(&answer));
+    assert_eq!(answer.choices[0].parts, [ContentPart::text("hi")]);
+    assert_eq!(answer.choices[0].stop, Some(StopReason::End));
+    let told = told(&response_to_events(&answer));
     assert_eq!(kinds(&told).iter().filter(|kind| *kind == "message_stop").count(), 1);
     let unsaid = [started(), json!({"type": "message_stop"})];
-    assert_eq!(followed([&sse(&unsaid)[..]]).1, Some(StreamFault::Malformed));
+    assert_eq!(followed([&sse(&unsaid)[..]]).1, Some(StreamReadError::Malformed));
 }
 
 /// Cases B008, B014 and B088.
@@ -121,15 +121,15 @@ fn b008_b014_b088_an_error_in_a_stream_is_one() {
         kind: "overloaded_error".to_owned(),
         ..UpstreamError::default()
     };
-    assert_eq!(busy.meaning(), Some(base::Code::ModelOverloaded));
+    assert_eq!(busy.error_code(), Some(base::Code::ModelOverloaded));
     for stream in [
         "event: error\ndata: {\"type\":\"error\",\ndata: \"error\":{\"type\":\"overloaded_error\",\ndata: \"message\":\"busy\"}}\n\n",
         "data: {\"error\":{\"type\":\"overloaded_error\",\"message\":\"busy\"}}\n\n",
     ] {
-        assert_eq!(followed([stream.as_bytes()]).1, Some(StreamFault::Error(busy.clone())));
+        assert_eq!(followed([stream.as_bytes()]).1, Some(StreamReadError::Error(busy.clone())));
     }
     let bare = followed([&b"event: error\ndata: busy\n\n"[..]]).1;
-    assert_eq!(bare, Some(StreamFault::Error(UpstreamError::default())));
+    assert_eq!(bare, Some(StreamReadError::Error(UpstreamError::default())));
 }
 
 /// Cases B003 and B009.
@@ -137,9 +137,12 @@ fn b008_b014_b088_an_error_in_a_stream_is_one() {
 fn b003_b009_framing_does_not_change_what_is_said() {
     let tight = "event:message_start\ndata:{\"type\":\"message_start\",\"message\":{\"usage\":{\"input_tokens\":3,\"output_tokens\":1}}}\n\n";
     let (events, _cut) = followed([tight.as_bytes()]);
-    assert_eq!(events.last(), Some(&Event::Usage(Usage { input: 3, output: 1, ..Usage::default() })));
+    assert_eq!(
+        events.last(),
+        Some(&ChatEvent::Usage(ReportedUsage { input: 3, output: 1, ..ReportedUsage::default() }))
+    );
     let glued = format!("data: {}\ndata: {}\n\n", started(), closed(0));
-    assert_eq!(followed([glued.as_bytes()]).1, Some(StreamFault::Malformed), "never dropped unseen");
+    assert_eq!(followed([glued.as_bytes()]).1, Some(StreamReadError::Malformed), "never dropped unseen");
 }
 
 /// Cases B047 and B049.
@@ -160,8 +163,8 @@ fn b047_b049_signatures_and_sealed_thoughts_reach_the_caller() {
     );
     let read = events(&payloads);
     let parts = gathered(read.clone()).choices[0].parts.clone();
-    assert_eq!(parts[0], Part::Thought { text: "hm".to_owned(), signature: Some("S1".to_owned()) });
-    assert_eq!(parts[1], Part::SealedThought { data: "ENC==".to_owned() });
+    assert_eq!(parts[0], ContentPart::Reasoning { text: "hm".to_owned(), signature: Some("S1".to_owned()) });
+    assert_eq!(parts[1], ContentPart::EncryptedReasoning { data: "ENC==".to_owned() });
     let told = told(&read);
     assert_eq!(kinds(&told), kinds(&payloads), "each thing is told once, in its place");
     assert_eq!(told[5]["content_block"], json!({"type": "redacted_thinking", "data": "ENC=="}));
@@ -170,15 +173,15 @@ fn b047_b049_signatures_and_sealed_thoughts_reach_the_caller() {
 /// Case B068.
 #[test]
 fn b068_an_empty_text_makes_no_block() {
-    let call = Opening::ToolCall { id: "c".to_owned(), name: "w".to_owned(), signature: None };
+    let call = PartStart::ToolCall { id: "c".to_owned(), name: "w".to_owned(), signature: None };
     let events = [
-        Event::Open { choice: 0, part: 0, opening: call },
-        Event::Close { choice: 0, part: 0 },
-        Event::Open { choice: 0, part: 1, opening: Opening::Text },
-        Event::Piece { choice: 0, part: 1, delta: Delta::Text(String::new()) },
-        Event::Close { choice: 0, part: 1 },
-        Event::Stop { choice: 0, stop: Stop::Tools },
-        Event::End,
+        ChatEvent::Open { choice: 0, part: 0, opening: call },
+        ChatEvent::Close { choice: 0, part: 0 },
+        ChatEvent::Open { choice: 0, part: 1, opening: PartStart::Text },
+        ChatEvent::Delta { choice: 0, part: 1, delta: PartDelta::Text(String::new()) },
+        ChatEvent::Close { choice: 0, part: 1 },
+        ChatEvent::Stop { choice: 0, stop: StopReason::ToolCalls },
+        ChatEvent::End,
     ];
     let told = told(&events);
     let expected =
@@ -214,19 +217,20 @@ fn b073_b079_reports_of_usage_replace_each_other() {
 /// The API's blocks come one after the other, whatever the target does.
 #[test]
 fn parts_that_interleave_are_told_one_after_the_other() {
-    let call = |id: &str| Opening::ToolCall { id: id.to_owned(), name: "f".to_owned(), signature: None };
-    let piece = |part, json: &str| Event::Piece { choice: 0, part, delta: Delta::Arguments(json.to_owned()) };
+    let call = |id: &str| PartStart::ToolCall { id: id.to_owned(), name: "f".to_owned(), signature: None };
+    let piece =
+        |part, json: &str| ChatEvent::Delta { choice: 0, part, delta: PartDelta::Arguments(json.to_owned()) };
     let events = [
-        Event::Open { choice: 0, part: 0, opening: call("a") },
-        Event::Open { choice: 0, part: 1, opening: call("b") },
+        ChatEvent::Open { choice: 0, part: 0, opening: call("a") },
+        ChatEvent::Open { choice: 0, part: 1, opening: call("b") },
         piece(0, "{\"x\""),
         piece(1, "{\"y\""),
         piece(0, ":1}"),
         piece(1, ":2}"),
-        Event::Close { choice: 0, part: 1 },
-        Event::Close { choice: 0, part: 0 },
-        Event::Stop { choice: 0, stop: Stop::Tools },
-        Event::End,
+        ChatEvent::Close { choice: 0, part: 1 },
+        ChatEvent::Close { choice: 0, part: 0 },
+        ChatEvent::Stop { choice: 0, stop: StopReason::ToolCalls },
+        ChatEvent::End,
     ];
     let told = told(&events);
     let indexes: Vec<_> = told.iter().filter_map(|payload| payload["index"].as_u64()).collect();
@@ -237,12 +241,13 @@ fn parts_that_interleave_are_told_one_after_the_other() {
 
 #[test]
 fn what_waits_is_bounded() {
-    let call = |id: &str| Opening::ToolCall { id: id.to_owned(), name: "f".to_owned(), signature: None };
-    let piece = |part, size| Event::Piece { choice: 0, part, delta: Delta::Arguments("x".repeat(size)) };
-    let mut writer = Writer::new(&STAMP);
+    let call = |id: &str| PartStart::ToolCall { id: id.to_owned(), name: "f".to_owned(), signature: None };
+    let piece =
+        |part, size| ChatEvent::Delta { choice: 0, part, delta: PartDelta::Arguments("x".repeat(size)) };
+    let mut writer = AnthropicStreamWriter::new(&STAMP);
     let mut out = Vec::new();
-    writer.write(&Event::Open { choice: 0, part: 0, opening: call("a") }, &mut out);
-    writer.write(&Event::Open { choice: 0, part: 1, opening: call("b") }, &mut out);
+    writer.write(&ChatEvent::Open { choice: 0, part: 0, opening: call("a") }, &mut out);
+    writer.write(&ChatEvent::Open { choice: 0, part: 1, opening: call("b") }, &mut out);
     let before = out.len();
     writer.write(&piece(1, 1 << 20), &mut out);
     assert_eq!(out.len(), before, "it waits for the first call");
@@ -251,10 +256,10 @@ fn what_waits_is_bounded() {
     writer.write(&piece(0, 3), &mut out);
     writer.write(&piece(1, 3), &mut out);
     for event in [
-        Event::Close { choice: 0, part: 0 },
-        Event::Close { choice: 0, part: 1 },
-        Event::Stop { choice: 0, stop: Stop::Tools },
-        Event::End,
+        ChatEvent::Close { choice: 0, part: 0 },
+        ChatEvent::Close { choice: 0, part: 1 },
+        ChatEvent::Stop { choice: 0, stop: StopReason::ToolCalls },
+        ChatEvent::End,
     ] {
         writer.write(&event, &mut out);
     }
@@ -263,7 +268,7 @@ fn what_waits_is_bounded() {
         .parts
         .iter()
         .map(|part| match part {
-            Part::ToolCall(call) => call.arguments.len(),
+            ContentPart::ToolCall(call) => call.arguments.len(),
             other => panic!("{other:?}"),
         })
         .collect();
@@ -287,8 +292,8 @@ fn what_only_its_provider_knows_is_passed_over() {
         "end_turn",
     );
     let read = events(&payloads);
-    assert!(read.contains(&Event::Ping));
-    assert_eq!(gathered(read).choices[0].parts, [Part::text("four")]);
+    assert!(read.contains(&ChatEvent::Ping));
+    assert_eq!(gathered(read).choices[0].parts, [ContentPart::text("four")]);
     let mixed = [started(), opened(0, json!({"type": "text", "text": ""})), grown(0, arguments("{}"))];
-    assert_eq!(followed([&sse(&mixed)[..]]).1, Some(StreamFault::Malformed));
+    assert_eq!(followed([&sse(&mixed)[..]]).1, Some(StreamReadError::Malformed));
 }

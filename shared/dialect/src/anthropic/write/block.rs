@@ -5,21 +5,23 @@ use base64::engine::general_purpose::STANDARD;
 use serde_json::{Map, Value, json};
 
 use super::turn::content;
-use crate::anthropic::fidelity::fidelity;
-use crate::anthropic::marks;
-use crate::canon::{Facet, Losses, Media, MediaKind, Part, Source, ToolCall, ToolResult, Unfit};
+use crate::anthropic::escape;
+use crate::anthropic::support::feature_support;
+use crate::canon::{
+    ApiFeature, ContentPart, ConversionError, LossReport, Media, MediaKind, MediaSource, ToolCall, ToolResult,
+};
 
 const UNKNOWN_FILE: &str = "is neither PDF nor plain text; send one of these";
 const UNKNOWN_IMAGE: &str = "is an image of no known type; say its media type";
 const TEXT_IMAGE: &str = "is text where an image is due";
 const CALL_SIGNATURE: &str = "this API signs thoughts, not calls of tools";
 
-fn meet(facet: Facet, losses: &mut Losses) -> Result<bool, Unfit> {
-    losses.meet(facet, fidelity(facet))
+fn check_feature(feature: ApiFeature, losses: &mut LossReport) -> Result<bool, ConversionError> {
+    losses.check_feature(feature, feature_support(feature))
 }
 
 /// The blocks of these parts, in order. The API refuses texts without a visible character; they are left out.
-pub(super) fn blocks(parts: &[Part], losses: &mut Losses) -> Result<Vec<Value>, Unfit> {
+pub(super) fn blocks(parts: &[ContentPart], losses: &mut LossReport) -> Result<Vec<Value>, ConversionError> {
     let mut blocks = Vec::with_capacity(parts.len());
     for part in parts {
         blocks.extend(block(part, losses)?);
@@ -27,31 +29,35 @@ pub(super) fn blocks(parts: &[Part], losses: &mut Losses) -> Result<Vec<Value>, 
     Ok(blocks)
 }
 
-fn block(part: &Part, losses: &mut Losses) -> Result<Option<Value>, Unfit> {
+fn block(part: &ContentPart, losses: &mut LossReport) -> Result<Option<Value>, ConversionError> {
     match part {
-        Part::Text { text, cache: _ } if text.trim().is_empty() => Ok(None),
-        Part::Text { text, cache } => {
-            Ok(Some(marked(json!({"type": "text", "text": text}), *cache, losses)?))
+        ContentPart::Text { text, cache: _ } if text.trim().is_empty() => Ok(None),
+        ContentPart::Text { text, cache } => {
+            Ok(Some(with_cache_control(json!({"type": "text", "text": text}), *cache, losses)?))
         }
-        Part::Media(media) => self::media(media, losses).map(Some),
-        Part::ToolCall(call) => tool_call(call, losses).map(Some),
-        Part::ToolResult(result) => tool_result(result, losses).map(Some),
-        Part::Thought { text, signature } => thought(text, signature.as_deref(), losses),
-        Part::SealedThought { data } => {
-            let kept = meet(Facet::SealedThought, losses)?;
+        ContentPart::Media(media) => self::media(media, losses).map(Some),
+        ContentPart::ToolCall(call) => tool_call(call, losses).map(Some),
+        ContentPart::ToolResult(result) => tool_result(result, losses).map(Some),
+        ContentPart::Reasoning { text, signature } => reasoning_block(text, signature.as_deref(), losses),
+        ContentPart::EncryptedReasoning { data } => {
+            let kept = check_feature(ApiFeature::SealedThought, losses)?;
             Ok(kept.then(|| json!({"type": "redacted_thinking", "data": data})))
         }
-        Part::Refusal { text } => {
-            meet(Facet::Refusal, losses)?;
+        ContentPart::Refusal { text } => {
+            check_feature(ApiFeature::Refusal, losses)?;
             Ok((!text.trim().is_empty()).then(|| json!({"type": "text", "text": text})))
         }
     }
 }
 
 /// The block, marked as the end of what may be cached where it is.
-pub(super) fn marked(mut block: Value, cache: bool, losses: &mut Losses) -> Result<Value, Unfit> {
+pub(super) fn with_cache_control(
+    mut block: Value,
+    cache: bool,
+    losses: &mut LossReport,
+) -> Result<Value, ConversionError> {
     if cache
-        && meet(Facet::CacheMark, losses)?
+        && check_feature(ApiFeature::CacheMark, losses)?
         && let Some(fields) = block.as_object_mut()
     {
         fields.insert("cache_control".to_owned(), json!({"type": "ephemeral"}));
@@ -59,66 +65,70 @@ pub(super) fn marked(mut block: Value, cache: bool, losses: &mut Losses) -> Resu
     Ok(block)
 }
 
-fn thought(text: &str, signature: Option<&str>, losses: &mut Losses) -> Result<Option<Value>, Unfit> {
+fn reasoning_block(
+    text: &str,
+    signature: Option<&str>,
+    losses: &mut LossReport,
+) -> Result<Option<Value>, ConversionError> {
     match signature {
         Some(signature) => {
-            let kept = meet(Facet::ThoughtSignature, losses)?;
+            let kept = check_feature(ApiFeature::ThoughtSignature, losses)?;
             let block = json!({"type": "thinking", "thinking": text, "signature": signature});
             Ok(kept.then_some(block))
         }
         None => {
-            meet(Facet::ThoughtText, losses)?;
+            check_feature(ApiFeature::ThoughtText, losses)?;
             Ok(None)
         }
     }
 }
 
-fn tool_call(call: &ToolCall, losses: &mut Losses) -> Result<Value, Unfit> {
+fn tool_call(call: &ToolCall, losses: &mut LossReport) -> Result<Value, ConversionError> {
     let ToolCall { id, name, arguments, signature, cache } = call;
     if signature.is_some() {
-        losses.drop(losses.field(Facet::ThoughtSignature), CALL_SIGNATURE);
+        losses.drop(losses.field_path(ApiFeature::ThoughtSignature), CALL_SIGNATURE);
     }
     let block =
-        json!({"type": "tool_use", "id": marks::id(id), "name": name, "input": input(name, arguments)?});
-    marked(block, *cache, losses)
+        json!({"type": "tool_use", "id": escape::id(id), "name": name, "input": input(name, arguments)?});
+    with_cache_control(block, *cache, losses)
 }
 
 /// No arguments are an empty object.
-fn input(name: &str, arguments: &str) -> Result<Value, Unfit> {
+fn input(name: &str, arguments: &str) -> Result<Value, ConversionError> {
     if arguments.trim().is_empty() {
         return Ok(json!({}));
     }
     let object = serde_json::from_str::<Map<String, Value>>(arguments);
     object.map(Value::Object).map_err(|_other| {
-        Unfit::new(
+        ConversionError::new(
             "messages",
             format!("hold a call of `{name}` whose arguments are not the JSON of an object"),
         )
     })
 }
 
-fn tool_result(result: &ToolResult, losses: &mut Losses) -> Result<Value, Unfit> {
+fn tool_result(result: &ToolResult, losses: &mut LossReport) -> Result<Value, ConversionError> {
     let ToolResult { id, name: _, parts, failed, cache } = result;
-    if parts.iter().any(|part| matches!(part, Part::Media(_))) {
-        meet(Facet::ToolResultMedia, losses)?;
+    if parts.iter().any(|part| matches!(part, ContentPart::Media(_))) {
+        check_feature(ApiFeature::ToolResultMedia, losses)?;
     }
     let given = content(blocks(parts, losses)?);
-    let mut block = json!({"type": "tool_result", "tool_use_id": marks::id(id), "content": given});
+    let mut block = json!({"type": "tool_result", "tool_use_id": escape::id(id), "content": given});
     if let (Some(failed), Some(fields)) = (failed, block.as_object_mut())
-        && meet(Facet::ToolFailed, losses)?
+        && check_feature(ApiFeature::ToolFailed, losses)?
     {
         fields.insert("is_error".to_owned(), (*failed).into());
     }
-    marked(block, *cache, losses)
+    with_cache_control(block, *cache, losses)
 }
 
-fn media(media: &Media, losses: &mut Losses) -> Result<Value, Unfit> {
+fn media(media: &Media, losses: &mut LossReport) -> Result<Value, ConversionError> {
     let Media { kind, source, media_type, name, detail, cache } = media;
     if detail.is_some() {
-        meet(Facet::ImageDetail, losses)?;
+        check_feature(ApiFeature::ImageDetail, losses)?;
     }
-    let facet = facet(*kind, source);
-    meet(facet, losses)?;
+    let feature = facet(*kind, source);
+    check_feature(feature, losses)?;
     let (block, source) = match kind {
         MediaKind::Image => ("image", image(source, media_type.as_deref(), losses)?),
         MediaKind::File | MediaKind::Audio | MediaKind::Video => {
@@ -129,39 +139,43 @@ fn media(media: &Media, losses: &mut Losses) -> Result<Value, Unfit> {
     if let (Some(name), MediaKind::File, Some(fields)) = (name, kind, block.as_object_mut()) {
         fields.insert("title".to_owned(), name.as_str().into());
     }
-    marked(block, *cache, losses)
+    with_cache_control(block, *cache, losses)
 }
 
-const fn facet(kind: MediaKind, source: &Source) -> Facet {
+const fn facet(kind: MediaKind, source: &MediaSource) -> ApiFeature {
     match (kind, source) {
-        (MediaKind::Audio, _) => Facet::Audio,
-        (MediaKind::Video, _) => Facet::Video,
-        (MediaKind::Image | MediaKind::File, Source::Stored(_)) => Facet::StoredMedia,
-        (MediaKind::Image, Source::Url(_)) => Facet::ImageUrl,
-        (MediaKind::Image, Source::Bytes(_) | Source::Text(_)) => Facet::ImageBytes,
-        (MediaKind::File, Source::Url(_)) => Facet::FileUrl,
-        (MediaKind::File, Source::Bytes(_)) => Facet::FileBytes,
-        (MediaKind::File, Source::Text(_)) => Facet::FileText,
+        (MediaKind::Audio, _) => ApiFeature::Audio,
+        (MediaKind::Video, _) => ApiFeature::Video,
+        (MediaKind::Image | MediaKind::File, MediaSource::Stored(_)) => ApiFeature::StoredMedia,
+        (MediaKind::Image, MediaSource::Url(_)) => ApiFeature::ImageUrl,
+        (MediaKind::Image, MediaSource::Bytes(_) | MediaSource::Text(_)) => ApiFeature::ImageBytes,
+        (MediaKind::File, MediaSource::Url(_)) => ApiFeature::FileUrl,
+        (MediaKind::File, MediaSource::Bytes(_)) => ApiFeature::FileBytes,
+        (MediaKind::File, MediaSource::Text(_)) => ApiFeature::FileText,
     }
 }
 
-fn image(source: &Source, media_type: Option<&str>, losses: &Losses) -> Result<Value, Unfit> {
-    let unfit = |mend| Unfit::new(losses.field(Facet::ImageBytes), mend);
+fn image(
+    source: &MediaSource,
+    media_type: Option<&str>,
+    losses: &LossReport,
+) -> Result<Value, ConversionError> {
+    let invalid = |hint| ConversionError::new(losses.field_path(ApiFeature::ImageBytes), hint);
     match source {
-        Source::Bytes(bytes) => {
-            let said = media_type.map(str::to_ascii_lowercase);
-            let known = said.or_else(|| image_type(bytes).map(str::to_owned));
-            let media_type = known.ok_or_else(|| unfit(UNKNOWN_IMAGE))?;
+        MediaSource::Bytes(bytes) => {
+            let declared = media_type.map(str::to_ascii_lowercase);
+            let known = declared.or_else(|| sniff_image_type(bytes).map(str::to_owned));
+            let media_type = known.ok_or_else(|| invalid(UNKNOWN_IMAGE))?;
             Ok(json!({"type": "base64", "media_type": media_type, "data": STANDARD.encode(bytes)}))
         }
-        Source::Url(url) => Ok(json!({"type": "url", "url": url})),
-        Source::Stored(id) => Ok(json!({"type": "file", "file_id": id})),
-        Source::Text(_) => Err(unfit(TEXT_IMAGE)),
+        MediaSource::Url(url) => Ok(json!({"type": "url", "url": url})),
+        MediaSource::Stored(id) => Ok(json!({"type": "file", "file_id": id})),
+        MediaSource::Text(_) => Err(invalid(TEXT_IMAGE)),
     }
 }
 
 /// What an image's first bytes say that it is.
-fn image_type(bytes: &[u8]) -> Option<&'static str> {
+fn sniff_image_type(bytes: &[u8]) -> Option<&'static str> {
     match bytes {
         [0x89, b'P', b'N', b'G', ..] => Some("image/png"),
         [0xFF, 0xD8, 0xFF, ..] => Some("image/jpeg"),
@@ -171,15 +185,19 @@ fn image_type(bytes: &[u8]) -> Option<&'static str> {
     }
 }
 
-fn document(source: &Source, media_type: Option<&str>, losses: &Losses) -> Result<Value, Unfit> {
+fn document(
+    source: &MediaSource,
+    media_type: Option<&str>,
+    losses: &LossReport,
+) -> Result<Value, ConversionError> {
     match source {
-        Source::Bytes(bytes) => {
+        MediaSource::Bytes(bytes) => {
             let read = document_bytes(bytes, media_type.map(str::to_ascii_lowercase).as_deref());
-            read.ok_or_else(|| Unfit::new(losses.field(Facet::FileBytes), UNKNOWN_FILE))
+            read.ok_or_else(|| ConversionError::new(losses.field_path(ApiFeature::FileBytes), UNKNOWN_FILE))
         }
-        Source::Url(url) => Ok(json!({"type": "url", "url": url})),
-        Source::Stored(id) => Ok(json!({"type": "file", "file_id": id})),
-        Source::Text(text) => Ok(plain(text)),
+        MediaSource::Url(url) => Ok(json!({"type": "url", "url": url})),
+        MediaSource::Stored(id) => Ok(json!({"type": "file", "file_id": id})),
+        MediaSource::Text(text) => Ok(plain_text_source(text)),
     }
 }
 
@@ -193,9 +211,9 @@ fn document_bytes(bytes: &[u8], media_type: Option<&str>) -> Option<Value> {
         let data = STANDARD.encode(bytes);
         return Some(json!({"type": "base64", "media_type": "application/pdf", "data": data}));
     }
-    std::str::from_utf8(bytes).ok().filter(|_said| text).map(plain)
+    std::str::from_utf8(bytes).ok().filter(|_value| text).map(plain_text_source)
 }
 
-fn plain(text: &str) -> Value {
+fn plain_text_source(text: &str) -> Value {
     json!({"type": "text", "media_type": "text/plain", "data": text})
 }

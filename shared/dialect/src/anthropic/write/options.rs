@@ -4,53 +4,55 @@ use std::collections::BTreeSet;
 
 use serde_json::{Map, Number, Value, json};
 
-use super::Out;
-use super::block::marked;
-use crate::canon::{Facet, Format, Sampling, Schema, Tool, ToolChoice, Unfit};
+use super::AnthropicBodyBuilder;
+use super::block::with_cache_control;
+use crate::canon::{
+    ApiFeature, ConversionError, ResponseFormat, SamplingParams, Schema, ToolChoice, ToolDefinition,
+};
 
 const NO_TOOL: &str = "asks for a call of a tool, and there is none; give `tools`";
-const BLANK: &str = "texts without a visible character are left out: this API takes none";
-const HOT: &str = "lowered to 1, the most that this API takes";
-const THINKS: &str = "a model that thinks first draws as it does by itself";
-const TIER: &str = "the provider has no such class";
+const BLANK_STOPS: &str = "texts without a visible character are left out: this API takes none";
+const TEMPERATURE_CLAMPED: &str = "lowered to 1, the most that this API takes";
+const CONFLICTS_WITH_THINKING: &str = "a model that thinks first draws as it does by itself";
+const UNKNOWN_TIER: &str = "the provider has no such class";
 
-impl Out<'_> {
+impl AnthropicBodyBuilder<'_> {
     /// Puts tools and the choice among them.
     pub(super) fn tools(
         &mut self,
-        tools: &[Tool],
+        tools: &[ToolDefinition],
         choice: Option<&ToolChoice>,
         parallel: Option<bool>,
-    ) -> Result<(), Unfit> {
-        let offered: Vec<&Tool> = match choice {
+    ) -> Result<(), ConversionError> {
+        let offered: Vec<&ToolDefinition> = match choice {
             Some(ToolChoice::Named(names)) if names.len() > 1 => {
-                self.meet(Facet::ToolChoiceSeveral)?;
+                self.check_feature(ApiFeature::ToolChoiceSeveral)?;
                 let names: BTreeSet<_> = names.iter().collect();
                 tools.iter().filter(|tool| names.contains(&tool.name)).collect()
             }
             Some(_) | None => tools.iter().collect(),
         };
         if offered.is_empty() {
-            return self.no_tools(choice);
+            return self.check_choice_without_tools(choice);
         }
-        self.meet(Facet::Tools)?;
+        self.check_feature(ApiFeature::Tools)?;
         let tools = offered.into_iter().map(|tool| self.tool(tool)).collect::<Result<Vec<_>, _>>()?;
         self.put("tools", tools);
         self.choice(choice, parallel)
     }
 
     /// A choice among no tools is none, and the API refuses it.
-    fn no_tools(&self, choice: Option<&ToolChoice>) -> Result<(), Unfit> {
-        let facet = match choice {
+    fn check_choice_without_tools(&self, choice: Option<&ToolChoice>) -> Result<(), ConversionError> {
+        let feature = match choice {
             None | Some(ToolChoice::Auto | ToolChoice::None) => return Ok(()),
-            Some(ToolChoice::Any) => Facet::ToolChoiceAny,
-            Some(ToolChoice::Named(_)) => Facet::ToolChoiceNamed,
+            Some(ToolChoice::Any) => ApiFeature::ToolChoiceAny,
+            Some(ToolChoice::Named(_)) => ApiFeature::ToolChoiceNamed,
         };
-        Err(Unfit::new(self.losses.field(facet), NO_TOOL))
+        Err(ConversionError::new(self.losses.field_path(feature), NO_TOOL))
     }
 
-    fn tool(&mut self, tool: &Tool) -> Result<Value, Unfit> {
-        let Tool { name, description, schema, strict, cache } = tool;
+    fn tool(&mut self, tool: &ToolDefinition) -> Result<Value, ConversionError> {
+        let ToolDefinition { name, description, schema, strict, cache } = tool;
         let mut fields = Map::new();
         fields.insert("name".to_owned(), name.as_str().into());
         if let Some(description) = description {
@@ -58,26 +60,26 @@ impl Out<'_> {
         }
         fields.insert("input_schema".to_owned(), input_schema(schema.as_ref()));
         if let Some(strict) = strict
-            && self.meet(Facet::ToolStrict)?
+            && self.check_feature(ApiFeature::ToolStrict)?
         {
             fields.insert("strict".to_owned(), (*strict).into());
         }
-        marked(Value::Object(fields), *cache, self.losses)
+        with_cache_control(Value::Object(fields), *cache, self.losses)
     }
 
-    fn choice(&mut self, choice: Option<&ToolChoice>, parallel: Option<bool>) -> Result<(), Unfit> {
-        let mut written = match choice {
+    fn choice(&mut self, choice: Option<&ToolChoice>, parallel: Option<bool>) -> Result<(), ConversionError> {
+        let mut choice_json = match choice {
             None | Some(ToolChoice::Auto) => json!({"type": "auto"}),
             Some(ToolChoice::None) => {
-                self.meet(Facet::ToolChoiceNone)?;
+                self.check_feature(ApiFeature::ToolChoiceNone)?;
                 json!({"type": "none"})
             }
             Some(ToolChoice::Any) => {
-                self.meet(Facet::ToolChoiceAny)?;
+                self.check_feature(ApiFeature::ToolChoiceAny)?;
                 json!({"type": "any"})
             }
             Some(ToolChoice::Named(names)) => {
-                self.meet(Facet::ToolChoiceNamed)?;
+                self.check_feature(ApiFeature::ToolChoiceNamed)?;
                 match names.as_slice() {
                     [name] => json!({"type": "tool", "name": name}),
                     _several => json!({"type": "any"}),
@@ -86,20 +88,20 @@ impl Out<'_> {
         };
         // Where no tool may be called, how many at once is no question.
         let parallel = parallel.filter(|_any| choice != Some(&ToolChoice::None));
-        if let (Some(parallel), Some(fields)) = (parallel, written.as_object_mut())
-            && self.meet(Facet::ParallelTools)?
+        if let (Some(parallel), Some(fields)) = (parallel, choice_json.as_object_mut())
+            && self.check_feature(ApiFeature::ParallelTools)?
         {
             fields.insert("disable_parallel_tool_use".to_owned(), (!parallel).into());
         }
         if choice.is_some() || parallel.is_some() {
-            self.put("tool_choice", written);
+            self.put("tool_choice", choice_json);
         }
         Ok(())
     }
 
     /// Puts how tokens are drawn; comes after what says whether the model thinks.
-    pub(super) fn sampling(&mut self, sampling: &Sampling) -> Result<(), Unfit> {
-        let Sampling {
+    pub(super) fn sampling(&mut self, sampling: &SamplingParams) -> Result<(), ConversionError> {
+        let SamplingParams {
             temperature,
             top_p,
             top_k,
@@ -110,77 +112,77 @@ impl Out<'_> {
             repetition_penalty,
             logit_bias,
         } = sampling;
-        let temperature = temperature.clone().map(|number| self.cooled(number));
+        let temperature = temperature.clone().map(|number| self.clamp_temperature(number));
         // 1 is what the API does by itself, and some models refuse it beside a temperature.
         let top_p = top_p.clone().filter(|share| share.as_f64() != Some(1.0));
-        self.drawn(Facet::Temperature, "temperature", temperature, |value| value >= 1.0)?;
-        self.drawn(Facet::TopP, "top_p", top_p, |value| value >= 0.95)?;
-        self.drawn(Facet::TopK, "top_k", top_k.clone(), |_value| false)?;
-        for (facet, number, idle) in [
-            (Facet::MinP, min_p, 0.0),
-            (Facet::Seed, seed, f64::NAN),
-            (Facet::FrequencyPenalty, frequency_penalty, 0.0),
-            (Facet::PresencePenalty, presence_penalty, 0.0),
-            (Facet::RepetitionPenalty, repetition_penalty, 1.0),
+        self.put_sampling_param(ApiFeature::Temperature, "temperature", temperature, |value| value >= 1.0)?;
+        self.put_sampling_param(ApiFeature::TopP, "top_p", top_p, |value| value >= 0.95)?;
+        self.put_sampling_param(ApiFeature::TopK, "top_k", top_k.clone(), |_value| false)?;
+        for (feature, number, neutral) in [
+            (ApiFeature::MinP, min_p, 0.0),
+            (ApiFeature::Seed, seed, f64::NAN),
+            (ApiFeature::FrequencyPenalty, frequency_penalty, 0.0),
+            (ApiFeature::PresencePenalty, presence_penalty, 0.0),
+            (ApiFeature::RepetitionPenalty, repetition_penalty, 1.0),
         ] {
-            if number.as_ref().is_some_and(|number| number.as_f64() != Some(idle)) {
-                self.meet(facet)?;
+            if number.as_ref().is_some_and(|number| number.as_f64() != Some(neutral)) {
+                self.check_feature(feature)?;
             }
         }
         if !logit_bias.is_empty() {
-            self.meet(Facet::LogitBias)?;
+            self.check_feature(ApiFeature::LogitBias)?;
         }
         Ok(())
     }
 
     /// The temperature within the API's range.
-    fn cooled(&mut self, temperature: Number) -> Number {
+    fn clamp_temperature(&mut self, temperature: Number) -> Number {
         if temperature.as_f64().is_some_and(|value| value > 1.0) {
-            self.lose(Facet::Temperature, HOT);
+            self.report_loss(ApiFeature::Temperature, TEMPERATURE_CLAMPED);
             return 1.into();
         }
         temperature
     }
 
     /// Puts a number, unless the model thinks and `beside` does not hold.
-    fn drawn(
+    fn put_sampling_param(
         &mut self,
-        facet: Facet,
+        feature: ApiFeature,
         name: &str,
         number: Option<Number>,
-        beside: fn(f64) -> bool,
-    ) -> Result<(), Unfit> {
+        allowed_with_thinking: fn(f64) -> bool,
+    ) -> Result<(), ConversionError> {
         let Some(number) = number else { return Ok(()) };
-        if self.thinks && !number.as_f64().is_some_and(beside) {
-            self.lose(facet, THINKS);
-        } else if self.meet(facet)? {
+        if self.is_thinking && !number.as_f64().is_some_and(allowed_with_thinking) {
+            self.report_loss(feature, CONFLICTS_WITH_THINKING);
+        } else if self.check_feature(feature)? {
             self.put(name, number);
         }
         Ok(())
     }
 
     /// Puts the texts that end an answer.
-    pub(super) fn stops(&mut self, stops: &[String]) -> Result<(), Unfit> {
+    pub(super) fn stops(&mut self, stops: &[String]) -> Result<(), ConversionError> {
         let visible: Vec<_> = stops.iter().filter(|text| !text.trim().is_empty()).collect();
         if visible.len() < stops.len() {
-            self.lose(Facet::Stops, BLANK);
+            self.report_loss(ApiFeature::Stops, BLANK_STOPS);
         }
-        if !visible.is_empty() && self.meet(Facet::Stops)? {
+        if !visible.is_empty() && self.check_feature(ApiFeature::Stops)? {
             self.put("stop_sequences", json!(visible));
         }
         Ok(())
     }
 
     /// Puts what the answer's text must be.
-    pub(super) fn format(&mut self, format: &Format) -> Result<(), Unfit> {
+    pub(super) fn format(&mut self, format: &ResponseFormat) -> Result<(), ConversionError> {
         match format {
-            Format::Text => {}
-            Format::Json => {
-                self.meet(Facet::JsonObject)?;
+            ResponseFormat::Text => {}
+            ResponseFormat::Json => {
+                self.check_feature(ApiFeature::JsonObject)?;
             }
-            Format::Schema(schema) => {
-                if self.meet(Facet::JsonSchema)? {
-                    let format = json!({"type": "json_schema", "schema": described(schema)});
+            ResponseFormat::Schema(schema) => {
+                if self.check_feature(ApiFeature::JsonSchema)? {
+                    let format = json!({"type": "json_schema", "schema": schema_with_description(schema)});
                     self.config.insert("format".to_owned(), format);
                 }
             }
@@ -189,30 +191,34 @@ impl Out<'_> {
     }
 
     /// What no call of this API can ask.
-    pub(super) fn only_one(&mut self, answers: u32, logprobs: Option<u8>) -> Result<(), Unfit> {
+    pub(super) fn reject_unsupported(
+        &mut self,
+        answers: u32,
+        logprobs: Option<u8>,
+    ) -> Result<(), ConversionError> {
         if answers > 1 {
-            self.meet(Facet::Answers)?;
+            self.check_feature(ApiFeature::Answers)?;
         }
         if logprobs.is_some() {
-            self.meet(Facet::Logprobs)?;
+            self.check_feature(ApiFeature::Logprobs)?;
         }
         Ok(())
     }
 
     /// Puts who asks, and for what class of service.
-    pub(super) fn notes(
+    pub(super) fn put_metadata(
         &mut self,
         user: Option<&str>,
         metadata: &Map<String, Value>,
         tier: Option<&str>,
-    ) -> Result<(), Unfit> {
+    ) -> Result<(), ConversionError> {
         if let Some(user) = user
-            && self.meet(Facet::User)?
+            && self.check_feature(ApiFeature::User)?
         {
             self.put("metadata", json!({"user_id": user}));
         }
         if !metadata.is_empty() {
-            self.meet(Facet::Metadata)?;
+            self.check_feature(ApiFeature::Metadata)?;
         }
         let tier = match tier {
             None => None,
@@ -220,12 +226,12 @@ impl Out<'_> {
             // What others call their default is the class without a priority.
             Some("standard_only" | "default" | "standard") => Some("standard_only"),
             Some(_other) => {
-                self.lose(Facet::ServiceTier, TIER);
+                self.report_loss(ApiFeature::ServiceTier, UNKNOWN_TIER);
                 None
             }
         };
         if let Some(tier) = tier
-            && self.meet(Facet::ServiceTier)?
+            && self.check_feature(ApiFeature::ServiceTier)?
         {
             self.put("service_tier", tier);
         }
@@ -243,7 +249,7 @@ fn input_schema(schema: Option<&Value>) -> Value {
 }
 
 /// The schema with what it is for. Its name is a label that the model does not need; that it is strict, the API promises.
-fn described(schema: &Schema) -> Value {
+fn schema_with_description(schema: &Schema) -> Value {
     let Schema { name: _, description, schema, strict: _ } = schema;
     let mut schema = schema.clone();
     if let (Some(description), Some(fields)) = (description, schema.as_object_mut()) {

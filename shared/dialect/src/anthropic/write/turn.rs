@@ -2,48 +2,57 @@
 
 use serde_json::{Value, json};
 
-use super::Out;
+use super::AnthropicBodyBuilder;
 use super::block::blocks;
-use crate::canon::{Facet, Part, Role, Turn, Unfit};
+use crate::canon::{ApiFeature, ChatRole, ChatTurn, ContentPart, ConversionError};
 
 /// A message that is being written; the user's or the assistant's.
-struct Message {
-    role: Role,
+struct AnthropicMessage {
+    role: ChatRole,
     blocks: Vec<Value>,
 }
 
-impl Out<'_> {
+impl AnthropicBodyBuilder<'_> {
     /// Puts the whole conversation. Adjacent turns of one speaker are one message, as the API reads them. Turns of the assistant
     /// that say nothing the API takes are left out.
-    pub(super) fn conversation(&mut self, system: &[Part], turns: &[Turn]) -> Result<(), Unfit> {
+    pub(super) fn conversation(
+        &mut self,
+        system: &[ContentPart],
+        turns: &[ChatTurn],
+    ) -> Result<(), ConversionError> {
         let mut instructions = blocks(system, self.losses)?;
-        let mut messages: Vec<Message> = Vec::new();
+        let mut messages: Vec<AnthropicMessage> = Vec::new();
         for turn in turns {
-            let Turn { role, name, parts } = turn;
+            let ChatTurn { role, name, parts } = turn;
             if name.is_some() {
-                self.meet(Facet::SpeakerName)?;
+                self.check_feature(ApiFeature::SpeakerName)?;
             }
-            let said = blocks(parts, self.losses)?;
-            if said.is_empty() && *role != Role::User {
+            let turn_blocks = blocks(parts, self.losses)?;
+            if turn_blocks.is_empty() && *role != ChatRole::User {
                 continue;
             }
             match (role, messages.last_mut()) {
-                (Role::System, _any) => {
-                    self.meet(Facet::SystemMidway)?;
-                    instructions.extend(said);
+                (ChatRole::System, _any) => {
+                    self.check_feature(ApiFeature::SystemMidway)?;
+                    instructions.extend(turn_blocks);
                 }
-                (Role::User | Role::Assistant, Some(last)) if last.role == *role => last.blocks.extend(said),
-                (Role::User | Role::Assistant, _other) => {
-                    messages.push(Message { role: *role, blocks: said });
+                (ChatRole::User | ChatRole::Assistant, Some(last)) if last.role == *role => {
+                    last.blocks.extend(turn_blocks)
+                }
+                (ChatRole::User | ChatRole::Assistant, _other) => {
+                    messages.push(AnthropicMessage { role: *role, blocks: turn_blocks });
                 }
             }
         }
-        if let Some(Message { role: Role::Assistant, .. }) = messages.last() {
-            self.meet(Facet::Prefill)?;
+        if let Some(AnthropicMessage { role: ChatRole::Assistant, .. }) = messages.last() {
+            self.check_feature(ApiFeature::Prefill)?;
         }
         self.put_some("system", (!instructions.is_empty()).then(|| content(instructions)));
         if messages.is_empty() {
-            return Err(Unfit::new("messages", "hold nothing but instructions; add what the user says"));
+            return Err(ConversionError::new(
+                "messages",
+                "hold nothing but instructions; add what the user says",
+            ));
         }
         let messages = messages.into_iter().map(message).collect::<Result<Vec<_>, _>>()?;
         self.put("messages", messages);
@@ -51,15 +60,17 @@ impl Out<'_> {
     }
 }
 
-fn message(message: Message) -> Result<Value, Unfit> {
-    let Message { role, blocks } = message;
+fn message(message: AnthropicMessage) -> Result<Value, ConversionError> {
+    let AnthropicMessage { role, blocks } = message;
     if blocks.is_empty() {
-        let mend = "hold a turn of the user without a visible character, which this model's API refuses; leave it out";
-        return Err(Unfit::new("messages", mend));
+        let hint = "hold a turn of the user without a visible character, which this model's API refuses; leave it out";
+        return Err(ConversionError::new("messages", hint));
     }
     Ok(match role {
-        Role::Assistant => json!({"role": "assistant", "content": content(blocks)}),
-        Role::User | Role::System => json!({"role": "user", "content": content(results_first(blocks))}),
+        ChatRole::Assistant => json!({"role": "assistant", "content": content(blocks)}),
+        ChatRole::User | ChatRole::System => {
+            json!({"role": "user", "content": content(results_first(blocks))})
+        }
     })
 }
 

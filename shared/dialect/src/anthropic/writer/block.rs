@@ -5,93 +5,103 @@ use std::mem;
 use serde_json::{Value, json};
 
 use super::{event, fields};
-use crate::anthropic::marks;
-use crate::canon::{Delta, Opening};
+use crate::anthropic::escape;
+use crate::canon::{PartDelta, PartStart};
 
 /// A part on its way to the caller.
 #[derive(Debug)]
-pub(super) struct Block {
-    kind: Kind,
+pub(super) struct OutgoingBlock {
+    kind: OutgoingBlockKind,
     /// Its index; `None`: it did not begin yet.
     index: Option<u32>,
     /// What it holds back, while it waits.
-    held: Vec<Delta>,
+    buffered: Vec<PartDelta>,
     /// Whether it was closed while it waits.
     pub(super) closed: bool,
 }
 
 /// What it is. Texts and thoughts begin with their first piece: an empty block is refused when it is given back.
 #[derive(Debug)]
-enum Kind {
+enum OutgoingBlockKind {
     Text,
-    Thought,
-    Sealed { data: String },
+    Reasoning,
+    Encrypted { data: String },
     Call { id: String, name: String, signature: Option<String> },
 }
 
-impl Block {
-    pub(super) fn of(opening: &Opening) -> Self {
+impl OutgoingBlock {
+    pub(super) fn new(opening: &PartStart) -> Self {
         let kind = match opening {
-            Opening::Text | Opening::Refusal => Kind::Text,
-            Opening::Thought => Kind::Thought,
-            Opening::SealedThought(data) => Kind::Sealed { data: data.clone() },
-            Opening::ToolCall { id, name, signature } => {
-                Kind::Call { id: id.clone(), name: name.clone(), signature: signature.clone() }
+            PartStart::Text | PartStart::Refusal => OutgoingBlockKind::Text,
+            PartStart::Reasoning => OutgoingBlockKind::Reasoning,
+            PartStart::EncryptedReasoning(data) => OutgoingBlockKind::Encrypted { data: data.clone() },
+            PartStart::ToolCall { id, name, signature } => {
+                OutgoingBlockKind::Call { id: id.clone(), name: name.clone(), signature: signature.clone() }
             }
         };
-        Self { kind, index: None, held: Vec::new(), closed: false }
+        Self { kind, index: None, buffered: Vec::new(), closed: false }
     }
 
     /// Begins it, unless it has to say something first.
     pub(super) fn begin(&mut self, next: &mut u32, out: &mut Vec<u8>) {
         match self.kind {
-            Kind::Text | Kind::Thought => {}
-            Kind::Sealed { .. } | Kind::Call { .. } => {
-                self.begun(next, out);
+            OutgoingBlockKind::Text | OutgoingBlockKind::Reasoning => {}
+            OutgoingBlockKind::Encrypted { .. } | OutgoingBlockKind::Call { .. } => {
+                self.ensure_started(next, out);
             }
         }
     }
 
     /// Writes a piece.
-    pub(super) fn write(&mut self, delta: &Delta, next: &mut u32, out: &mut Vec<u8>) {
+    pub(super) fn write(&mut self, delta: &PartDelta, next: &mut u32, out: &mut Vec<u8>) {
         let piece = match (&self.kind, delta) {
-            (_any, Delta::Text(text) | Delta::Signature(text) | Delta::Arguments(text))
+            (_any, PartDelta::Text(text) | PartDelta::Signature(text) | PartDelta::Arguments(text))
                 if text.is_empty() =>
             {
                 return;
             }
-            (Kind::Text, Delta::Text(text)) => json!({"type": "text_delta", "text": text}),
-            (Kind::Thought, Delta::Text(text)) => json!({"type": "thinking_delta", "thinking": text}),
-            (Kind::Thought, Delta::Signature(text)) => json!({"type": "signature_delta", "signature": text}),
-            (Kind::Call { .. }, Delta::Arguments(text)) => {
+            (OutgoingBlockKind::Text, PartDelta::Text(text)) => json!({"type": "text_delta", "text": text}),
+            (OutgoingBlockKind::Reasoning, PartDelta::Text(text)) => {
+                json!({"type": "thinking_delta", "thinking": text})
+            }
+            (OutgoingBlockKind::Reasoning, PartDelta::Signature(text)) => {
+                json!({"type": "signature_delta", "signature": text})
+            }
+            (OutgoingBlockKind::Call { .. }, PartDelta::Arguments(text)) => {
                 json!({"type": "input_json_delta", "partial_json": text})
             }
-            (Kind::Text | Kind::Thought | Kind::Sealed { .. } | Kind::Call { .. }, _other_kind) => return,
+            (
+                OutgoingBlockKind::Text
+                | OutgoingBlockKind::Reasoning
+                | OutgoingBlockKind::Encrypted { .. }
+                | OutgoingBlockKind::Call { .. },
+                _other_kind,
+            ) => return,
         };
-        let index = self.begun(next, out);
+        let index = self.ensure_started(next, out);
         block_delta(index, piece, out);
     }
 
     /// Keeps a piece until its turn. Gives its bytes.
-    pub(super) fn hold(&mut self, delta: &Delta) -> usize {
-        let (Delta::Text(text) | Delta::Signature(text) | Delta::Arguments(text)) = delta;
-        match (self.held.last_mut(), delta) {
-            (Some(Delta::Text(held)), Delta::Text(_))
-            | (Some(Delta::Signature(held)), Delta::Signature(_))
-            | (Some(Delta::Arguments(held)), Delta::Arguments(_)) => held.push_str(text),
-            (_other, _new) => self.held.push(delta.clone()),
+    pub(super) fn buffer(&mut self, delta: &PartDelta) -> usize {
+        let (PartDelta::Text(text) | PartDelta::Signature(text) | PartDelta::Arguments(text)) = delta;
+        match (self.buffered.last_mut(), delta) {
+            (Some(PartDelta::Text(buffered)), PartDelta::Text(_))
+            | (Some(PartDelta::Signature(buffered)), PartDelta::Signature(_))
+            | (Some(PartDelta::Arguments(buffered)), PartDelta::Arguments(_)) => buffered.push_str(text),
+            (_other, _new) => self.buffered.push(delta.clone()),
         }
         text.len()
     }
 
     /// Begins it with what it held. Gives the bytes of that.
-    pub(super) fn release(&mut self, next: &mut u32, out: &mut Vec<u8>) -> usize {
+    pub(super) fn flush(&mut self, next: &mut u32, out: &mut Vec<u8>) -> usize {
         self.begin(next, out);
-        let held = mem::take(&mut self.held);
-        held.iter().for_each(|delta| self.write(delta, next, out));
-        let bytes = held
-            .iter()
-            .map(|(Delta::Text(text) | Delta::Signature(text) | Delta::Arguments(text))| text.len());
+        let buffered = mem::take(&mut self.buffered);
+        buffered.iter().for_each(|delta| self.write(delta, next, out));
+        let bytes = buffered.iter().map(
+            |(PartDelta::Text(text) | PartDelta::Signature(text) | PartDelta::Arguments(text))| text.len(),
+        );
         bytes.sum()
     }
 
@@ -104,17 +114,17 @@ impl Block {
     }
 
     /// Its index; begins it where it did not yet.
-    fn begun(&mut self, next: &mut u32, out: &mut Vec<u8>) -> u32 {
+    fn ensure_started(&mut self, next: &mut u32, out: &mut Vec<u8>) -> u32 {
         if let Some(index) = self.index {
             return index;
         }
         let content = match &self.kind {
-            Kind::Text => json!({"type": "text", "text": ""}),
-            Kind::Thought => empty_thought(),
-            Kind::Sealed { data } => json!({"type": "redacted_thinking", "data": data}),
-            Kind::Call { id, name, signature } => {
+            OutgoingBlockKind::Text => json!({"type": "text", "text": ""}),
+            OutgoingBlockKind::Reasoning => empty_thinking_block(),
+            OutgoingBlockKind::Encrypted { data } => json!({"type": "redacted_thinking", "data": data}),
+            OutgoingBlockKind::Call { id, name, signature } => {
                 if let Some(signature) = signature {
-                    signed(signature, next, out);
+                    write_tool_signature(signature, next, out);
                 }
                 json!({"type": "tool_use", "id": id, "name": name, "input": {}})
             }
@@ -126,14 +136,14 @@ impl Block {
 }
 
 /// The signature of the call that comes next, in a thought before it.
-fn signed(signature: &str, next: &mut u32, out: &mut Vec<u8>) {
-    let index = block_start(empty_thought(), next, out);
-    let signature = marks::signature_of_call(signature);
+fn write_tool_signature(signature: &str, next: &mut u32, out: &mut Vec<u8>) {
+    let index = block_start(empty_thinking_block(), next, out);
+    let signature = escape::wrap_tool_signature(signature);
     block_delta(index, json!({"type": "signature_delta", "signature": signature}), out);
     event("content_block_stop", fields([("index", index.into())]), out);
 }
 
-fn empty_thought() -> Value {
+fn empty_thinking_block() -> Value {
     json!({"type": "thinking", "thinking": "", "signature": ""})
 }
 

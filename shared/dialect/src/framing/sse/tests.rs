@@ -4,16 +4,16 @@ use super::*;
 
 /// The events of `reads`, each as it was judged, and what was handed on.
 fn split(reads: &[&[u8]]) -> (Vec<Vec<u8>>, Vec<u8>, Bytes) {
-    let mut splitter = Splitter::new(1 << 20);
+    let mut splitter = SseSplitter::new(1 << 20);
     let (mut events, mut through) = (Vec::new(), Vec::new());
     for read in reads {
         let keep = |event: &[u8]| {
             events.push(event.to_vec());
-            Judged::Keep
+            EventAction::Keep
         };
         splitter.push(&Bytes::copy_from_slice(read), keep, |bytes| through.extend(bytes)).unwrap();
     }
-    (events, through, splitter.rest())
+    (events, through, splitter.into_remainder())
 }
 
 /// Case B001: CR LF, LF and CR all end lines.
@@ -29,10 +29,10 @@ fn b001_every_line_ending_ends_events() {
 
 #[test]
 fn adjacent_events_go_on_in_one_piece_and_dropped_ones_do_not() {
-    let mut splitter = Splitter::new(64);
+    let mut splitter = SseSplitter::new(64);
     let mut out = Vec::new();
     let read = Bytes::from_static(b"data: a\n\ndata: b\n\ndata: x\n\ndata: c\n\ndata: d\n\nda");
-    let judge = |event: &[u8]| if event == b"data: x\n\n" { Judged::Drop } else { Judged::Keep };
+    let judge = |event: &[u8]| if event == b"data: x\n\n" { EventAction::Drop } else { EventAction::Keep };
     splitter.push(&read, judge, |bytes| out.push(bytes)).unwrap();
     splitter.push(&Bytes::from_static(b"ta: e\n\ndata: f\n\n"), judge, |bytes| out.push(bytes)).unwrap();
     assert_eq!(
@@ -44,22 +44,22 @@ fn adjacent_events_go_on_in_one_piece_and_dropped_ones_do_not() {
 /// Case B010: long events pass whole up to the limit, and never beyond it.
 #[test]
 fn b010_an_event_is_bounded() {
-    let mut splitter = Splitter::new(100);
+    let mut splitter = SseSplitter::new(100);
     let piece = Bytes::from(vec![b'x'; 60]);
-    assert_eq!(splitter.push(&piece, |_| Judged::Keep, drop), Ok(()));
-    assert_eq!(splitter.push(&piece, |_| Judged::Keep, drop), Err(TooLong { limit: 100 }));
+    assert_eq!(splitter.push(&piece, |_| EventAction::Keep, drop), Ok(()));
+    assert_eq!(splitter.push(&piece, |_| EventAction::Keep, drop), Err(EventTooLongError { limit: 100 }));
 }
 
 /// Cases B003, B006 and B008.
 #[test]
 fn b003_b006_b008_fields_are_read_by_the_rule() {
-    assert_eq!(read_event(b"data:{}\n\n").data, Data::One(b"{}"));
-    assert_eq!(read_event(b"data:  {}\r\n\r\n").data, Data::One(b" {}"));
-    assert_eq!(read_event(b": WAITING\n\n").data, Data::Absent);
-    assert_eq!(read_event(b"database: 1\nid: 7\n\n").data, Data::Absent);
-    assert_eq!(read_event(b"\xEF\xBB\xBFdata: 1\n\n").data, Data::One(b"1"));
+    assert_eq!(read_event(b"data:{}\n\n").data, SseData::One(b"{}"));
+    assert_eq!(read_event(b"data:  {}\r\n\r\n").data, SseData::One(b" {}"));
+    assert_eq!(read_event(b": WAITING\n\n").data, SseData::Absent);
+    assert_eq!(read_event(b"database: 1\nid: 7\n\n").data, SseData::Absent);
+    assert_eq!(read_event(b"\xEF\xBB\xBFdata: 1\n\n").data, SseData::One(b"1"));
     let event = read_event(b"event: error\rdata: {\rdata: }\r\r");
-    assert_eq!((event.kind, event.data), (Some(&b"error"[..]), Data::Many(vec![b"{", b"}"])));
+    assert_eq!((event.kind, event.data), (Some(&b"error"[..]), SseData::Many(vec![b"{", b"}"])));
 }
 
 const LINES: [&str; 6] = ["data: {\"a\":\"語é\"}", ": c", "", "data:x", "event: e", "id"];

@@ -4,18 +4,21 @@ use std::collections::{BTreeMap, VecDeque};
 
 use serde_json::Value;
 
-use crate::canon::{Call, Losses, Members, Part, Role, ToolCall, ToolResult, Turn, Unfit};
+use crate::canon::{
+    ChatCall, ChatRole, ChatTurn, ContentPart, ConversionError, LossReport, ObjectReader, ToolCall,
+    ToolResult,
+};
 use crate::gemini::{chunk, media, names};
 
 /// Parts of tools that only Google runs.
-const BUILT_IN: [&str; 4] = ["executableCode", "codeExecutionResult", "toolCall", "toolResponse"];
+const SERVER_TOOL_PARTS: [&str; 4] = ["executableCode", "codeExecutionResult", "toolCall", "toolResponse"];
 
 /// The calls of a conversation so far. Ids are made for those that have none; results find their call by id, or by name
 /// in the order of the calls.
 #[derive(Debug, Default)]
-struct Calls {
+struct ToolCallIndex {
     /// Each call's id, and whether a result came.
-    made: Vec<(String, bool)>,
+    entries: Vec<(String, bool)>,
     /// The place of the latest call of an id.
     by_id: BTreeMap<String, usize>,
     /// The places of calls of a name, the first first.
@@ -23,24 +26,31 @@ struct Calls {
 }
 
 /// The texts of a system instruction.
-pub(super) fn instructions(mut content: Members, losses: &mut Losses) -> Result<Vec<Part>, Unfit> {
+pub(super) fn instructions(
+    mut content: ObjectReader,
+    losses: &mut LossReport,
+) -> Result<Vec<ContentPart>, ConversionError> {
     drop(content.take("role"));
     let mut texts = Vec::new();
     for mut part in names::objects(&mut content, "parts")? {
-        let text = part.need_text("text")?;
+        let text = part.require_string("text")?;
         part.finish(losses);
-        texts.push(Part::text(text));
+        texts.push(ContentPart::text(text));
     }
     content.finish(losses);
     Ok(texts)
 }
 
 /// Reads all contents, in order.
-pub(super) fn turns(contents: Vec<Members>, call: &mut Call, losses: &mut Losses) -> Result<(), Unfit> {
+pub(super) fn turns(
+    contents: Vec<ObjectReader>,
+    call: &mut ChatCall,
+    losses: &mut LossReport,
+) -> Result<(), ConversionError> {
     if contents.is_empty() {
-        return Err(Unfit::new("contents", "is empty; send at least one content"));
+        return Err(ConversionError::new("contents", "is empty; send at least one content"));
     }
-    let mut calls = Calls::default();
+    let mut calls = ToolCallIndex::default();
     for (number, content) in contents.into_iter().enumerate() {
         let turn = turn(number, content, &mut calls, losses)?;
         if !turn.parts.is_empty() {
@@ -48,116 +58,138 @@ pub(super) fn turns(contents: Vec<Members>, call: &mut Call, losses: &mut Losses
         }
     }
     if call.turns.is_empty() {
-        return Err(Unfit::new("contents", "say nothing; send at least one part with a text or data"));
+        return Err(ConversionError::new(
+            "contents",
+            "say nothing; send at least one part with a text or data",
+        ));
     }
     Ok(())
 }
 
-fn turn(number: usize, mut content: Members, calls: &mut Calls, losses: &mut Losses) -> Result<Turn, Unfit> {
-    let role = match content.text("role")?.as_deref() {
-        None | Some("" | "user" | "function" | "tool") => Role::User,
-        Some("model") => Role::Assistant,
-        Some(_other) => return Err(Unfit::new(content.path("role"), "must be user or model")),
+fn turn(
+    number: usize,
+    mut content: ObjectReader,
+    calls: &mut ToolCallIndex,
+    losses: &mut LossReport,
+) -> Result<ChatTurn, ConversionError> {
+    let role = match content.string("role")?.as_deref() {
+        None | Some("" | "user" | "function" | "tool") => ChatRole::User,
+        Some("model") => ChatRole::Assistant,
+        Some(_other) => return Err(ConversionError::new(content.path("role"), "must be user or model")),
     };
     let mut parts = Vec::new();
     for (index, mut part) in names::objects(&mut content, "parts")?.into_iter().enumerate() {
-        if let Some(name) = BUILT_IN.into_iter().find(|name| part.has(name)) {
-            let mend = "is of a tool that only its own provider has; leave it out";
-            return Err(Unfit::new(part.path(name), mend));
+        if let Some(name) = SERVER_TOOL_PARTS.into_iter().find(|name| part.has(name)) {
+            let hint = "is of a tool that only its own provider has; leave it out";
+            return Err(ConversionError::new(part.path(name), hint));
         }
         match role {
-            Role::Assistant => {
+            ChatRole::Assistant => {
                 model(&format!("call_{number}_{index}"), &mut part, calls, &mut parts, losses)?;
             }
-            Role::User | Role::System => user(&mut part, calls, &mut parts, losses)?,
+            ChatRole::User | ChatRole::System => user(&mut part, calls, &mut parts, losses)?,
         }
         part.finish(losses);
     }
     content.finish(losses);
-    Ok(Turn { role, name: None, parts })
+    Ok(ChatTurn { role, name: None, parts })
 }
 
 fn model(
     id: &str,
-    part: &mut Members,
-    calls: &mut Calls,
-    parts: &mut Vec<Part>,
-    losses: &mut Losses,
-) -> Result<(), Unfit> {
+    part: &mut ObjectReader,
+    calls: &mut ToolCallIndex,
+    parts: &mut Vec<ContentPart>,
+    losses: &mut LossReport,
+) -> Result<(), ConversionError> {
     let thought = part.flag("thought")?.unwrap_or(false);
-    let signature = part.text("thoughtSignature")?.filter(|signature| !signature.is_empty());
+    let signature = part.string("thoughtSignature")?.filter(|signature| !signature.is_empty());
     if let Some(call) = names::object(part, "functionCall")? {
-        parts.push(Part::ToolCall(calls.call(id, call, signature, losses)?));
+        parts.push(ContentPart::ToolCall(calls.call(id, call, signature, losses)?));
         return Ok(());
     }
-    let text = part.text("text")?.filter(|text| !text.is_empty());
+    let text = part.string("text")?.filter(|text| !text.is_empty());
     match (text, thought) {
         (Some(text), true) => {
-            parts.push(Part::Thought { text, signature });
+            parts.push(ContentPart::Reasoning { text, signature });
             return Ok(());
         }
-        (Some(text), false) => parts.push(Part::text(text)),
+        (Some(text), false) => parts.push(ContentPart::text(text)),
         (None, _) => data(part, parts, losses)?,
     }
-    let sealed = |proof| Part::Thought { text: String::new(), signature: Some(proof) };
-    parts.extend(signature.map(sealed));
+    let signature_part = |thought_signature| ContentPart::Reasoning {
+        text: String::new(),
+        signature: Some(thought_signature),
+    };
+    parts.extend(signature.map(signature_part));
     Ok(())
 }
 
 fn user(
-    part: &mut Members,
-    calls: &mut Calls,
-    parts: &mut Vec<Part>,
-    losses: &mut Losses,
-) -> Result<(), Unfit> {
+    part: &mut ObjectReader,
+    calls: &mut ToolCallIndex,
+    parts: &mut Vec<ContentPart>,
+    losses: &mut LossReport,
+) -> Result<(), ConversionError> {
     if let Some(response) = names::object(part, "functionResponse")? {
-        parts.push(Part::ToolResult(calls.result(response, losses)?));
-    } else if let Some(text) = part.text("text")? {
-        parts.extend((!text.is_empty()).then(|| Part::text(text)));
+        parts.push(ContentPart::ToolResult(calls.result(response, losses)?));
+    } else if let Some(text) = part.string("text")? {
+        parts.extend((!text.is_empty()).then(|| ContentPart::text(text)));
     } else {
         data(part, parts, losses)?;
     }
     Ok(())
 }
 
-fn data(part: &mut Members, parts: &mut Vec<Part>, losses: &mut Losses) -> Result<(), Unfit> {
+fn data(
+    part: &mut ObjectReader,
+    parts: &mut Vec<ContentPart>,
+    losses: &mut LossReport,
+) -> Result<(), ConversionError> {
     if let Some(mut data) = names::object(part, "inlineData")? {
-        parts.push(Part::Media(media::inline(&mut data)?));
+        parts.push(ContentPart::Media(media::inline(&mut data)?));
         data.finish(losses);
     } else if let Some(mut data) = names::object(part, "fileData")? {
-        parts.push(Part::Media(media::file(&mut data)?));
+        parts.push(ContentPart::Media(media::file(&mut data)?));
         data.finish(losses);
     }
     Ok(())
 }
 
-impl Calls {
+impl ToolCallIndex {
     fn call(
         &mut self,
-        made: &str,
-        mut call: Members,
+        generated_id: &str,
+        mut call: ObjectReader,
         signature: Option<String>,
-        losses: &mut Losses,
-    ) -> Result<ToolCall, Unfit> {
-        let given = call.text("id")?.filter(|id| !id.is_empty());
-        let id = given.unwrap_or_else(|| made.to_owned());
-        let name = call.need_text("name")?;
+        losses: &mut LossReport,
+    ) -> Result<ToolCall, ConversionError> {
+        let given = call.string("id")?.filter(|id| !id.is_empty());
+        let id = given.unwrap_or_else(|| generated_id.to_owned());
+        let name = call.require_string("name")?;
         let arguments = chunk::arguments(&mut call)?;
         call.finish(losses);
-        let place = self.made.len();
-        self.made.push((id.clone(), false));
+        let place = self.entries.len();
+        self.entries.push((id.clone(), false));
         self.by_id.insert(id.clone(), place);
         self.by_name.entry(name.clone()).or_default().push_back(place);
         Ok(ToolCall { id, name, arguments, signature, cache: false })
     }
 
-    fn result(&mut self, mut response: Members, losses: &mut Losses) -> Result<ToolResult, Unfit> {
-        let (id, name) = (response.text("id")?, response.need_text("name")?);
-        let Some(id) = self.answered(id.as_deref(), &name) else {
-            return Err(Unfit::new(response.place(), "answers no call before it; send the call, too"));
+    fn result(
+        &mut self,
+        mut response: ObjectReader,
+        losses: &mut LossReport,
+    ) -> Result<ToolResult, ConversionError> {
+        let (id, name) = (response.string("id")?, response.require_string("name")?);
+        let Some(id) = self.match_result(id.as_deref(), &name) else {
+            return Err(ConversionError::new(
+                response.own_path(),
+                "answers no call before it; send the call, too",
+            ));
         };
         let (text, failed) = match response.object("response")? {
-            Some(object) => said(object.rest().into_iter().collect()),
+            Some(object) => read_tool_output(object.into_remaining().into_iter().collect()),
             None => (String::new(), None),
         };
         let mut parts = Vec::new();
@@ -166,26 +198,26 @@ impl Calls {
             part.finish(losses);
         }
         if parts.is_empty() || !text.is_empty() {
-            parts.insert(0, Part::text(text));
+            parts.insert(0, ContentPart::text(text));
         }
         response.finish(losses);
         Ok(ToolResult { id, name, parts, failed, cache: false })
     }
 
     /// The call that a result is for: the latest of that id, else the first of that name that waits for one.
-    fn answered(&mut self, id: Option<&str>, name: &str) -> Option<String> {
+    fn match_result(&mut self, id: Option<&str>, name: &str) -> Option<String> {
         let place = match id.and_then(|id| self.by_id.get(id)) {
             Some(place) => *place,
-            None => self.waiting(name)?,
+            None => self.first_unmatched(name)?,
         };
-        let (id, done) = self.made.get_mut(place)?;
+        let (id, done) = self.entries.get_mut(place)?;
         *done = true;
         Some(id.clone())
     }
 
-    fn waiting(&mut self, name: &str) -> Option<usize> {
+    fn first_unmatched(&mut self, name: &str) -> Option<usize> {
         let places = self.by_name.get_mut(name)?;
-        let done = |place: usize| self.made.get(place).is_none_or(|(_id, done)| *done);
+        let done = |place: usize| self.entries.get(place).is_none_or(|(_id, done)| *done);
         while let Some(place) = places.pop_front() {
             if !done(place) {
                 return Some(place);
@@ -197,19 +229,19 @@ impl Calls {
 
 /// What a tool gave, and whether it failed. Google's documentation gives a response two keys of its own, `output` and
 /// `error`; any other object is the output as a whole.
-fn said(mut fields: Vec<(String, Value)>) -> (String, Option<bool>) {
+fn read_tool_output(mut fields: Vec<(String, Value)>) -> (String, Option<bool>) {
     let failed = match fields.as_slice() {
         [(key, _value)] if key == "error" => Some(Some(true)),
         [(key, _value)] if key == "output" => Some(None),
         _other => None,
     };
     match (failed, fields.pop()) {
-        (Some(failed), Some((_key, value))) => (plain(value), failed),
+        (Some(failed), Some((_key, value))) => (value_to_text(value), failed),
         (_whole, last) => (Value::Object(fields.into_iter().chain(last).collect()).to_string(), None),
     }
 }
 
-fn plain(value: Value) -> String {
+fn value_to_text(value: Value) -> String {
     match value {
         Value::String(text) => text,
         other => other.to_string(),

@@ -1,11 +1,17 @@
 //! The `generationConfig` of a request.
 
-use crate::canon::{Call, Effort, Format, Losses, Members, Schema, Thinking, Unfit};
+use crate::canon::{
+    ChatCall, ConversionError, Effort, LossReport, ObjectReader, ReasoningConfig, ResponseFormat, Schema,
+};
 use crate::gemini::{names, schema};
 
 /// Reads how the answer shall be made.
-pub(super) fn generation(mut config: Members, call: &mut Call, losses: &mut Losses) -> Result<(), Unfit> {
-    spoken(&mut config)?;
+pub(super) fn generation(
+    mut config: ObjectReader,
+    call: &mut ChatCall,
+    losses: &mut LossReport,
+) -> Result<(), ConversionError> {
+    require_text_output(&mut config)?;
     limits(&mut config, call)?;
     sampling(&mut config, call)?;
     call.format = format(&mut config, losses)?;
@@ -19,30 +25,30 @@ pub(super) fn generation(mut config: Members, call: &mut Call, losses: &mut Loss
 }
 
 /// Answers in text alone are all that is carried over.
-fn spoken(config: &mut Members) -> Result<(), Unfit> {
-    let modalities = config.texts("responseModalities")?;
+fn require_text_output(config: &mut ObjectReader) -> Result<(), ConversionError> {
+    let modalities = config.strings("responseModalities")?;
     if modalities.iter().any(|modality| modality != "TEXT") {
-        let mend = "asks for more than text, which this model cannot give; send [\"TEXT\"]";
-        return Err(Unfit::new(config.path("responseModalities"), mend));
+        let hint = "asks for more than text, which this model cannot give; send [\"TEXT\"]";
+        return Err(ConversionError::new(config.path("responseModalities"), hint));
     }
     Ok(())
 }
 
-fn limits(config: &mut Members, call: &mut Call) -> Result<(), Unfit> {
+fn limits(config: &mut ObjectReader, call: &mut ChatCall) -> Result<(), ConversionError> {
     call.max_tokens = config.count("maxOutputTokens")?;
-    call.stops = config.texts("stopSequences")?;
+    call.stops = config.strings("stopSequences")?;
     let place = config.path("candidateCount");
-    call.answers = match config.count("candidateCount")? {
+    call.choice_count = match config.count("candidateCount")? {
         None => 1,
         Some(count) => u32::try_from(count)
             .ok()
             .filter(|count| *count > 0)
-            .ok_or_else(|| Unfit::new(place, "must be 1 or more"))?,
+            .ok_or_else(|| ConversionError::new(place, "must be 1 or more"))?,
     };
     Ok(())
 }
 
-fn sampling(config: &mut Members, call: &mut Call) -> Result<(), Unfit> {
+fn sampling(config: &mut ObjectReader, call: &mut ChatCall) -> Result<(), ConversionError> {
     let sampling = &mut call.sampling;
     sampling.temperature = config.number("temperature")?;
     sampling.top_p = config.number("topP")?;
@@ -53,7 +59,7 @@ fn sampling(config: &mut Members, call: &mut Call) -> Result<(), Unfit> {
     Ok(())
 }
 
-fn format(config: &mut Members, losses: &mut Losses) -> Result<Format, Unfit> {
+fn format(config: &mut ObjectReader, losses: &mut LossReport) -> Result<ResponseFormat, ConversionError> {
     let place = config.path("responseSchema");
     let subset = config.take("responseSchema");
     let subset = subset.map(|subset| schema::from_subset(subset, &place, losses)).transpose()?;
@@ -61,58 +67,61 @@ fn format(config: &mut Members, losses: &mut Losses) -> Result<Format, Unfit> {
     let mut given = given.into_iter().flatten();
     let schema = given.next();
     if given.next().is_some() {
-        return Err(Unfit::new(place, "and `responseJsonSchema` are both there; send one of the two"));
+        return Err(ConversionError::new(
+            place,
+            "and `responseJsonSchema` are both there; send one of the two",
+        ));
     }
     let kind = config.path("responseMimeType");
-    match (config.text("responseMimeType")?.as_deref(), schema) {
-        (None | Some("" | "text/plain"), None) => Ok(Format::Text),
+    match (config.string("responseMimeType")?.as_deref(), schema) {
+        (None | Some("" | "text/plain"), None) => Ok(ResponseFormat::Text),
         (None | Some("" | "text/plain"), Some(_schema)) => {
-            Err(Unfit::new(kind, "must be application/json where there is a schema"))
+            Err(ConversionError::new(kind, "must be application/json where there is a schema"))
         }
-        (Some("application/json"), None) => Ok(Format::Json),
+        (Some("application/json"), None) => Ok(ResponseFormat::Json),
         (Some("application/json"), Some(schema)) => {
             let strict = Some(true);
-            Ok(Format::Schema(Schema { name: String::new(), description: None, schema, strict }))
+            Ok(ResponseFormat::Schema(Schema { name: String::new(), description: None, schema, strict }))
         }
-        (Some(_other), _) => Err(Unfit::new(kind, "must be text/plain or application/json")),
+        (Some(_other), _) => Err(ConversionError::new(kind, "must be text/plain or application/json")),
     }
 }
 
-fn logprobs(config: &mut Members) -> Result<Option<u8>, Unfit> {
+fn logprobs(config: &mut ObjectReader) -> Result<Option<u8>, ConversionError> {
     let place = config.path("logprobs");
     let top = config.count("logprobs")?;
     let top = u8::try_from(top.unwrap_or(0)).ok().filter(|top| *top <= 20);
-    let top = top.ok_or_else(|| Unfit::new(place, "must be 0 to 20"))?;
+    let top = top.ok_or_else(|| ConversionError::new(place, "must be 0 to 20"))?;
     Ok(config.flag("responseLogprobs")?.unwrap_or(false).then_some(top))
 }
 
 /// Whether thoughts are shown is not carried over by itself: whoever asks to see them wants the model to think.
-fn thinking(config: &mut Members) -> Result<Option<Thinking>, Unfit> {
+fn thinking(config: &mut ObjectReader) -> Result<Option<ReasoningConfig>, ConversionError> {
     let shown = config.flag("includeThoughts")?.unwrap_or(false);
     let (level, budget) = (config.path("thinkingLevel"), config.path("thinkingBudget"));
-    let effort = match config.text("thinkingLevel")?.map(|level| level.to_ascii_uppercase()).as_deref() {
+    let effort = match config.string("thinkingLevel")?.map(|level| level.to_ascii_uppercase()).as_deref() {
         None | Some("THINKING_LEVEL_UNSPECIFIED") => None,
         Some("MINIMAL") => Some(Effort::Minimal),
         Some("LOW") => Some(Effort::Low),
         Some("MEDIUM") => Some(Effort::Medium),
         Some("HIGH") => Some(Effort::High),
-        Some(_other) => return Err(Unfit::new(level, "must be MINIMAL, LOW, MEDIUM or HIGH")),
+        Some(_other) => return Err(ConversionError::new(level, "must be MINIMAL, LOW, MEDIUM or HIGH")),
     };
     let tokens = match config.number("thinkingBudget")? {
         None => None,
         Some(number) => match (number.as_i64(), number.as_u64()) {
-            (Some(-1), _) => Some(Thinking::Adaptive),
-            (_, Some(0)) => Some(Thinking::Off),
-            (_, Some(tokens)) => Some(Thinking::Budget(tokens)),
-            (_, None) => return Err(Unfit::new(budget, "must be -1, 0 or a number of tokens")),
+            (Some(-1), _) => Some(ReasoningConfig::Adaptive),
+            (_, Some(0)) => Some(ReasoningConfig::Off),
+            (_, Some(tokens)) => Some(ReasoningConfig::Budget(tokens)),
+            (_, None) => return Err(ConversionError::new(budget, "must be -1, 0 or a number of tokens")),
         },
     };
     match (effort, tokens) {
         (Some(_), Some(_)) => {
-            Err(Unfit::new(budget, "and `thinkingLevel` are both there; send one of the two"))
+            Err(ConversionError::new(budget, "and `thinkingLevel` are both there; send one of the two"))
         }
-        (Some(effort), None) => Ok(Some(Thinking::Effort(effort))),
+        (Some(effort), None) => Ok(Some(ReasoningConfig::Effort(effort))),
         (None, Some(tokens)) => Ok(Some(tokens)),
-        (None, None) => Ok(shown.then_some(Thinking::Adaptive)),
+        (None, None) => Ok(shown.then_some(ReasoningConfig::Adaptive)),
     }
 }

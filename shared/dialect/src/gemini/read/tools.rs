@@ -2,19 +2,25 @@
 
 use std::collections::BTreeSet;
 
-use crate::canon::{Call, Losses, Members, Tool, ToolChoice, Unfit};
+use crate::canon::{ChatCall, ConversionError, LossReport, ObjectReader, ToolChoice, ToolDefinition};
 use crate::gemini::{names, schema};
 
 /// Reads the tools and the choice among them.
-pub(super) fn tools(body: &mut Members, call: &mut Call, losses: &mut Losses) -> Result<(), Unfit> {
+pub(super) fn tools(
+    body: &mut ObjectReader,
+    call: &mut ChatCall,
+    losses: &mut LossReport,
+) -> Result<(), ConversionError> {
     for mut tool in names::objects(body, "tools")? {
         for declared in names::objects(&mut tool, "functionDeclarations")? {
             call.tools.push(function(declared, losses)?);
         }
-        let place = tool.place().to_owned();
-        if let Some((name, _built_in)) = tool.rest().into_iter().find(|(_name, value)| !value.is_null()) {
-            let mend = "is a tool that only its own provider has; leave it out";
-            return Err(Unfit::new(format!("{place}.{name}"), mend));
+        let place = tool.own_path().to_owned();
+        if let Some((name, _built_in)) =
+            tool.into_remaining().into_iter().find(|(_name, value)| !value.is_null())
+        {
+            let hint = "is a tool that only its own provider has; leave it out";
+            return Err(ConversionError::new(format!("{place}.{name}"), hint));
         }
     }
     if let Some(mut config) = names::object(body, "toolConfig")? {
@@ -26,17 +32,20 @@ pub(super) fn tools(body: &mut Members, call: &mut Call, losses: &mut Losses) ->
     Ok(())
 }
 
-fn function(mut declared: Members, losses: &mut Losses) -> Result<Tool, Unfit> {
+fn function(mut declared: ObjectReader, losses: &mut LossReport) -> Result<ToolDefinition, ConversionError> {
     let place = declared.path("parameters");
     let subset = declared.take("parameters");
     let subset = subset.map(|subset| schema::from_subset(subset, &place, losses)).transpose()?;
     let schema = declared.take("parametersJsonSchema");
     if schema.is_some() && subset.is_some() {
-        return Err(Unfit::new(place, "and `parametersJsonSchema` are both there; send one of the two"));
+        return Err(ConversionError::new(
+            place,
+            "and `parametersJsonSchema` are both there; send one of the two",
+        ));
     }
-    let tool = Tool {
-        name: declared.need_text("name")?,
-        description: declared.text("description")?,
+    let tool = ToolDefinition {
+        name: declared.require_string("name")?,
+        description: declared.string("description")?,
         schema: schema.or(subset),
         strict: None,
         cache: false,
@@ -45,10 +54,14 @@ fn function(mut declared: Members, losses: &mut Losses) -> Result<Tool, Unfit> {
     Ok(tool)
 }
 
-fn choice(mut calling: Members, call: &mut Call, losses: &mut Losses) -> Result<(), Unfit> {
-    let names = calling.texts("allowedFunctionNames")?;
+fn choice(
+    mut calling: ObjectReader,
+    call: &mut ChatCall,
+    losses: &mut LossReport,
+) -> Result<(), ConversionError> {
+    let names = calling.strings("allowedFunctionNames")?;
     let place = calling.path("mode");
-    match calling.text("mode")?.as_deref() {
+    match calling.string("mode")?.as_deref() {
         None | Some("MODE_UNSPECIFIED") => {}
         Some("AUTO") => call.tool_choice = Some(ToolChoice::Auto),
         Some("NONE") => call.tool_choice = Some(ToolChoice::None),
@@ -62,7 +75,7 @@ fn choice(mut calling: Members, call: &mut Call, losses: &mut Losses) -> Result<
             call.tool_choice = Some(ToolChoice::Auto);
             call.tools.iter_mut().for_each(|tool| tool.strict = Some(true));
         }
-        Some(_other) => return Err(Unfit::new(place, "must be AUTO, ANY, NONE or VALIDATED")),
+        Some(_other) => return Err(ConversionError::new(place, "must be AUTO, ANY, NONE or VALIDATED")),
     }
     // Where the model decides, it is as if the other functions were not sent.
     if !names.is_empty() {

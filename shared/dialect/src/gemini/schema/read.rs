@@ -2,27 +2,27 @@
 
 use serde_json::{Map, Number, Value, json};
 
-use super::inner;
-use crate::canon::{Losses, Unfit};
+use super::child_path;
+use crate::canon::{ConversionError, LossReport};
 use crate::gemini::names;
 
 /// Reads the subset as JSON Schema. `place` is where it stands in the caller's body.
 ///
 /// # Errors
-/// [`Unfit`] where it is no schema.
+/// [`ConversionError`] where it is no schema.
 pub(in crate::gemini) fn from_subset(
     subset: Value,
-    place: &str,
-    losses: &mut Losses,
-) -> Result<Value, Unfit> {
-    let mut fields = names::open(place, subset)?;
+    path: &str,
+    losses: &mut LossReport,
+) -> Result<Value, ConversionError> {
+    let mut fields = names::open(path, subset)?;
     let nullable = fields.take("nullable") == Some(Value::Bool(true));
-    let kind = fields.text("type")?.map(|kind| kind.to_ascii_lowercase());
+    let kind = fields.string("type")?.map(|kind| kind.to_ascii_lowercase());
     let kind = kind.filter(|kind| kind != "type_unspecified");
     let mut out = Map::new();
-    for (name, value) in fields.rest() {
+    for (name, value) in fields.into_remaining() {
         if !value.is_null() {
-            read_keyword(&name, value, kind.as_deref(), place, &mut out, losses)?;
+            read_keyword(&name, value, kind.as_deref(), path, &mut out, losses)?;
         }
     }
     out.extend(kind.map(|kind| ("type".to_owned(), kind.into())));
@@ -36,28 +36,28 @@ fn read_keyword(
     name: &str,
     value: Value,
     kind: Option<&str>,
-    place: &str,
+    path: &str,
     out: &mut Map<String, Value>,
-    losses: &mut Losses,
-) -> Result<(), Unfit> {
-    let place = inner(place, name);
+    losses: &mut LossReport,
+) -> Result<(), ConversionError> {
+    let path = child_path(path, name);
     let read = match (name, value) {
         ("format", Value::String(format)) if format == "enum" => return Ok(()),
         ("propertyOrdering", _) => {
-            losses.drop(place, "");
+            losses.drop(path, "");
             return Ok(());
         }
         ("properties", Value::Object(list)) => {
             let read = list.into_iter().map(|(key, schema)| {
-                let schema = from_subset(schema, &inner(&place, &key), losses)?;
+                let schema = from_subset(schema, &child_path(&path, &key), losses)?;
                 Ok((key, schema))
             });
-            Value::Object(read.collect::<Result<_, Unfit>>()?)
+            Value::Object(read.collect::<Result<_, ConversionError>>()?)
         }
-        ("items", items @ Value::Object(_)) => from_subset(items, &place, losses)?,
+        ("items", items @ Value::Object(_)) => from_subset(items, &path, losses)?,
         ("anyOf", Value::Array(list)) => {
-            let read = list.into_iter().map(|schema| from_subset(schema, &place, losses));
-            Value::Array(read.collect::<Result<_, Unfit>>()?)
+            let read = list.into_iter().map(|schema| from_subset(schema, &path, losses));
+            Value::Array(read.collect::<Result<_, ConversionError>>()?)
         }
         ("enum", Value::Array(list)) if matches!(kind, Some("integer" | "number")) => {
             list.into_iter().map(number).collect()

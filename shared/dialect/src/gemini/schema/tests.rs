@@ -2,14 +2,14 @@
 
 use super::*;
 
-fn losses() -> Losses {
-    Losses::of(|_facet| "")
+fn losses() -> LossReport {
+    LossReport::new(|_facet| "")
 }
 
 fn written(schema: &Value) -> (Value, Vec<String>) {
     let mut losses = losses();
     let subset = to_subset(schema, "p", &mut losses).unwrap();
-    (subset, losses.told().iter().map(|loss| loss.path.clone()).collect())
+    (subset, losses.listed().iter().map(|loss| loss.path.clone()).collect())
 }
 
 #[test]
@@ -142,5 +142,5 @@ fn the_subset_is_read_as_json_schema() {
     });
     let mut losses = losses();
     assert_eq!(from_subset(subset, "p", &mut losses).unwrap(), expected);
-    assert_eq!(losses.told()[0].path, "p.propertyOrdering");
+    assert_eq!(losses.listed()[0].path, "p.propertyOrdering");
 }

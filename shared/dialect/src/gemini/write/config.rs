@@ -2,22 +2,24 @@
 
 use serde_json::{Map, Number, Value, json};
 
-use crate::canon::{Effort, Facet, Format, Losses, Sampling, Schema, Thinking, Unfit};
-use crate::gemini::fidelity::fidelity;
-use crate::gemini::{Line, Schemas, Target, schema};
+use crate::canon::{
+    ApiFeature, ConversionError, Effort, LossReport, ReasoningConfig, ResponseFormat, SamplingParams, Schema,
+};
+use crate::gemini::support::feature_support;
+use crate::gemini::{GeminiModelProfile, ModelFamily, SchemaForm, schema};
 
 /// Most texts that end an answer which the API takes (its reference of `GenerationConfig`).
-const MOST_STOPS: usize = 5;
+const MAX_STOP_SEQUENCES: usize = 5;
 
 /// A configuration that is being written.
-pub(super) struct Config<'a> {
-    target: Target,
+pub(super) struct GenerationConfigBuilder<'a> {
+    target: GeminiModelProfile,
     fields: Map<String, Value>,
-    losses: &'a mut Losses,
+    losses: &'a mut LossReport,
 }
 
-impl<'a> Config<'a> {
-    pub(super) fn new(target: Target, losses: &'a mut Losses) -> Self {
+impl<'a> GenerationConfigBuilder<'a> {
+    pub(super) fn new(target: GeminiModelProfile, losses: &'a mut LossReport) -> Self {
         Self { target, fields: Map::new(), losses }
     }
 
@@ -30,9 +32,16 @@ impl<'a> Config<'a> {
     }
 
     /// Puts a field that is a facet, where the call has it.
-    fn facet(&mut self, facet: Facet, name: &str, value: Option<impl Into<Value>>) -> Result<(), Unfit> {
+    fn put_feature(
+        &mut self,
+        feature: ApiFeature,
+        name: &str,
+        value: Option<impl Into<Value>>,
+    ) -> Result<(), ConversionError> {
         match value {
-            Some(value) if self.losses.meet(facet, fidelity(facet))? => self.put(name, value),
+            Some(value) if self.losses.check_feature(feature, feature_support(feature))? => {
+                self.put(name, value)
+            }
             Some(_) | None => {}
         }
         Ok(())
@@ -43,22 +52,25 @@ impl<'a> Config<'a> {
         max_tokens: Option<u64>,
         stops: &[String],
         answers: u32,
-    ) -> Result<(), Unfit> {
-        if let Some(most) = max_tokens {
-            self.put("maxOutputTokens", most);
+    ) -> Result<(), ConversionError> {
+        if let Some(limit) = max_tokens {
+            self.put("maxOutputTokens", limit);
         }
         // An empty text ends nothing.
         let stops: Vec<_> = stops.iter().filter(|stop| !stop.is_empty()).cloned().collect();
-        if stops.len() > MOST_STOPS {
-            let field = self.losses.field(Facet::Stops);
-            return Err(Unfit::new(field, "holds more than 5 texts, which this model's API does not take"));
+        if stops.len() > MAX_STOP_SEQUENCES {
+            let field = self.losses.field_path(ApiFeature::Stops);
+            return Err(ConversionError::new(
+                field,
+                "holds more than 5 texts, which this model's API does not take",
+            ));
         }
-        self.facet(Facet::Stops, "stopSequences", (!stops.is_empty()).then_some(stops))?;
-        self.facet(Facet::Answers, "candidateCount", (answers > 1).then_some(answers))
+        self.put_feature(ApiFeature::Stops, "stopSequences", (!stops.is_empty()).then_some(stops))?;
+        self.put_feature(ApiFeature::Answers, "candidateCount", (answers > 1).then_some(answers))
     }
 
-    pub(super) fn sampling(&mut self, sampling: &Sampling) -> Result<(), Unfit> {
-        let Sampling {
+    pub(super) fn sampling(&mut self, sampling: &SamplingParams) -> Result<(), ConversionError> {
+        let SamplingParams {
             temperature,
             top_p,
             top_k,
@@ -69,64 +81,69 @@ impl<'a> Config<'a> {
             repetition_penalty,
             logit_bias,
         } = sampling;
-        self.facet(Facet::Temperature, "temperature", temperature.clone())?;
-        self.facet(Facet::TopP, "topP", top_p.clone())?;
-        self.facet(Facet::TopK, "topK", top_k.clone())?;
-        self.facet(Facet::MinP, "minP", min_p.clone())?;
-        self.facet(Facet::Seed, "seed", seed.as_ref().map(folded))?;
-        self.facet(Facet::FrequencyPenalty, "frequencyPenalty", frequency_penalty.clone())?;
-        self.facet(Facet::PresencePenalty, "presencePenalty", presence_penalty.clone())?;
-        self.facet(Facet::RepetitionPenalty, "repetitionPenalty", repetition_penalty.clone())?;
+        self.put_feature(ApiFeature::Temperature, "temperature", temperature.clone())?;
+        self.put_feature(ApiFeature::TopP, "topP", top_p.clone())?;
+        self.put_feature(ApiFeature::TopK, "topK", top_k.clone())?;
+        self.put_feature(ApiFeature::MinP, "minP", min_p.clone())?;
+        self.put_feature(ApiFeature::Seed, "seed", seed.as_ref().map(fold_seed))?;
+        self.put_feature(ApiFeature::FrequencyPenalty, "frequencyPenalty", frequency_penalty.clone())?;
+        self.put_feature(ApiFeature::PresencePenalty, "presencePenalty", presence_penalty.clone())?;
+        self.put_feature(ApiFeature::RepetitionPenalty, "repetitionPenalty", repetition_penalty.clone())?;
         let bias = (!logit_bias.is_empty()).then(|| logit_bias.clone());
-        self.facet(Facet::LogitBias, "logitBias", bias)
+        self.put_feature(ApiFeature::LogitBias, "logitBias", bias)
     }
 
     /// Whoever says how much to think sees the thoughts, as other APIs show them.
-    pub(super) fn thinking(&mut self, thinking: Option<Thinking>) -> Result<(), Unfit> {
+    pub(super) fn thinking(&mut self, thinking: Option<ReasoningConfig>) -> Result<(), ConversionError> {
         let Some(thinking) = thinking else { return Ok(()) };
-        let (facet, config) = match (thinking, self.target.line) {
-            (Thinking::Off, Line::Budgets) => (Facet::ThinkingOff, json!({"thinkingBudget": 0})),
-            (Thinking::Off, Line::Levels | Line::TwoLevels) => {
-                let least = level(Effort::Minimal, self.target.line);
-                (Facet::ThinkingOff, json!({"thinkingLevel": least}))
+        let (feature, config) = match (thinking, self.target.family) {
+            (ReasoningConfig::Off, ModelFamily::Budgets) => {
+                (ApiFeature::ThinkingOff, json!({"thinkingBudget": 0}))
             }
-            (Thinking::Adaptive, _) => {
-                (Facet::ThinkingAdaptive, json!({"thinkingBudget": -1, "includeThoughts": true}))
+            (ReasoningConfig::Off, ModelFamily::Levels | ModelFamily::TwoLevels) => {
+                let lowest = level(Effort::Minimal, self.target.family);
+                (ApiFeature::ThinkingOff, json!({"thinkingLevel": lowest}))
             }
-            (Thinking::Budget(tokens), _) => {
-                (Facet::ThinkingBudget, json!({"thinkingBudget": tokens, "includeThoughts": true}))
+            (ReasoningConfig::Adaptive, _) => {
+                (ApiFeature::ThinkingAdaptive, json!({"thinkingBudget": -1, "includeThoughts": true}))
             }
-            (Thinking::Effort(effort), line @ (Line::Levels | Line::TwoLevels)) => {
-                let level = level(effort, line);
-                (Facet::ThinkingEffort, json!({"thinkingLevel": level, "includeThoughts": true}))
+            (ReasoningConfig::Budget(tokens), _) => {
+                (ApiFeature::ThinkingBudget, json!({"thinkingBudget": tokens, "includeThoughts": true}))
             }
-            (Thinking::Effort(effort), Line::Budgets) => {
-                (Facet::ThinkingEffort, json!({"thinkingBudget": tokens(effort), "includeThoughts": true}))
+            (ReasoningConfig::Effort(effort), family @ (ModelFamily::Levels | ModelFamily::TwoLevels)) => {
+                let level = level(effort, family);
+                (ApiFeature::ThinkingEffort, json!({"thinkingLevel": level, "includeThoughts": true}))
             }
+            (ReasoningConfig::Effort(effort), ModelFamily::Budgets) => (
+                ApiFeature::ThinkingEffort,
+                json!({"thinkingBudget": tokens(effort), "includeThoughts": true}),
+            ),
         };
-        self.facet(facet, "thinkingConfig", Some(config))
+        self.put_feature(feature, "thinkingConfig", Some(config))
     }
 
-    pub(super) fn format(&mut self, format: &Format) -> Result<(), Unfit> {
+    pub(super) fn format(&mut self, format: &ResponseFormat) -> Result<(), ConversionError> {
         match format {
-            Format::Text => Ok(()),
-            Format::Json => self.facet(Facet::JsonObject, "responseMimeType", Some("application/json")),
-            Format::Schema(schema) => self.schema(schema),
+            ResponseFormat::Text => Ok(()),
+            ResponseFormat::Json => {
+                self.put_feature(ApiFeature::JsonObject, "responseMimeType", Some("application/json"))
+            }
+            ResponseFormat::Schema(schema) => self.schema(schema),
         }
     }
 
     /// A schema always binds here. Its name is a label that no model reads.
-    fn schema(&mut self, schema: &Schema) -> Result<(), Unfit> {
+    fn schema(&mut self, schema: &Schema) -> Result<(), ConversionError> {
         let Schema { name: _, description, schema, strict: _ } = schema;
         let mut schema = schema.clone();
         if let (Some(fields), Some(description)) = (schema.as_object_mut(), description) {
             fields.entry("description").or_insert_with(|| description.as_str().into());
         }
-        self.facet(Facet::JsonSchema, "responseMimeType", Some("application/json"))?;
+        self.put_feature(ApiFeature::JsonSchema, "responseMimeType", Some("application/json"))?;
         match self.target.schemas {
-            Schemas::Json => self.put("responseJsonSchema", schema),
-            Schemas::Subset => {
-                let place = self.losses.field(Facet::JsonSchema);
+            SchemaForm::Json => self.put("responseJsonSchema", schema),
+            SchemaForm::Subset => {
+                let place = self.losses.field_path(ApiFeature::JsonSchema);
                 let subset = schema::to_subset(&schema, place, self.losses)?;
                 self.put("responseSchema", subset);
             }
@@ -134,15 +151,15 @@ impl<'a> Config<'a> {
         Ok(())
     }
 
-    pub(super) fn logprobs(&mut self, top: Option<u8>) -> Result<(), Unfit> {
+    pub(super) fn logprobs(&mut self, top: Option<u8>) -> Result<(), ConversionError> {
         let Some(top) = top else { return Ok(()) };
-        self.facet(Facet::Logprobs, "responseLogprobs", Some(true))?;
-        self.facet(Facet::Logprobs, "logprobs", (top > 0).then_some(top))
+        self.put_feature(ApiFeature::Logprobs, "responseLogprobs", Some(true))?;
+        self.put_feature(ApiFeature::Logprobs, "logprobs", (top > 0).then_some(top))
     }
 }
 
 /// A seed of 32 bits, which is all the API takes: any other is folded, the same one always the same way.
-fn folded(seed: &Number) -> Value {
+fn fold_seed(seed: &Number) -> Value {
     let fits = seed.as_i64().filter(|seed| i32::try_from(*seed).is_ok());
     match (fits, seed.as_i64(), seed.as_u64()) {
         (Some(seed), _, _) => seed.into(),
@@ -152,8 +169,8 @@ fn folded(seed: &Number) -> Value {
     }
 }
 
-fn level(effort: Effort, line: Line) -> &'static str {
-    let two = line == Line::TwoLevels;
+fn level(effort: Effort, family: ModelFamily) -> &'static str {
+    let two = family == ModelFamily::TwoLevels;
     match effort {
         Effort::Minimal if two => "LOW",
         Effort::Minimal => "MINIMAL",

@@ -4,91 +4,95 @@ use std::collections::BTreeMap;
 
 use serde_json::{Map, Value, json};
 
-use crate::canon::{Facet, LONGEST_NAME, Losses, Part, Role, ToolCall, ToolResult, Turn, Unfit};
-use crate::gemini::fidelity::fidelity;
-use crate::gemini::{Line, Target, media, piece};
+use crate::canon::{
+    ApiFeature, ChatRole, ChatTurn, ContentPart, ConversionError, LossReport, MAX_TOOL_NAME_BYTES, ToolCall,
+    ToolResult,
+};
+use crate::gemini::support::feature_support;
+use crate::gemini::{GeminiModelProfile, ModelFamily, media, parts};
 
 /// What stands for the signature of a call that another model made: Google's documentation of thought signatures gives
 /// this word for it.
-const UNSIGNED: &str = "skip_thought_signature_validator";
+const PLACEHOLDER_SIGNATURE: &str = "skip_thought_signature_validator";
 
 /// The parts of the system instruction, and the contents.
 pub(super) fn contents(
-    system: &[Part],
-    turns: &[Turn],
-    target: Target,
-    losses: &mut Losses,
-) -> Result<(Vec<Value>, Value), Unfit> {
-    let mut writing = Writing { target, losses, calls: BTreeMap::new(), made: 0, contents: Vec::new() };
-    let mut instructions = writing.instructions(system)?;
+    system: &[ContentPart],
+    turns: &[ChatTurn],
+    target: GeminiModelProfile,
+    losses: &mut LossReport,
+) -> Result<(Vec<Value>, Value), ConversionError> {
+    let mut writer =
+        ContentsWriter { target, losses, calls: BTreeMap::new(), call_count: 0, contents: Vec::new() };
+    let mut instructions = writer.instructions(system)?;
     let last = turns.len().saturating_sub(1);
     for (index, turn) in turns.iter().enumerate() {
         if turn.name.is_some() {
-            writing.meet(Facet::SpeakerName)?;
+            writer.check_feature(ApiFeature::SpeakerName)?;
         }
         match turn.role {
-            Role::System => {
-                writing.meet(Facet::SystemMidway)?;
-                instructions.extend(writing.instructions(&turn.parts)?);
+            ChatRole::System => {
+                writer.check_feature(ApiFeature::SystemMidway)?;
+                instructions.extend(writer.instructions(&turn.parts)?);
             }
-            Role::User => writing.user(&turn.parts)?,
-            Role::Assistant => {
+            ChatRole::User => writer.user(&turn.parts)?,
+            ChatRole::Assistant => {
                 if index == last {
-                    writing.meet(Facet::Prefill)?;
+                    writer.check_feature(ApiFeature::Prefill)?;
                 }
-                writing.model(&turn.parts)?;
+                writer.model(&turn.parts)?;
             }
         }
     }
-    if writing.contents.is_empty() {
-        let field = writing.losses.field(Facet::SystemMidway);
-        return Err(Unfit::new(field, "are instructions only; add a message of the user"));
+    if writer.contents.is_empty() {
+        let field = writer.losses.field_path(ApiFeature::SystemMidway);
+        return Err(ConversionError::new(field, "are instructions only; add a message of the user"));
     }
-    let contents = writing.contents.into_iter();
+    let contents = writer.contents.into_iter();
     let contents = contents.map(|content| json!({"role": content.role, "parts": content.parts()}));
     Ok((instructions, contents.collect()))
 }
 
-struct Writing<'a> {
-    target: Target,
-    losses: &'a mut Losses,
+struct ContentsWriter<'a> {
+    target: GeminiModelProfile,
+    losses: &'a mut LossReport,
     /// The place among all calls, and the name, of each call so far.
     calls: BTreeMap<String, (usize, String)>,
     /// How many calls there are so far.
-    made: usize,
-    contents: Vec<Content>,
+    call_count: usize,
+    contents: Vec<GeminiContent>,
 }
 
 /// One content. Results of tools come first, in the order of their calls.
-struct Content {
+struct GeminiContent {
     role: &'static str,
     results: Vec<(usize, Value)>,
     rest: Vec<Value>,
 }
 
-impl Content {
+impl GeminiContent {
     fn parts(mut self) -> Vec<Value> {
         self.results.sort_by_key(|(place, _result)| *place);
         self.results.into_iter().map(|(_place, result)| result).chain(self.rest).collect()
     }
 }
 
-impl Writing<'_> {
-    fn meet(&mut self, facet: Facet) -> Result<bool, Unfit> {
-        self.losses.meet(facet, fidelity(facet))
+impl ContentsWriter<'_> {
+    fn check_feature(&mut self, feature: ApiFeature) -> Result<bool, ConversionError> {
+        self.losses.check_feature(feature, feature_support(feature))
     }
 
-    fn cached(&mut self, cache: bool) -> Result<(), Unfit> {
+    fn check_cache_mark(&mut self, cache: bool) -> Result<(), ConversionError> {
         if cache {
-            self.meet(Facet::CacheMark)?;
+            self.check_feature(ApiFeature::CacheMark)?;
         }
         Ok(())
     }
 
     /// The content that a speaker goes on with.
-    fn content(&mut self, role: &'static str) -> &mut Content {
+    fn content(&mut self, role: &'static str) -> &mut GeminiContent {
         if self.contents.last().is_none_or(|content| content.role != role) {
-            self.contents.push(Content { role, results: Vec::new(), rest: Vec::new() });
+            self.contents.push(GeminiContent { role, results: Vec::new(), rest: Vec::new() });
         }
         let last = self.contents.len().saturating_sub(1);
         #[expect(clippy::indexing_slicing, reason = "one was pushed where there was none")]
@@ -96,64 +100,75 @@ impl Writing<'_> {
     }
 
     /// Instructions are texts.
-    fn instructions(&mut self, parts: &[Part]) -> Result<Vec<Value>, Unfit> {
+    fn instructions(&mut self, parts: &[ContentPart]) -> Result<Vec<Value>, ConversionError> {
         let mut texts = Vec::new();
         for part in parts {
-            let Part::Text { text, cache } = part else {
-                let facet = if let Part::Media(media) = part { media::facet(media) } else { Facet::Tools };
+            let ContentPart::Text { text, cache } = part else {
+                let feature = if let ContentPart::Media(media) = part {
+                    media::facet(media)
+                } else {
+                    ApiFeature::Tools
+                };
                 let message = "stands among the instructions, which are texts alone for this model's API";
-                return Err(Unfit::new(self.losses.field(facet), message));
+                return Err(ConversionError::new(self.losses.field_path(feature), message));
             };
-            self.cached(*cache)?;
-            texts.push(piece::text(text));
+            self.check_cache_mark(*cache)?;
+            texts.push(parts::text(text));
         }
         Ok(texts)
     }
 
-    fn user(&mut self, parts: &[Part]) -> Result<(), Unfit> {
+    fn user(&mut self, parts: &[ContentPart]) -> Result<(), ConversionError> {
         for part in parts {
             match part {
-                Part::Text { text, cache } => {
-                    self.cached(*cache)?;
+                ContentPart::Text { text, cache } => {
+                    self.check_cache_mark(*cache)?;
                     // An empty text beside other parts is refused there.
                     if !text.is_empty() || parts.len() == 1 {
-                        self.content("user").rest.push(piece::text(text));
+                        self.content("user").rest.push(parts::text(text));
                     }
                 }
-                Part::Media(media) => {
+                ContentPart::Media(media) => {
                     let part = media::write(media, self.losses)?;
                     self.content("user").rest.push(part);
                 }
-                Part::ToolResult(result) => self.result(result)?,
-                Part::ToolCall(_)
-                | Part::Thought { .. }
-                | Part::SealedThought { .. }
-                | Part::Refusal { .. } => return Err(self.misplaced()),
+                ContentPart::ToolResult(result) => self.result(result)?,
+                ContentPart::ToolCall(_)
+                | ContentPart::Reasoning { .. }
+                | ContentPart::EncryptedReasoning { .. }
+                | ContentPart::Refusal { .. } => return Err(self.misplaced_part_error()),
             }
         }
         Ok(())
     }
 
-    fn misplaced(&self) -> Unfit {
-        Unfit::new(self.losses.field(Facet::Tools), "hold a part that its speaker cannot say")
+    fn misplaced_part_error(&self) -> ConversionError {
+        ConversionError::new(
+            self.losses.field_path(ApiFeature::Tools),
+            "hold a part that its speaker cannot say",
+        )
     }
 
-    fn result(&mut self, result: &ToolResult) -> Result<(), Unfit> {
+    fn result(&mut self, result: &ToolResult) -> Result<(), ConversionError> {
         let ToolResult { id, name, parts, failed, cache } = result;
-        self.cached(*cache)?;
+        self.check_cache_mark(*cache)?;
         if *failed == Some(true) {
-            self.meet(Facet::ToolFailed)?;
+            self.check_feature(ApiFeature::ToolFailed)?;
         }
         let known = self.calls.get(id);
         let place = known.map_or(usize::MAX, |(place, _name)| *place);
         let name = known.map_or(name, |(_place, name)| name);
         if name.is_empty() {
-            let field = self.losses.field(Facet::Tools);
-            return Err(Unfit::new(field, format!("have a result for `{id}`, which no call before it has")));
+            let field = self.losses.field_path(ApiFeature::Tools);
+            return Err(ConversionError::new(
+                field,
+                format!("have a result for `{id}`, which no call before it has"),
+            ));
         }
-        if name.len() > LONGEST_NAME {
-            let mend = format!("have a call whose name is longer than {LONGEST_NAME} bytes; shorten it");
-            return Err(Unfit::new(self.losses.field(Facet::Tools), mend));
+        if name.len() > MAX_TOOL_NAME_BYTES {
+            let hint =
+                format!("have a call whose name is longer than {MAX_TOOL_NAME_BYTES} bytes; shorten it");
+            return Err(ConversionError::new(self.losses.field_path(ApiFeature::Tools), hint));
         }
         let key = if *failed == Some(true) { "error" } else { "output" };
         let mut response = Map::new();
@@ -161,93 +176,93 @@ impl Writing<'_> {
             response.insert("id".to_owned(), id.as_str().into());
         }
         response.insert("name".to_owned(), name.as_str().into());
-        let (text, beside) = self.given(parts)?;
+        let (text, media_parts) = self.split_tool_output(parts)?;
         response.insert("response".to_owned(), json!({key: text}));
         let content = self.content("user");
         content.results.push((place, json!({"functionResponse": response})));
-        content.rest.extend(beside);
+        content.rest.extend(media_parts);
         Ok(())
     }
 
     /// What a tool gave: its texts, and its media, which stand beside the result.
-    fn given(&mut self, parts: &[Part]) -> Result<(String, Vec<Value>), Unfit> {
-        let (mut texts, mut beside) = (Vec::new(), Vec::new());
+    fn split_tool_output(&mut self, parts: &[ContentPart]) -> Result<(String, Vec<Value>), ConversionError> {
+        let (mut texts, mut media_parts) = (Vec::new(), Vec::new());
         for part in parts {
             match part {
-                Part::Text { text, cache } => {
-                    self.cached(*cache)?;
+                ContentPart::Text { text, cache } => {
+                    self.check_cache_mark(*cache)?;
                     texts.push(text.as_str());
                 }
-                Part::Media(media) => {
-                    self.meet(Facet::ToolResultMedia)?;
-                    beside.push(media::write(media, self.losses)?);
+                ContentPart::Media(media) => {
+                    self.check_feature(ApiFeature::ToolResultMedia)?;
+                    media_parts.push(media::write(media, self.losses)?);
                 }
-                Part::ToolCall(_)
-                | Part::ToolResult(_)
-                | Part::Thought { .. }
-                | Part::SealedThought { .. }
-                | Part::Refusal { .. } => return Err(self.misplaced()),
+                ContentPart::ToolCall(_)
+                | ContentPart::ToolResult(_)
+                | ContentPart::Reasoning { .. }
+                | ContentPart::EncryptedReasoning { .. }
+                | ContentPart::Refusal { .. } => return Err(self.misplaced_part_error()),
             }
         }
-        Ok((texts.join("\n"), beside))
+        Ok((texts.join("\n"), media_parts))
     }
 
-    fn model(&mut self, parts: &[Part]) -> Result<(), Unfit> {
-        let mut said = Vec::new();
+    fn model(&mut self, parts: &[ContentPart]) -> Result<(), ConversionError> {
+        let mut model_parts = Vec::new();
         let mut called = false;
         for part in parts {
             match part {
-                Part::Text { text, cache } => {
-                    self.cached(*cache)?;
+                ContentPart::Text { text, cache } => {
+                    self.check_cache_mark(*cache)?;
                     if !text.is_empty() {
-                        said.push(piece::text(text));
+                        model_parts.push(parts::text(text));
                     }
                 }
-                Part::Media(media) => said.push(media::write(media, self.losses)?),
-                Part::ToolCall(call) => {
-                    said.push(self.call(call, !called)?);
+                ContentPart::Media(media) => model_parts.push(media::write(media, self.losses)?),
+                ContentPart::ToolCall(call) => {
+                    model_parts.push(self.call(call, !called)?);
                     called = true;
                 }
-                Part::Thought { text, signature } => {
+                ContentPart::Reasoning { text, signature } => {
                     let signed = signature.is_some();
-                    let facet = if signed { Facet::ThoughtSignature } else { Facet::ThoughtText };
-                    if self.meet(facet)? {
-                        piece::add_thought(&mut said, text, signature.as_deref());
+                    let feature = if signed { ApiFeature::ThoughtSignature } else { ApiFeature::ThoughtText };
+                    if self.check_feature(feature)? {
+                        parts::add_reasoning(&mut model_parts, text, signature.as_deref());
                     }
                 }
-                Part::SealedThought { data: _ } => {
-                    self.meet(Facet::SealedThought)?;
+                ContentPart::EncryptedReasoning { data: _ } => {
+                    self.check_feature(ApiFeature::SealedThought)?;
                 }
-                Part::Refusal { text } => {
-                    if self.meet(Facet::Refusal)? {
-                        said.push(piece::text(text));
+                ContentPart::Refusal { text } => {
+                    if self.check_feature(ApiFeature::Refusal)? {
+                        model_parts.push(parts::text(text));
                     }
                 }
-                Part::ToolResult(_) => return Err(self.misplaced()),
+                ContentPart::ToolResult(_) => return Err(self.misplaced_part_error()),
             }
         }
-        if !said.is_empty() {
-            self.content("model").rest.extend(said);
+        if !model_parts.is_empty() {
+            self.content("model").rest.extend(model_parts);
         }
         Ok(())
     }
 
     /// Of the calls of a turn only the first is signed.
-    fn call(&mut self, call: &ToolCall, first: bool) -> Result<Value, Unfit> {
+    fn call(&mut self, call: &ToolCall, first: bool) -> Result<Value, ConversionError> {
         let ToolCall { id, name, arguments, signature, cache } = call;
-        self.cached(*cache)?;
+        self.check_cache_mark(*cache)?;
         if signature.is_some() {
-            self.meet(Facet::ThoughtSignature)?;
+            self.check_feature(ApiFeature::ThoughtSignature)?;
         }
-        self.calls.insert(id.clone(), (self.made, name.clone()));
-        self.made += 1;
+        self.calls.insert(id.clone(), (self.call_count, name.clone()));
+        self.call_count += 1;
         let given = Some(id.as_str()).filter(|_id| !self.target.no_ids);
-        let Some(part) = piece::call(given, name, arguments) else {
-            let field = self.losses.field(Facet::Tools);
+        let Some(part) = parts::call(given, name, arguments) else {
+            let field = self.losses.field_path(ApiFeature::Tools);
             let message = format!("have a call of `{name}` whose arguments are no JSON object");
-            return Err(Unfit::new(field, message));
+            return Err(ConversionError::new(field, message));
         };
-        let unsigned = (first && self.target.line != Line::Budgets).then_some(UNSIGNED);
-        Ok(piece::signed(part, signature.as_deref().or(unsigned)))
+        let unsigned = (first && self.target.family != ModelFamily::Budgets).then_some(PLACEHOLDER_SIGNATURE);
+        Ok(parts::with_signature(part, signature.as_deref().or(unsigned)))
     }
 }

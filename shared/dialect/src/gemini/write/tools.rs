@@ -2,23 +2,23 @@
 
 use serde_json::{Map, Value, json};
 
-use crate::canon::{Facet, Losses, Tool, ToolChoice, Unfit};
-use crate::gemini::fidelity::fidelity;
-use crate::gemini::{Schemas, Target, schema};
+use crate::canon::{ApiFeature, ConversionError, LossReport, ToolChoice, ToolDefinition};
+use crate::gemini::support::feature_support;
+use crate::gemini::{GeminiModelProfile, SchemaForm, schema};
 
 /// The fields `tools` and `toolConfig`. A choice among no tools says nothing.
 pub(super) fn tools(
-    tools: &[Tool],
+    tools: &[ToolDefinition],
     choice: Option<&ToolChoice>,
     parallel: Option<bool>,
-    target: Target,
-    losses: &mut Losses,
-) -> Result<Map<String, Value>, Unfit> {
+    target: GeminiModelProfile,
+    losses: &mut LossReport,
+) -> Result<Map<String, Value>, ConversionError> {
     let mut fields = Map::new();
     if tools.is_empty() {
         return Ok(fields);
     }
-    losses.meet(Facet::Tools, fidelity(Facet::Tools))?;
+    losses.check_feature(ApiFeature::Tools, feature_support(ApiFeature::Tools))?;
     let mut strict = false;
     let mut declared = Vec::new();
     for tool in tools {
@@ -30,51 +30,59 @@ pub(super) fn tools(
         fields.insert("toolConfig".to_owned(), json!({"functionCallingConfig": calling}));
     }
     if parallel == Some(false) {
-        losses.meet(Facet::ParallelTools, fidelity(Facet::ParallelTools))?;
+        losses.check_feature(ApiFeature::ParallelTools, feature_support(ApiFeature::ParallelTools))?;
     }
     Ok(fields)
 }
 
 /// Having to call a tool holds it to its schema anyway.
-fn calling(choice: Option<&ToolChoice>, strict: bool, losses: &mut Losses) -> Result<Option<Value>, Unfit> {
+fn calling(
+    choice: Option<&ToolChoice>,
+    strict: bool,
+    losses: &mut LossReport,
+) -> Result<Option<Value>, ConversionError> {
     if strict {
-        losses.meet(Facet::ToolStrict, fidelity(Facet::ToolStrict))?;
+        losses.check_feature(ApiFeature::ToolStrict, feature_support(ApiFeature::ToolStrict))?;
     }
-    let (facet, calling) = match choice {
+    let (feature, calling) = match choice {
         None | Some(ToolChoice::Auto) if strict => return Ok(Some(json!({"mode": "VALIDATED"}))),
         None => return Ok(None),
         Some(ToolChoice::Auto) => return Ok(Some(json!({"mode": "AUTO"}))),
-        Some(ToolChoice::None) => (Facet::ToolChoiceNone, json!({"mode": "NONE"})),
-        Some(ToolChoice::Any) => (Facet::ToolChoiceAny, json!({"mode": "ANY"})),
+        Some(ToolChoice::None) => (ApiFeature::ToolChoiceNone, json!({"mode": "NONE"})),
+        Some(ToolChoice::Any) => (ApiFeature::ToolChoiceAny, json!({"mode": "ANY"})),
         Some(ToolChoice::Named(names)) => {
             let several = names.len() > 1;
-            let facet = if several { Facet::ToolChoiceSeveral } else { Facet::ToolChoiceNamed };
-            (facet, json!({"mode": "ANY", "allowedFunctionNames": names}))
+            let feature = if several { ApiFeature::ToolChoiceSeveral } else { ApiFeature::ToolChoiceNamed };
+            (feature, json!({"mode": "ANY", "allowedFunctionNames": names}))
         }
     };
-    Ok(losses.meet(facet, fidelity(facet))?.then_some(calling))
+    Ok(losses.check_feature(feature, feature_support(feature))?.then_some(calling))
 }
 
-fn declaration(tool: &Tool, target: Target, losses: &mut Losses) -> Result<Value, Unfit> {
-    let Tool { name, description, schema, strict: _, cache } = tool;
+fn declaration(
+    tool: &ToolDefinition,
+    target: GeminiModelProfile,
+    losses: &mut LossReport,
+) -> Result<Value, ConversionError> {
+    let ToolDefinition { name, description, schema, strict: _, cache } = tool;
     if *cache {
-        losses.meet(Facet::CacheMark, fidelity(Facet::CacheMark))?;
+        losses.check_feature(ApiFeature::CacheMark, feature_support(ApiFeature::CacheMark))?;
     }
     let mut declared = Map::new();
     declared.insert("name".to_owned(), name.as_str().into());
     declared.extend(description.as_ref().map(|text| ("description".to_owned(), text.as_str().into())));
     match (schema, target.schemas) {
         (None, _) => {}
-        (Some(schema), Schemas::Json) => {
+        (Some(schema), SchemaForm::Json) => {
             declared.insert("parametersJsonSchema".to_owned(), schema.clone());
         }
-        (Some(schema), Schemas::Subset) => {
-            let place = format!("{}.{name}", losses.field(Facet::Tools));
+        (Some(schema), SchemaForm::Subset) => {
+            let place = format!("{}.{name}", losses.field_path(ApiFeature::Tools));
             let subset = schema::to_subset(schema, &place, losses)?;
             // An object without properties is refused there; without parameters the function takes none.
-            let some =
+            let has_properties =
                 subset.get("properties").and_then(Value::as_object).is_some_and(|list| !list.is_empty());
-            if some || subset.get("anyOf").is_some() {
+            if has_properties || subset.get("anyOf").is_some() {
                 declared.insert("parameters".to_owned(), subset);
             }
         }

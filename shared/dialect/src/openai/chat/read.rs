@@ -1,16 +1,16 @@
 //! A caller's request as a canonical call.
 
+pub(crate) mod content;
 pub(crate) mod message;
 pub(crate) mod options;
-pub(crate) mod piece;
 
 use serde_json::Value;
 
-use crate::canon::{Call, Losses, Members, Unfit};
-use crate::openai::{BadRequest, scan};
+use crate::canon::{ChatCall, ConversionError, LossReport, ObjectReader};
+use crate::openai::{BadRequestError, scan};
 
 /// Fields that say how the answer is made and not what it is: a model of another API does without.
-const SPARE: [&str; 7] = [
+const DROPPED_FIELDS: [&str; 7] = [
     "store",
     "prediction",
     "prompt_cache_key",
@@ -21,7 +21,7 @@ const SPARE: [&str; 7] = [
 ];
 
 /// Fields that make another call of it.
-const BUILT_IN: [(&str, &str); 4] = [
+const REJECTED_FIELDS: [(&str, &str); 4] = [
     (
         "web_search_options",
         "is a tool that only its own provider has; leave it out or ask that provider's model",
@@ -34,24 +34,24 @@ const BUILT_IN: [(&str, &str); 4] = [
 /// Reads a request.
 ///
 /// # Errors
-/// [`Unfit`] names the field that is no chat completion, or that no other API could carry.
-pub fn read_call(body: &[u8], losses: &mut Losses) -> Result<Call, Unfit> {
-    let mut body = Members::of("", whole(body)?)?;
-    for (name, mend) in BUILT_IN {
+/// [`ConversionError`] names the field that is no chat completion, or that no other API could carry.
+pub fn read_call(body: &[u8], losses: &mut LossReport) -> Result<ChatCall, ConversionError> {
+    let mut body = ObjectReader::new("", parse_body(body)?)?;
+    for (name, hint) in REJECTED_FIELDS {
         if body.has(name) {
-            return Err(Unfit::new(name, mend));
+            return Err(ConversionError::new(name, hint));
         }
     }
-    spoken(&mut body)?;
-    let mut call = Call { model: body.need_text("model")?, ..Call::default() };
+    require_text_output(&mut body)?;
+    let mut call = ChatCall { model: body.require_string("model")?, ..ChatCall::default() };
     call.stream = body.flag("stream")?.unwrap_or(false);
     message::messages(body.items("messages")?, &mut call, losses)?;
     options::tools(&mut body, &mut call, losses)?;
     options::limits(&mut body, &mut call)?;
     options::sampling(&mut body, &mut call)?;
     options::output(&mut body, &mut call, losses)?;
-    options::notes(&mut body, &mut call)?;
-    for name in SPARE {
+    options::read_metadata(&mut body, &mut call)?;
+    for name in DROPPED_FIELDS {
         if body.take(name).is_some_and(|value| value != Value::Bool(false)) && name != "stream_options" {
             losses.drop(name, "the answer does not depend on it");
         }
@@ -60,22 +60,22 @@ pub fn read_call(body: &[u8], losses: &mut Losses) -> Result<Call, Unfit> {
     Ok(call)
 }
 
-pub(crate) fn whole(body: &[u8]) -> Result<Value, Unfit> {
-    let checked = scan::object(body, &["model"]).map_err(unfit)?;
+pub(crate) fn parse_body(body: &[u8]) -> Result<Value, ConversionError> {
+    let checked = scan::object(body, &["model"]).map_err(to_conversion_error)?;
     let _model = checked;
     serde_json::from_slice(body)
-        .map_err(|error| Unfit::new("", format!("the body is not valid JSON: {error}")))
+        .map_err(|error| ConversionError::new("", format!("the body is not valid JSON: {error}")))
 }
 
-fn unfit(bad: BadRequest) -> Unfit {
-    Unfit::new(bad.param.unwrap_or_default(), bad.message)
+fn to_conversion_error(bad: BadRequestError) -> ConversionError {
+    ConversionError::new(bad.param.unwrap_or_default(), bad.message)
 }
 
 /// Answers in text alone are all that is carried over.
-fn spoken(body: &mut Members) -> Result<(), Unfit> {
-    let modalities = body.texts("modalities")?;
+fn require_text_output(body: &mut ObjectReader) -> Result<(), ConversionError> {
+    let modalities = body.strings("modalities")?;
     match modalities.iter().any(|modality| modality != "text") {
-        true => Err(Unfit::new(
+        true => Err(ConversionError::new(
             "modalities",
             "asks for more than text, which this model cannot give; send [\"text\"]",
         )),

@@ -1,40 +1,40 @@
 //! Inputs and right outputs of faults seen in real gateways, and what must hold for all.
 
-mod asking;
 mod properties;
+mod requests;
 mod streaming;
 
 use serde_json::Value;
 
 use super::*;
-use crate::canon::{Call, Event, Gather, Losses, Unfit};
-use crate::framing::sse::{Data, Judged, Splitter, read_event};
-use crate::openai::StreamFault;
+use crate::canon::{ChatCall, ChatEvent, ConversionError, LossReport, ResponseAssembler};
+use crate::framing::sse::{EventAction, SseData, SseSplitter, read_event};
+use crate::openai::StreamReadError;
 
-const STAMP: Stamp<'_> = Stamp { id: "chatcmpl-1", created: 7, model: "m" };
+const STAMP: OpenaiResponseDefaults<'_> = OpenaiResponseDefaults { id: "chatcmpl-1", created: 7, model: "m" };
 
-fn read(body: &Value) -> Result<Call, Unfit> {
-    read_call(body.to_string().as_bytes(), &mut Losses::of(field))
+fn read(body: &Value) -> Result<ChatCall, ConversionError> {
+    read_call(body.to_string().as_bytes(), &mut LossReport::new(field_path))
 }
 
-fn written(call: &Call) -> Value {
-    let body = write_call(call, CapField::MaxTokens, &mut Losses::of(field)).unwrap();
+fn written(call: &ChatCall) -> Value {
+    let body = write_call(call, CapField::MaxTokens, &mut LossReport::new(field_path)).unwrap();
     serde_json::from_slice(&body).unwrap()
 }
 
 /// The events of a stream that arrives in `pieces`.
-fn events_of<'a>(pieces: impl IntoIterator<Item = &'a [u8]>) -> Result<Vec<Event>, StreamFault> {
-    let mut reader = Reader::default();
+fn events_of<'a>(pieces: impl IntoIterator<Item = &'a [u8]>) -> Result<Vec<ChatEvent>, StreamReadError> {
+    let mut reader = OpenaiStreamReader::default();
     let mut events = Vec::new();
-    let mut splitter = Splitter::new(1 << 20);
+    let mut splitter = SseSplitter::new(1 << 20);
     let mut fault = None;
     for piece in pieces {
         let read = |event: &[u8]| {
             let event = read_event(event);
-            if let (Data::One(data), None) = (event.data, &fault) {
+            if let (SseData::One(data), None) = (event.data, &fault) {
                 fault = reader.read(event.kind, data, &mut events).err();
             }
-            Judged::Drop
+            EventAction::Drop
         };
         assert_eq!(splitter.push(&piece.to_vec().into(), read, drop), Ok(()));
     }
@@ -52,22 +52,22 @@ fn sse(chunks: &[Value]) -> Vec<u8> {
     stream
 }
 
-fn events(chunks: &[Value]) -> Vec<Event> {
+fn events(chunks: &[Value]) -> Vec<ChatEvent> {
     events_of([&sse(chunks)[..]]).unwrap()
 }
 
-fn gathered(events: Vec<Event>) -> crate::canon::Answer {
-    let mut gather = Gather::default();
+fn gathered(events: Vec<ChatEvent>) -> crate::canon::ChatResponse {
+    let mut gather = ResponseAssembler::default();
     for event in events {
         gather.add(event).unwrap();
     }
-    assert!(gather.is_whole());
-    gather.answer()
+    assert!(gather.is_complete());
+    gather.response()
 }
 
 /// What a caller gets of these events, each payload parsed.
-fn told(events: &[Event], include_usage: bool) -> Vec<Value> {
-    let mut writer = Writer::new(&STAMP, include_usage);
+fn told(events: &[ChatEvent], include_usage: bool) -> Vec<Value> {
+    let mut writer = OpenaiStreamWriter::new(&STAMP, include_usage);
     let mut out = Vec::new();
     for event in events {
         writer.write(event, &mut out);

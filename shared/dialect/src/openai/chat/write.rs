@@ -6,15 +6,16 @@ use std::collections::BTreeSet;
 
 use serde_json::{Map, Value, json};
 
-use super::fidelity::fidelity;
+use super::support::feature_support;
 use crate::canon::{
-    Call, Effort, Facet, Format, Losses, Sampling, Schema, Thinking, Tool, ToolChoice, Unfit, of_thinking,
+    ApiFeature, ChatCall, ConversionError, Effort, LossReport, ReasoningConfig, ResponseFormat,
+    SamplingParams, Schema, ToolChoice, ToolDefinition, reasoning_feature,
 };
 
 /// Below so many tokens of thinking, little effort comes nearest; and some effort below so many: a fifth and a half of 32,768, a
 /// usual cap.
-const LITTLE: u64 = 6_554;
-const SOME: u64 = 16_384;
+const MEDIUM_EFFORT_MIN_TOKENS: u64 = 6_554;
+const HIGH_EFFORT_MIN_TOKENS: u64 = 16_384;
 
 /// The field in which a target takes the output cap.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -29,9 +30,13 @@ pub enum CapField {
 /// Writes a request. A stream's usage is always asked for.
 ///
 /// # Errors
-/// [`Unfit`] names what the API cannot express.
-pub fn write_call(call: &Call, cap: CapField, losses: &mut Losses) -> Result<Vec<u8>, Unfit> {
-    let Call {
+/// [`ConversionError`] names what the API cannot express.
+pub fn write_call(
+    call: &ChatCall,
+    cap: CapField,
+    losses: &mut LossReport,
+) -> Result<Vec<u8>, ConversionError> {
+    let ChatCall {
         model,
         stream,
         system,
@@ -44,14 +49,14 @@ pub fn write_call(call: &Call, cap: CapField, losses: &mut Losses) -> Result<Vec
         sampling,
         thinking,
         format,
-        answers,
+        choice_count,
         logprobs,
         user,
         metadata,
         service_tier,
     } = call;
     let messages = message::messages(system, turns, losses)?;
-    let mut body = Out { fields: Map::new(), losses };
+    let mut body = OpenaiBodyBuilder { fields: Map::new(), losses };
     body.put("model", model.as_str());
     body.put("messages", messages);
     if *stream {
@@ -65,25 +70,25 @@ pub fn write_call(call: &Call, cap: CapField, losses: &mut Losses) -> Result<Vec
     };
     body.put_some(field, *max_tokens);
     let stops = (!stops.is_empty()).then(|| json!(stops));
-    body.facet(Facet::Stops, "stop", stops)?;
+    body.put_feature(ApiFeature::Stops, "stop", stops)?;
     body.sampling(sampling)?;
     body.thinking(*thinking)?;
     body.format(format)?;
-    body.facet(Facet::Answers, "n", (*answers > 1).then_some(*answers))?;
+    body.put_feature(ApiFeature::Answers, "n", (*choice_count > 1).then_some(*choice_count))?;
     body.logprobs(*logprobs)?;
-    body.facet(Facet::User, "user", user.clone())?;
-    body.facet(Facet::Metadata, "metadata", (!metadata.is_empty()).then(|| metadata.clone()))?;
-    body.facet(Facet::ServiceTier, "service_tier", service_tier.clone())?;
+    body.put_feature(ApiFeature::User, "user", user.clone())?;
+    body.put_feature(ApiFeature::Metadata, "metadata", (!metadata.is_empty()).then(|| metadata.clone()))?;
+    body.put_feature(ApiFeature::ServiceTier, "service_tier", service_tier.clone())?;
     Ok(Value::Object(body.fields).to_string().into_bytes())
 }
 
 /// A request that is being written.
-struct Out<'a> {
+struct OpenaiBodyBuilder<'a> {
     fields: Map<String, Value>,
-    losses: &'a mut Losses,
+    losses: &'a mut LossReport,
 }
 
-impl Out<'_> {
+impl OpenaiBodyBuilder<'_> {
     fn put(&mut self, name: &str, value: impl Into<Value>) {
         self.fields.insert(name.to_owned(), value.into());
     }
@@ -95,9 +100,16 @@ impl Out<'_> {
     }
 
     /// Puts a field that is a facet, where the call has it.
-    fn facet(&mut self, facet: Facet, name: &str, value: Option<impl Into<Value>>) -> Result<(), Unfit> {
+    fn put_feature(
+        &mut self,
+        feature: ApiFeature,
+        name: &str,
+        value: Option<impl Into<Value>>,
+    ) -> Result<(), ConversionError> {
         match value {
-            Some(value) if self.losses.meet(facet, fidelity(facet))? => self.put(name, value),
+            Some(value) if self.losses.check_feature(feature, feature_support(feature))? => {
+                self.put(name, value)
+            }
             Some(_) | None => {}
         }
         Ok(())
@@ -105,15 +117,18 @@ impl Out<'_> {
 
     fn tools(
         &mut self,
-        tools: &[Tool],
+        tools: &[ToolDefinition],
         choice: Option<&ToolChoice>,
         parallel: Option<bool>,
-    ) -> Result<(), Unfit> {
-        let mut offered: Vec<&Tool> = tools.iter().collect();
+    ) -> Result<(), ConversionError> {
+        let mut offered: Vec<&ToolDefinition> = tools.iter().collect();
         if let Some(ToolChoice::Named(names)) = choice
             && names.len() > 1
         {
-            self.losses.meet(Facet::ToolChoiceSeveral, fidelity(Facet::ToolChoiceSeveral))?;
+            self.losses.check_feature(
+                ApiFeature::ToolChoiceSeveral,
+                feature_support(ApiFeature::ToolChoiceSeveral),
+            )?;
             let names: BTreeSet<_> = names.iter().collect();
             offered.retain(|tool| names.contains(&tool.name));
         }
@@ -122,27 +137,31 @@ impl Out<'_> {
         if tools.is_empty() {
             return Ok(());
         }
-        self.facet(Facet::Tools, "tools", Some(tools))?;
+        self.put_feature(ApiFeature::Tools, "tools", Some(tools))?;
         match choice {
             None => {}
             Some(ToolChoice::Auto) => self.put("tool_choice", "auto"),
-            Some(ToolChoice::None) => self.facet(Facet::ToolChoiceNone, "tool_choice", Some("none"))?,
-            Some(ToolChoice::Any) => self.facet(Facet::ToolChoiceAny, "tool_choice", Some("required"))?,
-            Some(ToolChoice::Named(names)) => self.named(names)?,
+            Some(ToolChoice::None) => {
+                self.put_feature(ApiFeature::ToolChoiceNone, "tool_choice", Some("none"))?
+            }
+            Some(ToolChoice::Any) => {
+                self.put_feature(ApiFeature::ToolChoiceAny, "tool_choice", Some("required"))?
+            }
+            Some(ToolChoice::Named(names)) => self.put_named_choice(names)?,
         }
-        self.facet(Facet::ParallelTools, "parallel_tool_calls", parallel)
+        self.put_feature(ApiFeature::ParallelTools, "parallel_tool_calls", parallel)
     }
 
-    fn named(&mut self, names: &[String]) -> Result<(), Unfit> {
+    fn put_named_choice(&mut self, names: &[String]) -> Result<(), ConversionError> {
         let choice = match names {
             [name] => json!({"type": "function", "function": {"name": name}}),
             _several => "required".into(),
         };
-        self.facet(Facet::ToolChoiceNamed, "tool_choice", Some(choice))
+        self.put_feature(ApiFeature::ToolChoiceNamed, "tool_choice", Some(choice))
     }
 
-    fn tool(&mut self, tool: &Tool) -> Result<Value, Unfit> {
-        let Tool { name, description, schema, strict, cache } = tool;
+    fn tool(&mut self, tool: &ToolDefinition) -> Result<Value, ConversionError> {
+        let ToolDefinition { name, description, schema, strict, cache } = tool;
         let mut function = Map::new();
         function.insert("name".to_owned(), name.as_str().into());
         if let Some(description) = description {
@@ -152,18 +171,18 @@ impl Out<'_> {
             function.insert("parameters".to_owned(), schema.clone());
         }
         if let Some(strict) = strict
-            && self.losses.meet(Facet::ToolStrict, fidelity(Facet::ToolStrict))?
+            && self.losses.check_feature(ApiFeature::ToolStrict, feature_support(ApiFeature::ToolStrict))?
         {
             function.insert("strict".to_owned(), (*strict).into());
         }
         if *cache {
-            self.losses.meet(Facet::CacheMark, fidelity(Facet::CacheMark))?;
+            self.losses.check_feature(ApiFeature::CacheMark, feature_support(ApiFeature::CacheMark))?;
         }
         Ok(json!({"type": "function", "function": function}))
     }
 
-    fn sampling(&mut self, sampling: &Sampling) -> Result<(), Unfit> {
-        let Sampling {
+    fn sampling(&mut self, sampling: &SamplingParams) -> Result<(), ConversionError> {
+        let SamplingParams {
             temperature,
             top_p,
             top_k,
@@ -174,53 +193,59 @@ impl Out<'_> {
             repetition_penalty,
             logit_bias,
         } = sampling;
-        self.facet(Facet::Temperature, "temperature", temperature.clone())?;
-        self.facet(Facet::TopP, "top_p", top_p.clone())?;
-        self.facet(Facet::TopK, "top_k", top_k.clone())?;
-        self.facet(Facet::MinP, "min_p", min_p.clone())?;
-        self.facet(Facet::Seed, "seed", seed.clone())?;
-        self.facet(Facet::FrequencyPenalty, "frequency_penalty", frequency_penalty.clone())?;
-        self.facet(Facet::PresencePenalty, "presence_penalty", presence_penalty.clone())?;
-        self.facet(Facet::RepetitionPenalty, "repetition_penalty", repetition_penalty.clone())?;
-        self.facet(Facet::LogitBias, "logit_bias", (!logit_bias.is_empty()).then(|| logit_bias.clone()))
+        self.put_feature(ApiFeature::Temperature, "temperature", temperature.clone())?;
+        self.put_feature(ApiFeature::TopP, "top_p", top_p.clone())?;
+        self.put_feature(ApiFeature::TopK, "top_k", top_k.clone())?;
+        self.put_feature(ApiFeature::MinP, "min_p", min_p.clone())?;
+        self.put_feature(ApiFeature::Seed, "seed", seed.clone())?;
+        self.put_feature(ApiFeature::FrequencyPenalty, "frequency_penalty", frequency_penalty.clone())?;
+        self.put_feature(ApiFeature::PresencePenalty, "presence_penalty", presence_penalty.clone())?;
+        self.put_feature(ApiFeature::RepetitionPenalty, "repetition_penalty", repetition_penalty.clone())?;
+        self.put_feature(
+            ApiFeature::LogitBias,
+            "logit_bias",
+            (!logit_bias.is_empty()).then(|| logit_bias.clone()),
+        )
     }
 
-    fn thinking(&mut self, thinking: Option<Thinking>) -> Result<(), Unfit> {
+    fn thinking(&mut self, thinking: Option<ReasoningConfig>) -> Result<(), ConversionError> {
         let Some(thinking) = thinking else { return Ok(()) };
-        self.facet(of_thinking(thinking), "reasoning_effort", Some(effort_of(thinking)))
+        self.put_feature(reasoning_feature(thinking), "reasoning_effort", Some(nearest_effort(thinking)))
     }
 
-    fn format(&mut self, format: &Format) -> Result<(), Unfit> {
+    fn format(&mut self, format: &ResponseFormat) -> Result<(), ConversionError> {
         match format {
-            Format::Text => Ok(()),
-            Format::Json => {
-                self.facet(Facet::JsonObject, "response_format", Some(json!({"type": "json_object"})))
-            }
-            Format::Schema(schema) => {
-                self.facet(Facet::JsonSchema, "response_format", Some(by_schema(schema)))
+            ResponseFormat::Text => Ok(()),
+            ResponseFormat::Json => self.put_feature(
+                ApiFeature::JsonObject,
+                "response_format",
+                Some(json!({"type": "json_object"})),
+            ),
+            ResponseFormat::Schema(schema) => {
+                self.put_feature(ApiFeature::JsonSchema, "response_format", Some(json_schema_format(schema)))
             }
         }
     }
 
-    fn logprobs(&mut self, top: Option<u8>) -> Result<(), Unfit> {
+    fn logprobs(&mut self, top: Option<u8>) -> Result<(), ConversionError> {
         let Some(top) = top else { return Ok(()) };
-        self.facet(Facet::Logprobs, "logprobs", Some(true))?;
-        self.facet(Facet::Logprobs, "top_logprobs", (top > 0).then_some(top))
+        self.put_feature(ApiFeature::Logprobs, "logprobs", Some(true))?;
+        self.put_feature(ApiFeature::Logprobs, "top_logprobs", (top > 0).then_some(top))
     }
 }
 
 /// The effort that comes nearest; `None` where the model is left to think as it does.
-pub(crate) const fn effort_of(thinking: Thinking) -> Option<&'static str> {
+pub(crate) const fn nearest_effort(thinking: ReasoningConfig) -> Option<&'static str> {
     match thinking {
-        Thinking::Off | Thinking::Adaptive => None,
-        Thinking::Effort(effort) => Some(word(effort)),
-        Thinking::Budget(..LITTLE) => Some("low"),
-        Thinking::Budget(LITTLE..SOME) => Some("medium"),
-        Thinking::Budget(SOME..) => Some("high"),
+        ReasoningConfig::Off | ReasoningConfig::Adaptive => None,
+        ReasoningConfig::Effort(effort) => Some(effort_name(effort)),
+        ReasoningConfig::Budget(..MEDIUM_EFFORT_MIN_TOKENS) => Some("low"),
+        ReasoningConfig::Budget(MEDIUM_EFFORT_MIN_TOKENS..HIGH_EFFORT_MIN_TOKENS) => Some("medium"),
+        ReasoningConfig::Budget(HIGH_EFFORT_MIN_TOKENS..) => Some("high"),
     }
 }
 
-const fn word(effort: Effort) -> &'static str {
+const fn effort_name(effort: Effort) -> &'static str {
     match effort {
         Effort::Minimal => "minimal",
         Effort::Low => "low",
@@ -230,7 +255,7 @@ const fn word(effort: Effort) -> &'static str {
     }
 }
 
-fn by_schema(schema: &Schema) -> Value {
+fn json_schema_format(schema: &Schema) -> Value {
     let Schema { name, description, schema, strict } = schema;
     let name = if name.is_empty() { "answer" } else { name };
     let mut inner = json!({"name": name, "schema": schema});

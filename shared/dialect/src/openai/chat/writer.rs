@@ -4,45 +4,45 @@ use std::collections::BTreeMap;
 
 use serde_json::{Map, Value, json};
 
-use super::answer::{Stamp, add_finish, usage_object};
-use super::said;
-use crate::canon::{Delta, Event, Opening, Stop, Usage};
+use super::reasoning;
+use super::response::{OpenaiResponseDefaults, add_finish, usage_object};
+use crate::canon::{ChatEvent, PartDelta, PartStart, ReportedUsage, StopReason};
 use crate::openai::error_event;
 
 /// Writes one stream.
 #[derive(Debug)]
-pub struct Writer {
+pub struct OpenaiStreamWriter {
     id: String,
     created: u64,
     model: String,
     /// Whether the caller asked for usage.
     include_usage: bool,
-    usage: Option<Usage>,
-    choices: BTreeMap<u32, Said>,
+    usage: Option<ReportedUsage>,
+    choices: BTreeMap<u32, OpenaiChoiceOutput>,
 }
 
 /// What a choice said so far.
 #[derive(Debug, Default)]
-struct Said {
-    begun: bool,
-    thoughts: usize,
+struct OpenaiChoiceOutput {
+    started: bool,
+    reasoning_parts: usize,
     calls: u32,
-    open: BTreeMap<u32, Open>,
+    open: BTreeMap<u32, OpenaiOpenPart>,
 }
 
 /// A part that is open.
 #[derive(Clone, Copy, Debug)]
-enum Open {
+enum OpenaiOpenPart {
     Text,
     Refusal,
-    Thought { index: usize },
+    Reasoning { index: usize },
     Call { index: u32, empty: bool },
 }
 
-impl Writer {
+impl OpenaiStreamWriter {
     /// A writer for one stream.
     #[must_use]
-    pub fn new(stamp: &Stamp<'_>, include_usage: bool) -> Self {
+    pub fn new(stamp: &OpenaiResponseDefaults<'_>, include_usage: bool) -> Self {
         Self {
             id: stamp.id.to_owned(),
             created: stamp.created,
@@ -54,17 +54,17 @@ impl Writer {
     }
 
     /// Writes what an event says, as whole events.
-    pub fn write(&mut self, event: &Event, out: &mut Vec<u8>) {
+    pub fn write(&mut self, event: &ChatEvent, out: &mut Vec<u8>) {
         match event {
-            Event::Start { id, model, created } => self.start(id, model, *created),
-            Event::Open { choice, part, opening } => self.open(*choice, *part, opening, out),
-            Event::Piece { choice, part, delta } => self.piece(*choice, *part, delta, out),
-            Event::Close { choice, part } => self.close(*choice, *part, out),
-            Event::Logprobs { choice, logprobs } => self.logprobs(*choice, logprobs, out),
-            Event::Stop { choice, stop } => self.stop(*choice, stop, out),
-            Event::Usage(usage) => self.usage = Some(*usage),
-            Event::Ping => out.extend_from_slice(b": ping\n\n"),
-            Event::End => self.end(out),
+            ChatEvent::Start { id, model, created } => self.start(id, model, *created),
+            ChatEvent::Open { choice, part, opening } => self.open(*choice, *part, opening, out),
+            ChatEvent::Delta { choice, part, delta } => self.write_part_delta(*choice, *part, delta, out),
+            ChatEvent::Close { choice, part } => self.close(*choice, *part, out),
+            ChatEvent::Logprobs { choice, logprobs } => self.logprobs(*choice, logprobs, out),
+            ChatEvent::Stop { choice, stop } => self.stop(*choice, stop, out),
+            ChatEvent::Usage(usage) => self.usage = Some(*usage),
+            ChatEvent::Ping => out.extend_from_slice(b": ping\n\n"),
+            ChatEvent::End => self.end(out),
         }
     }
 
@@ -83,62 +83,70 @@ impl Writer {
         self.created = created.unwrap_or(self.created);
     }
 
-    fn open(&mut self, choice: u32, part: u32, opening: &Opening, out: &mut Vec<u8>) {
-        let said = self.choices.entry(choice).or_default();
+    fn open(&mut self, choice: u32, part: u32, opening: &PartStart, out: &mut Vec<u8>) {
+        let state = self.choices.entry(choice).or_default();
         let mut delta = Map::new();
         let open = match opening {
-            Opening::Text => Open::Text,
-            Opening::Refusal => Open::Refusal,
-            Opening::Thought => Open::Thought { index: said.next_thought() },
-            Opening::SealedThought(data) => {
-                let index = said.next_thought();
-                said::add_sealed(&mut delta, index, data);
-                Open::Thought { index }
+            PartStart::Text => OpenaiOpenPart::Text,
+            PartStart::Refusal => OpenaiOpenPart::Refusal,
+            PartStart::Reasoning => OpenaiOpenPart::Reasoning { index: state.next_reasoning_index() },
+            PartStart::EncryptedReasoning(data) => {
+                let index = state.next_reasoning_index();
+                reasoning::add_encrypted(&mut delta, index, data);
+                OpenaiOpenPart::Reasoning { index }
             }
-            Opening::ToolCall { id, name, signature } => {
-                let index = said.calls;
-                said.calls = said.calls.saturating_add(1);
+            PartStart::ToolCall { id, name, signature } => {
+                let index = state.calls;
+                state.calls = state.calls.saturating_add(1);
                 let function = json!({"name": name, "arguments": ""});
                 let mut call = json!({"index": index, "id": id, "type": "function", "function": function});
-                said::add_signature(&mut call, signature.as_deref());
+                reasoning::add_signature(&mut call, signature.as_deref());
                 delta.insert("tool_calls".to_owned(), json!([call]));
-                Open::Call { index, empty: true }
+                OpenaiOpenPart::Call { index, empty: true }
             }
         };
-        said.open.insert(part, open);
+        state.open.insert(part, open);
         if !delta.is_empty() {
             self.delta(choice, delta, out);
         }
     }
 
-    fn piece(&mut self, choice: u32, part: u32, piece: &Delta, out: &mut Vec<u8>) {
+    fn write_part_delta(&mut self, choice: u32, part: u32, piece: &PartDelta, out: &mut Vec<u8>) {
         let Some(open) = self.choices.entry(choice).or_default().open.get_mut(&part) else { return };
         let mut delta = Map::new();
         match (open, piece) {
-            (Open::Text, Delta::Text(text)) => {
+            (OpenaiOpenPart::Text, PartDelta::Text(text)) => {
                 delta.insert("content".to_owned(), text.as_str().into());
             }
-            (Open::Refusal, Delta::Text(text)) => {
+            (OpenaiOpenPart::Refusal, PartDelta::Text(text)) => {
                 delta.insert("refusal".to_owned(), text.as_str().into());
             }
-            (Open::Thought { index }, Delta::Text(text)) => said::add_thought(&mut delta, *index, text, None),
-            (Open::Thought { index }, Delta::Signature(signature)) => {
-                said::add_thought(&mut delta, *index, "", Some(signature));
+            (OpenaiOpenPart::Reasoning { index }, PartDelta::Text(text)) => {
+                reasoning::add_reasoning(&mut delta, *index, text, None)
             }
-            (Open::Call { index, empty }, Delta::Arguments(text)) => {
+            (OpenaiOpenPart::Reasoning { index }, PartDelta::Signature(signature)) => {
+                reasoning::add_reasoning(&mut delta, *index, "", Some(signature));
+            }
+            (OpenaiOpenPart::Call { index, empty }, PartDelta::Arguments(text)) => {
                 *empty &= text.is_empty();
-                delta.insert("tool_calls".to_owned(), more_arguments(*index, text));
+                delta.insert("tool_calls".to_owned(), arguments_delta(*index, text));
             }
-            (Open::Text | Open::Refusal | Open::Thought { .. } | Open::Call { .. }, _other_kind) => return,
+            (
+                OpenaiOpenPart::Text
+                | OpenaiOpenPart::Refusal
+                | OpenaiOpenPart::Reasoning { .. }
+                | OpenaiOpenPart::Call { .. },
+                _other_kind,
+            ) => return,
         }
         self.delta(choice, delta, out);
     }
 
     fn close(&mut self, choice: u32, part: u32, out: &mut Vec<u8>) {
         let open = self.choices.entry(choice).or_default().open.remove(&part);
-        if let Some(Open::Call { index, empty: true }) = open {
+        if let Some(OpenaiOpenPart::Call { index, empty: true }) = open {
             let mut delta = Map::new();
-            delta.insert("tool_calls".to_owned(), more_arguments(index, "{}"));
+            delta.insert("tool_calls".to_owned(), arguments_delta(index, "{}"));
             self.delta(choice, delta, out);
         }
     }
@@ -151,7 +159,7 @@ impl Writer {
         );
     }
 
-    fn stop(&mut self, choice: u32, stop: &Stop, out: &mut Vec<u8>) {
+    fn stop(&mut self, choice: u32, stop: &StopReason, out: &mut Vec<u8>) {
         self.begin(choice, out);
         let mut object = Map::new();
         object.insert("index".to_owned(), choice.into());
@@ -165,7 +173,7 @@ impl Writer {
             && let Some(usage) = &self.usage
         {
             let mut chunk = self.envelope();
-            let tier = usage.service_tier.map(crate::extras::tier::openai_word);
+            let tier = usage.service_tier.map(crate::extras::tier::openai_name);
             chunk.extend(tier.map(|tier| ("service_tier".to_owned(), tier.into())));
             chunk.insert("choices".to_owned(), json!([]));
             chunk.insert("usage".to_owned(), usage_object(usage));
@@ -176,8 +184,8 @@ impl Writer {
 
     /// Says once who speaks.
     fn begin(&mut self, choice: u32, out: &mut Vec<u8>) {
-        let said = self.choices.entry(choice).or_default();
-        if !std::mem::replace(&mut said.begun, true) {
+        let state = self.choices.entry(choice).or_default();
+        if !std::mem::replace(&mut state.started, true) {
             let delta = json!({"role": "assistant", "content": ""});
             self.chunk(&json!([{"index": choice, "delta": delta, "finish_reason": null}]), out);
         }
@@ -207,15 +215,15 @@ impl Writer {
     }
 }
 
-impl Said {
-    const fn next_thought(&mut self) -> usize {
-        let index = self.thoughts;
-        self.thoughts = self.thoughts.saturating_add(1);
+impl OpenaiChoiceOutput {
+    const fn next_reasoning_index(&mut self) -> usize {
+        let index = self.reasoning_parts;
+        self.reasoning_parts = self.reasoning_parts.saturating_add(1);
         index
     }
 }
 
-fn more_arguments(index: u32, text: &str) -> Value {
+fn arguments_delta(index: u32, text: &str) -> Value {
     json!([{"index": index, "function": {"arguments": text}}])
 }
 

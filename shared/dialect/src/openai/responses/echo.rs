@@ -3,16 +3,16 @@
 use bytes::Bytes;
 use serde_json::{Value, json};
 
-use crate::canon::{Call, Tool, ToolChoice};
+use crate::canon::{ChatCall, ToolChoice, ToolDefinition};
 
 /// The settings that a response repeats; by default none. Kept as JSON text, which takes the least room while a stream lasts.
 #[derive(Clone, Debug, Default)]
-pub struct Echo(Bytes);
+pub struct EchoedSettings(Bytes);
 
-impl Echo {
+impl EchoedSettings {
     /// Those of a call.
     #[must_use]
-    pub fn of(call: &Call) -> Self {
+    pub fn from_call(call: &ChatCall) -> Self {
         let settings = json!({
             "tools": call.tools.iter().map(tool).collect::<Value>(),
             "tool_choice": choice(call.tool_choice.as_ref()),
@@ -25,13 +25,13 @@ impl Echo {
         Self(settings.to_string().into())
     }
 
-    pub(super) fn members(&self) -> Value {
+    pub(super) fn to_json(&self) -> Value {
         serde_json::from_slice(&self.0).unwrap_or_default()
     }
 }
 
-fn tool(tool: &Tool) -> Value {
-    let Tool { name, description, schema, strict, cache: _ } = tool;
+fn tool(tool: &ToolDefinition) -> Value {
+    let ToolDefinition { name, description, schema, strict, cache: _ } = tool;
     json!({"type": "function", "name": name, "description": description, "parameters": schema, "strict": strict})
 }
 

@@ -1,51 +1,52 @@
 //! What a call can say, in the words of this API's callers.
 
-use crate::canon::Facet;
+use crate::canon::ApiFeature;
 
 /// What a caller of the Responses API calls a facet; empty: it cannot say it.
 #[must_use]
-pub const fn field(facet: Facet) -> &'static str {
-    match facet {
-        Facet::SystemMidway | Facet::Prefill => "input[].role",
-        Facet::ImageBytes | Facet::ImageUrl => "input[].content[].image_url",
-        Facet::ImageDetail => "input[].content[].detail",
-        Facet::FileBytes => "input[].content[].file_data",
-        Facet::FileUrl => "input[].content[].file_url",
-        Facet::StoredMedia => "input[].content[].file_id",
-        Facet::Tools => "tools",
-        Facet::ToolStrict => "tools[].strict",
-        Facet::ToolChoiceNone | Facet::ToolChoiceAny | Facet::ToolChoiceNamed | Facet::ToolChoiceSeveral => {
-            "tool_choice"
-        }
-        Facet::ParallelTools => "parallel_tool_calls",
-        Facet::ToolResultMedia => "input[].output[]",
-        Facet::ThoughtText => "input[].summary",
-        Facet::ThoughtSignature | Facet::SealedThought => "input[].encrypted_content",
-        Facet::Refusal => "input[].content[].refusal",
-        Facet::Temperature => "temperature",
-        Facet::TopP => "top_p",
-        Facet::ThinkingOff | Facet::ThinkingEffort => "reasoning.effort",
-        Facet::JsonObject | Facet::JsonSchema => "text.format",
-        Facet::User => "user",
-        Facet::Metadata => "metadata",
-        Facet::ServiceTier => "service_tier",
-        Facet::SpeakerName
-        | Facet::Audio
-        | Facet::Video
-        | Facet::FileText
-        | Facet::CacheMark
-        | Facet::ToolFailed
-        | Facet::Stops
-        | Facet::TopK
-        | Facet::MinP
-        | Facet::Seed
-        | Facet::FrequencyPenalty
-        | Facet::PresencePenalty
-        | Facet::RepetitionPenalty
-        | Facet::LogitBias
-        | Facet::ThinkingAdaptive
-        | Facet::ThinkingBudget
-        | Facet::Answers
-        | Facet::Logprobs => "",
+pub const fn field_path(feature: ApiFeature) -> &'static str {
+    match feature {
+        ApiFeature::SystemMidway | ApiFeature::Prefill => "input[].role",
+        ApiFeature::ImageBytes | ApiFeature::ImageUrl => "input[].content[].image_url",
+        ApiFeature::ImageDetail => "input[].content[].detail",
+        ApiFeature::FileBytes => "input[].content[].file_data",
+        ApiFeature::FileUrl => "input[].content[].file_url",
+        ApiFeature::StoredMedia => "input[].content[].file_id",
+        ApiFeature::Tools => "tools",
+        ApiFeature::ToolStrict => "tools[].strict",
+        ApiFeature::ToolChoiceNone
+        | ApiFeature::ToolChoiceAny
+        | ApiFeature::ToolChoiceNamed
+        | ApiFeature::ToolChoiceSeveral => "tool_choice",
+        ApiFeature::ParallelTools => "parallel_tool_calls",
+        ApiFeature::ToolResultMedia => "input[].output[]",
+        ApiFeature::ThoughtText => "input[].summary",
+        ApiFeature::ThoughtSignature | ApiFeature::SealedThought => "input[].encrypted_content",
+        ApiFeature::Refusal => "input[].content[].refusal",
+        ApiFeature::Temperature => "temperature",
+        ApiFeature::TopP => "top_p",
+        ApiFeature::ThinkingOff | ApiFeature::ThinkingEffort => "reasoning.effort",
+        ApiFeature::JsonObject | ApiFeature::JsonSchema => "text.format",
+        ApiFeature::User => "user",
+        ApiFeature::Metadata => "metadata",
+        ApiFeature::ServiceTier => "service_tier",
+        ApiFeature::SpeakerName
+        | ApiFeature::Audio
+        | ApiFeature::Video
+        | ApiFeature::FileText
+        | ApiFeature::CacheMark
+        | ApiFeature::ToolFailed
+        | ApiFeature::Stops
+        | ApiFeature::TopK
+        | ApiFeature::MinP
+        | ApiFeature::Seed
+        | ApiFeature::FrequencyPenalty
+        | ApiFeature::PresencePenalty
+        | ApiFeature::RepetitionPenalty
+        | ApiFeature::LogitBias
+        | ApiFeature::ThinkingAdaptive
+        | ApiFeature::ThinkingBudget
+        | ApiFeature::Answers
+        | ApiFeature::Logprobs => "",
     }
 }

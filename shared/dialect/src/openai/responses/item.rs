@@ -6,28 +6,28 @@
 use serde::Serialize;
 use serde_json::{Value, json};
 
-use crate::canon::{Delta, Opening};
+use crate::canon::{PartDelta, PartStart};
 
 /// The signature of the item's own thoughts.
-pub(super) const SIGNED: &str = "signed";
+pub(super) const SIGNATURE_TAG: &str = "signed";
 /// Thoughts that only their provider can read.
-pub(super) const SEALED: &str = "sealed";
+pub(super) const ENCRYPTED_TAG: &str = "sealed";
 /// The signature of the function call after the item.
-pub(super) const OF_CALL: &str = "of-call";
+pub(super) const TOOL_SIGNATURE_TAG: &str = "of-call";
 
 /// An item, as far as it came.
 #[derive(Debug)]
-pub(super) struct Item {
+pub(super) struct OutputItem {
     pub(super) id: String,
-    pub(super) kind: Kind,
-    pub(super) status: Status,
+    pub(super) kind: OutputItemKind,
+    pub(super) status: OutputStatus,
     /// Words, thoughts or arguments.
     pub(super) text: String,
     encrypted: Option<String>,
 }
 
 #[derive(Debug, PartialEq, Eq)]
-pub(super) enum Kind {
+pub(super) enum OutputItemKind {
     Text,
     Refusal,
     Reasoning,
@@ -36,55 +36,57 @@ pub(super) enum Kind {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "snake_case")]
-pub(super) enum Status {
+pub(super) enum OutputStatus {
     InProgress,
     Completed,
     Incomplete,
 }
 
-impl Item {
+impl OutputItem {
     /// The item of a part, at `index` in the output of the response with the id `response`.
-    pub(super) fn of(opening: &Opening, response: &str, index: usize) -> Self {
+    pub(super) fn new(opening: &PartStart, response: &str, index: usize) -> Self {
         let (prefix, kind, encrypted) = match opening {
-            Opening::Text => ("msg", Kind::Text, None),
-            Opening::Refusal => ("msg", Kind::Refusal, None),
-            Opening::Thought => ("rs", Kind::Reasoning, None),
-            Opening::SealedThought(data) => ("rs", Kind::Reasoning, Some(format!("{SEALED}:{data}"))),
-            Opening::ToolCall { id, name, .. } => {
-                ("fc", Kind::Call { id: id.clone(), name: name.clone() }, None)
+            PartStart::Text => ("msg", OutputItemKind::Text, None),
+            PartStart::Refusal => ("msg", OutputItemKind::Refusal, None),
+            PartStart::Reasoning => ("rs", OutputItemKind::Reasoning, None),
+            PartStart::EncryptedReasoning(data) => {
+                ("rs", OutputItemKind::Reasoning, Some(format!("{ENCRYPTED_TAG}:{data}")))
+            }
+            PartStart::ToolCall { id, name, .. } => {
+                ("fc", OutputItemKind::Call { id: id.clone(), name: name.clone() }, None)
             }
         };
         let id = format!("{prefix}_{}_{index}", response.trim_start_matches("resp_"));
-        Self { id, kind, status: Status::InProgress, text: String::new(), encrypted }
+        Self { id, kind, status: OutputStatus::InProgress, text: String::new(), encrypted }
     }
 
     /// The item that stands before that of a signed call.
-    pub(super) fn before(opening: &Opening, response: &str, index: usize) -> Option<Self> {
-        let Opening::ToolCall { signature: Some(signature), .. } = opening else { return None };
-        let encrypted = Some(format!("{OF_CALL}:{signature}"));
-        Some(Self { encrypted, ..Self::of(&Opening::Thought, response, index) })
+    pub(super) fn for_tool_signature(opening: &PartStart, response: &str, index: usize) -> Option<Self> {
+        let PartStart::ToolCall { signature: Some(signature), .. } = opening else { return None };
+        let encrypted = Some(format!("{TOOL_SIGNATURE_TAG}:{signature}"));
+        Some(Self { encrypted, ..Self::new(&PartStart::Reasoning, response, index) })
     }
 
-    pub(super) fn grow(&mut self, delta: &Delta) {
+    pub(super) fn append(&mut self, delta: &PartDelta) {
         match delta {
-            Delta::Text(more) | Delta::Arguments(more) => self.text.push_str(more),
-            Delta::Signature(more) => {
-                self.encrypted.get_or_insert_with(|| format!("{SIGNED}:")).push_str(more);
+            PartDelta::Text(more) | PartDelta::Arguments(more) => self.text.push_str(more),
+            PartDelta::Signature(more) => {
+                self.encrypted.get_or_insert_with(|| format!("{SIGNATURE_TAG}:")).push_str(more);
             }
         }
     }
 
-    pub(super) fn written(&self) -> Value {
+    pub(super) fn to_json(&self) -> Value {
         let Self { id, kind, status, text, encrypted } = self;
         let parts: Value = self.part().filter(|_part| !text.is_empty()).into_iter().collect();
         match kind {
-            Kind::Text | Kind::Refusal => {
+            OutputItemKind::Text | OutputItemKind::Refusal => {
                 json!({"type": "message", "id": id, "status": status, "role": "assistant", "content": parts})
             }
-            Kind::Reasoning => {
+            OutputItemKind::Reasoning => {
                 json!({"type": "reasoning", "id": id, "status": status, "summary": parts, "encrypted_content": encrypted})
             }
-            Kind::Call { id: call, name } => {
+            OutputItemKind::Call { id: call, name } => {
                 json!({"type": "function_call", "id": id, "status": status, "call_id": call, "name": name, "arguments": text})
             }
         }
@@ -94,12 +96,12 @@ impl Item {
     pub(super) fn part(&self) -> Option<Value> {
         let text = &self.text;
         match self.kind {
-            Kind::Text => {
+            OutputItemKind::Text => {
                 Some(json!({"type": "output_text", "text": text, "annotations": [], "logprobs": []}))
             }
-            Kind::Refusal => Some(json!({"type": "refusal", "refusal": text})),
-            Kind::Reasoning => Some(json!({"type": "summary_text", "text": text})),
-            Kind::Call { .. } => None,
+            OutputItemKind::Refusal => Some(json!({"type": "refusal", "refusal": text})),
+            OutputItemKind::Reasoning => Some(json!({"type": "summary_text", "text": text})),
+            OutputItemKind::Call { .. } => None,
         }
     }
 }

@@ -4,18 +4,18 @@ mod content;
 mod input;
 mod options;
 
-use crate::canon::{Call, Losses, Members, Part, Unfit};
-use crate::openai::chat::read::options::notes;
-use crate::openai::chat::read::whole;
+use crate::canon::{ChatCall, ContentPart, ConversionError, LossReport, ObjectReader};
+use crate::openai::chat::read::options::read_metadata;
+use crate::openai::chat::read::parse_body;
 
-const UNSTORED: &str =
+const NO_STORED_STATE: &str =
     "refers to stored state, and nothing is stored; send the whole conversation in `input`";
-const LOGPROBS: &str = "asks for probabilities, which this path does not give; use /v1/chat/completions";
+const NO_LOGPROBS: &str = "asks for probabilities, which this path does not give; use /v1/chat/completions";
 
 /// Fields without which it were another call.
-const REFUSED: [(&str, &str); 4] = [
-    ("previous_response_id", UNSTORED),
-    ("conversation", UNSTORED),
+const REJECTED_FIELDS: [(&str, &str); 4] = [
+    ("previous_response_id", NO_STORED_STATE),
+    ("conversation", NO_STORED_STATE),
     ("prompt", "refers to a stored prompt, and nothing is stored; send its text in `instructions`"),
     ("moderation", "asks for checks that only OpenAI's own service makes; leave it out"),
 ];
@@ -23,28 +23,32 @@ const REFUSED: [(&str, &str); 4] = [
 /// Reads a request.
 ///
 /// # Errors
-/// [`Unfit`] names the field that is not of this API, that needs stored state, or that no target could carry.
-pub fn read_call(body: &[u8], losses: &mut Losses) -> Result<Call, Unfit> {
-    let mut body = Members::of("", whole(body)?)?;
-    state(&mut body, losses)?;
+/// [`ConversionError`] names the field that is not of this API, that needs stored state, or that no target could carry.
+pub fn read_call(body: &[u8], losses: &mut LossReport) -> Result<ChatCall, ConversionError> {
+    let mut body = ObjectReader::new("", parse_body(body)?)?;
+    reject_stored_state(&mut body, losses)?;
     extras(&mut body, losses)?;
-    let mut call = Call { model: body.need_text("model")?, answers: 1, ..Call::default() };
+    let mut call = ChatCall { model: body.require_string("model")?, choice_count: 1, ..ChatCall::default() };
     call.stream = body.flag("stream")?.unwrap_or(false);
-    call.system.extend(body.text("instructions")?.filter(|text| !text.trim().is_empty()).map(Part::text));
-    input::read(body.need("input")?, &mut call, losses)?;
+    call.system
+        .extend(body.string("instructions")?.filter(|text| !text.trim().is_empty()).map(ContentPart::text));
+    input::read(body.require("input")?, &mut call, losses)?;
     options::tools(&mut body, &mut call, losses)?;
     options::output(&mut body, &mut call, losses)?;
-    notes(&mut body, &mut call)?;
+    read_metadata(&mut body, &mut call)?;
     body.finish(losses);
     Ok(call)
 }
 
-fn state(body: &mut Members, losses: &mut Losses) -> Result<(), Unfit> {
-    if let Some((name, mend)) = REFUSED.into_iter().find(|(name, _mend)| body.has(name)) {
-        return Err(Unfit::new(name, mend));
+fn reject_stored_state(body: &mut ObjectReader, losses: &mut LossReport) -> Result<(), ConversionError> {
+    if let Some((name, hint)) = REJECTED_FIELDS.into_iter().find(|(name, _hint)| body.has(name)) {
+        return Err(ConversionError::new(name, hint));
     }
     if body.flag("background")? == Some(true) {
-        return Err(Unfit::new("background", "needs a stored response, and nothing is stored; use `stream`"));
+        return Err(ConversionError::new(
+            "background",
+            "needs a stored response, and nothing is stored; use `stream`",
+        ));
     }
     if body.flag("store")? == Some(true) {
         losses.drop("store", "nothing is stored");
@@ -52,19 +56,19 @@ fn state(body: &mut Members, losses: &mut Losses) -> Result<(), Unfit> {
     Ok(())
 }
 
-fn extras(body: &mut Members, losses: &mut Losses) -> Result<(), Unfit> {
+fn extras(body: &mut ObjectReader, losses: &mut LossReport) -> Result<(), ConversionError> {
     if body.count("top_logprobs")?.is_some_and(|top| top > 0) {
-        return Err(Unfit::new("top_logprobs", LOGPROBS));
+        return Err(ConversionError::new("top_logprobs", NO_LOGPROBS));
     }
     for (path, wanted) in body.items("include")? {
         match wanted.as_str() {
             // It is sent whether asked for or not.
             Some("reasoning.encrypted_content") => {}
-            Some("message.output_text.logprobs") => return Err(Unfit::new(path, LOGPROBS)),
+            Some("message.output_text.logprobs") => return Err(ConversionError::new(path, NO_LOGPROBS)),
             Some(_) | None => losses.drop(path, ""),
         }
     }
-    if body.text("truncation")?.is_some_and(|how| how != "disabled") {
+    if body.string("truncation")?.is_some_and(|how| how != "disabled") {
         losses.drop("truncation", "input that is too long is refused");
     }
     Ok(())

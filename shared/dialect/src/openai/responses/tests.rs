@@ -4,11 +4,14 @@ use base::Code;
 use bytes::Bytes;
 use serde_json::{Value, json};
 
-use super::answer::joined;
+use super::response::merge_objects;
 use super::*;
-use crate::canon::{Answer, Call, Choice, Event, Opening, Part, Stop, ToolCall, Unfit, spread};
+use crate::canon::{
+    ChatCall, ChatChoice, ChatEvent, ChatResponse, ContentPart, ConversionError, PartStart, StopReason,
+    ToolCall, response_to_events,
+};
 use crate::openai::chat;
-use crate::{Api, Form, Stamp, Target, Translator};
+use crate::{ClientApi, ClientFormat, ResponseDefaults, StreamTranslator, UpstreamApi};
 
 #[test]
 fn a_request_is_the_same_call_as_its_chat_completion() {
@@ -29,9 +32,9 @@ fn a_request_is_the_same_call_as_its_chat_completion() {
             {"type": "function_call_output", "call_id": "1", "output": "d"},
             {"type": "function_call_output", "call_id": "2", "output": [{"type": "input_text", "text": "e"}]},
         ],
-        "tools": [joined(json!({"type": "function"}), function.clone())],
+        "tools": [merge_objects(json!({"type": "function"}), function.clone())],
         "tool_choice": {"type": "allowed_tools", "mode": "required", "tools": [{"type": "function", "name": "f"}]},
-        "text": {"format": joined(json!({"type": "json_schema"}), schema.clone())},
+        "text": {"format": merge_objects(json!({"type": "json_schema"}), schema.clone())},
         "reasoning": {"effort": "low", "summary": "auto"}, "max_output_tokens": 9, "temperature": 0.5,
         "store": false, "background": false, "include": ["reasoning.encrypted_content"],
     });
@@ -53,7 +56,7 @@ fn a_request_is_the_same_call_as_its_chat_completion() {
         "response_format": {"type": "json_schema", "json_schema": schema},
         "reasoning_effort": "low", "max_tokens": 9, "temperature": 0.5,
     });
-    let same = chat::read_call(same.to_string().as_bytes(), &mut Api::Openai.losses()).unwrap();
+    let same = chat::read_call(same.to_string().as_bytes(), &mut ClientApi::Openai.losses()).unwrap();
     assert_eq!(read(request), Ok((same, vec![])));
 }
 
@@ -72,8 +75,8 @@ fn stored_state_and_hosted_tools_are_refused_by_name() {
         (json!({"top_logprobs": 2}), "top_logprobs"),
         (json!({"input": []}), "input"),
     ] {
-        let unfit = read(request).unwrap_err();
-        assert!(unfit.param == param && unfit.message.contains("; "), "{unfit}");
+        let invalid = read(request).unwrap_err();
+        assert!(invalid.param == param && invalid.message.contains("; "), "{invalid}");
     }
 }
 
@@ -118,15 +121,15 @@ fn b031_a_stream_made_from_chat_has_every_event_wherever_it_is_split() {
 #[test]
 fn output_that_is_sent_back_is_what_the_model_said_with_its_signatures() {
     let parts = vec![
-        Part::Thought { text: "hm".to_owned(), signature: Some("a:b".to_owned()) },
-        Part::SealedThought { data: "c".to_owned() },
-        Part::text("so"),
-        Part::Thought { text: String::new(), signature: Some("d".to_owned()) },
-        Part::Refusal { text: "no".to_owned() },
+        ContentPart::Reasoning { text: "hm".to_owned(), signature: Some("a:b".to_owned()) },
+        ContentPart::EncryptedReasoning { data: "c".to_owned() },
+        ContentPart::text("so"),
+        ContentPart::Reasoning { text: String::new(), signature: Some("d".to_owned()) },
+        ContentPart::Refusal { text: "no".to_owned() },
         call("{\"x\":1}", Some("e")),
         call("{}", None),
     ];
-    let response = told(parts.clone(), Stop::Tools);
+    let response = told(parts.clone(), StopReason::ToolCalls);
     let (call, lost) = read(json!({"input": response["output"]})).unwrap();
     assert_eq!((&call.turns[0].parts, lost.len()), (&parts, 0));
 }
@@ -134,11 +137,11 @@ fn output_that_is_sent_back_is_what_the_model_said_with_its_signatures() {
 #[test]
 fn an_answer_that_was_stopped_short_is_incomplete_and_so_is_its_last_item() {
     for (stop, why) in [
-        (Stop::Length, json!({"reason": "max_output_tokens"})),
-        (Stop::Filter, json!({"reason": "content_filter"})),
-        (Stop::Other("abort".to_owned()), json!({"native_reason": "abort"})),
+        (StopReason::Length, json!({"reason": "max_output_tokens"})),
+        (StopReason::ContentFilter, json!({"reason": "content_filter"})),
+        (StopReason::Other("abort".to_owned()), json!({"native_reason": "abort"})),
     ] {
-        let response = told(vec![Part::text("so"), call("{\"x", None)], stop);
+        let response = told(vec![ContentPart::text("so"), call("{\"x", None)], stop);
         let statuses = [&response, &response["output"][0], &response["output"][1]].map(|of| &of["status"]);
         assert_eq!(statuses, ["incomplete", "completed", "incomplete"]);
         assert_eq!(response["incomplete_details"], why);
@@ -149,7 +152,7 @@ fn an_answer_that_was_stopped_short_is_incomplete_and_so_is_its_last_item() {
 fn a_cut_stream_fails_and_nothing_of_it_is_done() {
     let mut stream = translator();
     let start = stream.push(&chunk("half", None).into()).unwrap();
-    let rest = stream.finish().unwrap_err().before;
+    let rest = stream.finish().unwrap_err().partial_output;
     let events = events(&[start, rest, stream.fail(Code::UpstreamCut, "cut")].concat());
     assert_eq!(kinds(&events[4..]), "output_text.delta error failed");
     let response = &events[6]["response"];
@@ -162,45 +165,64 @@ fn a_cut_stream_fails_and_nothing_of_it_is_done() {
 fn endless_text_and_endless_items_end_the_stream() {
     let (mut stream, piece) = (translator(), Bytes::from(chunk(&"x".repeat(1 << 19), None)));
     assert_eq!((0..9).position(|_| stream.push(&piece).is_err()), Some(7));
-    assert!(stream.push(&"data: [DONE]\n\n".into()).unwrap_err().before.is_empty());
-    let mut writer = Writer::new(&stamp());
+    assert!(stream.push(&"data: [DONE]\n\n".into()).unwrap_err().partial_output.is_empty());
+    let mut writer = ResponsesStreamWriter::new(&stamp());
     for part in 0..4_096 {
-        writer.write(&Event::Open { choice: 0, part, opening: Opening::Text }, &mut Vec::new());
+        writer.write(&ChatEvent::Open { choice: 0, part, opening: PartStart::Text }, &mut Vec::new());
     }
     assert!(writer.is_full());
 }
 
 /// The call, and the paths of what was lost.
-fn read(more: Value) -> Result<(Call, Vec<String>), Unfit> {
-    let (body, mut losses) = (joined(json!({"model": "m", "input": "hi"}), more), Api::Responses.losses());
+fn read(more: Value) -> Result<(ChatCall, Vec<String>), ConversionError> {
+    let (body, mut losses) =
+        (merge_objects(json!({"model": "m", "input": "hi"}), more), ClientApi::Responses.losses());
     let call = read_call(body.to_string().as_bytes(), &mut losses)?;
-    Ok((call, losses.told().iter().map(|loss| loss.path.clone()).collect()))
+    Ok((call, losses.listed().iter().map(|loss| loss.path.clone()).collect()))
 }
 
 /// The response, which is the same whole and at the end of a stream.
-fn told(parts: Vec<Part>, stop: Stop) -> Value {
-    let answer =
-        Answer { choices: vec![Choice { parts, stop: Some(stop), logprobs: None }], ..Answer::default() };
-    let whole: Value = serde_json::from_slice(&write_answer(&answer, &stamp())).unwrap();
-    let (mut writer, mut out) = (Writer::new(&stamp()), Vec::new());
-    spread(&answer).iter().for_each(|event| writer.write(event, &mut out));
+fn told(parts: Vec<ContentPart>, stop: StopReason) -> Value {
+    let answer = ChatResponse {
+        choices: vec![ChatChoice { parts, stop: Some(stop), logprobs: None }],
+        ..ChatResponse::default()
+    };
+    let whole: Value = serde_json::from_slice(&write_response(&answer, &stamp())).unwrap();
+    let (mut writer, mut out) = (ResponsesStreamWriter::new(&stamp()), Vec::new());
+    response_to_events(&answer).iter().for_each(|event| writer.write(event, &mut out));
     let last = events(&out).pop().unwrap();
     assert_eq!(last["response"], whole);
     assert_eq!(whole["status"], kinds(&[last]));
     whole
 }
 
-fn call(arguments: &str, signature: Option<&str>) -> Part {
+fn call(arguments: &str, signature: Option<&str>) -> ContentPart {
     let (arguments, signature) = (arguments.to_owned(), signature.map(str::to_owned));
-    Part::ToolCall(ToolCall { id: "c".to_owned(), name: "f".to_owned(), arguments, signature, cache: false })
+    ContentPart::ToolCall(ToolCall {
+        id: "c".to_owned(),
+        name: "f".to_owned(),
+        arguments,
+        signature,
+        cache: false,
+    })
 }
 
-fn stamp() -> Stamp {
-    Stamp { id: "resp_1".to_owned(), created: 7, model: "m".to_owned(), echo: Echo::of(&Call::default()) }
+fn stamp() -> ResponseDefaults {
+    ResponseDefaults {
+        id: "resp_1".to_owned(),
+        created: 7,
+        model: "m".to_owned(),
+        echo: EchoedSettings::from_call(&ChatCall::default()),
+    }
 }
 
-fn translator() -> Translator {
-    Translator::new(Target::Openai, Form { api: Api::Responses, ..Form::default() }, &stamp(), 1 << 20)
+fn translator() -> StreamTranslator {
+    StreamTranslator::new(
+        UpstreamApi::Openai,
+        ClientFormat { api: ClientApi::Responses, ..ClientFormat::default() },
+        &stamp(),
+        1 << 20,
+    )
 }
 
 fn chunk(text: &str, finish: Option<&str>) -> String {

@@ -12,130 +12,143 @@ use base::Code;
 use bytes::Bytes;
 use serde_json::json;
 
-use self::sequence::Sequence;
-use super::answer::{Response, joined};
-use super::item::{Item, Status};
-use crate::Stamp;
-use crate::canon::{Delta, Event, Opening};
-use crate::openai::error::spelled;
+use self::sequence::EventSequencer;
+use super::item::{OutputItem, OutputStatus};
+use super::response::{ResponseObject, merge_objects};
+use crate::ResponseDefaults;
+use crate::canon::{ChatEvent, PartDelta, PartStart};
+use crate::openai::error::client_code;
 
 /// Most bytes of output that are kept: about a million tokens.
-const MOST_KEPT: usize = 4 << 20;
+const MAX_RETAINED_BYTES: usize = 4 << 20;
 
 /// What an item counts besides its texts, in bytes: about what its JSON takes in memory.
-const ITEM: usize = 1 << 10;
+const ITEM_OVERHEAD_BYTES: usize = 1 << 10;
 
 /// Writes one stream.
 #[derive(Debug)]
-pub struct Writer {
-    response: Response,
-    sequence: Sequence,
+pub struct ResponsesStreamWriter {
+    response: ResponseObject,
+    sequence: EventSequencer,
     /// The index of each open part's item.
     open: BTreeMap<u32, usize>,
     /// Items whose parts were closed and that are not done yet.
     closed: Vec<usize>,
-    kept: usize,
-    over: bool,
+    retained_bytes: usize,
+    ended: bool,
 }
 
-impl Writer {
+impl ResponsesStreamWriter {
     /// A writer for one stream.
     #[must_use]
-    pub fn new(stamp: &Stamp) -> Self {
-        let (response, sequence) = (Response::new(stamp), Sequence::default());
-        Self { response, sequence, open: BTreeMap::new(), closed: Vec::new(), kept: 0, over: false }
+    pub fn new(stamp: &ResponseDefaults) -> Self {
+        let (response, sequence) = (ResponseObject::new(stamp), EventSequencer::default());
+        Self {
+            response,
+            sequence,
+            open: BTreeMap::new(),
+            closed: Vec::new(),
+            retained_bytes: 0,
+            ended: false,
+        }
     }
 
     /// Writes what an event says, as whole events. Of several answers the first is told: no call of this API asks for more.
-    pub fn write(&mut self, event: &Event, out: &mut Vec<u8>) {
-        if self.over || self.is_full() {
+    pub fn write(&mut self, event: &ChatEvent, out: &mut Vec<u8>) {
+        if self.ended || self.is_full() {
             return;
         }
         match event {
-            Event::Start { model, .. } => {
-                self.response.made_by(model);
+            ChatEvent::Start { model, .. } => {
+                self.response.set_model(model);
                 self.begin(out);
             }
-            Event::Open { choice: 0, part, opening } => self.open(*part, opening, out),
-            Event::Piece { choice: 0, part, delta } => self.piece(*part, delta, out),
-            Event::Close { choice: 0, part } => self.closed.extend(self.open.remove(part)),
-            Event::Stop { choice: 0, stop } => {
+            ChatEvent::Open { choice: 0, part, opening } => self.open(*part, opening, out),
+            ChatEvent::Delta { choice: 0, part, delta } => self.write_delta(*part, delta, out),
+            ChatEvent::Close { choice: 0, part } => self.closed.extend(self.open.remove(part)),
+            ChatEvent::Stop { choice: 0, stop } => {
                 self.response.stop = Some(stop.clone());
-                self.settle(self.response.ending(), out);
+                self.finish_closed_items(self.response.final_status(), out);
             }
-            Event::Usage(usage) => self.response.usage = Some(*usage),
-            Event::End => self.end(out),
-            Event::Ping
-            | Event::Logprobs { .. }
-            | Event::Open { .. }
-            | Event::Piece { .. }
-            | Event::Close { .. }
-            | Event::Stop { .. } => {}
+            ChatEvent::Usage(usage) => self.response.usage = Some(*usage),
+            ChatEvent::End => self.end(out),
+            ChatEvent::Ping
+            | ChatEvent::Logprobs { .. }
+            | ChatEvent::Open { .. }
+            | ChatEvent::Delta { .. }
+            | ChatEvent::Close { .. }
+            | ChatEvent::Stop { .. } => {}
         }
     }
 
     /// Whether the output is longer than can be kept. Nothing more is written then, but for [`Self::fail`].
     #[must_use]
     pub const fn is_full(&self) -> bool {
-        self.kept > MOST_KEPT
+        self.retained_bytes > MAX_RETAINED_BYTES
     }
 
     /// Ends the stream in failure, with `error` and `response.failed`. No further item is done: callers would act on it.
     pub fn fail(&mut self, code: Code, message: &str, out: &mut Vec<u8>) {
-        if mem::replace(&mut self.over, true) {
+        if mem::replace(&mut self.ended, true) {
             return;
         }
         self.begin(out);
         self.sequence.error(code, message, out);
-        for item in self.response.items.iter_mut().filter(|item| item.status == Status::InProgress) {
-            item.status = Status::Incomplete;
+        for item in self.response.items.iter_mut().filter(|item| item.status == OutputStatus::InProgress) {
+            item.status = OutputStatus::Incomplete;
         }
-        let failed = json!({"status": "failed", "error": {"code": spelled(code), "message": message}});
-        let response = joined(self.response.written(Status::Incomplete), failed);
+        let failed = json!({"status": "failed", "error": {"code": client_code(code), "message": message}});
+        let response = merge_objects(self.response.to_json(OutputStatus::Incomplete), failed);
         self.sequence.event("response.failed", json!({"response": response}), out);
     }
 
     fn begin(&mut self, out: &mut Vec<u8>) {
-        if !self.sequence.has_begun() {
-            let payload = json!({"response": self.response.written(Status::InProgress)});
+        if !self.sequence.has_started() {
+            let payload = json!({"response": self.response.to_json(OutputStatus::InProgress)});
             self.sequence.event("response.created", payload.clone(), out);
             self.sequence.event("response.in_progress", payload, out);
         }
     }
 
-    fn open(&mut self, part: u32, opening: &Opening, out: &mut Vec<u8>) {
+    fn open(&mut self, part: u32, opening: &PartStart, out: &mut Vec<u8>) {
         self.begin(out);
-        self.settle(Status::Completed, out);
-        if let Some(signature) = Item::before(opening, &self.response.stamp.id, self.response.items.len()) {
+        self.finish_closed_items(OutputStatus::Completed, out);
+        if let Some(signature) =
+            OutputItem::for_tool_signature(opening, &self.response.stamp.id, self.response.items.len())
+        {
             let index = self.add(signature, out);
             self.closed.push(index);
-            self.settle(Status::Completed, out);
+            self.finish_closed_items(OutputStatus::Completed, out);
         }
-        let index = self.add(Item::of(opening, &self.response.stamp.id, self.response.items.len()), out);
+        let index =
+            self.add(OutputItem::new(opening, &self.response.stamp.id, self.response.items.len()), out);
         self.open.insert(part, index);
     }
 
     /// Begins an item, and gives its index.
-    fn add(&mut self, item: Item, out: &mut Vec<u8>) -> usize {
+    fn add(&mut self, item: OutputItem, out: &mut Vec<u8>) -> usize {
         let (index, before) = (self.response.items.len(), out.len());
         self.sequence.item("added", index, &item, out);
-        self.kept = self.kept.saturating_add(ITEM).saturating_add(out.len().saturating_sub(before));
+        self.retained_bytes = self
+            .retained_bytes
+            .saturating_add(ITEM_OVERHEAD_BYTES)
+            .saturating_add(out.len().saturating_sub(before));
         self.response.items.push(item);
         index
     }
 
-    fn piece(&mut self, part: u32, delta: &Delta, out: &mut Vec<u8>) {
-        let (Delta::Text(text) | Delta::Signature(text) | Delta::Arguments(text)) = delta;
+    fn write_delta(&mut self, part: u32, delta: &PartDelta, out: &mut Vec<u8>) {
+        let (PartDelta::Text(text) | PartDelta::Signature(text) | PartDelta::Arguments(text)) = delta;
         if let Some(&index) = self.open.get(&part)
             && let Some(item) = self.response.items.get_mut(index)
             && !text.is_empty()
         {
-            self.kept = self.kept.saturating_add(text.len());
-            self.sequence.piece(index, item, delta, out);
+            self.retained_bytes = self.retained_bytes.saturating_add(text.len());
+            self.sequence.write_delta(index, item, delta, out);
         }
     }
 
-    fn settle(&mut self, status: Status, out: &mut Vec<u8>) {
+    fn finish_closed_items(&mut self, status: OutputStatus, out: &mut Vec<u8>) {
         for index in self.closed.drain(..) {
             if let Some(item) = self.response.items.get_mut(index) {
                 self.sequence.done(index, item, status, out);
@@ -145,12 +158,13 @@ impl Writer {
 
     fn end(&mut self, out: &mut Vec<u8>) {
         self.begin(out);
-        let status = self.response.ending();
+        let status = self.response.final_status();
         self.closed.extend(mem::take(&mut self.open).into_values());
-        self.settle(status, out);
-        let kind = if status == Status::Completed { "response.completed" } else { "response.incomplete" };
-        self.sequence.event(kind, json!({"response": self.response.written(status)}), out);
-        self.over = true;
+        self.finish_closed_items(status, out);
+        let kind =
+            if status == OutputStatus::Completed { "response.completed" } else { "response.incomplete" };
+        self.sequence.event(kind, json!({"response": self.response.to_json(status)}), out);
+        self.ended = true;
     }
 }
 
@@ -158,6 +172,6 @@ impl Writer {
 #[must_use]
 pub fn error_event(code: Code, message: &str) -> Bytes {
     let mut out = Vec::new();
-    Sequence::default().error(code, message, &mut out);
+    EventSequencer::default().error(code, message, &mut out);
     out.into()
 }

@@ -1,19 +1,20 @@
 use base::Tokens;
 
 use super::*;
-use crate::framing::sse::Splitter;
+use crate::framing::sse::SseSplitter;
 
 const TEXT: &str = r#"{"choices":[{"index":0,"delta":{"content":"A"},"finish_reason":null}],"usage":null}"#;
 const STOP: &str = r#"{"choices":[{"index":0,"delta":{},"finish_reason":"stop"}]}"#;
 const COUNT: &str = r#"{"choices":[],"usage":{"prompt_tokens":9,"completion_tokens":2,"total_tokens":11}}"#;
 
 /// What the caller gets of a stream that ends cleanly, and the meter after it.
-fn follow(stream: &str, hide_usage: bool) -> (String, Meter) {
-    let (mut meter, mut splitter, mut out) = (Meter::new(hide_usage), Splitter::new(1 << 20), Vec::new());
+fn follow(stream: &str, hide_usage: bool) -> (String, ChatChunkMeter) {
+    let (mut meter, mut splitter, mut out) =
+        (ChatChunkMeter::new(hide_usage), SseSplitter::new(1 << 20), Vec::new());
     let read = Bytes::copy_from_slice(stream.as_bytes());
-    splitter.push(&read, |event| meter.judge(event), |bytes| out.extend(bytes)).unwrap();
+    splitter.push(&read, |event| meter.inspect(event), |bytes| out.extend(bytes)).unwrap();
     if meter.fault().is_none() {
-        out.extend(meter.close(&splitter.rest()).unwrap_or_default());
+        out.extend(meter.close(&splitter.into_remainder()).unwrap_or_default());
     }
     (String::from_utf8(out).unwrap(), meter)
 }
@@ -22,7 +23,7 @@ fn events(payloads: &[&str]) -> String {
     payloads.iter().map(|payload| format!("data: {payload}\n\n")).collect()
 }
 
-fn counted(meter: &Meter) -> Option<(u64, u64)> {
+fn counted(meter: &ChatChunkMeter) -> Option<(u64, u64)> {
     meter.usage().map(|usage| (usage.input.0, usage.output.0))
 }
 
@@ -31,7 +32,7 @@ fn a_healthy_stream_passes_byte_for_byte() {
     let stream = format!(": hi\n\nid: 3\ndata:{TEXT}\r\n\r\n{}", events(&[STOP, COUNT, "[DONE]"]));
     let (out, meter) = follow(&stream, false);
     assert_eq!(out, stream);
-    assert!(meter.complete() && meter.done() && meter.fault().is_none());
+    assert!(meter.is_complete() && meter.done() && meter.fault().is_none());
     assert_eq!(counted(&meter), Some((9, 2)));
 }
 
@@ -54,7 +55,7 @@ fn usage_on_a_chunk_with_text_is_taken_and_hidden_and_the_rest_stays_byte_for_by
     ] {
         let (out, meter) = follow(&events(&[&sent, "[DONE]"]), true);
         assert_eq!(out, events(&[&left, "[DONE]"]));
-        assert_eq!((counted(&meter), meter.complete()), (Some((9, 2)), true));
+        assert_eq!((counted(&meter), meter.is_complete()), (Some((9, 2)), true));
         let (out, meter) = follow(&events(&[&sent, "[DONE]"]), false);
         assert_eq!((out, counted(&meter)), (events(&[&sent, "[DONE]"]), Some((9, 2))), "it was asked for");
     }
@@ -89,17 +90,17 @@ fn b017_a_missing_end_mark_is_added_and_nothing_follows_one() {
 fn b090_an_end_mark_without_any_choice_is_no_answer() {
     for before in ["", "{}", COUNT, r#"{"choices": [ ]}"#, r#"{"choices":null}"#] {
         let (out, meter) = follow(&events(&[before, "[DONE]"]), false);
-        assert!(!meter.started() && !meter.complete() && !out.contains("[DONE]"), "{before}");
-        assert_eq!(meter.fault(), Some(&StreamFault::Malformed));
+        assert!(!meter.started() && !meter.is_complete() && !out.contains("[DONE]"), "{before}");
+        assert_eq!(meter.fault(), Some(&StreamReadError::Malformed));
     }
-    assert!(follow(&events(&["{}", r#"{"choices" : [ {"delta":{}}]}"#, "[DONE]"]), false).1.complete());
+    assert!(follow(&events(&["{}", r#"{"choices" : [ {"delta":{}}]}"#, "[DONE]"]), false).1.is_complete());
 }
 
 /// Case B016.
 #[test]
 fn b016_an_end_without_a_finish_is_not_complete() {
     let (out, meter) = follow(&events(&[TEXT]), true);
-    assert_eq!((out, meter.complete()), (events(&[&bare(TEXT)]), false));
+    assert_eq!((out, meter.is_complete()), (events(&[&bare(TEXT)]), false));
 }
 
 /// Case B027: an empty text is no finish, null values are legal.
@@ -107,7 +108,7 @@ fn b016_an_end_without_a_finish_is_not_complete() {
 fn b027_an_empty_finish_reason_is_none() {
     let odd = r#"{"choices":[{"index":0,"delta":{"role":null,"content":"你","tool_calls":null},"finish_reason":""}],"usage":null}"#;
     let (out, meter) = follow(&events(&[odd]), true);
-    assert_eq!((out, meter.complete()), (events(&[&bare(odd)]), false));
+    assert_eq!((out, meter.is_complete()), (events(&[&bare(odd)]), false));
 }
 
 /// Cases B014 and B008.
@@ -115,11 +116,13 @@ fn b027_an_empty_finish_reason_is_none() {
 fn b008_b014_an_error_in_the_stream_is_the_result() {
     let quota = r#"{"error":{"message":"quota used up","type":"insufficient_quota"}}"#;
     let (out, meter) = follow(&events(&[quota, "[DONE]"]), true);
-    assert_eq!((out.as_str(), meter.complete()), ("", false));
-    assert!(matches!(meter.fault(), Some(StreamFault::Error(error)) if error.kind == "insufficient_quota"));
+    assert_eq!((out.as_str(), meter.is_complete()), ("", false));
+    assert!(
+        matches!(meter.fault(), Some(StreamReadError::Error(error)) if error.kind == "insufficient_quota")
+    );
     let lines = "event: error\ndata: {\"type\":\"error\",\ndata: \"error\":{\"type\":\"overloaded_error\",\ndata: \"message\":\"busy\"}}\n\n";
     let fault = follow(lines, true).1.fault().cloned();
-    assert!(matches!(fault, Some(StreamFault::Error(error)) if error.kind == "overloaded_error"));
+    assert!(matches!(fault, Some(StreamReadError::Error(error)) if error.kind == "overloaded_error"));
 }
 
 /// Case B009.
@@ -127,7 +130,7 @@ fn b008_b014_an_error_in_the_stream_is_the_result() {
 fn b009_two_payloads_in_one_event_become_two_events() {
     let (out, meter) = follow(&format!("data: {TEXT}\ndata: {STOP}\n\n"), true);
     assert_eq!(out, events(&[&bare(TEXT), STOP, "[DONE]"]));
-    assert!(meter.complete());
+    assert!(meter.is_complete());
 }
 
 /// Case B011.
@@ -136,7 +139,7 @@ fn b011_the_last_event_may_lack_its_blank_line_but_not_its_end() {
     assert_eq!(follow(&format!("data: {STOP}\n\ndata: [DONE]"), true).0, events(&[STOP, "[DONE]"]));
     assert_eq!(follow(&format!("data: {STOP}"), true).0, events(&[STOP, "[DONE]"]));
     let (out, meter) = follow("data: {\"choices\":[{\"delta\":{\"con", true);
-    assert_eq!((out.as_str(), meter.fault()), ("", Some(&StreamFault::Malformed)));
+    assert_eq!((out.as_str(), meter.fault()), ("", Some(&StreamReadError::Malformed)));
 }
 
 #[test]
@@ -145,7 +148,7 @@ fn what_is_not_json_stops_the_stream() {
         let (out, meter) = follow(&events(&[TEXT, payload, TEXT]), true);
         assert_eq!(
             (out, meter.fault()),
-            (events(&[&bare(TEXT)]), Some(&StreamFault::Malformed)),
+            (events(&[&bare(TEXT)]), Some(&StreamReadError::Malformed)),
             "{payload}"
         );
     }
@@ -162,7 +165,7 @@ fn b006_comments_pass_and_do_not_start_the_answer() {
 fn words_within_a_text_mean_nothing() {
     let text = r#"{"choices":[{"delta":{"content":"\"error\":{\"usage\":{\"finish_reason\":\"stop\""}}]}"#;
     let (out, meter) = follow(&events(&[text]), true);
-    assert_eq!((out, meter.complete(), meter.usage()), (events(&[text]), false, None));
+    assert_eq!((out, meter.is_complete(), meter.usage()), (events(&[text]), false, None));
     let value = r#"{"choices":[{"delta":{"content":"usage"}}],"x":{"usage":"error"}}"#;
     assert_eq!(follow(&events(&[value]), true).0, events(&[value]));
     assert_eq!(Usage::default().input, Tokens(0));

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use base::Amount;
 
-use super::{BUDGET, COMMIT_MS, Call, Why, World};
+use super::{BUDGET, COMMIT_MS, Call, HoldRejectReason, World};
 
 const EDGES: u64 = 20;
 /// One way, in milliseconds.
@@ -22,7 +22,10 @@ fn twenty_edges_use_a_budget_up_before_they_refuse() {
     assert!(world.first_refusal >= Some(LIMIT / 1_000 * 999), "{:?}", world.first_refusal);
     assert!((LIMIT / 1_000 * 999..=LIMIT).contains(&world.charged), "{}", world.charged);
     assert_eq!(world.falsely_refused, 0);
-    assert!(world.reasons.iter().all(|why| matches!(why, Why::Exceeded { .. })), "the queue never stalls");
+    assert!(
+        world.reasons.iter().all(|why| matches!(why, HoldRejectReason::Exceeded { .. })),
+        "the queue never stalls"
+    );
     assert!(world.fast * 100 >= world.served * 90, "{} of {} without the lock", world.fast, world.served);
 }
 
@@ -74,7 +77,7 @@ fn a_limit_lowered_below_what_is_spent_stops_every_edge_within_six_tenths_of_a_s
     world.load(5_000);
     let took = world.last_admitted - lowered;
     assert!(took <= 600, "{took} ms");
-    assert!(world.edges.iter().all(|edge| edge.wallet.stands(BUDGET).unwrap().free == Amount::ZERO));
+    assert!(world.edges.iter().all(|edge| edge.wallet.status(BUDGET).unwrap().free == Amount::ZERO));
 }
 
 fn mesh() -> World {
@@ -85,12 +88,12 @@ impl World {
     /// A call each millisecond. The busiest edge has 22 % of them, the quietest 2.5 %; those of a lost edge go to the next.
     fn load(&mut self, ms: u64) {
         for _step in 0..ms {
-            let drawn = self.ms.wrapping_mul(0x9E37_79B9_7F4A_7C15) >> 24;
-            let rank = (drawn % 1_000).pow(2) * EDGES / 1_000_000;
+            let random = self.ms.wrapping_mul(0x9E37_79B9_7F4A_7C15) >> 24;
+            let rank = (random % 1_000).pow(2) * EDGES / 1_000_000;
             let at = usize::try_from((rank + self.ms / SHIFT_MS * 7) % EDGES).unwrap();
             let at = (at + usize::from(self.edges[at].lost)) % self.edges.len();
-            let cost = 5 + drawn % 11;
-            self.call(at, Call { hold: cost * (2 + drawn % 3), cost, time: 100 + drawn % 797, tries: 8 });
+            let cost = 5 + random % 11;
+            self.call(at, Call { hold: cost * (2 + random % 3), cost, time: 100 + random % 797, tries: 8 });
             self.run(1);
         }
     }

@@ -1,11 +1,11 @@
 //! Standing credit is renewed without a call after a restart or an outage. Amounts are cents.
 
 use base::{Amount, Era};
-use central_core::ledger::Registered;
+use central_core::ledger::RegisterOutcome;
 use wire::control::Welcome;
 
 use super::{Call, World, edge_name};
-use crate::wallet::{Record, Recovered, Wallet};
+use crate::wallet::{JournalRecord, RecoveredJournal, Wallet};
 
 const CALL: Call = Call { hold: 100, cost: 1, time: 3_000, tries: 1 };
 
@@ -23,8 +23,8 @@ fn an_edge_regains_standing_credit_after_a_crash_and_after_a_clean_stop() {
         world.begin_incarnation();
         assert_eq!(world.edges[0].unspent(), before, "clean: {clean}");
         assert_eq!(world.edges[0].wallet.active_accounts(), 0);
-        let marks = world.edges[0].wallet.image();
-        assert!(matches!(marks[1], Record::Mark(mark) if mark.ceiling == Amount::ZERO), "{marks:?}");
+        let marks = world.edges[0].wallet.journal_snapshot();
+        assert!(matches!(marks[1], JournalRecord::Mark(mark) if mark.ceiling == Amount::ZERO), "{marks:?}");
 
         world.cut(0);
         world.call(0, CALL);
@@ -102,7 +102,7 @@ impl World {
     /// Replaces the first edge's wallet with one recovered from its journal, without a session.
     fn restart(&mut self) {
         let edge = &mut self.edges[0];
-        edge.wallet = Wallet::new(Recovered::read(edge.journal.clone()));
+        edge.wallet = Wallet::new(RecoveredJournal::read(edge.journal.clone()));
         edge.wallet.update_budgets([&self.budget], []);
         edge.cut = true;
     }
@@ -110,7 +110,7 @@ impl World {
     /// Central gives the first edge a new incarnation and closes the earlier ones.
     fn begin_incarnation(&mut self) {
         let last = self.edges[0].wallet.last();
-        let Registered::Welcome { incarnation, .. } =
+        let RegisterOutcome::Welcome { incarnation, .. } =
             self.ledger.register(&edge_name(0), self.ms, None, last)
         else {
             panic!("the edge was superseded");
@@ -123,7 +123,7 @@ impl World {
     }
 
     fn close_former(&mut self) {
-        for report in self.edges[0].wallet.finals() {
+        for report in self.edges[0].wallet.final_reports() {
             self.ledger.close(&edge_name(0), &report).unwrap();
             self.edges[0].wallet.closed(report.incarnation);
         }

@@ -3,7 +3,7 @@
 use base::Amount;
 
 use super::{BUDGET, Call, World};
-use crate::wallet::{Record, Why};
+use crate::wallet::{HoldRejectReason, JournalRecord};
 
 const CALL: Call = Call { hold: 100, cost: 1, time: 3_000, tries: 1 };
 const MINUTE: u64 = 60_000;
@@ -38,7 +38,7 @@ fn calls_are_refused_once_central_is_unreachable_for_eight_seconds_and_then_at_o
     let took = world.time_until(|world| world.refused == 1);
     assert!((8_000..=8_250).contains(&took), "{took} ms");
     world.call(0, CALL);
-    assert_eq!(world.reasons, [Why::Unavailable; 2]);
+    assert_eq!(world.reasons, [HoldRejectReason::Unavailable; 2]);
     world.attach(0);
     world.call(0, CALL);
     world.run(4_000);
@@ -64,10 +64,10 @@ fn a_budget_that_is_held_for_too_long_is_busy_and_one_that_is_spent_is_exceeded(
     world.run(19_900);
     assert_eq!(world.reasons, []);
     world.run(5_000);
-    assert_eq!(world.reasons, [Why::Busy; 2]);
+    assert_eq!(world.reasons, [HoldRejectReason::Busy; 2]);
     (0..2).for_each(|at| world.call(at, CALL));
     world.run(5_500);
-    let spent = Why::Exceeded { limit: Amount(150), spent: Amount(100), waited: true };
+    let spent = HoldRejectReason::Exceeded { limit: Amount(150), spent: Amount(100), waited: true };
     assert_eq!(world.reasons[2..], [spent; 2]);
 }
 
@@ -107,7 +107,7 @@ fn idle_standing_credit_is_bounded_costs_no_work_and_is_not_charged_by_a_crash()
     assert_eq!(world.ledger.check()[0].outstanding, Amount(9_999 / 20));
     let (wallet, events) = (&world.edges[0].wallet, world.number);
     assert_eq!(wallet.active_accounts(), 0);
-    assert!(matches!(wallet.image()[1], Record::Mark(mark) if mark.ceiling == Amount(1)));
+    assert!(matches!(wallet.journal_snapshot()[1], JournalRecord::Mark(mark) if mark.ceiling == Amount(1)));
     world.run(MINUTE);
     assert_eq!(world.number, events, "no report and no record");
 
@@ -163,5 +163,5 @@ fn standing_credit_moves_to_the_next_window_without_a_call() {
     world.run(MINUTE + 2_000);
     let outstanding: Vec<_> = world.ledger.check().iter().map(|row| (row.open, row.outstanding.0)).collect();
     assert_eq!(outstanding, [(false, 0), (true, 9_999 / 20)]);
-    assert_eq!(world.edges[0].wallet.stands(BUDGET).unwrap().free, Amount(9_999 / 20));
+    assert_eq!(world.edges[0].wallet.status(BUDGET).unwrap().free, Amount(9_999 / 20));
 }

@@ -6,7 +6,7 @@ use base::{Amount, BudgetId, RequestId, WindowId};
 use central_core::ledger::LedgerRow;
 
 /// The budget of which each user has an account.
-pub(super) const EACH: BudgetId = BudgetId(3);
+pub(super) const PER_USER: BudgetId = BudgetId(3);
 
 /// What the provider saw.
 #[derive(Debug, Default)]
@@ -54,7 +54,7 @@ impl Auditor {
             let charged = row.granted - row.returned;
             let limit = u128::from(self.limits.get(&row.budget).copied().unwrap_or_default());
             // Accounts of users whose window ended and is settled are forgotten.
-            let is_each = row.budget == EACH;
+            let is_each = row.budget == PER_USER;
             let spent = self.spent.get(&(row.budget, row.window)).copied().unwrap_or_default();
             if u128::from(spent) > charged {
                 return Err(format!("overspent: {spent}, but only {charged} is charged: {row:?}"));

@@ -3,9 +3,9 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use base::{Amount, BudgetId, Incarnation, Mono, Name, WindowId};
-use wire::ledger::{Receipt, ReceiptBatch, Report};
+use wire::ledger::{CreditReport, Receipt, ReceiptBatch};
 
-use crate::wallet::{Account, Held, Mutant, Record, Recovered, WaitId, Wallet};
+use crate::wallet::{JournalRecord, LeaseAccount, Mutant, RecoveredJournal, WaitId, Wallet, WalletHold};
 
 /// What a call asks for and what it will cost.
 #[derive(Clone, Debug)]
@@ -22,10 +22,10 @@ pub(super) struct Node {
     pub(super) wallet: Option<Wallet>,
     pub(super) welcomed: bool,
     pub(super) retired: bool,
-    pub(super) held: Vec<(Held, Call)>,
+    pub(super) held: Vec<(WalletHold, Call)>,
     pub(super) waits: BTreeMap<WaitId, Call>,
-    journal: Vec<Record>,
-    unsynced: VecDeque<Record>,
+    journal: Vec<JournalRecord>,
+    unsynced: VecDeque<JournalRecord>,
     /// Receipts, durable or not, in the order of their positions.
     pub(super) spool: BTreeMap<Incarnation, Vec<Receipt>>,
     pub(super) synced: BTreeMap<Incarnation, usize>,
@@ -54,7 +54,7 @@ impl Node {
     }
 
     pub(super) fn start(&mut self, boot: u64, mutant: Option<Mutant>) {
-        let mut wallet = Wallet::new(Recovered::read(self.journal.iter().copied()));
+        let mut wallet = Wallet::new(RecoveredJournal::read(self.journal.iter().copied()));
         wallet.mutant = mutant;
         (self.wallet, self.boot) = (Some(wallet), boot);
         (self.welcomed, self.retired) = (false, false);
@@ -78,7 +78,7 @@ impl Node {
     pub(super) fn rest(&mut self, synced: usize) {
         for _round in 0..2 {
             if let Some(wallet) = &mut self.wallet {
-                wallet.rest();
+                wallet.prepare_shutdown();
             }
             self.sync_journal(synced);
         }
@@ -91,14 +91,14 @@ impl Node {
 
     pub(super) fn give_up_all(&mut self) {
         while let Some((id, _call)) = self.waits.pop_first() {
-            let _why = self.wallet.as_mut().and_then(|wallet| wallet.give_up(id));
+            let _why = self.wallet.as_mut().and_then(|wallet| wallet.cancel_wait(id));
         }
     }
 
     /// Hands the wallet's records to the disk's queue.
     pub(super) fn collect(&mut self) {
         if let Some(wallet) = &mut self.wallet {
-            self.unsynced.extend(wallet.records());
+            self.unsynced.extend(wallet.take_records());
         }
     }
 
@@ -118,7 +118,7 @@ impl Node {
     pub(super) fn purge(&mut self) {
         self.sync_journal(usize::MAX);
         if let Some(wallet) = &self.wallet {
-            self.journal = wallet.image();
+            self.journal = wallet.journal_snapshot();
         }
     }
 
@@ -143,10 +143,10 @@ impl Node {
     }
 
     /// I6: whatever a crash leaves of the journal proves at least what is used, and each sent return is durable.
-    pub(super) fn check(&self, sent: Option<&Report>) -> Result<(), String> {
+    pub(super) fn check(&self, sent: Option<&CreditReport>) -> Result<(), String> {
         let Some(wallet) = &self.wallet else { return Ok(()) };
         let Some(incarnation) = wallet.current() else { return Ok(()) };
-        for (budget, line) in &wallet.lines {
+        for (budget, line) in &wallet.budgets {
             for (window, account) in line.accounts() {
                 self.check_account(incarnation, (*budget, window), account)?;
             }
@@ -164,7 +164,7 @@ impl Node {
         &self,
         incarnation: Incarnation,
         key: (BudgetId, WindowId),
-        account: &Account,
+        account: &LeaseAccount,
     ) -> Result<(), String> {
         let mut durable = last_mark(&self.journal, incarnation, key).into_iter().collect::<Vec<_>>();
         // A user's account that was forgotten begins with what central heard.
@@ -173,7 +173,7 @@ impl Node {
             return Err(format!("used without a durable ceiling: {account:?}"));
         }
         for record in &self.unsynced {
-            if let Record::Mark(mark) = record
+            if let JournalRecord::Mark(mark) = record
                 && mark.incarnation == incarnation
                 && (mark.budget, mark.window) == key
             {
@@ -191,14 +191,17 @@ impl Node {
 }
 
 fn last_mark(
-    journal: &[Record],
+    journal: &[JournalRecord],
     incarnation: Incarnation,
     key: (BudgetId, WindowId),
-) -> Option<crate::wallet::Mark> {
+) -> Option<crate::wallet::AccountMark> {
     journal.iter().rev().find_map(|record| match record {
-        Record::Mark(mark) if mark.incarnation == incarnation && (mark.budget, mark.window) == key => {
+        JournalRecord::Mark(mark) if mark.incarnation == incarnation && (mark.budget, mark.window) == key => {
             Some(*mark)
         }
-        Record::Mark(_) | Record::Began(_) | Record::Over(_) | Record::Closed(_) => None,
+        JournalRecord::Mark(_)
+        | JournalRecord::Began(_)
+        | JournalRecord::Over(_)
+        | JournalRecord::Closed(_) => None,
     })
 }

@@ -1,25 +1,26 @@
 //! The checker's world: one ledger, some edges, a bad network, and dice.
 
-mod dice;
 mod quiet;
+mod rng;
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use base::{Amount, BudgetId, Era, Incarnation, Mono, Name, NanoUsd, RequestId, Unit, WallMs, WindowId};
 use central_core::LogMs;
-use central_core::ledger::{self, Ledger, Registered, Verdict};
-use wire::calendar::Zone;
-use wire::catalog::{Budget, Mode, Scope, Window};
+use central_core::ledger::{self, DecisionKind, Ledger, RegisterOutcome};
+use wire::calendar::BudgetTimeZone;
+use wire::catalog::{Budget, BudgetMode, BudgetScope, Window};
 use wire::control::Welcome;
 use wire::ledger::{
-    FinalReport, Grants, Outcome, Receipt, ReceiptBatch, ReceiptKind, Report, Usage, UsageRow,
+    CreditGrants, CreditReport, CreditReportRow, FinalReport, Outcome, Receipt, ReceiptBatch, ReceiptKind,
+    Usage,
 };
 
-use super::auditor::{Auditor, EACH};
+use super::auditor::{Auditor, PER_USER};
 use super::node::{Call, Node};
-use crate::wallet::{Decision, IDLE, Mutant, Settled};
-use dice::Dice;
+use crate::wallet::{HoldDecision, HoldSettlement, IDLE_TIMEOUT, Mutant};
+use rng::Rng;
 
 /// A planted fault.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -34,11 +35,11 @@ pub(super) enum Fault {
 #[derive(Clone, Debug)]
 enum Message {
     Hello { boot: u64, resume: Option<Incarnation>, last: Option<Incarnation> },
-    Report(Report),
+    Report(CreditReport),
     Receipts(ReceiptBatch),
     Final(FinalReport),
     Welcome { boot: u64, incarnation: Incarnation },
-    Grants(Grants),
+    Grants(CreditGrants),
     Applied { incarnation: Incarnation, next: u64 },
     Closed(Incarnation),
 }
@@ -47,7 +48,7 @@ type Key = (usize, Incarnation, BudgetId, WindowId);
 
 #[derive(Debug)]
 pub(super) struct World {
-    dice: Dice,
+    rng: Rng,
     fault: Option<Fault>,
     ledger: Ledger,
     budgets: BTreeMap<Name, Budget>,
@@ -75,11 +76,11 @@ pub(super) struct World {
 
 impl World {
     pub(super) fn new(seed: u64, fault: Option<Fault>) -> Self {
-        let mut dice = Dice(seed.wrapping_mul(0x9E37_79B9_7F4A_7C15) ^ 0x5DEE_CE66);
-        let edges = 2 + dice.below(3);
+        let mut rng = Rng(seed.wrapping_mul(0x9E37_79B9_7F4A_7C15) ^ 0x5DEE_CE66);
+        let edges = 2 + rng.below(3);
         let nodes = (0..edges).map(|number| Node::new(format!("edge-{number}").parse().unwrap())).collect();
         let mut world = Self {
-            dice,
+            rng,
             fault,
             ledger: Ledger::default(),
             budgets: BTreeMap::new(),
@@ -99,11 +100,11 @@ impl World {
             decisions: 0,
             largest: 0,
         };
-        world.largest = if world.dice.below(2) == 0 { 1 } else { 12 };
-        let users = if world.dice.below(2) == 0 { Window::Total } else { Window::Hour };
+        world.largest = if world.rng.below(2) == 0 { 1 } else { 12 };
+        let users = if world.rng.below(2) == 0 { Window::Total } else { Window::Hour };
         for (number, window) in [(1, Window::Total), (2, Window::Hour), (3, users)] {
             let most = if fault.is_some() { 90 } else { 200 };
-            let limit = 30 + world.dice.below(most);
+            let limit = 30 + world.rng.below(most);
             world.set_budget(number, window, limit);
         }
         world
@@ -127,14 +128,14 @@ impl World {
         (0..self.nodes.len()).for_each(|at| self.start(at));
         (0..steps).for_each(|_step| self.step().unwrap());
         let images: Vec<_> =
-            self.nodes.iter().filter_map(|node| Some(node.wallet.as_ref()?.image())).collect();
+            self.nodes.iter().filter_map(|node| Some(node.wallet.as_ref()?.journal_snapshot())).collect();
         (self.ledger, format!("{:?} {images:?}", self.auditor))
     }
 
     fn step(&mut self) -> Result<(), String> {
-        let at = self.dice.index(self.nodes.len());
-        self.now = self.now + Duration::from_millis(self.dice.below(60));
-        match self.dice.below(100) {
+        let at = self.rng.index(self.nodes.len());
+        self.now = self.now + Duration::from_millis(self.rng.below(60));
+        match self.rng.below(100) {
             0..=27 => self.call(at),
             28..=39 => self.settle(at),
             40..=63 => self.deliver()?,
@@ -154,8 +155,8 @@ impl World {
         }
         self.decided(at);
         // Long enough for end users to be forgotten, while what was said of them is still on its way.
-        if self.dice.below(20) == 0 {
-            self.now = self.now + IDLE;
+        if self.rng.below(20) == 0 {
+            self.now = self.now + IDLE_TIMEOUT;
         }
         Ok(())
     }
@@ -164,8 +165,8 @@ impl World {
         let id = BudgetId(number.into());
         let name: Name = format!("budget-{number}").parse().unwrap();
         let scope = match id {
-            EACH => Scope::EachUser("acme".parse().unwrap(), None),
-            _other => Scope::Key("key".parse().unwrap()),
+            PER_USER => BudgetScope::EachUser("acme".parse().unwrap(), None),
+            _other => BudgetScope::Key("key".parse().unwrap()),
         };
         let unit = Unit::Requests;
         let budget = Budget {
@@ -174,9 +175,9 @@ impl World {
             scope,
             unit,
             window,
-            zone: Zone::default(),
+            zone: BudgetTimeZone::default(),
             limit: Amount(limit),
-            mode: Mode::Strict,
+            mode: BudgetMode::Strict,
             thresholds: Vec::new(),
             horizon_ms: 60_000,
             credit: base::Since::default(),
@@ -187,19 +188,19 @@ impl World {
     }
 
     fn change_limit(&mut self) {
-        let number = 1 + self.dice.below(2);
+        let number = 1 + self.rng.below(2);
         let id = BudgetId(number.into());
-        if self.dice.below(4) == 0 {
+        if self.rng.below(4) == 0 {
             self.ledger.remove_budget(id);
             self.budgets.retain(|_name, budget| budget.id != id);
         } else {
             let window = if number == 1 { Window::Total } else { Window::Hour };
-            let limit = 20 + self.dice.below(250);
+            let limit = 20 + self.rng.below(250);
             self.set_budget(number, window, limit);
         }
         for node in &mut self.nodes {
             if let Some(wallet) = &mut node.wallet
-                && self.dice.below(3) > 0
+                && self.rng.below(3) > 0
             {
                 wallet.install(&self.budgets);
             }
@@ -217,19 +218,19 @@ impl World {
             self.boots += 1;
             node.start(self.boots, mutant);
             node.wallet.as_mut().unwrap().install(&self.budgets);
-            if self.dice.below(3) == 0 {
+            if self.rng.below(3) == 0 {
                 self.adopt(at);
             }
         }
     }
 
     fn crash(&mut self, at: usize) {
-        let kept = self.dice.index(4);
-        if self.dice.below(4) == 0 {
+        let kept = self.rng.index(4);
+        if self.rng.below(4) == 0 {
             self.nodes[at].rest(kept);
         }
         self.nodes[at].crash(kept);
-        if self.dice.below(6) == 0 {
+        if self.rng.below(6) == 0 {
             self.nodes[at].wipe();
             self.wiped = true;
         }
@@ -244,7 +245,7 @@ impl World {
     fn retire(&mut self, at: usize) {
         let node = &mut self.nodes[at];
         if let Some(wallet) = &mut node.wallet
-            && self.dice.below(4) == 0
+            && self.rng.below(4) == 0
         {
             node.retired = true;
             wallet.retire();
@@ -252,7 +253,7 @@ impl World {
     }
 
     fn clock(&mut self) {
-        self.wall = match self.dice.below(3) {
+        self.wall = match self.rng.below(3) {
             0 => self.wall + 3_600_000,
             1 => self.wall + 600_000,
             _ => self.wall - 1_800_000,
@@ -260,8 +261,8 @@ impl World {
     }
 
     fn tick(&mut self, at: usize) {
-        let pause = if self.dice.below(6) == 0 { 2_000 } else { 50 };
-        self.now = self.now + Duration::from_millis(pause + self.dice.below(400));
+        let pause = if self.rng.below(6) == 0 { 2_000 } else { 50 };
+        self.now = self.now + Duration::from_millis(pause + self.rng.below(400));
         if let Some(wallet) = &mut self.nodes[at].wallet {
             wallet.set_wall(self.now, WallMs::from_millis(self.wall));
             wallet.tick(self.now);
@@ -273,45 +274,48 @@ impl World {
     }
 
     fn sync(&mut self, at: usize) {
-        let count = self.dice.index(6);
+        let count = self.rng.index(6);
         self.nodes[at].sync_journal(count);
-        if self.dice.below(2) == 0 {
+        if self.rng.below(2) == 0 {
             self.nodes[at].sync_spool();
         }
     }
 
     fn call(&mut self, at: usize) {
-        let mut asks = Vec::new();
+        let mut amounts = Vec::new();
         let most = self.largest;
         for number in 1..=2 {
-            if self.dice.below(4) > 0 {
-                asks.push((BudgetId(number), Amount(1 + self.dice.below(most))));
+            if self.rng.below(4) > 0 {
+                amounts.push((BudgetId(number), Amount(1 + self.rng.below(most))));
             }
         }
-        if self.fault.is_none() && self.dice.below(2) == 0 {
-            let user = 1 + self.dice.below(3);
-            asks.push((EACH.of_user(user), Amount(1 + self.dice.below(most))));
+        if self.fault.is_none() && self.rng.below(2) == 0 {
+            let user = 1 + self.rng.below(3);
+            amounts.push((PER_USER.of_user(user), Amount(1 + self.rng.below(most))));
         }
         let whole = self.fault.is_some();
-        let cost = |dice: &mut Dice, hold: Amount| if whole { hold } else { Amount(dice.below(hold.0 + 1)) };
-        let costs = asks.iter().map(|(budget, hold)| (*budget, cost(&mut self.dice, *hold))).collect();
+        let cost = |rng: &mut Rng, hold: Amount| if whole { hold } else { Amount(rng.below(hold.0 + 1)) };
+        let costs = amounts.iter().map(|(budget, hold)| (*budget, cost(&mut self.rng, *hold))).collect();
         self.calls += 1;
-        let call = Call { number: self.calls, asks, costs };
+        let call = Call { number: self.calls, asks: amounts, costs };
         let Some(wallet) = &mut self.nodes[at].wallet else { return };
         if self.compared {
             // The fast path serves waiting calls when it undoes a hold; otherwise they might wait until the next tick.
             wallet.serve();
         }
-        let decision =
-            if self.slow { wallet.ask_plain(&call.asks, self.now) } else { wallet.ask(&call.asks, self.now) };
+        let decision = if self.slow {
+            wallet.request_slow(&call.asks, self.now)
+        } else {
+            wallet.request_hold(&call.asks, self.now)
+        };
         match decision {
-            Decision::Held(held) => self.begin(at, held, call),
-            Decision::Wait { id, .. } => drop(self.nodes[at].waits.insert(id, call)),
-            Decision::Refused(_why) => {}
+            HoldDecision::Granted(held) => self.begin(at, held, call),
+            HoldDecision::Wait { id, .. } => drop(self.nodes[at].waits.insert(id, call)),
+            HoldDecision::Rejected(_why) => {}
         }
     }
 
-    fn begin(&mut self, at: usize, held: crate::wallet::Held, call: Call) {
+    fn begin(&mut self, at: usize, held: crate::wallet::WalletHold, call: Call) {
         for part in &held.parts {
             let cost = call.costs.iter().find(|(budget, _cost)| *budget == part.budget).unwrap().1;
             self.auditor.spend(part.budget, part.window, cost);
@@ -321,16 +325,16 @@ impl World {
 
     fn decided(&mut self, at: usize) {
         let Some(wallet) = &mut self.nodes[at].wallet else { return };
-        for (id, answer) in wallet.decided() {
+        for (id, answer) in wallet.take_decided() {
             let call = self.nodes[at].waits.remove(&id).unwrap();
             if let Ok(held) = answer {
                 self.begin(at, held, call);
             }
         }
-        if self.dice.below(8) == 0
+        if self.rng.below(8) == 0
             && let Some((id, _call)) = self.nodes[at].waits.pop_first()
         {
-            let _why = self.nodes[at].wallet.as_mut().unwrap().give_up(id);
+            let _why = self.nodes[at].wallet.as_mut().unwrap().cancel_wait(id);
         }
     }
 
@@ -339,10 +343,11 @@ impl World {
         if node.held.is_empty() {
             return;
         }
-        let chosen = self.dice.index(node.held.len());
+        let chosen = self.rng.index(node.held.len());
         let (held, call) = node.held.swap_remove(chosen);
         let Some(wallet) = &mut node.wallet else { return };
-        let Settled { incarnation: Some(incarnation), charges } = wallet.settle(held, &call.costs) else {
+        let HoldSettlement { incarnation: Some(incarnation), charges } = wallet.settle(held, &call.costs)
+        else {
             return;
         };
         let receipt = Receipt {
@@ -381,7 +386,7 @@ impl World {
             self.net.push((at, hello));
         }
         let report = wallet.report(self.now);
-        for mut last_word in wallet.finals() {
+        for mut last_word in wallet.final_reports() {
             let receipts = node.spool.get(&last_word.incarnation).map_or(0, Vec::len);
             // A receipt that a crash may still take must not be promised.
             if node.synced.get(&last_word.incarnation).copied().unwrap_or_default() == receipts {
@@ -399,7 +404,7 @@ impl World {
             self.net.push((at, Message::Report(report)));
         }
         self.net.extend(node.batches(5).into_iter().map(|batch| (at, Message::Receipts(batch))));
-        if self.fault == Some(Fault::ReturnNotDurable) && self.dice.below(4) == 0 {
+        if self.fault == Some(Fault::ReturnNotDurable) && self.rng.below(4) == 0 {
             // The moment at which that fault hurts: what was said is not on the disk, and central is away.
             self.nodes[at].crash(0);
             self.start(at);
@@ -412,10 +417,10 @@ impl World {
         if self.net.is_empty() {
             return Ok(());
         }
-        let chosen = self.dice.index(self.net.len());
+        let chosen = self.rng.index(self.net.len());
         let (at, message) = if self.lossless { self.net.remove(0) } else { self.net[chosen].clone() };
         if !self.lossless {
-            match self.dice.below(10) {
+            match self.rng.below(10) {
                 0 => drop(self.net.swap_remove(chosen)),
                 1 => {}
                 _ => {
@@ -423,7 +428,7 @@ impl World {
                 }
             }
         }
-        self.now = self.now + Duration::from_millis(1 + self.dice.below(20));
+        self.now = self.now + Duration::from_millis(1 + self.rng.below(20));
         self.wall += 1;
         self.receive(at, message)
     }
@@ -458,7 +463,7 @@ impl World {
 
     fn register(&mut self, at: usize, boot: u64, resume: Option<Incarnation>, last: Option<Incarnation>) {
         let registered = self.ledger.register(&self.nodes[at].name, boot, resume, last);
-        if let Registered::Welcome { incarnation, .. } = registered {
+        if let RegisterOutcome::Welcome { incarnation, .. } = registered {
             self.net.push((at, Message::Welcome { boot, incarnation }));
         }
     }
@@ -474,12 +479,12 @@ impl World {
     }
 
     /// An entry is committed, and then its grants are sent. The planted fault sends them though the entry is lost.
-    fn commit(&mut self, at: usize, report: Report) {
-        let lost = self.fault == Some(Fault::GrantBeforeCommit) && self.dice.below(4) == 0;
+    fn commit(&mut self, at: usize, report: CreditReport) {
+        let lost = self.fault == Some(Fault::GrantBeforeCommit) && self.rng.below(4) == 0;
         let before = lost.then(|| self.ledger.clone());
         let name = self.nodes[at].name.clone();
         let mut reports = vec![(name, report)];
-        if self.dice.below(2) == 0
+        if self.rng.below(2) == 0
             && let Some(other) =
                 self.net.iter().position(|(_at, message)| matches!(message, Message::Report(_)))
             && let (from, Message::Report(report)) = self.net.swap_remove(other)
@@ -506,24 +511,24 @@ impl World {
         }
     }
 
-    fn grant(&mut self, at: usize, mut grants: Grants) {
+    fn grant(&mut self, at: usize, mut grants: CreditGrants) {
         let Some(wallet) = &mut self.nodes[at].wallet else { return };
         if self.fault == Some(Fault::DeltaGrants) && wallet.current() == Some(grants.incarnation) {
             for row in &mut grants.rows {
-                let line = wallet.lines.get(&row.budget);
+                let line = wallet.budgets.get(&row.budget);
                 let account =
                     line.and_then(|line| line.accounts().find(|(window, _account)| *window == row.window));
                 let had = account.map_or(Amount::ZERO, |(_window, account)| account.granted());
                 row.granted = had.saturating_add(row.granted);
             }
         }
-        wallet.granted(&grants, self.now);
+        wallet.apply_grants(&grants, self.now);
     }
 
     fn apply(&mut self, at: usize, batch: &ReceiptBatch) -> Result<(), String> {
         let name = self.nodes[at].name.clone();
         let taken = self.ledger.receipts(&name, batch);
-        for receipt in taken.fresh {
+        for receipt in taken.new_receipts {
             self.auditor.bill(receipt.request)?;
         }
         self.net.push((at, Message::Applied { incarnation: batch.incarnation, next: taken.next }));
@@ -536,9 +541,9 @@ impl World {
     /// An operator gives an edge up, right or wrong. One that is there hears of it at the end of its session.
     fn lose(&mut self, at: usize) {
         self.decisions += 1;
-        let what = Verdict::Lost { edge: self.nodes[at].name.clone(), life: None, refund: false };
+        let kind = DecisionKind::Lost { edge: self.nodes[at].name.clone(), incarnation: None, refund: false };
         let (id, by, reason) = (self.decisions.to_string(), "ops".to_owned(), "it burnt".to_owned());
-        let decision = ledger::Decision { id, by, reason, what };
+        let decision = ledger::Decision { id, by, reason, kind };
         if self.ledger.decide(WallMs::from_millis(self.wall), &decision).is_ok() {
             self.nodes[at].welcomed = false;
         }
@@ -555,17 +560,17 @@ impl World {
         {
             let key = (at, *incarnation, *budget, *window);
             let spent = self.reported.get(&key).copied().unwrap_or_default();
-            let row = UsageRow {
+            let row = CreditReportRow {
                 budget: *budget,
                 window: *window,
                 spent,
                 returned: granted.saturating_sub(spent),
-                want: Amount::ZERO,
-                waiting: Amount::ZERO,
-                number: u64::MAX,
-                forgotten: false,
+                demand: Amount::ZERO,
+                shortfall: Amount::ZERO,
+                sequence: u64::MAX,
+                evicted: false,
             };
-            let report = Report { era: Era(0), incarnation: *incarnation, rows: vec![row] };
+            let report = CreditReport { era: Era(0), incarnation: *incarnation, rows: vec![row] };
             let reports = [(self.nodes[at].name.clone(), report)];
             drop(self.ledger.report((WallMs::from_millis(self.wall), LogMs(self.wall)), &reports));
         }
@@ -576,7 +581,7 @@ impl World {
         for (at, node) in self.nodes.iter().enumerate() {
             let Some(wallet) = &node.wallet else { continue };
             let Some(incarnation) = wallet.current() else { continue };
-            for (budget, line) in &wallet.lines {
+            for (budget, line) in &wallet.budgets {
                 for (window, account) in line.accounts() {
                     let committed = self.granted.get(&(at, incarnation, *budget, window)).copied();
                     if account.granted() > committed.unwrap_or_default() {

@@ -4,12 +4,19 @@ use std::collections::BTreeSet;
 
 use serde_json::Value;
 
-use super::message::function_only;
-use crate::canon::{Call, Effort, Format, Losses, Members, Schema, Thinking, Tool, ToolChoice, Unfit};
+use super::message::require_function_type;
+use crate::canon::{
+    ChatCall, ConversionError, Effort, LossReport, ObjectReader, ReasoningConfig, ResponseFormat, Schema,
+    ToolChoice, ToolDefinition,
+};
 
-pub(super) fn tools(body: &mut Members, call: &mut Call, losses: &mut Losses) -> Result<(), Unfit> {
+pub(super) fn tools(
+    body: &mut ObjectReader,
+    call: &mut ChatCall,
+    losses: &mut LossReport,
+) -> Result<(), ConversionError> {
     for (path, item) in body.items("tools")? {
-        call.tools.push(tool(Members::of(path, item)?, losses)?);
+        call.tools.push(tool(ObjectReader::new(path, item)?, losses)?);
     }
     let place = body.path("tool_choice");
     if let Some(value) = body.take("tool_choice") {
@@ -19,13 +26,13 @@ pub(super) fn tools(body: &mut Members, call: &mut Call, losses: &mut Losses) ->
     Ok(())
 }
 
-fn tool(mut item: Members, losses: &mut Losses) -> Result<Tool, Unfit> {
-    function_only(&mut item)?;
+fn tool(mut item: ObjectReader, losses: &mut LossReport) -> Result<ToolDefinition, ConversionError> {
+    require_function_type(&mut item)?;
     let mut function =
-        item.object("function")?.ok_or_else(|| Unfit::new(item.path("function"), "is missing"))?;
-    let tool = Tool {
-        name: function.need_text("name")?,
-        description: function.text("description")?,
+        item.object("function")?.ok_or_else(|| ConversionError::new(item.path("function"), "is missing"))?;
+    let tool = ToolDefinition {
+        name: function.require_string("name")?,
+        description: function.string("description")?,
         schema: function.take("parameters"),
         strict: function.flag("strict")?,
         cache: false,
@@ -35,48 +42,53 @@ fn tool(mut item: Members, losses: &mut Losses) -> Result<Tool, Unfit> {
     Ok(tool)
 }
 
-fn choice(place: &str, value: Value, call: &mut Call) -> Result<(), Unfit> {
+fn choice(place: &str, value: Value, call: &mut ChatCall) -> Result<(), ConversionError> {
     if let Value::String(text) = &value {
         call.tool_choice = Some(mode(place, text)?);
         return Ok(());
     }
-    let mut choice = Members::of(place, value)?;
+    let mut choice = ObjectReader::new(place, value)?;
     if let Some(mut allowed) = choice.object("allowed_tools")? {
-        let mode = mode(place, &allowed.need_text("mode")?)?;
-        allow(names(&mut allowed)?, mode, call);
+        let mode = mode(place, &allowed.require_string("mode")?)?;
+        restrict_tools(names(&mut allowed)?, mode, call);
         return Ok(());
     }
     call.tool_choice = Some(ToolChoice::Named(vec![function_name(&mut choice)?]));
     Ok(())
 }
 
-pub(crate) fn mode(place: &str, word: &str) -> Result<ToolChoice, Unfit> {
+pub(crate) fn mode(place: &str, word: &str) -> Result<ToolChoice, ConversionError> {
     match word {
         "auto" => Ok(ToolChoice::Auto),
         "none" => Ok(ToolChoice::None),
         "required" => Ok(ToolChoice::Any),
-        _other => Err(Unfit::new(place, "must be none, auto, required, a function or allowed_tools")),
+        _other => {
+            Err(ConversionError::new(place, "must be none, auto, required, a function or allowed_tools"))
+        }
     }
 }
 
-fn function_name(item: &mut Members) -> Result<String, Unfit> {
-    function_only(item)?;
+fn function_name(item: &mut ObjectReader) -> Result<String, ConversionError> {
+    require_function_type(item)?;
     let mut function =
-        item.object("function")?.ok_or_else(|| Unfit::new(item.path("function"), "is missing"))?;
-    function.need_text("name")
+        item.object("function")?.ok_or_else(|| ConversionError::new(item.path("function"), "is missing"))?;
+    function.require_string("name")
 }
 
-fn names(allowed: &mut Members) -> Result<Vec<String>, Unfit> {
-    let read = |(path, item)| function_name(&mut Members::of(path, item)?);
+fn names(allowed: &mut ObjectReader) -> Result<Vec<String>, ConversionError> {
+    let read = |(path, item)| function_name(&mut ObjectReader::new(path, item)?);
     let names: Vec<_> = allowed.items("tools")?.into_iter().map(read).collect::<Result<_, _>>()?;
     if names.is_empty() {
-        return Err(Unfit::new(allowed.path("tools"), "is empty; name the tools that may be called"));
+        return Err(ConversionError::new(
+            allowed.path("tools"),
+            "is empty; name the tools that may be called",
+        ));
     }
     Ok(names)
 }
 
 /// Of the tools that were sent, only some may be called. Where the model decides, it is as if the others were not sent.
-pub(crate) fn allow(names: Vec<String>, mode: ToolChoice, call: &mut Call) {
+pub(crate) fn restrict_tools(names: Vec<String>, mode: ToolChoice, call: &mut ChatCall) {
     call.tool_choice = Some(match mode {
         ToolChoice::Any => ToolChoice::Named(names),
         other @ (ToolChoice::Auto | ToolChoice::None | ToolChoice::Named(_)) => {
@@ -87,37 +99,41 @@ pub(crate) fn allow(names: Vec<String>, mode: ToolChoice, call: &mut Call) {
     });
 }
 
-pub(super) fn limits(body: &mut Members, call: &mut Call) -> Result<(), Unfit> {
+pub(super) fn limits(body: &mut ObjectReader, call: &mut ChatCall) -> Result<(), ConversionError> {
     let (old, new) = (body.count("max_tokens")?, body.count("max_completion_tokens")?);
     if old.is_some() && new.is_some() && old != new {
-        return Err(Unfit::new("max_tokens", "differs from `max_completion_tokens`; send one of the two"));
+        return Err(ConversionError::new(
+            "max_tokens",
+            "differs from `max_completion_tokens`; send one of the two",
+        ));
     }
     call.max_tokens = new.or(old);
-    call.answers = match body.count("n")? {
+    call.choice_count = match body.count("n")? {
         None => 1,
-        Some(n) => {
-            u32::try_from(n).ok().filter(|n| *n > 0).ok_or_else(|| Unfit::new("n", "must be 1 or more"))?
-        }
+        Some(n) => u32::try_from(n)
+            .ok()
+            .filter(|n| *n > 0)
+            .ok_or_else(|| ConversionError::new("n", "must be 1 or more"))?,
     };
     call.stops = match body.take("stop") {
         None => Vec::new(),
         Some(Value::String(text)) => vec![text],
         Some(Value::Array(items)) => items.into_iter().map(stop).collect::<Result<_, _>>()?,
-        Some(_other) => return Err(Unfit::new("stop", "must be a string or a list of strings")),
+        Some(_other) => return Err(ConversionError::new("stop", "must be a string or a list of strings")),
     };
     Ok(())
 }
 
-fn stop(item: Value) -> Result<String, Unfit> {
+fn stop(item: Value) -> Result<String, ConversionError> {
     match item {
         Value::String(text) => Ok(text),
         Value::Null | Value::Bool(_) | Value::Number(_) | Value::Array(_) | Value::Object(_) => {
-            Err(Unfit::new("stop", "must be a string or a list of strings"))
+            Err(ConversionError::new("stop", "must be a string or a list of strings"))
         }
     }
 }
 
-pub(super) fn sampling(body: &mut Members, call: &mut Call) -> Result<(), Unfit> {
+pub(super) fn sampling(body: &mut ObjectReader, call: &mut ChatCall) -> Result<(), ConversionError> {
     let sampling = &mut call.sampling;
     sampling.temperature = body.number("temperature")?;
     sampling.top_p = body.number("top_p")?;
@@ -128,14 +144,18 @@ pub(super) fn sampling(body: &mut Members, call: &mut Call) -> Result<(), Unfit>
     sampling.presence_penalty = body.number("presence_penalty")?;
     sampling.repetition_penalty = body.number("repetition_penalty")?;
     if let Some(bias) = body.object("logit_bias")? {
-        sampling.logit_bias = bias.rest();
+        sampling.logit_bias = bias.into_remaining();
     }
     Ok(())
 }
 
-pub(super) fn output(body: &mut Members, call: &mut Call, losses: &mut Losses) -> Result<(), Unfit> {
+pub(super) fn output(
+    body: &mut ObjectReader,
+    call: &mut ChatCall,
+    losses: &mut LossReport,
+) -> Result<(), ConversionError> {
     let place = body.path("reasoning_effort");
-    call.thinking = body.text("reasoning_effort")?.map(|word| thinking(&place, &word)).transpose()?;
+    call.thinking = body.string("reasoning_effort")?.map(|word| thinking(&place, &word)).transpose()?;
     if let Some(mut format) = body.object("response_format")? {
         call.format = self::format(&mut format, losses)?;
         format.finish(losses);
@@ -144,53 +164,55 @@ pub(super) fn output(body: &mut Members, call: &mut Call, losses: &mut Losses) -
     let wanted = body.flag("logprobs")?.unwrap_or(false);
     call.logprobs = match (wanted, top) {
         (false, None | Some(0)) => None,
-        (false, Some(_)) => return Err(Unfit::new("top_logprobs", "needs `logprobs`: true")),
+        (false, Some(_)) => return Err(ConversionError::new("top_logprobs", "needs `logprobs`: true")),
         (true, top) => {
             let top = u8::try_from(top.unwrap_or(0)).ok().filter(|top| *top <= 20);
-            Some(top.ok_or_else(|| Unfit::new("top_logprobs", "must be 0 to 20"))?)
+            Some(top.ok_or_else(|| ConversionError::new("top_logprobs", "must be 0 to 20"))?)
         }
     };
     Ok(())
 }
 
-pub(crate) fn thinking(place: &str, word: &str) -> Result<Thinking, Unfit> {
+pub(crate) fn thinking(place: &str, word: &str) -> Result<ReasoningConfig, ConversionError> {
     Ok(match word {
-        "none" => Thinking::Off,
-        "minimal" => Thinking::Effort(Effort::Minimal),
-        "low" => Thinking::Effort(Effort::Low),
-        "medium" => Thinking::Effort(Effort::Medium),
-        "high" => Thinking::Effort(Effort::High),
-        "xhigh" | "max" => Thinking::Effort(Effort::Max),
-        _other => return Err(Unfit::new(place, "must be none, minimal, low, medium, high or xhigh")),
+        "none" => ReasoningConfig::Off,
+        "minimal" => ReasoningConfig::Effort(Effort::Minimal),
+        "low" => ReasoningConfig::Effort(Effort::Low),
+        "medium" => ReasoningConfig::Effort(Effort::Medium),
+        "high" => ReasoningConfig::Effort(Effort::High),
+        "xhigh" | "max" => ReasoningConfig::Effort(Effort::Max),
+        _other => {
+            return Err(ConversionError::new(place, "must be none, minimal, low, medium, high or xhigh"));
+        }
     })
 }
 
-fn format(format: &mut Members, losses: &mut Losses) -> Result<Format, Unfit> {
-    match format.need_text("type")?.as_str() {
-        "text" => Ok(Format::Text),
-        "json_object" => Ok(Format::Json),
+fn format(format: &mut ObjectReader, losses: &mut LossReport) -> Result<ResponseFormat, ConversionError> {
+    match format.require_string("type")?.as_str() {
+        "text" => Ok(ResponseFormat::Text),
+        "json_object" => Ok(ResponseFormat::Json),
         "json_schema" => {
             let mut inner = format
                 .object("json_schema")?
-                .ok_or_else(|| Unfit::new(format.path("json_schema"), "is missing"))?;
+                .ok_or_else(|| ConversionError::new(format.path("json_schema"), "is missing"))?;
             let schema = Schema {
-                name: inner.need_text("name")?,
-                description: inner.text("description")?,
-                schema: inner.need("schema")?,
+                name: inner.require_string("name")?,
+                description: inner.string("description")?,
+                schema: inner.require("schema")?,
                 strict: inner.flag("strict")?,
             };
             inner.finish(losses);
-            Ok(Format::Schema(schema))
+            Ok(ResponseFormat::Schema(schema))
         }
-        _other => Err(Unfit::new(format.path("type"), "must be text, json_object or json_schema")),
+        _other => Err(ConversionError::new(format.path("type"), "must be text, json_object or json_schema")),
     }
 }
 
-pub(crate) fn notes(body: &mut Members, call: &mut Call) -> Result<(), Unfit> {
-    call.user = body.text("user")?;
+pub(crate) fn read_metadata(body: &mut ObjectReader, call: &mut ChatCall) -> Result<(), ConversionError> {
+    call.user = body.string("user")?;
     if let Some(metadata) = body.object("metadata")? {
-        call.metadata = metadata.rest();
+        call.metadata = metadata.into_remaining();
     }
-    call.service_tier = body.text("service_tier")?.filter(|tier| tier != "auto");
+    call.service_tier = body.string("service_tier")?.filter(|tier| tier != "auto");
     Ok(())
 }

@@ -5,37 +5,37 @@ use std::collections::BTreeMap;
 use serde::de::IgnoredAny;
 use serde_json::{Map, Value};
 
-use crate::canon::{Delta, Event, Members, Opening, Part, Unfit};
-use crate::openai::chat::answer::made_id;
-use crate::openai::chat::{finish, said};
+use crate::canon::{ChatEvent, ContentPart, ConversionError, ObjectReader, PartDelta, PartStart};
+use crate::openai::chat::response::generated_id;
+use crate::openai::chat::{finish, reasoning};
 
 /// Most calls of tools in one choice.
-const MOST_CALLS: usize = 512;
+const MAX_TOOL_CALLS: usize = 512;
 
 /// A choice that is coming.
 #[derive(Debug, Default)]
-pub(super) struct Growing {
+pub(super) struct OpenaiChoiceState {
     /// How many parts began.
     parts: u32,
     /// The text that is open.
-    text: Option<(Kind, u32)>,
+    text: Option<(TextKind, u32)>,
     /// Calls of tools, by their index in chunks.
-    calls: BTreeMap<u64, Called>,
+    calls: BTreeMap<u64, StreamedToolCall>,
     /// How many calls began.
-    called: usize,
-    over: bool,
+    call_count: usize,
+    ended: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Kind {
+enum TextKind {
     Text,
-    Thought,
+    Reasoning,
     Refusal,
 }
 
 /// A call of a tool.
 #[derive(Debug, Default)]
-struct Called {
+struct StreamedToolCall {
     id: String,
     name: String,
     signature: Option<String>,
@@ -46,18 +46,18 @@ struct Called {
     closed: bool,
 }
 
-impl Growing {
-    pub(super) const fn is_over(&self) -> bool {
-        self.over
+impl OpenaiChoiceState {
+    pub(super) const fn has_ended(&self) -> bool {
+        self.ended
     }
 
     /// Adds what a chunk says of it.
     pub(super) fn add(
         &mut self,
         choice: u32,
-        item: &mut Members,
-        events: &mut Vec<Event>,
-    ) -> Result<(), Unfit> {
+        item: &mut ObjectReader,
+        events: &mut Vec<ChatEvent>,
+    ) -> Result<(), ConversionError> {
         let delta = match item.object("delta")? {
             Some(delta) => Some(delta),
             None => item.object("message")?,
@@ -66,12 +66,12 @@ impl Growing {
             self.delta(choice, &mut delta, events)?;
         }
         if let Some(logprobs) = item.take("logprobs") {
-            events.push(Event::Logprobs { choice, logprobs });
+            events.push(ChatEvent::Logprobs { choice, logprobs });
         }
-        match item.text("finish_reason")? {
-            Some(reason) if !reason.is_empty() && !self.over => {
+        match item.string("finish_reason")? {
+            Some(reason) if !reason.is_empty() && !self.ended => {
                 self.end(choice, events)?;
-                events.push(Event::Stop { choice, stop: finish::read(&reason, self.called > 0) });
+                events.push(ChatEvent::Stop { choice, stop: finish::read(&reason, self.call_count > 0) });
             }
             Some(_) | None => {}
         }
@@ -79,19 +79,24 @@ impl Growing {
     }
 
     /// Closes all that is open.
-    pub(super) fn end(&mut self, choice: u32, events: &mut Vec<Event>) -> Result<(), Unfit> {
+    pub(super) fn end(&mut self, choice: u32, events: &mut Vec<ChatEvent>) -> Result<(), ConversionError> {
         self.close_text(choice, events);
         let unnamed = self.calls.values().any(|call| call.part.is_none());
         for call in self.calls.values_mut() {
             call.close(choice, events);
         }
-        self.over = true;
-        if unnamed { Err(Unfit::new("tool_calls", "has no name")) } else { Ok(()) }
+        self.ended = true;
+        if unnamed { Err(ConversionError::new("tool_calls", "has no name")) } else { Ok(()) }
     }
 
-    fn delta(&mut self, choice: u32, delta: &mut Members, events: &mut Vec<Event>) -> Result<(), Unfit> {
-        self.thoughts(choice, delta, events)?;
-        for (name, kind) in [("content", Kind::Text), ("refusal", Kind::Refusal)] {
+    fn delta(
+        &mut self,
+        choice: u32,
+        delta: &mut ObjectReader,
+        events: &mut Vec<ChatEvent>,
+    ) -> Result<(), ConversionError> {
+        self.read_reasoning(choice, delta, events)?;
+        for (name, kind) in [("content", TextKind::Text), ("refusal", TextKind::Refusal)] {
             let text = match delta.take(name) {
                 Some(Value::String(text)) => text,
                 Some(Value::Array(items)) => {
@@ -99,76 +104,89 @@ impl Growing {
                 }
                 Some(_) | None => continue,
             };
-            self.say(choice, kind, text, events);
+            self.push_text(choice, kind, text, events);
         }
         for (index, (path, item)) in (0_u64..).zip(delta.items("tool_calls")?) {
-            self.tool(choice, index, &mut Members::of(path, item)?, events)?;
+            self.tool(choice, index, &mut ObjectReader::new(path, item)?, events)?;
         }
         Ok(())
     }
 
-    fn thoughts(&mut self, choice: u32, delta: &mut Members, events: &mut Vec<Event>) -> Result<(), Unfit> {
-        for thought in said::thoughts(delta)? {
+    fn read_reasoning(
+        &mut self,
+        choice: u32,
+        delta: &mut ObjectReader,
+        events: &mut Vec<ChatEvent>,
+    ) -> Result<(), ConversionError> {
+        for thought in reasoning::read_reasoning(delta)? {
             match thought {
-                Part::Thought { text, signature } => {
-                    self.say(choice, Kind::Thought, text, events);
+                ContentPart::Reasoning { text, signature } => {
+                    self.push_text(choice, TextKind::Reasoning, text, events);
                     if let Some(signature) = signature {
-                        let part = self.open(choice, Kind::Thought, events);
-                        events.push(Event::Piece { choice, part, delta: Delta::Signature(signature) });
+                        let part = self.open(choice, TextKind::Reasoning, events);
+                        events.push(ChatEvent::Delta {
+                            choice,
+                            part,
+                            delta: PartDelta::Signature(signature),
+                        });
                     }
                 }
-                Part::SealedThought { data } => {
+                ContentPart::EncryptedReasoning { data } => {
                     self.close_text(choice, events);
                     let part = self.next_part();
-                    events.push(Event::Open { choice, part, opening: Opening::SealedThought(data) });
-                    events.push(Event::Close { choice, part });
+                    events.push(ChatEvent::Open {
+                        choice,
+                        part,
+                        opening: PartStart::EncryptedReasoning(data),
+                    });
+                    events.push(ChatEvent::Close { choice, part });
                 }
-                Part::Text { .. }
-                | Part::Media(_)
-                | Part::ToolCall(_)
-                | Part::ToolResult(_)
-                | Part::Refusal { .. } => {}
+                ContentPart::Text { .. }
+                | ContentPart::Media(_)
+                | ContentPart::ToolCall(_)
+                | ContentPart::ToolResult(_)
+                | ContentPart::Refusal { .. } => {}
             }
         }
         Ok(())
     }
 
-    fn say(&mut self, choice: u32, kind: Kind, text: String, events: &mut Vec<Event>) {
-        if text.is_empty() || self.over {
+    fn push_text(&mut self, choice: u32, kind: TextKind, text: String, events: &mut Vec<ChatEvent>) {
+        if text.is_empty() || self.ended {
             return;
         }
         let part = self.open(choice, kind, events);
-        events.push(Event::Piece { choice, part, delta: Delta::Text(text) });
+        events.push(ChatEvent::Delta { choice, part, delta: PartDelta::Text(text) });
     }
 
     /// The open text of this kind, opened where there is none.
-    fn open(&mut self, choice: u32, kind: Kind, events: &mut Vec<Event>) -> u32 {
+    fn open(&mut self, choice: u32, kind: TextKind, events: &mut Vec<ChatEvent>) -> u32 {
         if let Some((open, part)) = self.text
             && open == kind
         {
             return part;
         }
         self.close_text(choice, events);
-        self.close_whole_calls(choice, events);
+        self.close_complete_calls(choice, events);
         let part = self.next_part();
         let opening = match kind {
-            Kind::Text => Opening::Text,
-            Kind::Thought => Opening::Thought,
-            Kind::Refusal => Opening::Refusal,
+            TextKind::Text => PartStart::Text,
+            TextKind::Reasoning => PartStart::Reasoning,
+            TextKind::Refusal => PartStart::Refusal,
         };
-        events.push(Event::Open { choice, part, opening });
+        events.push(ChatEvent::Open { choice, part, opening });
         self.text = Some((kind, part));
         part
     }
 
-    fn close_text(&mut self, choice: u32, events: &mut Vec<Event>) {
+    fn close_text(&mut self, choice: u32, events: &mut Vec<ChatEvent>) {
         if let Some((_kind, part)) = self.text.take() {
-            events.push(Event::Close { choice, part });
+            events.push(ChatEvent::Close { choice, part });
         }
     }
 
     /// Of calls that wait, those whose arguments are whole are done once something else begins.
-    fn close_whole_calls(&mut self, choice: u32, events: &mut Vec<Event>) {
+    fn close_complete_calls(&mut self, choice: u32, events: &mut Vec<ChatEvent>) {
         for call in self.calls.values_mut() {
             if serde_json::from_str::<IgnoredAny>(&call.arguments).is_ok() {
                 call.close(choice, events);
@@ -186,20 +204,20 @@ impl Growing {
     fn tool(
         &mut self,
         choice: u32,
-        place: u64,
-        item: &mut Members,
-        events: &mut Vec<Event>,
-    ) -> Result<(), Unfit> {
-        if self.over {
+        position: u64,
+        item: &mut ObjectReader,
+        events: &mut Vec<ChatEvent>,
+    ) -> Result<(), ConversionError> {
+        if self.ended {
             return Ok(());
         }
-        let id = item.text("id")?.unwrap_or_default();
+        let id = item.string("id")?.unwrap_or_default();
         let mut function = match item.object("function")? {
             Some(function) => function,
-            None => Members::of("", Value::Object(Map::new()))?,
+            None => ObjectReader::new("", Value::Object(Map::new()))?,
         };
-        let name = function.text("name")?.unwrap_or_default();
-        let index = self.index_of(item.count("index")?, place, &id, &name);
+        let name = function.string("name")?.unwrap_or_default();
+        let index = self.index_of(item.count("index")?, position, &id, &name);
         let arguments = match function.take("arguments") {
             Some(Value::String(text)) => text,
             Some(object @ Value::Object(_)) => object.to_string(),
@@ -208,26 +226,26 @@ impl Growing {
         if !self.calls.contains_key(&index) {
             self.begin(choice, index, events)?;
         }
-        let made = made_id(self.called.saturating_sub(1));
+        let fallback_id = generated_id(self.call_count.saturating_sub(1));
         let next = self.parts;
         let Some(call) = self.calls.get_mut(&index) else { return Ok(()) };
-        call.learn(id, name, said::take_signature(item));
+        call.update_header(id, name, reasoning::take_signature(item));
         if call.part.is_none() && !call.name.is_empty() {
-            call.open(choice, next, made, events);
+            call.open(choice, next, fallback_id, events);
             self.next_part();
         }
-        self.calls.get_mut(&index).map_or(Ok(()), |call| call.grow(choice, arguments, events))
+        self.calls.get_mut(&index).map_or(Ok(()), |call| call.append_arguments(choice, arguments, events))
     }
 
     /// The index of the call that a piece belongs to. Another id under a known index is another call, as some servers number
     /// all their calls 0; and without an index so is a name after a call has one.
-    fn index_of(&self, given: Option<u64>, place: u64, id: &str, name: &str) -> u64 {
+    fn index_of(&self, given: Option<u64>, position: u64, id: &str, name: &str) -> u64 {
         let free = self.calls.last_key_value().map_or(0, |(last, _call)| last.saturating_add(1));
         let index = given.unwrap_or_else(|| match self.calls.last_key_value() {
-            Some((last, call)) if call.goes_on(id, name) => *last,
-            Some(_) | None => free.max(place),
+            Some((last, call)) if call.is_continued_by(id, name) => *last,
+            Some(_) | None => free.max(position),
         });
-        let same = |call: &Called| id.is_empty() || call.id.is_empty() || call.id == id;
+        let same = |call: &StreamedToolCall| id.is_empty() || call.id.is_empty() || call.id == id;
         match self.calls.get(&index) {
             Some(call) if !same(call) => {
                 let known = self.calls.iter().find(|(_index, call)| call.id == id);
@@ -237,27 +255,27 @@ impl Growing {
         }
     }
 
-    fn begin(&mut self, choice: u32, index: u64, events: &mut Vec<Event>) -> Result<(), Unfit> {
-        if self.called >= MOST_CALLS {
-            return Err(Unfit::new("tool_calls", "are beyond all bounds"));
+    fn begin(&mut self, choice: u32, index: u64, events: &mut Vec<ChatEvent>) -> Result<(), ConversionError> {
+        if self.call_count >= MAX_TOOL_CALLS {
+            return Err(ConversionError::new("tool_calls", "are beyond all bounds"));
         }
         self.close_text(choice, events);
-        self.close_whole_calls(choice, events);
-        self.called = self.called.saturating_add(1);
-        self.calls.insert(index, Called::default());
+        self.close_complete_calls(choice, events);
+        self.call_count = self.call_count.saturating_add(1);
+        self.calls.insert(index, StreamedToolCall::default());
         Ok(())
     }
 }
 
-impl Called {
+impl StreamedToolCall {
     /// Whether a piece that tells these belongs to the call.
-    fn goes_on(&self, id: &str, name: &str) -> bool {
+    fn is_continued_by(&self, id: &str, name: &str) -> bool {
         let same_id = id == self.id || id.is_empty();
         same_id && (name.is_empty() || self.name.is_empty() || (!id.is_empty() && id == self.id))
     }
 
     /// Takes what the first pieces say; later ones may repeat it.
-    fn learn(&mut self, id: String, name: String, signature: Option<String>) {
+    fn update_header(&mut self, id: String, name: String, signature: Option<String>) {
         if self.part.is_some() {
             return;
         }
@@ -270,44 +288,49 @@ impl Called {
         self.signature = self.signature.take().or(signature);
     }
 
-    fn open(&mut self, choice: u32, part: u32, made: String, events: &mut Vec<Event>) {
+    fn open(&mut self, choice: u32, part: u32, fallback_id: String, events: &mut Vec<ChatEvent>) {
         if self.id.is_empty() {
-            self.id = made;
+            self.id = fallback_id;
         }
-        let opening = Opening::ToolCall {
+        let opening = PartStart::ToolCall {
             id: self.id.clone(),
             name: self.name.clone(),
             signature: self.signature.clone(),
         };
         self.part = Some(part);
-        events.push(Event::Open { choice, part, opening });
-        self.piece(choice, part, self.arguments.clone(), events);
+        events.push(ChatEvent::Open { choice, part, opening });
+        self.emit_arguments(choice, part, self.arguments.clone(), events);
     }
 
-    fn grow(&mut self, choice: u32, more: String, events: &mut Vec<Event>) -> Result<(), Unfit> {
+    fn append_arguments(
+        &mut self,
+        choice: u32,
+        more: String,
+        events: &mut Vec<ChatEvent>,
+    ) -> Result<(), ConversionError> {
         if more.is_empty() {
             return Ok(());
         }
         if self.closed {
-            return Err(Unfit::new("tool_calls", "go on after their end"));
+            return Err(ConversionError::new("tool_calls", "go on after their end"));
         }
         self.arguments.push_str(&more);
         if let Some(part) = self.part {
-            self.piece(choice, part, more, events);
+            self.emit_arguments(choice, part, more, events);
         }
         Ok(())
     }
 
-    fn piece(&self, choice: u32, part: u32, text: String, events: &mut Vec<Event>) {
+    fn emit_arguments(&self, choice: u32, part: u32, text: String, events: &mut Vec<ChatEvent>) {
         if !text.is_empty() {
-            events.push(Event::Piece { choice, part, delta: Delta::Arguments(text) });
+            events.push(ChatEvent::Delta { choice, part, delta: PartDelta::Arguments(text) });
         }
     }
 
-    fn close(&mut self, choice: u32, events: &mut Vec<Event>) {
+    fn close(&mut self, choice: u32, events: &mut Vec<ChatEvent>) {
         if let (Some(part), false) = (self.part, self.closed) {
             self.closed = true;
-            events.push(Event::Close { choice, part });
+            events.push(ChatEvent::Close { choice, part });
         }
     }
 }

@@ -4,7 +4,8 @@ use serde_json::json;
 
 use super::*;
 use crate::canon::{
-    Effort, Format, Part, Role, Sampling, Schema, Thinking, Tool, ToolCall, ToolChoice, ToolResult, Turn,
+    ChatRole, ChatTurn, ContentPart, Effort, ReasoningConfig, ResponseFormat, SamplingParams, Schema,
+    ToolCall, ToolChoice, ToolDefinition, ToolResult,
 };
 
 fn anything() -> impl Strategy<Value = Value> {
@@ -49,31 +50,38 @@ fn text() -> impl Strategy<Value = String> {
     "[a-zé你]{1,6}"
 }
 
-fn call_of(index: usize, name: String) -> Part {
+fn call_of(index: usize, name: String) -> ContentPart {
     let arguments = json!({"n": index}).to_string();
-    Part::ToolCall(ToolCall { id: format!("c{index}"), name, arguments, signature: None, cache: false })
+    ContentPart::ToolCall(ToolCall {
+        id: format!("c{index}"),
+        name,
+        arguments,
+        signature: None,
+        cache: false,
+    })
 }
 
-fn result_of(index: usize, name: String, text: String) -> Part {
-    let parts = vec![Part::text(text)];
-    Part::ToolResult(ToolResult { id: format!("c{index}"), name, parts, failed: None, cache: false })
+fn result_of(index: usize, name: String, text: String) -> ContentPart {
+    let parts = vec![ContentPart::text(text)];
+    ContentPart::ToolResult(ToolResult { id: format!("c{index}"), name, parts, failed: None, cache: false })
 }
 
 /// One round of a conversation: what the user says, what tools are called, what they give, what is answered.
-fn round(index: usize) -> impl Strategy<Value = Vec<Turn>> {
+fn round(index: usize) -> impl Strategy<Value = Vec<ChatTurn>> {
     (text(), prop::option::of((text(), text())), text()).prop_map(move |(question, called, answer)| {
-        let turn = |role, parts| Turn { role, name: None, parts };
-        let mut turns = vec![turn(Role::User, vec![Part::text(question)])];
+        let turn = |role, parts| ChatTurn { role, name: None, parts };
+        let mut turns = vec![turn(ChatRole::User, vec![ContentPart::text(question)])];
         if let Some((name, given)) = called {
-            turns.push(turn(Role::Assistant, vec![Part::text("so"), call_of(index, name.clone())]));
-            turns.push(turn(Role::User, vec![result_of(index, name, given)]));
+            turns
+                .push(turn(ChatRole::Assistant, vec![ContentPart::text("so"), call_of(index, name.clone())]));
+            turns.push(turn(ChatRole::User, vec![result_of(index, name, given)]));
         }
-        turns.push(turn(Role::Assistant, vec![Part::text(answer)]));
+        turns.push(turn(ChatRole::Assistant, vec![ContentPart::text(answer)]));
         turns
     })
 }
 
-fn options() -> impl Strategy<Value = Call> {
+fn options() -> impl Strategy<Value = ChatCall> {
     let choice = prop_oneof![
         Just(None),
         Just(Some(ToolChoice::Auto)),
@@ -82,9 +90,9 @@ fn options() -> impl Strategy<Value = Call> {
         Just(Some(ToolChoice::Named(vec!["f".to_owned()]))),
     ];
     let format = prop_oneof![
-        Just(Format::Text),
-        Just(Format::Json),
-        text().prop_map(|name| Format::Schema(Schema {
+        Just(ResponseFormat::Text),
+        Just(ResponseFormat::Json),
+        text().prop_map(|name| ResponseFormat::Schema(Schema {
             name,
             description: None,
             schema: json!({"type": "object"}),
@@ -93,10 +101,10 @@ fn options() -> impl Strategy<Value = Call> {
     ];
     let effort = prop_oneof![Just(Effort::Minimal), Just(Effort::Low), Just(Effort::High), Just(Effort::Max)];
     (choice, format, some(effort), some(1_u64..9), some(0_u8..20), 1_u32..4, some(text()), any::<bool>())
-        .prop_map(|(tool_choice, format, effort, cap, logprobs, answers, user, stream)| Call {
+        .prop_map(|(tool_choice, format, effort, cap, logprobs, choice_count, user, stream)| ChatCall {
             model: "m".to_owned(),
             stream,
-            tools: vec![Tool {
+            tools: vec![ToolDefinition {
                 name: "f".to_owned(),
                 description: Some("d".to_owned()),
                 schema: Some(json!({"type": "object"})),
@@ -107,32 +115,34 @@ fn options() -> impl Strategy<Value = Call> {
             parallel_tools: Some(stream),
             max_tokens: cap,
             stops: user.iter().cloned().collect(),
-            sampling: Sampling {
+            sampling: SamplingParams {
                 temperature: cap.map(Into::into),
                 seed: Some(7.into()),
-                ..Sampling::default()
+                ..SamplingParams::default()
             },
-            thinking: effort.map(Thinking::Effort),
+            thinking: effort.map(ReasoningConfig::Effort),
             format,
-            answers,
+            choice_count,
             logprobs,
             user,
-            ..Call::default()
+            ..ChatCall::default()
         })
 }
 
-fn calls() -> impl Strategy<Value = Call> {
-    (options(), round(0), round(1), prop::option::of(text())).prop_map(|(call, one, other, system)| Call {
-        system: system.into_iter().map(Part::text).collect(),
-        turns: one.into_iter().chain(other).collect(),
-        ..call
+fn calls() -> impl Strategy<Value = ChatCall> {
+    (options(), round(0), round(1), prop::option::of(text())).prop_map(|(call, one, other, system)| {
+        ChatCall {
+            system: system.into_iter().map(ContentPart::text).collect(),
+            turns: one.into_iter().chain(other).collect(),
+            ..call
+        }
     })
 }
 
 proptest! {
     #[test]
     fn what_is_written_is_read_again(call in calls()) {
-        let mut losses = Losses::of(field);
+        let mut losses = LossReport::new(field_path);
         let body = write_call(&call, CapField::MaxTokens, &mut losses).unwrap();
         prop_assert!(losses.is_empty(), "{losses:?}");
         prop_assert_eq!(read_call(&body, &mut losses).unwrap(), call);
@@ -142,19 +152,19 @@ proptest! {
     #[test]
     fn no_body_makes_it_panic(body in anything()) {
         let body = body.to_string();
-        let mut losses = Losses::of(field);
+        let mut losses = LossReport::new(field_path);
         if let Ok(call) = read_call(body.as_bytes(), &mut losses) {
             write_call(&call, CapField::MaxTokens, &mut losses).ok();
         }
-        if let Ok(answer) = read_answer(body.as_bytes()) {
-            prop_assert!(serde_json::from_slice::<Value>(&write_answer(&answer, &STAMP)).is_ok());
+        if let Ok(answer) = read_response(body.as_bytes()) {
+            prop_assert!(serde_json::from_slice::<Value>(&write_response(&answer, &STAMP)).is_ok());
         }
     }
 
     #[test]
     fn no_stream_makes_it_panic_or_gives_events_out_of_order(chunks in prop::collection::vec(anything(), 0..6)) {
         if let Ok(events) = events_of([&sse(&chunks)[..]]) {
-            let mut gather = Gather::default();
+            let mut gather = ResponseAssembler::default();
             for event in events {
                 prop_assert_eq!(gather.add(event), Ok(()));
             }

@@ -1,16 +1,16 @@
 use serde_json::json;
 
 use super::*;
-use crate::canon::{Delta, Opening, Part, Stop, Usage};
+use crate::canon::{ContentPart, PartDelta, PartStart, ReportedUsage, StopReason};
 
 fn choice(delta: Value, finish: Value) -> Value {
     json!({"id": "s", "model": "u", "choices": [{"index": 0, "delta": delta, "finish_reason": finish}]})
 }
 
-fn calls(events: &[Event]) -> Vec<(String, String, String)> {
+fn calls(events: &[ChatEvent]) -> Vec<(String, String, String)> {
     let answer = gathered(events.to_vec());
-    let call = |part: &Part| match part {
-        Part::ToolCall(call) => Some((call.id.clone(), call.name.clone(), call.arguments.clone())),
+    let call = |part: &ContentPart| match part {
+        ContentPart::ToolCall(call) => Some((call.id.clone(), call.name.clone(), call.arguments.clone())),
         _other => None,
     };
     answer.choices[0].parts.iter().filter_map(call).collect()
@@ -24,8 +24,8 @@ fn b022_b023_b078_usage_comes_once_after_the_finish_and_only_to_who_asked() {
         choice(json!({}), json!("stop")),
         json!({"choices": [], "usage": {"prompt_tokens": 9, "completion_tokens": 2, "total_tokens": 11}}),
     ]);
-    let usage = Usage { input: 9, output: 2, ..Usage::default() };
-    assert_eq!(stream.iter().filter(|event| **event == Event::Usage(usage)).count(), 1);
+    let usage = ReportedUsage { input: 9, output: 2, ..ReportedUsage::default() };
+    assert_eq!(stream.iter().filter(|event| **event == ChatEvent::Usage(usage)).count(), 1);
     let asked = told(&stream, true);
     let last = asked.last().unwrap();
     assert_eq!((&last["choices"], &last["usage"]["total_tokens"]), (&json!([]), &json!(11)));
@@ -41,8 +41,8 @@ fn b025_b027_odd_chunks_change_nothing() {
     let filter = json!({"id": "", "choices": [{"index": 0, "finish_reason": null,
         "content_filter_results": {"hate": {"filtered": false}}}], "usage": null});
     let answer = gathered(events(&[odd.clone(), filter, odd, choice(json!({}), json!("stop"))]));
-    assert_eq!(answer.choices[0].parts, [Part::text("你你")]);
-    assert_eq!(answer.choices[0].stop, Some(Stop::End));
+    assert_eq!(answer.choices[0].parts, [ContentPart::text("你你")]);
+    assert_eq!(answer.choices[0].stop, Some(StopReason::End));
 }
 
 #[test]
@@ -65,7 +65,7 @@ fn text_thoughts_and_calls_are_parts_of_their_own() {
     let closes: Vec<u32> = stream
         .iter()
         .filter_map(|event| match event {
-            Event::Close { part, .. } => Some(*part),
+            ChatEvent::Close { part, .. } => Some(*part),
             _other => None,
         })
         .collect();
@@ -97,7 +97,7 @@ fn sloppy_calls_are_told_apart() {
     assert_eq!(got[0].2, "{\"c\":\"A\"}");
     assert_eq!((&*got[1].1, &*got[1].2), ("v", "{\"c\":\"B\"}"));
     assert_ne!(got[0].0, got[1].0);
-    assert!(stream.contains(&Event::Stop { choice: 0, stop: Stop::Tools }));
+    assert!(stream.contains(&ChatEvent::Stop { choice: 0, stop: StopReason::ToolCalls }));
 }
 
 /// Case B083.
@@ -107,8 +107,8 @@ fn b083_choices_are_told_apart_by_their_number() {
     let finish = |index: u32| json!({"choices": [{"index": index, "delta": {}, "finish_reason": "stop"}]});
     let stream = events(&[both, finish(1), finish(0)]);
     let answer = gathered(stream.clone());
-    assert_eq!(answer.choices[0].parts, [Part::text("A")]);
-    assert_eq!(answer.choices[1].parts, [Part::text("B")]);
+    assert_eq!(answer.choices[0].parts, [ContentPart::text("A")]);
+    assert_eq!(answer.choices[1].parts, [ContentPart::text("B")]);
     let numbers: Vec<_> =
         told(&stream, false).iter().map(|chunk| chunk["choices"][0]["index"].clone()).collect();
     assert_eq!(numbers, [1, 1, 0, 0, 1, 0], "who speaks and what, by choice, then their ends");
@@ -131,17 +131,18 @@ fn b081_every_probability_survives() {
 /// Case B034, and that calls of no arguments are told to have none.
 #[test]
 fn b034_calls_are_numbered_apart_from_other_parts() {
-    let open = |part, id: &str| Event::Open {
+    let open = |part, id: &str| ChatEvent::Open {
         choice: 0,
         part,
-        opening: Opening::ToolCall { id: id.to_owned(), name: "get".to_owned(), signature: None },
+        opening: PartStart::ToolCall { id: id.to_owned(), name: "get".to_owned(), signature: None },
     };
-    let piece = |part, text: &str| Event::Piece { choice: 0, part, delta: Delta::Arguments(text.to_owned()) };
-    let close = |part| Event::Close { choice: 0, part };
+    let piece =
+        |part, text: &str| ChatEvent::Delta { choice: 0, part, delta: PartDelta::Arguments(text.to_owned()) };
+    let close = |part| ChatEvent::Close { choice: 0, part };
     let chunks = told(
         &[
-            Event::Open { choice: 0, part: 0, opening: Opening::Text },
-            Event::Piece { choice: 0, part: 0, delta: Delta::Text("ok".to_owned()) },
+            ChatEvent::Open { choice: 0, part: 0, opening: PartStart::Text },
+            ChatEvent::Delta { choice: 0, part: 0, delta: PartDelta::Text("ok".to_owned()) },
             close(0),
             open(1, "t_a"),
             piece(1, "{\"q\":"),
@@ -149,8 +150,8 @@ fn b034_calls_are_numbered_apart_from_other_parts() {
             close(1),
             open(2, "t_b"),
             close(2),
-            Event::Stop { choice: 0, stop: Stop::Tools },
-            Event::End,
+            ChatEvent::Stop { choice: 0, stop: StopReason::ToolCalls },
+            ChatEvent::End,
         ],
         false,
     );
@@ -175,9 +176,9 @@ fn b034_calls_are_numbered_apart_from_other_parts() {
 #[test]
 fn a_stream_that_breaks_off_is_cut_and_an_error_in_it_is_told() {
     let begun = format!("data: {}\n\n", choice(json!({"content": "half"}), Value::Null));
-    assert_eq!(events_of([begun.as_bytes()]), Err(StreamFault::Cut));
+    assert_eq!(events_of([begun.as_bytes()]), Err(StreamReadError::Truncated));
     let failed = format!("{begun}data: {}\n\n", json!({"error": {"message": "out of memory", "code": 500}}));
-    let Err(StreamFault::Error(error)) = events_of([failed.as_bytes()]) else { panic!() };
+    let Err(StreamReadError::Error(error)) = events_of([failed.as_bytes()]) else { panic!() };
     assert_eq!(error.message, "out of memory");
-    assert_eq!(events_of([&b"data: {\"choices\":7}\n\n"[..]]), Err(StreamFault::Malformed));
+    assert_eq!(events_of([&b"data: {\"choices\":7}\n\n"[..]]), Err(StreamReadError::Malformed));
 }

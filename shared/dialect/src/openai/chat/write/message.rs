@@ -4,11 +4,18 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use serde_json::{Map, Value, json};
 
-use crate::canon::{Facet, Losses, Media, MediaKind, Part, Role, Source, ToolCall, ToolResult, Turn, Unfit};
-use crate::openai::chat::fidelity::fidelity;
+use crate::canon::{
+    ApiFeature, ChatRole, ChatTurn, ContentPart, ConversionError, LossReport, Media, MediaKind, MediaSource,
+    ToolCall, ToolResult,
+};
+use crate::openai::chat::support::feature_support;
 
 /// All messages, in order.
-pub(super) fn messages(system: &[Part], turns: &[Turn], losses: &mut Losses) -> Result<Vec<Value>, Unfit> {
+pub(super) fn messages(
+    system: &[ContentPart],
+    turns: &[ChatTurn],
+    losses: &mut LossReport,
+) -> Result<Vec<Value>, ConversionError> {
     let mut messages = Vec::new();
     if !system.is_empty() {
         messages.push(json!({"role": "system", "content": content(system, losses)?}));
@@ -16,34 +23,34 @@ pub(super) fn messages(system: &[Part], turns: &[Turn], losses: &mut Losses) -> 
     let last = turns.len().saturating_sub(1);
     for (index, turn) in turns.iter().enumerate() {
         match turn.role {
-            Role::System => {
-                meet(Facet::SystemMidway, losses)?;
-                messages.push(named(
+            ChatRole::System => {
+                check_feature(ApiFeature::SystemMidway, losses)?;
+                messages.push(with_name(
                     turn,
                     json!({"role": "system", "content": content(&turn.parts, losses)?}),
                     losses,
                 )?);
             }
-            Role::User => user(turn, &mut messages, losses)?,
-            Role::Assistant => {
+            ChatRole::User => user(turn, &mut messages, losses)?,
+            ChatRole::Assistant => {
                 if index == last {
-                    meet(Facet::Prefill, losses)?;
+                    check_feature(ApiFeature::Prefill, losses)?;
                 }
                 let message = assistant(turn, losses)?;
-                messages.push(named(turn, message, losses)?);
+                messages.push(with_name(turn, message, losses)?);
             }
         }
     }
     Ok(messages)
 }
 
-fn meet(facet: Facet, losses: &mut Losses) -> Result<bool, Unfit> {
-    losses.meet(facet, fidelity(facet))
+fn check_feature(feature: ApiFeature, losses: &mut LossReport) -> Result<bool, ConversionError> {
+    losses.check_feature(feature, feature_support(feature))
 }
 
-fn named(turn: &Turn, mut message: Value, losses: &mut Losses) -> Result<Value, Unfit> {
+fn with_name(turn: &ChatTurn, mut message: Value, losses: &mut LossReport) -> Result<Value, ConversionError> {
     if let (Some(name), Some(fields)) = (&turn.name, message.as_object_mut())
-        && meet(Facet::SpeakerName, losses)?
+        && check_feature(ApiFeature::SpeakerName, losses)?
     {
         fields.insert("name".to_owned(), name.as_str().into());
     }
@@ -51,43 +58,47 @@ fn named(turn: &Turn, mut message: Value, losses: &mut Losses) -> Result<Value, 
 }
 
 /// Results of tools come first, each a message; then their media, then what the user says.
-fn user(turn: &Turn, messages: &mut Vec<Value>, losses: &mut Losses) -> Result<(), Unfit> {
+fn user(turn: &ChatTurn, messages: &mut Vec<Value>, losses: &mut LossReport) -> Result<(), ConversionError> {
     let mut rest = Vec::new();
     for part in &turn.parts {
         match part {
-            Part::ToolResult(result) => messages.push(tool(result, &mut rest, losses)?),
-            Part::Text { .. }
-            | Part::Media(_)
-            | Part::ToolCall(_)
-            | Part::Thought { .. }
-            | Part::SealedThought { .. }
-            | Part::Refusal { .. } => rest.push(part.clone()),
+            ContentPart::ToolResult(result) => messages.push(tool(result, &mut rest, losses)?),
+            ContentPart::Text { .. }
+            | ContentPart::Media(_)
+            | ContentPart::ToolCall(_)
+            | ContentPart::Reasoning { .. }
+            | ContentPart::EncryptedReasoning { .. }
+            | ContentPart::Refusal { .. } => rest.push(part.clone()),
         }
     }
     if !rest.is_empty() {
-        messages.push(named(turn, json!({"role": "user", "content": content(&rest, losses)?}), losses)?);
+        messages.push(with_name(turn, json!({"role": "user", "content": content(&rest, losses)?}), losses)?);
     }
     Ok(())
 }
 
-fn tool(result: &ToolResult, rest: &mut Vec<Part>, losses: &mut Losses) -> Result<Value, Unfit> {
+fn tool(
+    result: &ToolResult,
+    rest: &mut Vec<ContentPart>,
+    losses: &mut LossReport,
+) -> Result<Value, ConversionError> {
     let ToolResult { id, name: _, parts, failed, cache } = result;
     if *cache {
-        meet(Facet::CacheMark, losses)?;
+        check_feature(ApiFeature::CacheMark, losses)?;
     }
     let mut text = String::new();
-    if *failed == Some(true) && meet(Facet::ToolFailed, losses)? {
+    if *failed == Some(true) && check_feature(ApiFeature::ToolFailed, losses)? {
         text.push_str("error: ");
     }
     let mut texts = 0_usize;
     for part in parts {
-        if let Part::Text { text: said, cache: _ } = part {
+        if let ContentPart::Text { text: part_text, cache: _ } = part {
             if texts > 0 {
                 text.push('\n');
             }
-            text.push_str(said);
+            text.push_str(part_text);
             texts += 1;
-        } else if meet(Facet::ToolResultMedia, losses)? {
+        } else if check_feature(ApiFeature::ToolResultMedia, losses)? {
             rest.push(part.clone());
         }
     }
@@ -97,33 +108,36 @@ fn tool(result: &ToolResult, rest: &mut Vec<Part>, losses: &mut Losses) -> Resul
     Ok(json!({"role": "tool", "tool_call_id": id, "content": text}))
 }
 
-fn assistant(turn: &Turn, losses: &mut Losses) -> Result<Value, Unfit> {
-    let (mut said, mut calls, mut refusals) = (Vec::new(), Vec::new(), String::new());
+fn assistant(turn: &ChatTurn, losses: &mut LossReport) -> Result<Value, ConversionError> {
+    let (mut content_parts, mut calls, mut refusals) = (Vec::new(), Vec::new(), String::new());
     for part in &turn.parts {
         match part {
-            Part::Text { .. } | Part::Media(_) => said.push(part.clone()),
-            Part::ToolCall(call) => calls.push(tool_call(call, losses)?),
-            Part::Refusal { text } => {
-                meet(Facet::Refusal, losses)?;
+            ContentPart::Text { .. } | ContentPart::Media(_) => content_parts.push(part.clone()),
+            ContentPart::ToolCall(call) => calls.push(tool_call(call, losses)?),
+            ContentPart::Refusal { text } => {
+                check_feature(ApiFeature::Refusal, losses)?;
                 refusals.push_str(text);
             }
-            Part::Thought { signature: Some(_), .. } => {
-                meet(Facet::ThoughtSignature, losses)?;
+            ContentPart::Reasoning { signature: Some(_), .. } => {
+                check_feature(ApiFeature::ThoughtSignature, losses)?;
             }
-            Part::Thought { signature: None, .. } => {
-                meet(Facet::ThoughtText, losses)?;
+            ContentPart::Reasoning { signature: None, .. } => {
+                check_feature(ApiFeature::ThoughtText, losses)?;
             }
-            Part::SealedThought { .. } => {
-                meet(Facet::SealedThought, losses)?;
+            ContentPart::EncryptedReasoning { .. } => {
+                check_feature(ApiFeature::SealedThought, losses)?;
             }
-            Part::ToolResult(_) => {
-                return Err(Unfit::new("messages", "hold a tool's result in a turn of the assistant"));
+            ContentPart::ToolResult(_) => {
+                return Err(ConversionError::new(
+                    "messages",
+                    "hold a tool's result in a turn of the assistant",
+                ));
             }
         }
     }
     let mut message = Map::new();
     message.insert("role".to_owned(), "assistant".into());
-    let content = if said.is_empty() { Value::Null } else { content(&said, losses)? };
+    let content = if content_parts.is_empty() { Value::Null } else { content(&content_parts, losses)? };
     message.insert("content".to_owned(), content);
     if !calls.is_empty() {
         message.insert("tool_calls".to_owned(), calls.into());
@@ -134,49 +148,52 @@ fn assistant(turn: &Turn, losses: &mut Losses) -> Result<Value, Unfit> {
     Ok(Value::Object(message))
 }
 
-fn tool_call(call: &ToolCall, losses: &mut Losses) -> Result<Value, Unfit> {
+fn tool_call(call: &ToolCall, losses: &mut LossReport) -> Result<Value, ConversionError> {
     let ToolCall { id, name, arguments, signature, cache } = call;
     if signature.is_some() {
-        meet(Facet::ThoughtSignature, losses)?;
+        check_feature(ApiFeature::ThoughtSignature, losses)?;
     }
     if *cache {
-        meet(Facet::CacheMark, losses)?;
+        check_feature(ApiFeature::CacheMark, losses)?;
     }
     Ok(json!({"id": id, "type": "function", "function": {"name": name, "arguments": arguments}}))
 }
 
 /// One text is a string, which every server takes; anything more is a list.
-fn content(parts: &[Part], losses: &mut Losses) -> Result<Value, Unfit> {
-    if let [Part::Text { text, cache: false }] = parts {
+fn content(parts: &[ContentPart], losses: &mut LossReport) -> Result<Value, ConversionError> {
+    if let [ContentPart::Text { text, cache: false }] = parts {
         return Ok(text.as_str().into());
     }
-    let pieces = parts.iter().map(|part| piece(part, losses)).collect::<Result<Vec<_>, _>>()?;
-    Ok(pieces.into())
+    let written = parts.iter().map(|part| write_part(part, losses)).collect::<Result<Vec<_>, _>>()?;
+    Ok(written.into())
 }
 
-fn piece(part: &Part, losses: &mut Losses) -> Result<Value, Unfit> {
+fn write_part(part: &ContentPart, losses: &mut LossReport) -> Result<Value, ConversionError> {
     match part {
-        Part::Text { text, cache } => {
+        ContentPart::Text { text, cache } => {
             if *cache {
-                meet(Facet::CacheMark, losses)?;
+                check_feature(ApiFeature::CacheMark, losses)?;
             }
             Ok(json!({"type": "text", "text": text}))
         }
-        Part::Media(media) => self::media(media, losses),
-        Part::Refusal { text } => Ok(json!({"type": "text", "text": text})),
-        Part::ToolCall(_) | Part::ToolResult(_) | Part::Thought { .. } | Part::SealedThought { .. } => {
-            Err(Unfit::new("messages", "hold a part that its speaker cannot say"))
+        ContentPart::Media(media) => self::media(media, losses),
+        ContentPart::Refusal { text } => Ok(json!({"type": "text", "text": text})),
+        ContentPart::ToolCall(_)
+        | ContentPart::ToolResult(_)
+        | ContentPart::Reasoning { .. }
+        | ContentPart::EncryptedReasoning { .. } => {
+            Err(ConversionError::new("messages", "hold a part that its speaker cannot say"))
         }
     }
 }
 
-fn media(media: &Media, losses: &mut Losses) -> Result<Value, Unfit> {
+fn media(media: &Media, losses: &mut LossReport) -> Result<Value, ConversionError> {
     if media.cache {
-        meet(Facet::CacheMark, losses)?;
+        check_feature(ApiFeature::CacheMark, losses)?;
     }
-    let facet = needs(media);
-    if !meet(facet, losses)? {
-        return Err(Unfit::new("messages", "hold media that this API does not take"));
+    let feature = required_feature(media);
+    if !check_feature(feature, losses)? {
+        return Err(ConversionError::new("messages", "hold media that this API does not take"));
     }
     match media.kind {
         MediaKind::Image => image(media, losses),
@@ -185,23 +202,27 @@ fn media(media: &Media, losses: &mut Losses) -> Result<Value, Unfit> {
     }
 }
 
-const fn needs(media: &Media) -> Facet {
+const fn required_feature(media: &Media) -> ApiFeature {
     match (media.kind, &media.source) {
-        (_, Source::Stored(_)) => Facet::StoredMedia,
-        (MediaKind::Image, Source::Url(_)) => Facet::ImageUrl,
-        (MediaKind::Image, Source::Bytes(_) | Source::Text(_)) => Facet::ImageBytes,
-        (MediaKind::Audio, Source::Bytes(_) | Source::Text(_) | Source::Url(_)) => Facet::Audio,
-        (MediaKind::Video, Source::Bytes(_) | Source::Text(_) | Source::Url(_)) => Facet::Video,
-        (MediaKind::File, Source::Bytes(_)) => Facet::FileBytes,
-        (MediaKind::File, Source::Text(_)) => Facet::FileText,
-        (MediaKind::File, Source::Url(_)) => Facet::FileUrl,
+        (_, MediaSource::Stored(_)) => ApiFeature::StoredMedia,
+        (MediaKind::Image, MediaSource::Url(_)) => ApiFeature::ImageUrl,
+        (MediaKind::Image, MediaSource::Bytes(_) | MediaSource::Text(_)) => ApiFeature::ImageBytes,
+        (MediaKind::Audio, MediaSource::Bytes(_) | MediaSource::Text(_) | MediaSource::Url(_)) => {
+            ApiFeature::Audio
+        }
+        (MediaKind::Video, MediaSource::Bytes(_) | MediaSource::Text(_) | MediaSource::Url(_)) => {
+            ApiFeature::Video
+        }
+        (MediaKind::File, MediaSource::Bytes(_)) => ApiFeature::FileBytes,
+        (MediaKind::File, MediaSource::Text(_)) => ApiFeature::FileText,
+        (MediaKind::File, MediaSource::Url(_)) => ApiFeature::FileUrl,
     }
 }
 
-fn image(media: &Media, losses: &mut Losses) -> Result<Value, Unfit> {
-    let mut url = json!({"url": address(media, "image/png")});
+fn image(media: &Media, losses: &mut LossReport) -> Result<Value, ConversionError> {
+    let mut url = json!({"url": media_url(media, "image/png")});
     if let (Some(detail), Some(fields)) = (&media.detail, url.as_object_mut())
-        && meet(Facet::ImageDetail, losses)?
+        && check_feature(ApiFeature::ImageDetail, losses)?
     {
         fields.insert("detail".to_owned(), detail.as_str().into());
     }
@@ -209,38 +230,41 @@ fn image(media: &Media, losses: &mut Losses) -> Result<Value, Unfit> {
 }
 
 /// Its address, or its bytes as one (RFC 2397).
-fn address(media: &Media, otherwise: &str) -> String {
-    let media_type = media.media_type.as_deref().unwrap_or(otherwise);
+fn media_url(media: &Media, default_type: &str) -> String {
+    let media_type = media.media_type.as_deref().unwrap_or(default_type);
     match &media.source {
-        Source::Url(url) | Source::Stored(url) => url.clone(),
-        Source::Bytes(bytes) => format!("data:{media_type};base64,{}", STANDARD.encode(bytes)),
-        Source::Text(text) => format!("data:{media_type};base64,{}", STANDARD.encode(text)),
+        MediaSource::Url(url) | MediaSource::Stored(url) => url.clone(),
+        MediaSource::Bytes(bytes) => format!("data:{media_type};base64,{}", STANDARD.encode(bytes)),
+        MediaSource::Text(text) => format!("data:{media_type};base64,{}", STANDARD.encode(text)),
     }
 }
 
-fn audio(media: &Media) -> Result<Value, Unfit> {
+fn audio(media: &Media) -> Result<Value, ConversionError> {
     let format = match media.media_type.as_deref() {
         Some("audio/wav" | "audio/x-wav" | "audio/wave") => "wav",
         Some("audio/mpeg" | "audio/mp3") => "mp3",
         Some(_) | None => {
-            return Err(Unfit::new("messages", "hold sound that is neither WAV nor MP3; send one of these"));
+            return Err(ConversionError::new(
+                "messages",
+                "hold sound that is neither WAV nor MP3; send one of these",
+            ));
         }
     };
     match &media.source {
-        Source::Bytes(bytes) => Ok(
+        MediaSource::Bytes(bytes) => Ok(
             json!({"type": "input_audio", "input_audio": {"data": STANDARD.encode(bytes), "format": format}}),
         ),
-        Source::Url(_) | Source::Stored(_) | Source::Text(_) => {
-            Err(Unfit::new("messages", "hold the address of a sound; send its bytes"))
+        MediaSource::Url(_) | MediaSource::Stored(_) | MediaSource::Text(_) => {
+            Err(ConversionError::new("messages", "hold the address of a sound; send its bytes"))
         }
     }
 }
 
 fn file(media: &Media) -> Value {
-    if let Source::Text(text) = &media.source {
+    if let MediaSource::Text(text) = &media.source {
         let title = media.name.as_deref().map(|name| format!("{name}:\n")).unwrap_or_default();
         return json!({"type": "text", "text": format!("{title}{text}")});
     }
     let name = media.name.as_deref().unwrap_or("document");
-    json!({"type": "file", "file": {"filename": name, "file_data": address(media, "application/pdf")}})
+    json!({"type": "file", "file": {"filename": name, "file_data": media_url(media, "application/pdf")}})
 }

@@ -2,44 +2,49 @@
 
 use serde_json::{Value, json};
 
-use super::{UNSTORED, content};
+use super::{NO_STORED_STATE, content};
 use crate::canon::{
-    Call, Losses, Members, Part, Role, ToolCall, ToolResult, Turn, Unfit, name_results, numbered,
+    ChatCall, ChatRole, ChatTurn, ContentPart, ConversionError, LossReport, ObjectReader, ToolCall,
+    ToolResult, fill_tool_result_names, with_paths,
 };
-use crate::openai::chat::read::message::arguments_of;
-use crate::openai::responses::item::{OF_CALL, SEALED, SIGNED};
+use crate::openai::chat::read::message::validate_arguments;
+use crate::openai::responses::item::{ENCRYPTED_TAG, SIGNATURE_TAG, TOOL_SIGNATURE_TAG};
 
-const KINDS: &str = "is of an item that only its own provider reads; send message, reasoning, function_call or function_call_output";
+const UNSUPPORTED_ITEM: &str = "is of an item that only its own provider reads; send message, reasoning, function_call or function_call_output";
 
 /// Reads all items, in order.
-pub(super) fn read(input: Value, call: &mut Call, losses: &mut Losses) -> Result<(), Unfit> {
+pub(super) fn read(
+    input: Value,
+    call: &mut ChatCall,
+    losses: &mut LossReport,
+) -> Result<(), ConversionError> {
     let items = match input {
         Value::String(text) => vec![json!({"role": "user", "content": text})],
         Value::Array(items) => items,
-        _other => return Err(Unfit::new("input", "must be a string or a list of items")),
+        _other => return Err(ConversionError::new("input", "must be a string or a list of items")),
     };
-    let mut reading = Reading { call, losses, signature: None };
-    for (path, item) in numbered("input", items) {
-        reading.item(Members::of(path, item)?)?;
+    let mut reader = InputReader { call, losses, signature: None };
+    for (path, item) in with_paths("input", items) {
+        reader.item(ObjectReader::new(path, item)?)?;
     }
-    reading.drop_signature();
+    reader.drop_signature();
     if call.turns.is_empty() {
-        return Err(Unfit::new("input", "says nothing; send at least one message of the user"));
+        return Err(ConversionError::new("input", "says nothing; send at least one message of the user"));
     }
-    name_results(&mut call.turns);
+    fill_tool_result_names(&mut call.turns);
     Ok(())
 }
 
-struct Reading<'a> {
-    call: &'a mut Call,
-    losses: &'a mut Losses,
+struct InputReader<'a> {
+    call: &'a mut ChatCall,
+    losses: &'a mut LossReport,
     /// Of the function call that comes next.
     signature: Option<String>,
 }
 
-impl Reading<'_> {
-    fn item(&mut self, mut item: Members) -> Result<(), Unfit> {
-        let kind = item.text("type")?;
+impl InputReader<'_> {
+    fn item(&mut self, mut item: ObjectReader) -> Result<(), ConversionError> {
+        let kind = item.string("type")?;
         let implied = if item.has("id") && !item.has("role") { "item_reference" } else { "message" };
         let kind = kind.as_deref().unwrap_or(implied);
         if kind != "function_call" {
@@ -50,8 +55,8 @@ impl Reading<'_> {
             "reasoning" => self.reasoning(&mut item)?,
             "function_call" => self.function_call(&mut item)?,
             "function_call_output" => self.result(&mut item)?,
-            "item_reference" => return Err(Unfit::new(item.path("id"), UNSTORED)),
-            _other => return Err(Unfit::new(item.path("type"), KINDS)),
+            "item_reference" => return Err(ConversionError::new(item.path("id"), NO_STORED_STATE)),
+            _other => return Err(ConversionError::new(item.path("type"), UNSUPPORTED_ITEM)),
         }
         // Output that is sent back has these, which say nothing to a model.
         for name in ["id", "status", "parsed_arguments"] {
@@ -61,13 +66,16 @@ impl Reading<'_> {
         Ok(())
     }
 
-    fn message(&mut self, item: &mut Members) -> Result<(), Unfit> {
-        let role = match item.need_text("role")?.as_str() {
-            "system" | "developer" => Role::System,
-            "user" => Role::User,
-            "assistant" => Role::Assistant,
+    fn message(&mut self, item: &mut ObjectReader) -> Result<(), ConversionError> {
+        let role = match item.require_string("role")?.as_str() {
+            "system" | "developer" => ChatRole::System,
+            "user" => ChatRole::User,
+            "assistant" => ChatRole::Assistant,
             _other => {
-                return Err(Unfit::new(item.path("role"), "must be system, developer, user or assistant"));
+                return Err(ConversionError::new(
+                    item.path("role"),
+                    "must be system, developer, user or assistant",
+                ));
             }
         };
         let parts = content::parts(item, "content", role, self.losses)?;
@@ -75,60 +83,64 @@ impl Reading<'_> {
         Ok(())
     }
 
-    fn reasoning(&mut self, item: &mut Members) -> Result<(), Unfit> {
-        let text = self.thoughts(item)?;
-        let (mut signature, mut sealed) = (None, None);
-        if let Some(content) = item.text("encrypted_content")? {
+    fn reasoning(&mut self, item: &mut ObjectReader) -> Result<(), ConversionError> {
+        let text = self.reasoning_text(item)?;
+        let (mut signature, mut encrypted) = (None, None);
+        if let Some(content) = item.string("encrypted_content")? {
             match content.split_once(':') {
-                Some((SIGNED, rest)) => signature = Some(rest.to_owned()),
-                Some((SEALED, rest)) => sealed = Some(Part::SealedThought { data: rest.to_owned() }),
-                Some((OF_CALL, rest)) => self.signature = Some(rest.to_owned()),
+                Some((SIGNATURE_TAG, rest)) => signature = Some(rest.to_owned()),
+                Some((ENCRYPTED_TAG, rest)) => {
+                    encrypted = Some(ContentPart::EncryptedReasoning { data: rest.to_owned() })
+                }
+                Some((TOOL_SIGNATURE_TAG, rest)) => self.signature = Some(rest.to_owned()),
                 Some(_) | None => self
                     .losses
                     .drop(item.path("encrypted_content"), "only the service that made it can read it"),
             }
         } else if text.is_empty() {
-            self.losses.drop(item.place(), "nothing is stored");
+            self.losses.drop(item.own_path(), "nothing is stored");
         }
-        let thought = (!text.is_empty() || signature.is_some()).then_some(Part::Thought { text, signature });
-        self.add(Role::Assistant, thought.into_iter().chain(sealed).collect());
+        let reasoning_part =
+            (!text.is_empty() || signature.is_some()).then_some(ContentPart::Reasoning { text, signature });
+        self.add(ChatRole::Assistant, reasoning_part.into_iter().chain(encrypted).collect());
         Ok(())
     }
 
-    fn thoughts(&mut self, item: &mut Members) -> Result<String, Unfit> {
+    fn reasoning_text(&mut self, item: &mut ObjectReader) -> Result<String, ConversionError> {
         let mut texts = Vec::new();
         for (path, part) in item.items("summary")?.into_iter().chain(item.items("content")?) {
-            let mut part = Members::of(path, part)?;
+            let mut part = ObjectReader::new(path, part)?;
             part.take("type");
-            texts.push(part.need_text("text")?);
+            texts.push(part.require_string("text")?);
             part.finish(self.losses);
         }
         Ok(texts.join("\n\n"))
     }
 
-    fn function_call(&mut self, item: &mut Members) -> Result<(), Unfit> {
-        let (id, name) = (call_id(item)?, item.need_text("name")?);
-        let arguments = arguments_of(&item.path("arguments"), item.text("arguments")?.unwrap_or_default())?;
+    fn function_call(&mut self, item: &mut ObjectReader) -> Result<(), ConversionError> {
+        let (id, name) = (call_id(item)?, item.require_string("name")?);
+        let arguments =
+            validate_arguments(&item.path("arguments"), item.string("arguments")?.unwrap_or_default())?;
         let call = ToolCall { id, name, arguments, signature: self.signature.take(), cache: false };
-        self.add(Role::Assistant, vec![Part::ToolCall(call)]);
+        self.add(ChatRole::Assistant, vec![ContentPart::ToolCall(call)]);
         Ok(())
     }
 
-    fn result(&mut self, item: &mut Members) -> Result<(), Unfit> {
-        let (id, parts) = (call_id(item)?, content::parts(item, "output", Role::User, self.losses)?);
+    fn result(&mut self, item: &mut ObjectReader) -> Result<(), ConversionError> {
+        let (id, parts) = (call_id(item)?, content::parts(item, "output", ChatRole::User, self.losses)?);
         let result = ToolResult { id, name: String::new(), parts, failed: None, cache: false };
-        self.add(Role::User, vec![Part::ToolResult(result)]);
+        self.add(ChatRole::User, vec![ContentPart::ToolResult(result)]);
         Ok(())
     }
 
-    fn add(&mut self, role: Role, parts: Vec<Part>) {
-        let results = |parts: &[Part]| matches!(parts.last(), Some(Part::ToolResult(_)));
+    fn add(&mut self, role: ChatRole, parts: Vec<ContentPart>) {
+        let results = |parts: &[ContentPart]| matches!(parts.last(), Some(ContentPart::ToolResult(_)));
         match self.call.turns.last_mut() {
             _any if parts.is_empty() => {}
-            None if role == Role::System => self.call.system.extend(parts),
-            Some(last) if role == Role::Assistant && last.role == role => last.parts.extend(parts),
+            None if role == ChatRole::System => self.call.system.extend(parts),
+            Some(last) if role == ChatRole::Assistant && last.role == role => last.parts.extend(parts),
             Some(last) if results(&last.parts) && results(&parts) => last.parts.extend(parts),
-            Some(_) | None => self.call.turns.push(Turn { role, name: None, parts }),
+            Some(_) | None => self.call.turns.push(ChatTurn { role, name: None, parts }),
         }
     }
 
@@ -140,7 +152,7 @@ impl Reading<'_> {
     }
 }
 
-fn call_id(item: &mut Members) -> Result<String, Unfit> {
-    let id = item.text("call_id")?.filter(|id| !id.is_empty());
-    id.ok_or_else(|| Unfit::new(item.path("call_id"), "is missing"))
+fn call_id(item: &mut ObjectReader) -> Result<String, ConversionError> {
+    let id = item.string("call_id")?.filter(|id| !id.is_empty());
+    id.ok_or_else(|| ConversionError::new(item.path("call_id"), "is missing"))
 }

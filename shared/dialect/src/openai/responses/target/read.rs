@@ -5,58 +5,58 @@ use std::collections::BTreeSet;
 use serde_json::Value;
 
 use crate::adapter::json::{count, items, text};
-use crate::adapter::{error_member, failure};
-use crate::canon::{Opening, Sequence, Stop, Usage};
+use crate::adapter::{embedded_error, upstream_failure};
+use crate::canon::{EventBuilder, PartStart, ReportedUsage, StopReason};
 use crate::extras::tier;
-use crate::openai::StreamFault;
+use crate::openai::StreamReadError;
 
 /// Most items of which pieces came and that are not done, and the longest id of one in bytes.
-const MOST_OPEN: usize = 64;
-const LONGEST_ID: usize = 1_024;
+const MAX_OPEN_ITEMS: usize = 64;
+const MAX_ID_BYTES: usize = 1_024;
 
 /// Reads one stream.
 #[derive(Debug, Default)]
-pub(crate) struct Reader {
+pub(crate) struct ResponsesStreamReader {
     /// Messages and thoughts of which pieces came.
-    begun: BTreeSet<String>,
+    streamed_items: BTreeSet<String>,
 }
 
-impl Reader {
-    pub(crate) fn read(&mut self, event: &Value, said: &mut Sequence) -> Result<(), StreamFault> {
+impl ResponsesStreamReader {
+    pub(crate) fn read(&mut self, event: &Value, builder: &mut EventBuilder) -> Result<(), StreamReadError> {
         let (key, delta) = (key(event), text(event, "/delta"));
         let item = event.get("item").unwrap_or(&Value::Null);
         match text(event, "/type").trim_start_matches("response.") {
-            "output_text.delta" => self.piece(key, Opening::Text, delta, said),
-            "refusal.delta" => self.piece(key, Opening::Refusal, delta, said),
+            "output_text.delta" => self.read_delta(key, PartStart::Text, delta, builder),
+            "refusal.delta" => self.read_delta(key, PartStart::Refusal, delta, builder),
             "reasoning_text.delta" | "reasoning_summary_text.delta" => {
-                self.piece(key, Opening::Thought, delta, said)
+                self.read_delta(key, PartStart::Reasoning, delta, builder)
             }
             "output_item.added" if text(item, "/type") == "function_call" => {
-                said.call(&key, text(item, "/call_id"), text(item, "/name"))
+                builder.start_tool_call(&key, text(item, "/call_id"), text(item, "/name"))
             }
-            "function_call_arguments.delta" => said.arguments(&key, delta),
-            "function_call_arguments.done" => said.all_arguments(&key, text(event, "/arguments")),
-            "output_item.done" if !self.begun.remove(&key) => read_item(&key, item, said),
+            "function_call_arguments.delta" => builder.push_arguments(&key, delta),
+            "function_call_arguments.done" => builder.set_arguments(&key, text(event, "/arguments")),
+            "output_item.done" if !self.streamed_items.remove(&key) => read_item(&key, item, builder),
             "completed" | "incomplete" | "failed" => {
-                let response = event.get("response").ok_or(StreamFault::Malformed)?;
-                if said.is_empty() { read_answer(response, said) } else { end(response, said) }
+                let response = event.get("response").ok_or(StreamReadError::Malformed)?;
+                if builder.is_empty() { read_response(response, builder) } else { end(response, builder) }
             }
-            _other => error_member(event).map_or(Ok(()), |error| Err(StreamFault::Error(error))),
+            _other => embedded_error(event).map_or(Ok(()), |error| Err(StreamReadError::Error(error))),
         }
     }
 
-    fn piece(
+    fn read_delta(
         &mut self,
         key: String,
-        kind: Opening,
+        kind: PartStart,
         delta: &str,
-        said: &mut Sequence,
-    ) -> Result<(), StreamFault> {
-        if self.begun.len() > MOST_OPEN || key.len() > LONGEST_ID {
-            return Err(StreamFault::Malformed);
+        builder: &mut EventBuilder,
+    ) -> Result<(), StreamReadError> {
+        if self.streamed_items.len() > MAX_OPEN_ITEMS || key.len() > MAX_ID_BYTES {
+            return Err(StreamReadError::Malformed);
         }
-        self.begun.extend((!delta.is_empty()).then_some(key));
-        said.say(kind, delta)
+        self.streamed_items.extend((!delta.is_empty()).then_some(key));
+        builder.push_text(kind, delta)
     }
 }
 
@@ -72,56 +72,58 @@ fn key(event: &Value) -> String {
         .map_or_else(|| id().unwrap_or_default().to_owned(), |index| index.to_string())
 }
 
-pub(crate) fn read_answer(response: &Value, said: &mut Sequence) -> Result<(), StreamFault> {
+pub(crate) fn read_response(response: &Value, builder: &mut EventBuilder) -> Result<(), StreamReadError> {
     for (index, item) in items(response, "/output").iter().enumerate() {
-        read_item(&index.to_string(), item, said)?;
+        read_item(&index.to_string(), item, builder)?;
     }
-    end(response, said)
+    end(response, builder)
 }
 
-fn read_item(key: &str, item: &Value, said: &mut Sequence) -> Result<(), StreamFault> {
+fn read_item(key: &str, item: &Value, builder: &mut EventBuilder) -> Result<(), StreamReadError> {
     let mut parts = items(item, "/summary").iter().chain(items(item, "/content"));
     match text(item, "/type") {
         "function_call" => {
-            said.call(key, text(item, "/call_id"), text(item, "/name"))?;
-            said.all_arguments(key, text(item, "/arguments"))?;
+            builder.start_tool_call(key, text(item, "/call_id"), text(item, "/name"))?;
+            builder.set_arguments(key, text(item, "/arguments"))?;
         }
-        "reasoning" => parts.try_for_each(|part| said.say(Opening::Thought, text(part, "/text")))?,
+        "reasoning" => {
+            parts.try_for_each(|part| builder.push_text(PartStart::Reasoning, text(part, "/text")))?
+        }
         "message" => parts.try_for_each(|part| {
-            said.say(Opening::Text, text(part, "/text"))?;
-            said.say(Opening::Refusal, text(part, "/refusal"))
+            builder.push_text(PartStart::Text, text(part, "/text"))?;
+            builder.push_text(PartStart::Refusal, text(part, "/refusal"))
         })?,
-        _not_asked_for => return Err(StreamFault::Malformed),
+        _not_asked_for => return Err(StreamReadError::Malformed),
     }
-    said.close(key);
+    builder.close(key);
     Ok(())
 }
 
-fn end(response: &Value, said: &mut Sequence) -> Result<(), StreamFault> {
-    said.used(usage(response));
-    if let Some(error) = error_member(response) {
-        return Err(StreamFault::Error(error));
+fn end(response: &Value, builder: &mut EventBuilder) -> Result<(), StreamReadError> {
+    builder.push_usage(usage(response));
+    if let Some(error) = embedded_error(response) {
+        return Err(StreamReadError::Error(error));
     }
-    said.stop(match (text(response, "/status"), text(response, "/incomplete_details/reason")) {
-        ("completed", _) => Stop::End,
-        ("incomplete", "max_output_tokens") => Stop::Length,
-        ("incomplete", "content_filter") => Stop::Filter,
-        ("", _) => return Err(StreamFault::Malformed),
-        (status, reason) => return Err(failure(format!("the response is {status} {reason}"), None)),
+    builder.stop(match (text(response, "/status"), text(response, "/incomplete_details/reason")) {
+        ("completed", _) => StopReason::End,
+        ("incomplete", "max_output_tokens") => StopReason::Length,
+        ("incomplete", "content_filter") => StopReason::ContentFilter,
+        ("", _) => return Err(StreamReadError::Malformed),
+        (status, reason) => return Err(upstream_failure(format!("the response is {status} {reason}"), None)),
     });
-    said.end();
+    builder.end();
     Ok(())
 }
 
-fn usage(response: &Value) -> Option<Usage> {
+fn usage(response: &Value) -> Option<ReportedUsage> {
     let usage = response.get("usage")?;
-    Some(Usage {
+    Some(ReportedUsage {
         input: count(usage, "/input_tokens")?,
         cached: count(usage, "/input_tokens_details/cached_tokens"),
         cache_written: count(usage, "/input_tokens_details/cache_write_tokens"),
         output: count(usage, "/output_tokens")?,
         thinking: count(usage, "/output_tokens_details/reasoning_tokens"),
-        service_tier: tier::served(text(response, "/service_tier")),
-        ..Usage::default()
+        service_tier: tier::parse_served_tier(text(response, "/service_tier")),
+        ..ReportedUsage::default()
     })
 }

@@ -4,28 +4,29 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use serde_json::{Value, json};
 
-use super::fidelity;
+use super::feature_support;
 use crate::adapter::json::{list, object};
 use crate::canon::{
-    Call, Format, Losses, Media, MediaKind, Part, Role, Source, Tool, ToolChoice, ToolResult, Unfit,
+    ChatCall, ChatRole, ContentPart, ConversionError, LossReport, Media, MediaKind, MediaSource,
+    ResponseFormat, ToolChoice, ToolDefinition, ToolResult,
 };
-use crate::openai::chat::effort_of;
+use crate::openai::chat::nearest_effort;
 
-pub(crate) fn write_call(call: &Call, losses: &mut Losses) -> Result<Value, Unfit> {
-    call.meet(fidelity, losses)?;
+pub(crate) fn write_call(call: &ChatCall, losses: &mut LossReport) -> Result<Value, ConversionError> {
+    call.check_features(feature_support, losses)?;
     let turns = call.turns.iter().flat_map(|turn| items(turn.role, &turn.parts));
     Ok(object([
         ("model", json!(call.model)),
-        ("input", items(Role::System, &call.system).chain(turns).collect()),
+        ("input", items(ChatRole::System, &call.system).chain(turns).collect()),
         ("store", json!(false)),
         ("stream", json!(call.stream)),
         ("max_output_tokens", json!(call.max_tokens)),
         ("temperature", json!(call.sampling.temperature)),
         ("top_p", json!(call.sampling.top_p)),
-        ("tools", list(call.offered().map(tool).collect())),
+        ("tools", list(call.offered_tools().map(tool).collect())),
         ("tool_choice", call.tool_choice.as_ref().map(tool_choice).into()),
         ("parallel_tool_calls", json!(call.parallel_tools)),
-        ("reasoning", object([("effort", json!(call.thinking.and_then(effort_of)))])),
+        ("reasoning", object([("effort", json!(call.thinking.and_then(nearest_effort)))])),
         ("text", object([("format", format(&call.format))])),
         ("user", json!(call.user)),
         ("metadata", json!(Some(&call.metadata).filter(|metadata| !metadata.is_empty()))),
@@ -33,26 +34,26 @@ pub(crate) fn write_call(call: &Call, losses: &mut Losses) -> Result<Value, Unfi
 }
 
 /// Calls and results are items of their own, and what stands between them is a message.
-fn items(role: Role, parts: &[Part]) -> impl Iterator<Item = Value> {
-    let is_item = |part: &Part| matches!(part, Part::ToolCall(_) | Part::ToolResult(_));
+fn items(role: ChatRole, parts: &[ContentPart]) -> impl Iterator<Item = Value> {
+    let is_item = |part: &ContentPart| matches!(part, ContentPart::ToolCall(_) | ContentPart::ToolResult(_));
     parts.chunk_by(move |one, next| !is_item(one) && !is_item(next)).filter_map(move |run| match run {
-        [Part::ToolCall(call)] => Some(json!({"type": "function_call", "call_id": call.id, "name": call.name, "arguments": call.arguments})),
-        [Part::ToolResult(result)] => Some(json!({"type": "function_call_output", "call_id": result.id, "output": output(result)})),
-        said => message(role, said),
+        [ContentPart::ToolCall(call)] => Some(json!({"type": "function_call", "call_id": call.id, "name": call.name, "arguments": call.arguments})),
+        [ContentPart::ToolResult(result)] => Some(json!({"type": "function_call_output", "call_id": result.id, "output": output(result)})),
+        message_parts => message(role, message_parts),
     })
 }
 
-fn message(role: Role, parts: &[Part]) -> Option<Value> {
-    let content = content(if role == Role::Assistant { "output_text" } else { "input_text" }, parts);
+fn message(role: ChatRole, parts: &[ContentPart]) -> Option<Value> {
+    let content = content(if role == ChatRole::Assistant { "output_text" } else { "input_text" }, parts);
     (!content.is_empty()).then(|| {
         object([("type", json!("message")), ("role", json!(role.as_str())), ("content", content.into())])
     })
 }
 
-fn content(kind: &str, parts: &[Part]) -> Vec<Value> {
-    let one = |part: &Part| match (part.as_text(), part) {
+fn content(kind: &str, parts: &[ContentPart]) -> Vec<Value> {
+    let one = |part: &ContentPart| match (part.as_text(), part) {
         (Some(text), _) => Some(json!({"type": kind, "text": text})),
-        (None, Part::Media(of)) => Some(media(of)),
+        (None, ContentPart::Media(of)) => Some(media(of)),
         (None, _thoughts) => None,
     };
     parts.iter().filter_map(one).collect()
@@ -60,9 +61,9 @@ fn content(kind: &str, parts: &[Part]) -> Vec<Value> {
 
 fn output(result: &ToolResult) -> Value {
     let failed = (result.failed == Some(true)).then_some("error: ");
-    match result.parts.iter().map(Part::as_text).collect::<Option<Vec<_>>>() {
+    match result.parts.iter().map(ContentPart::as_text).collect::<Option<Vec<_>>>() {
         Some(texts) => format!("{}{}", failed.unwrap_or_default(), texts.join("\n")).into(),
-        None => [failed.map(Part::text).as_slice(), &result.parts]
+        None => [failed.map(ContentPart::text).as_slice(), &result.parts]
             .into_iter()
             .flat_map(|parts| content("input_text", parts))
             .collect(),
@@ -71,11 +72,11 @@ fn output(result: &ToolResult) -> Value {
 
 fn media(media: &Media) -> Value {
     let (url, inline) = match &media.source {
-        Source::Bytes(bytes) => {
+        MediaSource::Bytes(bytes) => {
             let kind = media.media_type.as_deref().unwrap_or("application/octet-stream");
             (format!("data:{kind};base64,{}", STANDARD.encode(bytes)), true)
         }
-        Source::Url(url) | Source::Stored(url) | Source::Text(url) => (url.clone(), false),
+        MediaSource::Url(url) | MediaSource::Stored(url) | MediaSource::Text(url) => (url.clone(), false),
     };
     match (media.kind == MediaKind::Image, inline) {
         (true, _) => {
@@ -89,7 +90,7 @@ fn media(media: &Media) -> Value {
 }
 
 /// Functions of this API are strict unless they say otherwise.
-fn tool(tool: &Tool) -> Value {
+fn tool(tool: &ToolDefinition) -> Value {
     object([
         ("type", json!("function")),
         ("name", json!(tool.name)),
@@ -108,11 +109,11 @@ fn tool_choice(choice: &ToolChoice) -> Value {
     }
 }
 
-fn format(format: &Format) -> Value {
+fn format(format: &ResponseFormat) -> Value {
     match format {
-        Format::Text => Value::Null,
-        Format::Json => json!({"type": "json_object"}),
-        Format::Schema(schema) => object([
+        ResponseFormat::Text => Value::Null,
+        ResponseFormat::Json => json!({"type": "json_object"}),
+        ResponseFormat::Schema(schema) => object([
             ("type", json!("json_schema")),
             ("name", json!(if schema.name.is_empty() { "answer" } else { &schema.name })),
             ("description", json!(schema.description)),

@@ -3,92 +3,114 @@
 use base::Code;
 use serde_json::{Value, json};
 
-use crate::canon::Delta;
-use crate::openai::error::{kind, spelled};
-use crate::openai::responses::answer::joined;
-use crate::openai::responses::item::{Item, Kind, Status};
+use crate::canon::PartDelta;
+use crate::openai::error::{client_code, kind};
+use crate::openai::responses::item::{OutputItem, OutputItemKind, OutputStatus};
+use crate::openai::responses::response::merge_objects;
 
 /// The number of the next event, from 0.
 #[derive(Debug, Default)]
-pub(super) struct Sequence(u64);
+pub(super) struct EventSequencer(u64);
 
-impl Sequence {
-    pub(super) const fn has_begun(&self) -> bool {
+impl EventSequencer {
+    pub(super) const fn has_started(&self) -> bool {
         self.0 > 0
     }
 
     /// Writes one event, whose type stands in its payload too.
     pub(super) fn event(&mut self, kind: &str, payload: Value, out: &mut Vec<u8>) {
-        let payload = joined(payload, json!({"type": kind, "sequence_number": self.0}));
+        let payload = merge_objects(payload, json!({"type": kind, "sequence_number": self.0}));
         self.0 = self.0.saturating_add(1);
         out.extend_from_slice(format!("event: {kind}\ndata: {payload}\n\n").as_bytes());
     }
 
     /// The reference has the error's members in the event itself; the SDK raises only at a member `error`. Both are written.
     pub(super) fn error(&mut self, code: Code, message: &str, out: &mut Vec<u8>) {
-        let error = json!({"type": kind(code), "code": spelled(code), "message": message, "param": null});
-        self.event("error", joined(json!({"error": error}), error), out);
+        let error = json!({"type": kind(code), "code": client_code(code), "message": message, "param": null});
+        self.event("error", merge_objects(json!({"error": error}), error), out);
     }
 
     /// Adds a piece to an item. Its part begins with its first text.
-    pub(super) fn piece(&mut self, index: usize, item: &mut Item, delta: &Delta, out: &mut Vec<u8>) {
-        if let Delta::Text(text) | Delta::Arguments(text) = delta {
+    pub(super) fn write_delta(
+        &mut self,
+        index: usize,
+        item: &mut OutputItem,
+        delta: &PartDelta,
+        out: &mut Vec<u8>,
+    ) {
+        if let PartDelta::Text(text) | PartDelta::Arguments(text) = delta {
             if item.text.is_empty() {
                 self.part("added", index, item, out);
             }
             self.text("delta", index, item, json!({"delta": text}), out);
         }
-        item.grow(delta);
+        item.append(delta);
     }
 
     /// Ends an item. A whole call without arguments has an empty object.
-    pub(super) fn done(&mut self, index: usize, item: &mut Item, status: Status, out: &mut Vec<u8>) {
-        if matches!(item.kind, Kind::Call { .. }) && item.text.is_empty() && status == Status::Completed {
-            self.piece(index, item, &Delta::Arguments("{}".to_owned()), out);
+    pub(super) fn done(
+        &mut self,
+        index: usize,
+        item: &mut OutputItem,
+        status: OutputStatus,
+        out: &mut Vec<u8>,
+    ) {
+        if matches!(item.kind, OutputItemKind::Call { .. })
+            && item.text.is_empty()
+            && status == OutputStatus::Completed
+        {
+            self.write_delta(index, item, &PartDelta::Arguments("{}".to_owned()), out);
         }
         if !item.text.is_empty() {
-            let whole = match &item.kind {
-                Kind::Text | Kind::Reasoning => json!({"text": item.text}),
-                Kind::Refusal => json!({"refusal": item.text}),
-                Kind::Call { name, .. } => json!({"name": name, "arguments": item.text}),
+            let full_text = match &item.kind {
+                OutputItemKind::Text | OutputItemKind::Reasoning => json!({"text": item.text}),
+                OutputItemKind::Refusal => json!({"refusal": item.text}),
+                OutputItemKind::Call { name, .. } => json!({"name": name, "arguments": item.text}),
             };
-            self.text("done", index, item, whole, out);
+            self.text("done", index, item, full_text, out);
             self.part("done", index, item, out);
         }
         item.status = status;
         self.item("done", index, item, out);
     }
 
-    pub(super) fn item(&mut self, step: &str, index: usize, item: &Item, out: &mut Vec<u8>) {
-        let payload = json!({"output_index": index, "item": item.written()});
+    pub(super) fn item(&mut self, step: &str, index: usize, item: &OutputItem, out: &mut Vec<u8>) {
+        let payload = json!({"output_index": index, "item": item.to_json()});
         self.event(&format!("response.output_item.{step}"), payload, out);
     }
 
-    fn part(&mut self, step: &str, index: usize, item: &Item, out: &mut Vec<u8>) {
+    fn part(&mut self, step: &str, index: usize, item: &OutputItem, out: &mut Vec<u8>) {
         let Some(part) = item.part() else { return };
-        let name = if item.kind == Kind::Reasoning { "reasoning_summary_part" } else { "content_part" };
+        let name =
+            if item.kind == OutputItemKind::Reasoning { "reasoning_summary_part" } else { "content_part" };
         self.event(
             &format!("response.{name}.{step}"),
-            joined(place(index, item), json!({"part": part})),
+            merge_objects(item_position(index, item), json!({"part": part})),
             out,
         );
     }
 
-    fn text(&mut self, step: &str, index: usize, item: &Item, said: Value, out: &mut Vec<u8>) {
-        let (name, said) = match item.kind {
-            Kind::Text => ("output_text", joined(said, json!({"logprobs": []}))),
-            Kind::Refusal => ("refusal", said),
-            Kind::Reasoning => ("reasoning_summary_text", said),
-            Kind::Call { .. } => ("function_call_arguments", said),
+    fn text(&mut self, step: &str, index: usize, item: &OutputItem, payload: Value, out: &mut Vec<u8>) {
+        let (name, payload) = match item.kind {
+            OutputItemKind::Text => ("output_text", merge_objects(payload, json!({"logprobs": []}))),
+            OutputItemKind::Refusal => ("refusal", payload),
+            OutputItemKind::Reasoning => ("reasoning_summary_text", payload),
+            OutputItemKind::Call { .. } => ("function_call_arguments", payload),
         };
-        self.event(&format!("response.{name}.{step}"), joined(place(index, item), said), out);
+        self.event(
+            &format!("response.{name}.{step}"),
+            merge_objects(item_position(index, item), payload),
+            out,
+        );
     }
 }
 
-fn place(index: usize, item: &Item) -> Value {
+fn item_position(index: usize, item: &OutputItem) -> Value {
     match item.kind {
-        Kind::Text | Kind::Refusal => json!({"item_id": item.id, "output_index": index, "content_index": 0}),
-        Kind::Reasoning => json!({"item_id": item.id, "output_index": index, "summary_index": 0}),
-        Kind::Call { .. } => json!({"item_id": item.id, "output_index": index}),
+        OutputItemKind::Text | OutputItemKind::Refusal => {
+            json!({"item_id": item.id, "output_index": index, "content_index": 0})
+        }
+        OutputItemKind::Reasoning => json!({"item_id": item.id, "output_index": index, "summary_index": 0}),
+        OutputItemKind::Call { .. } => json!({"item_id": item.id, "output_index": index}),
     }
 }

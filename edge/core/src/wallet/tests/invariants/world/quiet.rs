@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use base::Amount;
-use central_core::ledger::{LeaseRow, Registered};
+use central_core::ledger::{LeaseRow, RegisterOutcome};
 
 use super::{Node, World};
 
@@ -13,7 +13,7 @@ impl World {
     pub(super) fn quiesce(mut self) -> Result<(), String> {
         self.lossless = true;
         self.net.clear();
-        let stand = self.dice.below(2) == 0;
+        let stand = self.rng.below(2) == 0;
         for at in 0..self.nodes.len() {
             let node = &mut self.nodes[at];
             if let Some(wallet) = &mut node.wallet
@@ -78,7 +78,7 @@ impl World {
                 rows.iter().any(|row| row.open && (row.budget, row.window) == (lease.budget, lease.window));
             is_open && lease.unspent.0 > most
         };
-        match self.ledger.leases().find(|lease| lease.lives && is_excessive(lease)) {
+        match self.ledger.leases().find(|lease| lease.is_active && is_excessive(lease)) {
             Some(lease) => Err(format!("nobody wants this, and it did not come back: {lease:?}")),
             None => Ok(()),
         }
@@ -91,7 +91,7 @@ impl World {
             let wallet = node.wallet.as_ref().unwrap();
             let again =
                 self.ledger.clone().register(&node.name, node.boot, wallet.to_resume(), wallet.last());
-            let lives = matches!(again, Registered::Welcome { incarnation, .. } if wallet.current() == Some(incarnation));
+            let lives = matches!(again, RegisterOutcome::Welcome { incarnation, .. } if wallet.current() == Some(incarnation));
             lives && wallet.active_accounts() > 0
         };
         if let Some(node) = self.nodes.iter().find(is_busy) {

@@ -1,0 +1,172 @@
+//! Whether a model's operations, dialect, mapping, schema and transports fit one another.
+
+use wire::catalog::mapping::{MappedFraming, PayloadEncoding};
+use wire::catalog::{Auth, Dialect, Mapping, Model, Operation, Provider, RequestOverrides, Transport};
+
+/// A field, and what is wrong with it.
+type FieldProblem = (String, String);
+
+/// Whether it is broken, its field, and the words.
+type Rule = (bool, &'static str, &'static str);
+
+pub(super) fn problems(model: &Model, provider: Option<&Provider>) -> Vec<FieldProblem> {
+    let dialect = model.dialect.as_str();
+    let unsupported =
+        model.operations.iter().filter(|one| !model.dialect.supports(**one)).map(|one| one.as_str());
+    let mut problems: Vec<_> = unsupported
+        .map(|one| ("operations".to_owned(), format!("`dialect: {dialect}` has no {one}; leave `{one}` out")))
+        .collect();
+    problems.extend(violated(model_rules(model)).chain(violated(mapping_rules(model, provider))));
+    for (at, replica) in model.replicas.iter().enumerate() {
+        problems.extend(upstream_problems(
+            model,
+            format!("replicas[{at}].url"),
+            &replica.url,
+            &model.request,
+        ));
+    }
+    if let Some(provider) = provider {
+        problems.extend(upstream_problems(
+            model,
+            "provider".to_owned(),
+            &provider.base_url,
+            &model.request.merged_over(&provider.request),
+        ));
+    }
+    problems.dedup();
+    problems
+}
+
+fn violated<const N: usize>(rules: [Rule; N]) -> impl Iterator<Item = FieldProblem> {
+    rules
+        .into_iter()
+        .filter(|(violated, ..)| *violated)
+        .map(|(_broken, field, message)| (field.to_owned(), message.to_owned()))
+}
+
+fn model_rules(model: &Model) -> [Rule; 4] {
+    let (schema, infers) = (&model.schema, model.operations.contains(&Operation::Infer));
+    let by_token =
+        model.price.iter().flat_map(|price| &price.versions).any(|price| !price.is_free_by_token());
+    let transcribes = model.operations.iter().any(|one| one.takes_audio());
+    [
+        (
+            model.dialect == Dialect::Anthropic
+                && model.operations.contains(&Operation::Chat)
+                && model.output_cap.is_none(),
+            "output_cap",
+            "is required with `dialect: anthropic`, whose API demands a cap of each call; give the most tokens that the model answers with",
+        ),
+        (
+            transcribes
+                && by_token
+                && model.audio.is_none_or(|audio| {
+                    audio.tokens_per_s.is_none()
+                        || (audio.least_kbps.is_none() && audio.most_tokens.is_none())
+                }),
+            "audio",
+            "needs `tokens_per_s` where recordings are priced by token; for a price by the second, give 1. Compressed ones need `least_kbps` or `most_tokens` too",
+        ),
+        (
+            infers && by_token,
+            "price",
+            "counts tokens, which tensors do not have; give `input: 0`, and `call` or `second`",
+        ),
+        (
+            if infers {
+                schema.request.is_some() || schema.response.is_some() || schema.wav.is_some()
+            } else {
+                !schema.inputs.is_empty() || !schema.outputs.is_empty()
+            },
+            "schema",
+            "has `inputs` and `outputs` for `infer`, and `request`, `response` and `wav` for other operations; leave the rest out",
+        ),
+    ]
+}
+
+fn mapping_rules(model: &Model, provider: Option<&Provider>) -> [Rule; 6] {
+    let (is_mapped, has_mapping) = (model.dialect == Dialect::Mapped, model.mapping.is_some());
+    let mut requests = provider.map(|of| &of.request).into_iter().chain([&*model.request]);
+    let streams = model.mapping.as_ref().is_some_and(|mapping| mapping.stream.is_some());
+    let raw_socket = provider
+        .filter(|of| matches!(Transport::from_url(&of.base_url), Some((Transport::Tcp | Transport::Zmq, _))));
+    [
+        (
+            has_mapping && requests.any(RequestOverrides::changes_body),
+            "request",
+            "changes the body, here or at its provider, which could undo the cap; write the body in `mapping.call` alone",
+        ),
+        (is_mapped && !has_mapping, "mapping", "is required with `dialect: mapped`; describe the API"),
+        (has_mapping && !is_mapped, "mapping", "is read with `dialect: mapped` only; add that"),
+        (
+            has_mapping && model.operations.len() > 1,
+            "operations",
+            "a mapping describes one operation; give each a model of its own",
+        ),
+        (
+            streams && model.operations.iter().any(|one| one.takes_audio() || *one == Operation::Embeddings),
+            "mapping.stream",
+            "is read for `chat` and `speech` only; leave it out",
+        ),
+        (
+            raw_socket.is_some_and(|of| of.auth != Auth::Dialect || !of.keys.is_empty()),
+            "provider",
+            "has `auth` or `keys`, and tcp:// and zmq:// carry no credential; leave them out",
+        ),
+    ]
+}
+
+fn upstream_problems(
+    model: &Model,
+    field: String,
+    url: &str,
+    request: &RequestOverrides,
+) -> Vec<FieldProblem> {
+    let Some((transport, _tls)) = Transport::from_url(url) else { return Vec::new() };
+    if !model.dialect.supports_transport(transport) {
+        let (dialect, scheme) =
+            (model.dialect.as_str(), if model.dialect.is_grpc() { "grpc" } else { "http" });
+        return vec![(
+            field,
+            format!("`dialect: {dialect}` needs a URL that begins with {scheme}:// or {scheme}s://"),
+        )];
+    }
+    let Some((mapping, operation)) = model.mapping.as_ref().zip(model.operations.first()) else {
+        return Vec::new();
+    };
+    let mut problems: Vec<_> = violated(transport_rules(mapping, transport)).collect();
+    if transport.has_paths() && request.path(*operation, false).is_none() {
+        let field = match operation {
+            Operation::Chat | Operation::Embeddings => format!("request.{}_path", operation.as_str()),
+            other => format!("request.paths.{}", other.as_str()),
+        };
+        problems.push((
+            field,
+            "is required with `dialect: mapped`; say where calls go, such as /generate".to_owned(),
+        ));
+    }
+    problems
+}
+
+fn transport_rules(mapping: &Mapping, transport: Transport) -> [Rule; 3] {
+    let (framing, is_http) =
+        (mapping.stream.as_ref().map(|stream| stream.framing), transport == Transport::Http);
+    [
+        (
+            framing.is_some_and(|framing| (framing == MappedFraming::Messages) == is_http),
+            "mapping.stream.framing",
+            "must be `messages` over ws, tcp and grpc, and one of the others over http",
+        ),
+        (
+            framing.is_some() && transport == Transport::Zmq,
+            "mapping.stream",
+            "a REQ socket gets one reply; leave it out",
+        ),
+        (
+            mapping.encoding == PayloadEncoding::Msgpack
+                && (transport == Transport::Grpc || (is_http && framing.is_some())),
+            "mapping.encoding",
+            "cannot be `msgpack` over grpc, nor for streams over http; leave it out",
+        ),
+    ]
+}

@@ -1,0 +1,197 @@
+//! What an operator should know of an object that is consistent and will yet not do what was likely meant.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use base::tokenizer::TokenizerRef;
+use base::{PriceVersion, RegionName, Unit, WallMs};
+use wire::catalog::{Budget, BudgetScope, Catalog, CatalogObject, Model, Operation};
+
+use super::holds::HoldWarnings;
+
+/// Most names that one remark lists.
+const MAX_LISTED_NAMES: usize = 5;
+
+/// Remarks on budgets by unit and by the models that they pay for (`None`: all), so that many budgets share one pass over
+/// the models.
+#[derive(Debug, Default)]
+pub(super) struct WarningCache {
+    unbounded: BTreeMap<(Unit, Option<BudgetScope>), Option<String>>,
+    holds: HoldWarnings,
+}
+
+impl WarningCache {
+    fn models_of(&mut self, budget: &Budget, next: &Catalog) -> Option<String> {
+        let models = match &budget.scope {
+            BudgetScope::Model(_tenant, name) => Some(BudgetScope::Model(None, name.clone())),
+            BudgetScope::Provider(_) | BudgetScope::Overhead(_) => Some(budget.scope.clone()),
+            BudgetScope::Tenant(_)
+            | BudgetScope::App(..)
+            | BudgetScope::Key(_)
+            | BudgetScope::Scenario(..)
+            | BudgetScope::EachUser(..) => None,
+        };
+        self.unbounded.entry((budget.unit, models)).or_insert_with(|| models_of(budget, next)).clone()
+    }
+}
+
+/// Remarks on an object that is new or changed, within the configuration that would be in force.
+pub(super) fn for_object(
+    object: &CatalogObject,
+    next: &Catalog,
+    regions: &BTreeSet<RegionName>,
+    cache: &mut WarningCache,
+) -> Vec<String> {
+    match object {
+        CatalogObject::Model(model) => {
+            let warnings = unreachable_replicas(model, regions).chain(budgets_of(model, next));
+            warnings
+                .chain(cache.holds.of_model(model, next))
+                .chain(late_price_warning(model))
+                .chain(tokenizer_warning(model))
+                .collect()
+        }
+        CatalogObject::Budget(budget) => {
+            cache.models_of(budget, next).into_iter().chain(cache.holds.of_budget(budget, next)).collect()
+        }
+        CatalogObject::Tenant(tenant) => {
+            let steering = &tenant.steering;
+            let residency_regions: BTreeSet<_> = steering
+                .countries
+                .values()
+                .chain([&steering.residency])
+                .filter_map(|rule| rule.regions())
+                .flatten()
+                .collect();
+            residency_regions
+                .into_iter()
+                .filter(|region| !regions.contains(*region))
+                .map(|region| format!("its residency names {region}, where no edge runs"))
+                .collect()
+        }
+        CatalogObject::Provider(provider) => {
+            let absent = provider.direct.iter().filter(|region| !regions.contains(*region));
+            absent.map(|region| format!("`direct` names {region}, where no edge runs")).collect()
+        }
+        CatalogObject::App(_) | CatalogObject::Key(_) | CatalogObject::Group(_) | CatalogObject::Route(_) => {
+            Vec::new()
+        }
+    }
+}
+
+/// Files of one name may differ from edge to edge, and so may what they hold for the same call.
+fn tokenizer_warning(model: &Model) -> Option<String> {
+    let name = model.tokenizer.as_deref()?;
+    match name.parse() {
+        Ok(TokenizerRef::BuiltIn(_) | TokenizerRef::File { digest: Some(_), .. }) => None,
+        Ok(TokenizerRef::File { digest: None, .. }) => Some(format!(
+            "tokenizer {name} is whatever {name}.json each edge has in its directory of tokenizers: add `@sha256:` and \
+             what `sha256sum` prints, and all count alike"
+        )),
+        Err(bad) => {
+            Some(format!("tokenizer {name} {bad}; until then strict budgets hold a token for each byte"))
+        }
+    }
+}
+
+/// Before its first version a price is unknown.
+fn late_price_warning(model: &Model) -> Option<String> {
+    let first = model.price.as_ref()?.versions.first()?;
+    let late = first.from > WallMs::default();
+    late.then(|| {
+        "no price before the first `from`: until then no strict budget in usd pays for a call".to_owned()
+    })
+}
+
+/// What a new form of a model does to bills that were written: a version's rates are what they are computed with.
+pub(super) fn repricing_warning(old: &Model, new: &Model) -> Option<String> {
+    let (old, new) = (old.price.as_ref()?, new.price.as_ref()?);
+    let listed = old.versions.len().max(new.versions.len()) > 1;
+    let is_retained = |version: &&PriceVersion| {
+        new.versions.iter().all(|next| next.from != version.from || next == *version)
+            && new.versions.iter().any(|next| next.from == version.from)
+    };
+    let changed = old.versions.iter().find(|version| !is_retained(version)).filter(|_| listed);
+    changed.map(|_version| {
+        "a version of the price changes or goes: bills written under it stay as they are, and cannot be recomputed; \
+         add a version with a later `from` instead"
+            .to_owned()
+    })
+}
+
+/// A model server is reached by the edges of its region alone. Without any edge yet, there is nothing to tell by.
+fn unreachable_replicas<'a>(
+    model: &'a Model,
+    regions: &'a BTreeSet<RegionName>,
+) -> impl Iterator<Item = String> + 'a {
+    let is_unreachable =
+        |replica: &&wire::catalog::Replica| !regions.is_empty() && !regions.contains(&replica.region);
+    model.replicas.iter().filter(is_unreachable).map(|replica| {
+        format!("replica {}: region {} has no edge, so that no call reaches it", replica.name, replica.region)
+    })
+}
+
+fn budgets_of(model: &Model, next: &Catalog) -> Option<String> {
+    refusal_reason(model, Unit::NanoUsd).or_else(|| refusal_reason(model, Unit::Tokens))?;
+    let budgets = next.budgets.values().filter(|budget| may_pay(budget, model, next));
+    let mut unpaid = budgets
+        .filter_map(|budget| Some((budget.name.as_str(), refusal_reason(model, budget.unit)?)))
+        .peekable();
+    let (_first, reason) = *unpaid.peek()?;
+    let same = unpaid.filter(|(_name, other)| *other == reason).map(|(name, _what)| name);
+    Some(format!("{reason} under {} (unbounded_cost)", list_names("budget", same)))
+}
+
+fn models_of(budget: &Budget, next: &Catalog) -> Option<String> {
+    let unpaid: Vec<_> = next
+        .models
+        .values()
+        .filter(|model| may_pay(budget, model, next))
+        .filter_map(|model| Some((model.name.as_str(), refusal_reason(model, budget.unit)?)))
+        .collect();
+    let (_first, reason) = unpaid.first()?;
+    let same = unpaid.iter().filter(|(_name, other)| other == reason).map(|(name, _what)| *name);
+    Some(format!("{}: {reason} (unbounded_cost)", list_names("model", same)))
+}
+
+/// Whether a budget pays for some calls that the model answers.
+pub(super) fn may_pay(budget: &Budget, model: &Model, next: &Catalog) -> bool {
+    match &budget.scope {
+        BudgetScope::Model(_tenant, name) => {
+            *name == model.name
+                || next.groups.get(name).is_some_and(|group| group.models.contains(&model.name))
+        }
+        BudgetScope::Provider(provider) | BudgetScope::Overhead(provider) => {
+            model.provider.as_ref() == Some(provider)
+        }
+        BudgetScope::Tenant(_)
+        | BudgetScope::App(..)
+        | BudgetScope::Key(_)
+        | BudgetScope::Scenario(..)
+        | BudgetScope::EachUser(..) => true,
+    }
+}
+
+/// Which calls of the model a budget of this unit refuses, whatever is left of it.
+fn refusal_reason(model: &Model, unit: Unit) -> Option<&'static str> {
+    let chats = model.operations.contains(&Operation::Chat);
+    let open = chats && model.output_cap.is_none() && model.context.is_none();
+    let versions = model.price.as_ref().map(|price| price.versions.as_slice()).unwrap_or_default();
+    let per_token = !versions.iter().all(PriceVersion::is_free_by_token);
+    match unit {
+        Unit::NanoUsd if versions.is_empty() => Some("no `price`, so that every call is refused"),
+        Unit::NanoUsd if open && per_token => Some(UNBOUNDED_OUTPUT),
+        Unit::Tokens | Unit::OutputTokens if open => Some(UNBOUNDED_OUTPUT),
+        Unit::NanoUsd | Unit::Tokens | Unit::Requests | Unit::InputTokens | Unit::OutputTokens => None,
+    }
+}
+
+const UNBOUNDED_OUTPUT: &str =
+    "neither `output_cap` nor `context`, so that calls without max_tokens are refused";
+
+fn list_names<'a>(kind: &str, names: impl Iterator<Item = &'a str>) -> String {
+    let names: Vec<&str> = names.take(MAX_LISTED_NAMES + 1).collect();
+    let plural = if names.len() == 1 { "" } else { "s" };
+    let some = names.iter().take(MAX_LISTED_NAMES).copied().collect::<Vec<_>>().join(", ");
+    let more = if names.len() > MAX_LISTED_NAMES { ", …" } else { "" };
+    format!("{kind}{plural} {some}{more}")
+}

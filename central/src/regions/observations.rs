@@ -1,0 +1,191 @@
+//! What this node has heard of edges, and the catalog in the scheduler's terms. Told the time; nothing of it is replicated.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use base::{Mono, Name, RegionName, Tokens, Usage, WallMs};
+use central_core::regions::RegionsState as Agreed;
+use mesh::NodeIdentity;
+use scheduler::{DemandForecast, MeshConditions, MeshLayout, MeshMonitor, SiteCapacity};
+use upstream::ModelSpeed;
+use wire::catalog::{Catalog, Model};
+use wire::regions::{ClassId, EdgeObservations, IdMap, PoolId, PoolLoadReport, Site, SiteSet};
+
+/// How long a digest counts.
+const DIGEST_TTL: Duration = Duration::from_secs(3);
+/// Between two readings of the catalog.
+const LAYOUT_REFRESH_INTERVAL: Duration = Duration::from_secs(1);
+/// Microseconds for which the plan pays a thousand nano-dollars: a second for a cent, as edges do by default.
+const PRICE_WEIGHT_US: u64 = 100;
+
+pub(super) type Forecasts = BTreeMap<(Site, ClassId), DemandForecast>;
+
+#[derive(Debug)]
+pub(super) struct MeshObservations {
+    pub(super) edges: BTreeMap<Name, ObservedEdge>,
+    pub(super) layout: MeshLayout,
+    pub(super) forecasts: Forecasts,
+    monitor: MeshMonitor,
+    /// Pools whose speed is known, and those of them that are placed.
+    planned: BTreeSet<PoolId>,
+    placed: BTreeSet<PoolId>,
+    /// Where latches leave a pool no capacity, whatever is reported.
+    closed: BTreeSet<(PoolId, Site)>,
+    /// Work since the forecasts last learned, in tokens.
+    work: BTreeMap<(Site, ClassId), u64>,
+    digests: u64,
+    next_refresh: Mono,
+}
+
+#[derive(Debug)]
+pub(super) struct ObservedEdge {
+    pub(super) region: RegionName,
+    pub(super) digest: EdgeObservations,
+    at: Mono,
+}
+
+impl MeshObservations {
+    pub(super) fn new(now: Mono) -> Self {
+        Self {
+            edges: BTreeMap::new(),
+            layout: MeshLayout::default(),
+            forecasts: BTreeMap::new(),
+            monitor: MeshMonitor::new(SiteSet::NONE, now),
+            planned: BTreeSet::new(),
+            placed: BTreeSet::new(),
+            closed: BTreeSet::new(),
+            work: BTreeMap::new(),
+            digests: 0,
+            next_refresh: now,
+        }
+    }
+
+    pub(super) fn record_digest(
+        &mut self,
+        edge: &NodeIdentity,
+        digest: EdgeObservations,
+        ids: &IdMap,
+        now: Mono,
+    ) {
+        let Some(origin) = ids.region(&edge.region) else { return };
+        self.digests += 1;
+        self.layout.rtts.extend(
+            digest.rtts_us.iter().map(|(site, us)| ((origin, *site), Duration::from_micros((*us).into()))),
+        );
+        for (pool, seen) in &digest.pools {
+            // A stream keeps order, and a region's edges count each for itself.
+            if let Some(load) = seen.load {
+                self.monitor.record_load(
+                    &self.layout,
+                    (*pool, origin),
+                    PoolLoadReport { sequence: self.digests, ..load },
+                    now,
+                );
+            }
+            self.monitor.record_edge_report(
+                &self.layout,
+                (&edge.node, origin),
+                *pool,
+                seen.report.clone(),
+                now,
+            );
+            for (class, work) in seen.report.work.iter().filter(|_| self.placed.contains(pool)) {
+                let sum = self.work.entry((origin, *class)).or_default();
+                *sum = sum.saturating_add(*work);
+            }
+        }
+        self.edges.insert(edge.node.clone(), ObservedEdge { region: edge.region.clone(), digest, at: now });
+    }
+
+    /// Lets time pass.
+    pub(super) fn tick(&mut self, catalog: &Catalog, agreed: &Agreed, now: Mono, at: WallMs) {
+        let ids = &agreed.ids;
+        self.edges.retain(|_, observed| now < observed.at + DIGEST_TTL);
+        if now >= self.next_refresh {
+            self.next_refresh = now + LAYOUT_REFRESH_INTERVAL;
+            self.layout = MeshLayout { rtts: std::mem::take(&mut self.layout.rtts), ..MeshLayout::default() };
+            (self.planned, self.placed) = Default::default();
+            let closing =
+                agreed.latches.keys().filter(|latch| latch.closes_site(&agreed.latches.keys(), catalog));
+            self.closed =
+                closing.filter_map(|latch| ids.pool(&latch.model).zip(ids.site(&latch.site))).collect();
+            for (model, pool) in
+                ids.pools().filter_map(|(name, pool)| Some((catalog.models.get(name)?, pool)))
+            {
+                self.add_to_layout(model, pool, catalog, ids, at);
+            }
+        }
+    }
+
+    /// This node's verdicts, where those `in_force` are the log's.
+    pub(super) fn detect_down_sites(&mut self, in_force: SiteSet, now: Mono) -> SiteSet {
+        self.monitor.adopt(in_force);
+        self.monitor.detect_down_sites(&self.layout, now)
+    }
+
+    fn add_to_layout(&mut self, model: &Model, pool: PoolId, catalog: &Catalog, ids: &IdMap, at: WallMs) {
+        let speed = model.serving.speed;
+        self.planned.extend(speed.map(|_| pool));
+        self.placed.extend(model.serving.placement.as_ref().map(|_| pool));
+        let usual = speed
+            .map(|speed| {
+                Usage::of_text(Tokens(speed.input_tokens.into()), Tokens(speed.output_tokens.into()))
+            })
+            .unwrap_or_default();
+        let none = SiteCapacity {
+            replicas: 0,
+            peak: speed.map_or(0, ModelSpeed::peak),
+            first_byte: ModelSpeed::from_measured(speed).prefill(usual.input, Tokens(0)),
+            surcharge: Duration::ZERO,
+        };
+        for site in model.replicas.iter().filter_map(|replica| ids.region(&replica.region)) {
+            self.layout.capacities.entry((pool, site)).or_insert(none).replicas += 1;
+        }
+        let provider = model.overflow(at).and_then(|(name, rates)| {
+            Some((ids.provider(name)?, &catalog.providers.get(name)?.region, rates))
+        });
+        if let Some((site, _, rates)) = provider {
+            let surcharge = Duration::from_nanos(rates.cost(&usual).0.saturating_mul(PRICE_WEIGHT_US));
+            self.layout
+                .capacities
+                .insert((pool, site), SiteCapacity { replicas: 1, peak: u32::MAX, surcharge, ..none });
+        }
+        for (residency, class) in ids.classes(pool) {
+            let regions = ids.regions().filter(|(region, _)| residency.allows(*region)).map(|(_, site)| site);
+            let provider = provider.filter(|(_, region, _)| residency.allows(*region)).map(|(site, ..)| site);
+            self.layout.classes.insert(class, (pool, regions.chain(provider).collect()));
+        }
+    }
+
+    /// What to plan from.
+    pub(super) fn conditions(&self, now: Mono) -> MeshConditions {
+        let mut conditions = self.monitor.conditions(&self.layout, now);
+        conditions.pools.retain(|pool, _| self.planned.contains(pool));
+        for (pool, site) in &self.closed {
+            if let Some(supply) = conditions.pools.get_mut(pool).and_then(|pool| pool.supplies.get_mut(site))
+            {
+                supply.capacity = 0;
+            }
+        }
+        conditions
+    }
+
+    /// A step of the forecasts is over; gives them, if there are any.
+    pub(super) fn update_forecasts(&mut self, at: WallMs) -> Option<&Forecasts> {
+        let work = std::mem::take(&mut self.work);
+        for of in work.keys() {
+            self.forecasts.entry(*of).or_default();
+        }
+        self.forecasts.retain(|(_, class), _| {
+            self.layout.classes.get(class).is_some_and(|(pool, _)| self.placed.contains(pool))
+        });
+        for (of, forecast) in &mut self.forecasts {
+            forecast.observe(
+                u32::try_from(work.get(of).unwrap_or(&0) / DemandForecast::STEP.as_secs())
+                    .unwrap_or(u32::MAX),
+                at,
+            );
+        }
+        Some(&self.forecasts).filter(|known| !known.is_empty())
+    }
+}

@@ -1,0 +1,91 @@
+//! Standing credit: the credit that a line keeps between calls, so that the next call needs no grant.
+//!
+//! It is ordinary escrow, and the law covers it like any other credit. While the line is idle its ceiling stands at the amount
+//! in use, so a crash does not charge it.
+
+use std::time::Duration;
+
+use base::{Amount, BudgetId, Incarnation, Mono, WallMs};
+use wire::ledger::standing_limit;
+
+use super::{BudgetState, scaled};
+use crate::wallet::TICK;
+use crate::wallet::journal::{AccountMark, JournalRecord};
+
+/// A window that has ended by this edge's clock and not by central's is checked again after this long at most.
+const RECHECK_INTERVAL: Duration = Duration::from_secs(60);
+/// A renewal that central does not answer for this long is given up; the next call requests credit as usual.
+const RENEWAL_TIMEOUT: Duration = Duration::from_secs(30);
+
+impl BudgetState {
+    /// The standing credit that recent demand warrants.
+    pub(super) fn standing_target(&self, now: Mono) -> Amount {
+        let Some(terms) = &self.terms else { return Amount::ZERO };
+        if base::mutant!(NoStandingCredit) {
+            return Amount::ZERO;
+        }
+        let expired = self.demand.last_call().is_none_or(|last| now.since(last) >= terms.retention());
+        if self.crowded || self.is_over_limit() || expired {
+            return Amount::ZERO;
+        }
+        let remaining = self.balance.map_or(terms.limit, |balance| balance.left.saturating_add(self.own()));
+        self.demand
+            .standing_credit(standing_limit(terms.limit, remaining.min(terms.limit)), terms.standing_outage())
+    }
+
+    /// Reports again, and requests missing standing credit although no call is waiting.
+    pub(in crate::wallet) fn renew(&mut self, now: Mono) {
+        self.renewing = Some(now);
+        self.report_again();
+    }
+
+    /// Ends a renewal that has timed out or has nothing to request.
+    pub(super) fn review_renewal(&mut self, now: Mono) {
+        let recalled = self.open().is_some_and(|(_window, account)| account.recall_above.is_some());
+        let lacks = !recalled && self.available().0 < scaled(self.standing, 6);
+        self.renewing = self.renewing.filter(|since| lacks && now.since(*since) < RENEWAL_TIMEOUT);
+    }
+
+    /// Lowers the ceiling of an idle line to the amount in use.
+    pub(in crate::wallet) fn lower_idle_ceiling(
+        &mut self,
+        budget: BudgetId,
+        incarnation: Incarnation,
+        outbox: &mut Vec<JournalRecord>,
+    ) {
+        if let Some((window, account)) = self.open.as_mut().filter(|_open| self.idle)
+            && let Some(checkpoint) = account.exact_checkpoint()
+        {
+            outbox.push(JournalRecord::Mark(AccountMark::new(incarnation, (budget, *window), checkpoint)));
+        }
+    }
+
+    /// Whether it is idle and the journal is up to date.
+    pub(in crate::wallet) fn is_quiescent(&self) -> bool {
+        self.idle && self.open().is_none_or(|(_window, account)| account.is_journaled())
+    }
+
+    /// Whether central has acknowledged everything, so that no report is due and no grant is on its way. A user's line
+    /// without credit is about to be forgotten instead.
+    pub(in crate::wallet) fn is_reported(&self, budget: BudgetId) -> bool {
+        let stays = budget.user() == 0 || self.unspent() > Amount::ZERO;
+        stays
+            && self.renewing.is_none()
+            && self.unacked.is_none()
+            && self.available() <= self.standing
+            && self.closing.values().all(|account| account.settled)
+            && self.open().is_none_or(|(_window, account)| account.is_reported())
+    }
+
+    /// The next time at which a dormant line must report: when its credit expires or its window ends.
+    pub(in crate::wallet) fn next_timer(&self, now: Mono, wall: Option<(Mono, WallMs)>) -> Option<Mono> {
+        let (window, _account) = self.open().filter(|_open| self.unspent() > Amount::ZERO)?;
+        let terms = self.terms.as_ref()?;
+        let expiry = self.demand.last_call().map(|last| last + terms.retention());
+        let expiry = expiry.filter(|expiry| *expiry > now).unwrap_or_else(|| now + terms.retention());
+        let Some((end, (read, wall))) = terms.window_end(window).zip(wall) else { return Some(expiry) };
+        let gap = Duration::from_millis(end.as_millis().abs_diff(wall.as_millis()));
+        let after = if end > wall { gap.min(terms.retention()) } else { gap.clamp(TICK, RECHECK_INTERVAL) };
+        Some(expiry.min(read + after))
+    }
+}

@@ -1,0 +1,214 @@
+//! A JSON object whose members are taken one by one, so that what nobody took is known.
+
+use serde_json::{Map, Number, Value};
+
+use super::{ConversionError, LossReport};
+
+/// The members of one object that are not taken yet. A null is as absent.
+#[derive(Clone, Debug)]
+pub struct ObjectReader {
+    path: String,
+    remaining: Map<String, Value>,
+}
+
+/// The members of one array, with their paths.
+pub type ArrayItems = Vec<(String, Value)>;
+
+impl ObjectReader {
+    /// The object that `value` is; `path` is where it stands, empty for the body itself.
+    ///
+    /// # Errors
+    /// [`ConversionError`] when it is none.
+    pub fn new(path: impl Into<String>, value: Value) -> Result<Self, ConversionError> {
+        let path = path.into();
+        match value {
+            Value::Object(remaining) => Ok(Self { path, remaining }),
+            other => Err(ConversionError::new(path, format!("must be an object, not {}", type_name(&other)))),
+        }
+    }
+
+    /// Where a member stands.
+    #[must_use]
+    pub fn path(&self, name: &str) -> String {
+        if self.path.is_empty() { name.to_owned() } else { format!("{}.{name}", self.path) }
+    }
+
+    /// Where the object stands.
+    #[must_use]
+    pub fn own_path(&self) -> &str {
+        &self.path
+    }
+
+    /// Whether a member is there and not null.
+    #[must_use]
+    pub fn has(&self, name: &str) -> bool {
+        self.remaining.get(name).is_some_and(|value| !value.is_null())
+    }
+
+    /// A member.
+    pub fn take(&mut self, name: &str) -> Option<Value> {
+        self.remaining.remove(name).filter(|value| !value.is_null())
+    }
+
+    /// A member that must be there.
+    ///
+    /// # Errors
+    /// [`ConversionError`] when it is not.
+    pub fn require(&mut self, name: &str) -> Result<Value, ConversionError> {
+        self.take(name).ok_or_else(|| ConversionError::new(self.path(name), "is missing"))
+    }
+
+    /// A text.
+    ///
+    /// # Errors
+    /// [`ConversionError`] when it is something else.
+    pub fn string(&mut self, name: &str) -> Result<Option<String>, ConversionError> {
+        match self.take(name) {
+            None => Ok(None),
+            Some(Value::String(text)) => Ok(Some(text)),
+            Some(other) => Err(self.type_error(name, "a string", &other)),
+        }
+    }
+
+    /// A text that must be there.
+    ///
+    /// # Errors
+    /// [`ConversionError`] when it is not, or is something else.
+    pub fn require_string(&mut self, name: &str) -> Result<String, ConversionError> {
+        self.string(name)?.ok_or_else(|| ConversionError::new(self.path(name), "is missing"))
+    }
+
+    /// A number, as it is written.
+    ///
+    /// # Errors
+    /// [`ConversionError`] when it is something else.
+    pub fn number(&mut self, name: &str) -> Result<Option<Number>, ConversionError> {
+        match self.take(name) {
+            None => Ok(None),
+            Some(Value::Number(number)) => Ok(Some(number)),
+            Some(other) => Err(self.type_error(name, "a number", &other)),
+        }
+    }
+
+    /// A count.
+    ///
+    /// # Errors
+    /// [`ConversionError`] when it is something else.
+    pub fn count(&mut self, name: &str) -> Result<Option<u64>, ConversionError> {
+        match self.take(name) {
+            None => Ok(None),
+            Some(value) => match value.as_u64() {
+                Some(count) => Ok(Some(count)),
+                None => Err(self.type_error(name, "a whole number from 0", &value)),
+            },
+        }
+    }
+
+    /// Yes or no.
+    ///
+    /// # Errors
+    /// [`ConversionError`] when it is something else.
+    pub fn flag(&mut self, name: &str) -> Result<Option<bool>, ConversionError> {
+        match self.take(name) {
+            None => Ok(None),
+            Some(Value::Bool(flag)) => Ok(Some(flag)),
+            Some(other) => Err(self.type_error(name, "true or false", &other)),
+        }
+    }
+
+    /// An object.
+    ///
+    /// # Errors
+    /// [`ConversionError`] when it is something else.
+    pub fn object(&mut self, name: &str) -> Result<Option<Self>, ConversionError> {
+        let path = self.path(name);
+        self.take(name).map(|value| Self::new(path, value)).transpose()
+    }
+
+    /// The members of an array; none when it is absent.
+    ///
+    /// # Errors
+    /// [`ConversionError`] when it is something else.
+    pub fn items(&mut self, name: &str) -> Result<ArrayItems, ConversionError> {
+        match self.take(name) {
+            None => Ok(Vec::new()),
+            Some(Value::Array(items)) => Ok(with_paths(&self.path(name), items)),
+            Some(other) => Err(self.type_error(name, "an array", &other)),
+        }
+    }
+
+    /// Texts of an array; none when it is absent.
+    ///
+    /// # Errors
+    /// [`ConversionError`] when it is something else.
+    pub fn strings(&mut self, name: &str) -> Result<Vec<String>, ConversionError> {
+        let text = |(path, value)| match value {
+            Value::String(text) => Ok(text),
+            other => Err(ConversionError::new(path, format!("must be a string, not {}", type_name(&other)))),
+        };
+        self.items(name)?.into_iter().map(text).collect()
+    }
+
+    /// All that is left, as it is.
+    #[must_use]
+    pub fn into_remaining(self) -> Map<String, Value> {
+        self.remaining
+    }
+
+    /// What nobody took is lost.
+    pub fn finish(self, losses: &mut LossReport) {
+        for (name, value) in &self.remaining {
+            if !value.is_null() {
+                losses.drop(self.path(name), "");
+            }
+        }
+    }
+
+    fn type_error(&self, name: &str, wanted: &str, got: &Value) -> ConversionError {
+        ConversionError::new(self.path(name), format!("must be {wanted}, not {}", type_name(got)))
+    }
+}
+
+/// The members of the array at `path`, with their paths.
+pub(crate) fn with_paths(path: &str, items: Vec<Value>) -> ArrayItems {
+    items.into_iter().enumerate().map(|(index, item)| (format!("{path}[{index}]"), item)).collect()
+}
+
+pub(crate) const fn type_name(value: &Value) -> &'static str {
+    match value {
+        Value::Null => "null",
+        Value::Bool(_) => "true or false",
+        Value::Number(_) => "a number",
+        Value::String(_) => "a string",
+        Value::Array(_) => "an array",
+        Value::Object(_) => "an object",
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn what_nobody_took_is_lost_by_its_path() {
+        let mut body = ObjectReader::new("", json!({"a": 1, "b": null, "c": {"d": "x", "e": 2}})).unwrap();
+        let mut losses = LossReport::new(|_facet| "");
+        assert_eq!(body.count("a"), Ok(Some(1)));
+        let mut inner = body.object("c").unwrap().unwrap();
+        assert_eq!(inner.string("d"), Ok(Some("x".to_owned())));
+        inner.finish(&mut losses);
+        body.finish(&mut losses);
+        let told: Vec<_> = losses.listed().iter().map(ToString::to_string).collect();
+        assert_eq!(told, ["c.e"]);
+    }
+
+    #[test]
+    fn a_wrong_type_is_told_with_its_place() {
+        let mut body = ObjectReader::new("", json!({"messages": [{"role": 7}]})).unwrap();
+        let (path, item) = body.items("messages").unwrap().remove(0);
+        let error = ObjectReader::new(path, item).unwrap().string("role").unwrap_err();
+        assert_eq!(error.to_string(), "`messages[0].role` must be a string, not a number");
+    }
+}

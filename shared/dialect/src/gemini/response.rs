@@ -1,0 +1,174 @@
+//! Whole answers, read from a target and written to a caller.
+
+use std::collections::BTreeMap;
+
+use serde_json::{Map, Value, json};
+
+use super::chunk::{self, GeminiChunk, PartUpdate, ToolCallIdGenerator, is_error};
+use super::error::upstream_error;
+use super::{finish, logprobs, media, parts, usage};
+use crate::canon::{ChatChoice, ChatResponse, ContentPart, ReportedUsage, StopReason, ToolCall};
+use crate::openai::BadResponseError;
+
+/// What a caller is told where the target did not say it.
+#[derive(Clone, Copy, Debug)]
+pub struct GeminiResponseDefaults<'a> {
+    /// Names the answer.
+    pub id: &'a str,
+    /// The model, as the caller named it.
+    pub model: &'a str,
+}
+
+/// Reads a target's answer. A prompt that was held back is an answer without words, ended by the filter.
+///
+/// # Errors
+/// [`BadResponseError`] when it is no answer.
+pub fn read_response(body: &[u8]) -> Result<ChatResponse, BadResponseError> {
+    let payload: Value = serde_json::from_slice(body).map_err(|_not_json| BadResponseError::Malformed)?;
+    if is_error(&payload) {
+        return Err(BadResponseError::Error(upstream_error(body).unwrap_or_default()));
+    }
+    let chunk = chunk::read(payload).map_err(|_other_shape| BadResponseError::Malformed)?;
+    let empty = |choice: &ChatChoice| choice.parts.is_empty() && choice.stop.is_none();
+    let answer = chunk_to_response(chunk);
+    if answer.choices.iter().all(empty) { Err(BadResponseError::Empty) } else { Ok(answer) }
+}
+
+fn chunk_to_response(chunk: GeminiChunk) -> ChatResponse {
+    let GeminiChunk { id, model, usage, web_searches, candidates } = chunk;
+    let usage = usage.map(|usage| ReportedUsage { web_searches, ..usage });
+    let mut choices: BTreeMap<u32, ChatChoice> = BTreeMap::new();
+    for candidate in candidates {
+        let ids = ToolCallIdGenerator::new(&id, candidate.index);
+        let parts = parts(candidate.steps, ids);
+        let called = parts.iter().any(|part| matches!(part, ContentPart::ToolCall(_)));
+        let stop = chunk::stop(candidate.reason.as_deref(), called);
+        choices.insert(candidate.index, ChatChoice { parts, stop, logprobs: candidate.logprobs });
+    }
+    let choices = choices.into_values().collect();
+    ChatResponse { id, model, created: None, choices, usage, service_tier: None }
+}
+
+fn parts(steps: Vec<PartUpdate>, mut ids: ToolCallIdGenerator) -> Vec<ContentPart> {
+    let mut parts = Vec::new();
+    for step in steps {
+        match (step, parts.last_mut()) {
+            (PartUpdate::Text(more), Some(ContentPart::Text { text, .. })) => text.push_str(&more),
+            (PartUpdate::Text(text), _) => parts.push(ContentPart::text(text)),
+            (PartUpdate::Reasoning(more), Some(ContentPart::Reasoning { text, signature: None })) => {
+                text.push_str(&more)
+            }
+            (PartUpdate::Reasoning(text), _) => parts.push(ContentPart::Reasoning { text, signature: None }),
+            (
+                PartUpdate::ReasoningSignature(thought_signature),
+                Some(ContentPart::Reasoning { signature: signature @ None, .. }),
+            ) => {
+                *signature = Some(thought_signature);
+            }
+            (
+                PartUpdate::ReasoningSignature(thought_signature)
+                | PartUpdate::StandaloneSignature(thought_signature),
+                _,
+            ) => {
+                parts
+                    .push(ContentPart::Reasoning { text: String::new(), signature: Some(thought_signature) });
+            }
+            (PartUpdate::FunctionCall(call), _) => parts.push(ContentPart::ToolCall(ToolCall {
+                id: ids.next_id(call.id),
+                name: call.name,
+                arguments: call.arguments,
+                signature: call.signature,
+                cache: false,
+            })),
+            (PartUpdate::Media(media), _) => parts.push(ContentPart::Media(media)),
+        }
+    }
+    parts
+}
+
+/// Writes an answer for a caller.
+#[must_use]
+pub fn write_response(answer: &ChatResponse, stamp: &GeminiResponseDefaults<'_>) -> Vec<u8> {
+    let ChatResponse { id, model, created: _, choices, usage, service_tier: _ } = answer;
+    let candidates = (0_u32..).zip(choices).map(|(index, choice)| candidate(index, choice));
+    let candidates = candidates.collect();
+    let id = if id.is_empty() { stamp.id } else { id };
+    let model = if model.is_empty() { stamp.model } else { model };
+    response_object(candidates, usage.as_ref(), id, model).to_string().into_bytes()
+}
+
+/// A response of these candidates.
+pub(super) fn response_object(
+    candidates: Vec<Value>,
+    used: Option<&ReportedUsage>,
+    id: &str,
+    model: &str,
+) -> Value {
+    let mut fields = Map::new();
+    fields.insert("candidates".to_owned(), candidates.into());
+    fields.extend(used.map(|used| ("usageMetadata".to_owned(), usage::write(used))));
+    fields.insert("modelVersion".to_owned(), model.into());
+    fields.insert("responseId".to_owned(), id.into());
+    Value::Object(fields)
+}
+
+fn candidate(index: u32, choice: &ChatChoice) -> Value {
+    let ChatChoice { parts, stop, logprobs } = choice;
+    let (parts, malformed) = written_parts(parts);
+    let mut fields = content(index, parts);
+    add_finish(&mut fields, stop.as_ref(), malformed.as_deref());
+    let logprobs = logprobs.as_ref().and_then(logprobs::write);
+    fields.extend(logprobs.map(|logprobs| ("logprobsResult".to_owned(), logprobs)));
+    Value::Object(fields)
+}
+
+/// A candidate that says these parts. Clients look at the first part unasked, so that there is always one.
+pub(super) fn content(index: u32, mut parts: Vec<Value>) -> Map<String, Value> {
+    if parts.is_empty() {
+        parts.push(parts::text(""));
+    }
+    let mut fields = Map::new();
+    fields.insert("content".to_owned(), json!({"parts": parts, "role": "model"}));
+    fields.insert("index".to_owned(), index.into());
+    fields
+}
+
+/// Adds why it ended. `malformed`: arguments of a call that could not be written.
+pub(super) fn add_finish(
+    fields: &mut Map<String, Value>,
+    stop: Option<&StopReason>,
+    malformed: Option<&str>,
+) {
+    let (reason, detail) = match (stop, malformed) {
+        (None, _) => return,
+        (Some(_), Some(arguments)) => (finish::MALFORMED_CALL, Some(arguments)),
+        (Some(stop), None) => finish::write(stop),
+    };
+    fields.insert("finishReason".to_owned(), reason.into());
+    fields.extend(detail.map(|detail| ("finishMessage".to_owned(), detail.into())));
+}
+
+/// The parts, and the arguments of a call that are no JSON object.
+fn written_parts(parts: &[ContentPart]) -> (Vec<Value>, Option<String>) {
+    let (mut written_parts, mut malformed) = (Vec::new(), None);
+    for part in parts {
+        match part {
+            ContentPart::Text { text, cache: _ } | ContentPart::Refusal { text } => {
+                written_parts.push(parts::text(text))
+            }
+            ContentPart::Reasoning { text, signature } => {
+                parts::add_reasoning(&mut written_parts, text, signature.as_deref())
+            }
+            ContentPart::ToolCall(ToolCall { id, name, arguments, signature, cache: _ }) => {
+                match parts::call(Some(id), name, arguments) {
+                    Some(call) => written_parts.push(parts::with_signature(call, signature.as_deref())),
+                    None => malformed = Some(arguments.clone()),
+                }
+            }
+            ContentPart::Media(media) => written_parts.extend(media::write_output(media)),
+            // What only another provider can read, and what no model says.
+            ContentPart::EncryptedReasoning { .. } | ContentPart::ToolResult(_) => {}
+        }
+    }
+    (written_parts, malformed)
+}

@@ -1,0 +1,143 @@
+//! The content of a message: a text, or a list of parts.
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use serde_json::Value;
+
+use crate::canon::{ContentPart, ConversionError, LossReport, Media, MediaKind, MediaSource, ObjectReader};
+
+/// Content that may hold media.
+pub(super) fn read_parts(
+    message: &mut ObjectReader,
+    losses: &mut LossReport,
+) -> Result<Vec<ContentPart>, ConversionError> {
+    content(message, losses, read_part)
+}
+
+/// Content that is text alone. Blank texts are left out: other APIs refuse them.
+pub(super) fn texts(
+    message: &mut ObjectReader,
+    losses: &mut LossReport,
+) -> Result<Vec<ContentPart>, ConversionError> {
+    let parts = content(message, losses, |part, kind| match kind {
+        "text" | "refusal" => read_part(part, kind),
+        other => Err(unknown_type(part, other)),
+    })?;
+    let blank = |part: &ContentPart| matches!(part, ContentPart::Text { text, .. } if text.trim().is_empty());
+    Ok(parts.into_iter().filter(|part| !blank(part)).collect())
+}
+
+type PartReader = fn(&mut ObjectReader, &str) -> Result<ContentPart, ConversionError>;
+
+fn content(
+    message: &mut ObjectReader,
+    losses: &mut LossReport,
+    read_part: PartReader,
+) -> Result<Vec<ContentPart>, ConversionError> {
+    let place = message.path("content");
+    match message.take("content") {
+        None => Ok(Vec::new()),
+        Some(Value::String(text)) if text.is_empty() => Ok(Vec::new()),
+        Some(Value::String(text)) => Ok(vec![ContentPart::text(text)]),
+        Some(Value::Array(items)) => {
+            let read = |(index, item)| {
+                let mut part = ObjectReader::new(format!("{place}[{index}]"), item)?;
+                let kind = part.require_string("type")?;
+                let read = read_part(&mut part, &kind)?;
+                part.finish(losses);
+                Ok(read)
+            };
+            items.into_iter().enumerate().map(read).collect()
+        }
+        Some(_other) => Err(ConversionError::new(place, "must be a string or a list of parts")),
+    }
+}
+
+fn read_part(part: &mut ObjectReader, kind: &str) -> Result<ContentPart, ConversionError> {
+    match kind {
+        "text" => part.require_string("text").map(ContentPart::text),
+        "refusal" => part.require_string("refusal").map(|text| ContentPart::Refusal { text }),
+        "image_url" => image(part).map(ContentPart::Media),
+        "input_audio" => audio(part).map(ContentPart::Media),
+        "file" => file(part).map(ContentPart::Media),
+        other => Err(unknown_type(part, other)),
+    }
+}
+
+fn unknown_type(part: &ObjectReader, kind: &str) -> ConversionError {
+    let hint = "send text, image_url, input_audio or file where the role allows it";
+    ConversionError::new(part.path("type"), format!("is \"{}\"; {hint}", kind.escape_debug()))
+}
+
+fn require_object(part: &mut ObjectReader, name: &str) -> Result<ObjectReader, ConversionError> {
+    part.object(name)?.ok_or_else(|| ConversionError::new(part.path(name), "is missing"))
+}
+
+fn image(part: &mut ObjectReader) -> Result<Media, ConversionError> {
+    let mut image = require_object(part, "image_url")?;
+    let place = image.path("url");
+    let url = image.require_string("url")?;
+    let detail = image.string("detail")?;
+    let (source, media_type) = match data_url(&place, &url)? {
+        Some((media_type, bytes)) => (MediaSource::Bytes(bytes.into()), Some(media_type)),
+        None => (MediaSource::Url(url), None),
+    };
+    Ok(Media { kind: MediaKind::Image, source, media_type, name: None, detail, cache: false })
+}
+
+fn audio(part: &mut ObjectReader) -> Result<Media, ConversionError> {
+    let mut audio = require_object(part, "input_audio")?;
+    let place = audio.path("data");
+    let bytes = decode_base64(&place, &audio.require_string("data")?)?;
+    let media_type = match audio.require_string("format")?.as_str() {
+        "mp3" => "audio/mpeg".to_owned(),
+        other => format!("audio/{other}"),
+    };
+    let source = MediaSource::Bytes(bytes.into());
+    Ok(Media {
+        kind: MediaKind::Audio,
+        source,
+        media_type: Some(media_type),
+        name: None,
+        detail: None,
+        cache: false,
+    })
+}
+
+fn file(part: &mut ObjectReader) -> Result<Media, ConversionError> {
+    let mut file = require_object(part, "file")?;
+    let place = file.path("file_data");
+    let name = file.string("filename")?;
+    let (source, media_type) = match (file.string("file_data")?, file.string("file_id")?) {
+        (Some(data), _) => match data_url(&place, &data)? {
+            Some((media_type, bytes)) => (MediaSource::Bytes(bytes.into()), Some(media_type)),
+            None => (MediaSource::Bytes(decode_base64(&place, &data)?.into()), None),
+        },
+        (None, Some(id)) => (MediaSource::Stored(id), None),
+        (None, None) => return Err(ConversionError::new(place, "is missing")),
+    };
+    Ok(Media { kind: MediaKind::File, source, media_type, name, detail: None, cache: false })
+}
+
+/// The media type, in lower case, and the bytes of a data URL (RFC 2397); `None` when it is another URL.
+pub(crate) fn data_url(place: &str, url: &str) -> Result<Option<(String, Vec<u8>)>, ConversionError> {
+    let Some((scheme, rest)) = url.split_at_checked(5) else { return Ok(None) };
+    if !scheme.eq_ignore_ascii_case("data:") {
+        return Ok(None);
+    }
+    let broken =
+        || ConversionError::new(place, "is no data URL in base64; send data:MEDIA/TYPE;base64,BYTES");
+    let (head, data) = rest.split_once(',').ok_or_else(broken)?;
+    let mut words = head.split(';');
+    let media_type = words.next().filter(|media_type| media_type.contains('/')).ok_or_else(broken)?;
+    if !words.next_back().is_some_and(|last| last.eq_ignore_ascii_case("base64")) {
+        return Err(broken());
+    }
+    Ok(Some((media_type.to_ascii_lowercase(), decode_base64(place, data)?)))
+}
+
+pub(crate) fn decode_base64(place: &str, data: &str) -> Result<Vec<u8>, ConversionError> {
+    STANDARD
+        .decode(data.trim())
+        .map_err(|error| ConversionError::new(place, format!("is not base64: {error}")))
+}

@@ -1,0 +1,236 @@
+//! Whole answers, read from a target and written to a caller.
+
+use serde_json::{Map, Value, json};
+
+use super::{finish, reasoning};
+use crate::canon::{
+    ChatChoice, ChatResponse, ContentPart, ConversionError, ObjectReader, ReportedUsage, StopReason, ToolCall,
+};
+use crate::extras::tier;
+use crate::openai::{BadResponseError, check_chat};
+
+/// What a caller is told where the target did not say it.
+#[derive(Clone, Copy, Debug)]
+pub struct OpenaiResponseDefaults<'a> {
+    /// Names the answer.
+    pub id: &'a str,
+    /// When it was made, in seconds since 1970.
+    pub created: u64,
+    /// The model, as the caller named it.
+    pub model: &'a str,
+}
+
+/// Reads a target's answer.
+///
+/// # Errors
+/// [`BadResponseError`] when it is no answer.
+pub fn read_response(body: &[u8]) -> Result<ChatResponse, BadResponseError> {
+    check_chat(body)?;
+    let body: Value = serde_json::from_slice(body).map_err(|_not_json| BadResponseError::Malformed)?;
+    let mut body = ObjectReader::new("", body).map_err(malformed)?;
+    read(&mut body).map_err(malformed)
+}
+
+fn malformed(_error: ConversionError) -> BadResponseError {
+    BadResponseError::Malformed
+}
+
+fn read(body: &mut ObjectReader) -> Result<ChatResponse, ConversionError> {
+    let mut choices = Vec::new();
+    for (path, item) in body.items("choices")? {
+        let mut item = ObjectReader::new(path, item)?;
+        choices.push((item.count("index")?.unwrap_or(0), choice(&mut item)?));
+    }
+    choices.sort_by_key(|(index, _choice)| *index);
+    let service_tier = body.string("service_tier")?;
+    Ok(ChatResponse {
+        id: body.string("id")?.unwrap_or_default(),
+        model: body.string("model")?.unwrap_or_default(),
+        created: body.take("created").as_ref().and_then(Value::as_u64),
+        choices: choices.into_iter().map(|(_index, choice)| choice).collect(),
+        usage: body.take("usage").and_then(|value| usage(&value, service_tier.as_deref())),
+        service_tier,
+    })
+}
+
+fn choice(item: &mut ObjectReader) -> Result<ChatChoice, ConversionError> {
+    let parts = match item.object("message")? {
+        Some(mut message) => parts(&mut message)?,
+        None => Vec::new(),
+    };
+    let called = parts.iter().any(|part| matches!(part, ContentPart::ToolCall(_)));
+    let reason = item.string("finish_reason")?.filter(|reason| !reason.is_empty());
+    let stop = reason.map(|reason| finish::read(&reason, called));
+    Ok(ChatChoice { parts, stop, logprobs: item.take("logprobs") })
+}
+
+fn parts(message: &mut ObjectReader) -> Result<Vec<ContentPart>, ConversionError> {
+    let mut parts = reasoning::read_reasoning(message)?;
+    let text = match message.take("content") {
+        Some(Value::String(text)) => text,
+        Some(Value::Array(items)) => items.iter().filter_map(|item| item.get("text")?.as_str()).collect(),
+        Some(_) | None => String::new(),
+    };
+    if !text.is_empty() {
+        parts.push(ContentPart::text(text));
+    }
+    let refusal = message.string("refusal")?.filter(|text| !text.is_empty());
+    parts.extend(refusal.map(|text| ContentPart::Refusal { text }));
+    for (index, (path, item)) in message.items("tool_calls")?.into_iter().enumerate() {
+        parts.push(ContentPart::ToolCall(tool_call(index, &mut ObjectReader::new(path, item)?)?));
+    }
+    Ok(parts)
+}
+
+/// Some servers give arguments as an object, and some no id.
+fn tool_call(index: usize, item: &mut ObjectReader) -> Result<ToolCall, ConversionError> {
+    let id = item.string("id")?.filter(|id| !id.is_empty()).unwrap_or_else(|| generated_id(index));
+    let mut function =
+        item.object("function")?.ok_or_else(|| ConversionError::new(item.own_path(), "has no function"))?;
+    let arguments = match function.take("arguments") {
+        Some(Value::String(text)) if !text.trim().is_empty() => text,
+        Some(object @ Value::Object(_)) => object.to_string(),
+        Some(_) | None => "{}".to_owned(),
+    };
+    let signature = reasoning::take_signature(item);
+    Ok(ToolCall { id, name: function.require_string("name")?, arguments, signature, cache: false })
+}
+
+/// The id of a call that got none, by its number in the answer.
+pub(super) fn generated_id(index: usize) -> String {
+    format!("call_{index}")
+}
+
+/// Reads a usage object, as strictly as what is billed.
+pub(super) fn usage(value: &Value, service_tier: Option<&str>) -> Option<ReportedUsage> {
+    let raw = serde_json::value::to_raw_value(value).ok()?;
+    let read = crate::openai::response::usage(&raw)?;
+    let non_zero = |tokens: base::Tokens| Some(tokens.0).filter(|tokens| *tokens > 0);
+    Some(ReportedUsage {
+        input: read.input.0,
+        cached: non_zero(read.cached_input),
+        cache_written: non_zero(read.cache_write),
+        input_audio: non_zero(read.audio_input),
+        output: read.output.0,
+        thinking: non_zero(read.reasoning),
+        output_audio: non_zero(read.audio_output),
+        output_image: non_zero(read.image_output.0),
+        service_tier: service_tier.and_then(tier::parse_served_tier),
+        ..ReportedUsage::default()
+    })
+}
+
+/// Writes a usage object.
+pub(super) fn usage_object(usage: &ReportedUsage) -> Value {
+    let ReportedUsage {
+        input,
+        cached,
+        cache_written,
+        input_audio,
+        output,
+        thinking,
+        output_audio,
+        output_image,
+        ..
+    } = usage;
+    let mut prompt = Map::new();
+    for (name, count) in
+        [("cached_tokens", cached), ("cache_write_tokens", cache_written), ("audio_tokens", input_audio)]
+    {
+        prompt.extend(count.map(|count| (name.to_owned(), count.into())));
+    }
+    let mut completion = Map::new();
+    for (name, count) in
+        [("reasoning_tokens", thinking), ("audio_tokens", output_audio), ("image_tokens", output_image)]
+    {
+        completion.extend(count.map(|count| (name.to_owned(), count.into())));
+    }
+    let mut object =
+        json!({"prompt_tokens": input, "completion_tokens": output, "total_tokens": usage.total()});
+    if let Some(fields) = object.as_object_mut() {
+        if !prompt.is_empty() {
+            fields.insert("prompt_tokens_details".to_owned(), prompt.into());
+        }
+        if !completion.is_empty() {
+            fields.insert("completion_tokens_details".to_owned(), completion.into());
+        }
+    }
+    object
+}
+
+/// Writes an answer for a caller.
+#[must_use]
+pub fn write_response(answer: &ChatResponse, stamp: &OpenaiResponseDefaults<'_>) -> Vec<u8> {
+    let ChatResponse { id, model, created, choices, usage, service_tier } = answer;
+    let id = if id.is_empty() { stamp.id } else { id };
+    let model = if model.is_empty() { stamp.model } else { model };
+    let choices: Vec<_> =
+        choices.iter().enumerate().map(|(index, choice)| choice_object(index, choice)).collect();
+    let mut body = json!({
+        "id": id,
+        "object": "chat.completion",
+        "created": created.unwrap_or(stamp.created),
+        "model": model,
+        "choices": choices,
+    });
+    if let Some(fields) = body.as_object_mut() {
+        fields.extend(usage.as_ref().map(|usage| ("usage".to_owned(), usage_object(usage))));
+        let tier = service_tier.as_deref().or_else(|| usage.as_ref()?.service_tier.map(tier::openai_name));
+        fields.extend(tier.map(|tier| ("service_tier".to_owned(), tier.into())));
+    }
+    body.to_string().into_bytes()
+}
+
+fn choice_object(index: usize, choice: &ChatChoice) -> Value {
+    let ChatChoice { parts, stop, logprobs } = choice;
+    let mut object = json!({"index": index, "message": message(parts), "logprobs": logprobs});
+    if let Some(fields) = object.as_object_mut() {
+        add_finish(fields, stop.as_ref());
+    }
+    object
+}
+
+/// Adds why it ended; a null where that is not known.
+pub(super) fn add_finish(choice: &mut Map<String, Value>, stop: Option<&StopReason>) {
+    let (reason, native) = stop.map(finish::write).unzip();
+    choice.insert("finish_reason".to_owned(), reason.into());
+    if let Some(native) = native.flatten() {
+        choice.insert("native_finish_reason".to_owned(), native.into());
+    }
+}
+
+fn message(parts: &[ContentPart]) -> Map<String, Value> {
+    let mut message = Map::new();
+    message.insert("role".to_owned(), "assistant".into());
+    let (mut text, mut refusal, mut calls, mut reasoning_index) =
+        (String::new(), String::new(), Vec::new(), 0_usize);
+    for part in parts {
+        match part {
+            ContentPart::Text { text: content, cache: _ } => text.push_str(content),
+            ContentPart::Refusal { text: content } => refusal.push_str(content),
+            ContentPart::ToolCall(ToolCall { id, name, arguments, signature, cache: _ }) => {
+                let function = json!({"name": name, "arguments": arguments});
+                let mut call = json!({"id": id, "type": "function", "function": function});
+                reasoning::add_signature(&mut call, signature.as_deref());
+                calls.push(call);
+            }
+            ContentPart::Reasoning { text, signature } => {
+                reasoning::add_reasoning(&mut message, reasoning_index, text, signature.as_deref());
+                reasoning_index += 1;
+            }
+            ContentPart::EncryptedReasoning { data } => {
+                reasoning::add_encrypted(&mut message, reasoning_index, data);
+                reasoning_index += 1;
+            }
+            // Models of this API give neither; those of others tell media by other calls.
+            ContentPart::Media(_) | ContentPart::ToolResult(_) => {}
+        }
+    }
+    let content = !text.is_empty() || (calls.is_empty() && refusal.is_empty());
+    message.insert("content".to_owned(), if content { text.into() } else { Value::Null });
+    message.insert("refusal".to_owned(), if refusal.is_empty() { Value::Null } else { refusal.into() });
+    if !calls.is_empty() {
+        message.insert("tool_calls".to_owned(), calls.into());
+    }
+    message
+}

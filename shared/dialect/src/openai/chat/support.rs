@@ -1,0 +1,115 @@
+//! What chat completions can say: as a target, and in the caller's words.
+
+use crate::canon::ApiFeature;
+use crate::canon::FeatureSupport::{self, Changed, Dropped, Kept, Refused};
+
+const AUTOMATIC_CACHING: &str = "the provider decides itself what it caches";
+const NO_EARLIER_REASONING: &str = "models of this API are not given earlier thoughts";
+const STORED_MEDIA: &str = "is known to its own provider only; send the bytes";
+const NO_PARAMETER: &str = "this API has no such parameter";
+
+/// How a target that speaks chat completions carries a facet.
+#[must_use]
+pub const fn feature_support(feature: ApiFeature) -> FeatureSupport {
+    match feature {
+        ApiFeature::SystemMidway
+        | ApiFeature::SpeakerName
+        | ApiFeature::Prefill
+        | ApiFeature::ImageBytes
+        | ApiFeature::ImageUrl
+        | ApiFeature::ImageDetail
+        | ApiFeature::Audio
+        | ApiFeature::FileBytes
+        | ApiFeature::Tools
+        | ApiFeature::ToolStrict
+        | ApiFeature::ToolChoiceNone
+        | ApiFeature::ToolChoiceAny
+        | ApiFeature::ToolChoiceNamed
+        | ApiFeature::ParallelTools
+        | ApiFeature::Refusal
+        | ApiFeature::Stops
+        | ApiFeature::Temperature
+        | ApiFeature::TopP
+        | ApiFeature::Seed
+        | ApiFeature::FrequencyPenalty
+        | ApiFeature::PresencePenalty
+        | ApiFeature::LogitBias
+        | ApiFeature::ThinkingEffort
+        | ApiFeature::JsonObject
+        | ApiFeature::JsonSchema
+        | ApiFeature::Answers
+        | ApiFeature::Logprobs
+        | ApiFeature::User
+        | ApiFeature::Metadata => Kept,
+        ApiFeature::FileText => Changed("as text"),
+        ApiFeature::ToolChoiceSeveral => Changed("these tools alone are offered, and one must be called"),
+        ApiFeature::ToolResultMedia => Changed("in a message of the user after the results"),
+        ApiFeature::ToolFailed => Changed("the result's text begins with `error: `"),
+        ApiFeature::ThinkingBudget => Changed("as the effort that comes nearest"),
+        ApiFeature::CacheMark => Dropped(AUTOMATIC_CACHING),
+        ApiFeature::ThoughtText | ApiFeature::ThoughtSignature | ApiFeature::SealedThought => {
+            Dropped(NO_EARLIER_REASONING)
+        }
+        ApiFeature::TopK | ApiFeature::MinP | ApiFeature::RepetitionPenalty => Dropped(NO_PARAMETER),
+        ApiFeature::ServiceTier => Dropped(crate::extras::tier::ONLY_IF_PRICED),
+        ApiFeature::ThinkingOff | ApiFeature::ThinkingAdaptive => {
+            Dropped("the model thinks as it does by itself")
+        }
+        ApiFeature::Video => {
+            Refused("is a film, which this model's API does not take; send frames as images")
+        }
+        ApiFeature::FileUrl => {
+            Refused("is an address, which this model's API does not fetch; send the bytes")
+        }
+        ApiFeature::StoredMedia => Refused(STORED_MEDIA),
+    }
+}
+
+/// What a caller of chat completions calls a facet; empty: it cannot say it.
+#[must_use]
+pub const fn field_path(feature: ApiFeature) -> &'static str {
+    match feature {
+        ApiFeature::SystemMidway | ApiFeature::Prefill => "messages[].role",
+        ApiFeature::SpeakerName => "messages[].name",
+        ApiFeature::ImageBytes | ApiFeature::ImageUrl => "messages[].content[].image_url.url",
+        ApiFeature::ImageDetail => "messages[].content[].image_url.detail",
+        ApiFeature::Audio => "messages[].content[].input_audio",
+        ApiFeature::FileBytes => "messages[].content[].file.file_data",
+        ApiFeature::StoredMedia => "messages[].content[].file.file_id",
+        ApiFeature::Tools => "tools",
+        ApiFeature::ToolStrict => "tools[].function.strict",
+        ApiFeature::ToolChoiceNone
+        | ApiFeature::ToolChoiceAny
+        | ApiFeature::ToolChoiceNamed
+        | ApiFeature::ToolChoiceSeveral => "tool_choice",
+        ApiFeature::ParallelTools => "parallel_tool_calls",
+        ApiFeature::ToolResultMedia => "messages[].content[]",
+        ApiFeature::ThoughtText => "messages[].reasoning_content",
+        ApiFeature::ThoughtSignature | ApiFeature::SealedThought => "messages[].reasoning_details",
+        ApiFeature::Refusal => "messages[].refusal",
+        ApiFeature::Stops => "stop",
+        ApiFeature::Temperature => "temperature",
+        ApiFeature::TopP => "top_p",
+        ApiFeature::TopK => "top_k",
+        ApiFeature::MinP => "min_p",
+        ApiFeature::Seed => "seed",
+        ApiFeature::FrequencyPenalty => "frequency_penalty",
+        ApiFeature::PresencePenalty => "presence_penalty",
+        ApiFeature::RepetitionPenalty => "repetition_penalty",
+        ApiFeature::LogitBias => "logit_bias",
+        ApiFeature::ThinkingOff | ApiFeature::ThinkingEffort => "reasoning_effort",
+        ApiFeature::JsonObject | ApiFeature::JsonSchema => "response_format",
+        ApiFeature::Answers => "n",
+        ApiFeature::Logprobs => "logprobs",
+        ApiFeature::User => "user",
+        ApiFeature::Metadata => "metadata",
+        ApiFeature::ServiceTier => "service_tier",
+        ApiFeature::Video
+        | ApiFeature::FileUrl
+        | ApiFeature::FileText
+        | ApiFeature::CacheMark
+        | ApiFeature::ToolFailed
+        | ApiFeature::ThinkingAdaptive
+        | ApiFeature::ThinkingBudget => "",
+    }
+}

@@ -1,0 +1,177 @@
+//! What bounds a call's input tokens before anyone counted them.
+//!
+//! A byte-level BPE never yields more tokens than bytes, and the JSON text of a message is longer than what it says
+//! plus what a chat template wraps around it. Media break that: an image by URL is a few bytes and many tokens. What bounds
+//! them is the model's to say; what says nothing has no bound.
+
+use std::borrow::Cow;
+
+use base::Tokens;
+use serde::Deserialize;
+use serde_json::value::RawValue;
+
+use super::BadRequestError;
+use super::audio::{self, AudioInput};
+use super::request::wrong_type;
+use crate::extras::is_one_hour_cache_control;
+
+/// Tokens that a template may add to a call: a default system prompt, dates, the generation prompt.
+const TEMPLATE_TOKENS: u64 = 256;
+
+/// Tokens that a template may add when tools are given, its explanation of how to call them.
+const TOOL_TEMPLATE_TOKENS: u64 = 1024;
+
+/// What bounds the input.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct InputSize {
+    /// Length of the body in bytes.
+    pub bytes: usize,
+    /// Characters to be spoken, by which speech is priced.
+    pub characters: Option<usize>,
+    /// Messages.
+    pub messages: usize,
+    /// Image parts.
+    pub images: usize,
+    /// Parts of sound.
+    pub audio: AudioInput,
+    /// File parts.
+    pub files: usize,
+    /// How many of the body's bytes all of these take.
+    pub media_bytes: usize,
+    /// Whether a message or a part asks to be cached for one hour.
+    pub long_cache: bool,
+    /// Whether tools are offered.
+    pub tools: bool,
+    /// The part of the call that has no bound at any model, when one has none: parts that are not known, searches
+    /// at the provider.
+    pub unbounded: Option<&'static str>,
+}
+
+/// What a tokenizer counted of a body.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct CountedInput {
+    /// Bytes of the body that are counted.
+    pub bytes: usize,
+    /// Tokens of them.
+    pub tokens: Tokens,
+    /// Tokens that all other bytes may come to beyond their number, where the tokenizer rewrites texts before it cuts them.
+    pub expansion: Tokens,
+}
+
+/// What media come to at most at a model, where that is known.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct MediaTokenBounds {
+    /// One image.
+    pub image: Option<Tokens>,
+    /// All sound of the call.
+    pub audio: Option<Tokens>,
+    /// One file.
+    pub file: Option<Tokens>,
+}
+
+impl InputSize {
+    /// The most input tokens that the call can have at a model: what was counted, and a token for each other byte, which is
+    /// more than the template puts around each message.
+    ///
+    /// # Errors
+    /// The part that has no bound.
+    pub fn token_bound(
+        &self,
+        counted: CountedInput,
+        media: MediaTokenBounds,
+    ) -> Result<Tokens, &'static str> {
+        if let Some(part) = self.unbounded {
+            return Err(part);
+        }
+        let media = self.media_token_bound(media)?;
+        let rest = to_u64(self.bytes.saturating_sub(counted.bytes).saturating_sub(self.media_bytes));
+        // Templates print tool schemas indented, at most about twice as long as they came.
+        let rest =
+            if self.tools { rest.saturating_mul(2).saturating_add(TOOL_TEMPLATE_TOKENS) } else { rest };
+        let counted = counted.tokens.saturating_add(counted.expansion);
+        Ok(counted.saturating_add(media).saturating_add(Tokens(rest.saturating_add(TEMPLATE_TOKENS))))
+    }
+
+    /// The most that all media come to.
+    ///
+    /// # Errors
+    /// The part that has no bound.
+    pub fn media_token_bound(&self, bounds: MediaTokenBounds) -> Result<Tokens, &'static str> {
+        let each = |parts: usize, bounds: Option<Tokens>| match (parts, bounds) {
+            (0, _) => Some(0),
+            (parts, bounds) => Some(bounds?.0.saturating_mul(to_u64(parts))),
+        };
+        let images = each(self.images, bounds.image).ok_or("image_url")?;
+        let files = each(self.files, bounds.file).ok_or("file")?;
+        // Of these the most of all is told.
+        let audio = each(self.audio.parts.min(1), bounds.audio).ok_or("input_audio")?;
+        Ok(Tokens(images.saturating_add(audio).saturating_add(files)))
+    }
+}
+
+fn to_u64(bytes: usize) -> u64 {
+    u64::try_from(bytes).unwrap_or(u64::MAX)
+}
+
+#[derive(Deserialize)]
+struct Message<'a> {
+    #[serde(borrow, default)]
+    content: Option<&'a RawValue>,
+    #[serde(borrow, default)]
+    cache_control: Option<&'a RawValue>,
+}
+
+#[derive(Deserialize)]
+struct Part<'a> {
+    #[serde(borrow, default, rename = "type")]
+    kind: Option<Cow<'a, str>>,
+    #[serde(borrow, default)]
+    cache_control: Option<&'a RawValue>,
+}
+
+/// Facts of a chat call with these `messages` in a body of `bytes` bytes.
+pub(super) fn measure_messages(bytes: usize, messages: &RawValue) -> Result<InputSize, BadRequestError> {
+    if !messages.get().starts_with('[') {
+        return Err(wrong_type("messages", "an array of messages", messages));
+    }
+    let list: Vec<Message<'_>> = serde_json::from_str(messages.get())
+        .map_err(|_wrong_type| BadRequestError::field("messages", "must hold objects only".to_owned()))?;
+    if list.is_empty() {
+        return Err(BadRequestError::field("messages", "is empty; send at least one message".to_owned()));
+    }
+    let mut facts = InputSize { bytes, messages: list.len(), ..InputSize::default() };
+    facts.long_cache = list.iter().any(|message| is_one_hour_cache_control(message.cache_control));
+    for content in list.iter().filter_map(|message| message.content) {
+        if content.get().starts_with('[') {
+            count_parts(content, &mut facts)?;
+        }
+    }
+    Ok(facts)
+}
+
+fn count_parts(content: &RawValue, facts: &mut InputSize) -> Result<(), BadRequestError> {
+    let bad =
+        |_wrong_type| BadRequestError::field("messages", "has a `content` that cannot be read".to_owned());
+    let parts: Vec<&RawValue> = serde_json::from_str(content.get()).map_err(bad)?;
+    for raw in parts.iter().filter(|part| part.get().starts_with('{')) {
+        let part: Part<'_> = serde_json::from_str(raw.get()).map_err(bad)?;
+        facts.long_cache |= is_one_hour_cache_control(part.cache_control);
+        match part.kind.as_deref() {
+            Some("text" | "refusal") => {}
+            Some("image_url") => {
+                facts.images += 1;
+                facts.media_bytes += raw.get().len();
+            }
+            Some("input_audio") => {
+                facts.audio = facts.audio.combine(audio::measure_part(raw.get()));
+                facts.media_bytes += raw.get().len();
+            }
+            Some("file") => {
+                facts.files += 1;
+                facts.media_bytes += raw.get().len();
+            }
+            Some(_) | None => facts.unbounded = Some("content part"),
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,150 @@
+//! What a call of any operation asks. Read are the fields that route and bound it; all others pass unread.
+
+use bytes::Bytes;
+use serde::de::IgnoredAny;
+use serde_json::value::RawValue;
+use wire::catalog::Operation;
+
+use super::{
+    BadRequestError, InputSize, PatchSpans, ScannedRequest, UsedFeatures, cap, cap_spans, choices,
+    first_brace, flag, missing_field, model_name, non_empty, non_null, reject_synonyms, scan, scan_chat,
+    scan_embeddings, stream_options, wrong_type,
+};
+use crate::extras::{OPENAI_FIELDS, PricedFields};
+
+/// Tokens that a reranker's template may put around a query and a document; those that are chat models have instructions there.
+const RERANK_TEMPLATE_TOKENS: usize = 128;
+
+/// Reads the JSON of a call; of one that is no JSON, its fields as such.
+///
+/// # Errors
+/// [`BadRequestError`] when the body is not JSON, or a field that we read is missing or has the wrong type.
+pub fn scan_call(operation: Operation, body: &Bytes) -> Result<ScannedRequest, BadRequestError> {
+    match operation {
+        Operation::Chat => scan_chat(body),
+        Operation::Embeddings | Operation::Moderations => scan_embeddings(body),
+        Operation::Completions => completion(body),
+        Operation::Rerank => rerank(body),
+        Operation::Images | Operation::ImageEdits => images(body),
+        Operation::Speech => speech(body),
+        Operation::Transcriptions | Operation::Translations | Operation::Realtime | Operation::Infer => {
+            let [model, stream] = scan::object(body, &["model", "stream"])?;
+            let mut scanned = scan_common(body, model, stream)?;
+            scanned.uses.audio = operation != Operation::Infer;
+            scanned.facts.unbounded = (operation == Operation::Realtime).then_some("conversation");
+            Ok(scanned)
+        }
+    }
+}
+
+fn scan_common(
+    body: &Bytes,
+    model: Option<&RawValue>,
+    stream: Option<&RawValue>,
+) -> Result<ScannedRequest, BadRequestError> {
+    let mut spans = PatchSpans { start: first_brace(body), ..PatchSpans::default() };
+    let (model, stream) = (model_name(body, model, &mut spans)?, flag("stream", stream)?);
+    let facts = InputSize { bytes: body.len(), ..InputSize::default() };
+    Ok(ScannedRequest {
+        model,
+        stream,
+        include_usage: false,
+        cap: None,
+        choices: 1,
+        uses: UsedFeatures::default(),
+        facts,
+        priced: PricedFields::default(),
+        spans,
+    })
+}
+
+/// Each prompt is answered `best_of` times, of which `n` are told and all are billed.
+fn completion(body: &Bytes) -> Result<ScannedRequest, BadRequestError> {
+    let ([model, stream, options, prompt, max_tokens, n, best_of, max_completion, n_predict, n_cmpl], priced) =
+        scan::object_and(
+            body,
+            &[
+                "model",
+                "stream",
+                "stream_options",
+                "prompt",
+                "max_tokens",
+                "n",
+                "best_of",
+                "max_completion_tokens",
+                "n_predict",
+                "n_cmpl",
+            ],
+            OPENAI_FIELDS,
+        )?;
+    reject_synonyms(&[
+        ("max_completion_tokens", max_completion, "max_tokens"),
+        ("n_predict", n_predict, "max_tokens"),
+        ("n_cmpl", n_cmpl, "n"),
+    ])?;
+    let mut scanned = scan_common(body, model, stream)?;
+    let prompt = non_empty(prompt).ok_or_else(|| missing_field("prompt", "a text or an array of texts"))?;
+    let is_tokens = !prompt.get().bytes().skip(1).any(|byte| matches!(byte, b'"' | b'['));
+    let prompts = length(prompt).filter(|_items| !is_tokens).unwrap_or(1);
+    let best_of = super::read_best_of(best_of)?;
+    scanned.choices = choices(n)?.max(best_of).saturating_mul(prompts.try_into().unwrap_or(u32::MAX));
+    scanned.uses.choices = choices(n)?.max(best_of) > 1;
+    scanned.include_usage = stream_options(body, options, &mut scanned.spans)?;
+    scanned.cap = cap("max_tokens", max_tokens)?;
+    scanned.priced = PricedFields::from_openai(priced);
+    // With `echo`, a cap of 0 scores the prompt; one token comes nearest to that.
+    scanned.priced.add_cap("max_tokens", scanned.cap, Some(1));
+    scanned.spans.caps = cap_spans(body, [max_tokens, None], [scanned.cap, None]);
+    Ok(scanned)
+}
+
+/// The model reads the query anew with each document.
+fn rerank(body: &Bytes) -> Result<ScannedRequest, BadRequestError> {
+    let [model, query, documents] = scan::object(body, &["model", "query", "documents"])?;
+    let mut scanned = scan_common(body, model, None)?;
+    let query = non_null(query).ok_or_else(|| missing_field("query", "a text"))?;
+    let documents = documents
+        .and_then(length)
+        .filter(|count| *count > 0)
+        .ok_or_else(|| missing_field("documents", "an array of at least one text"))?;
+    scanned.facts.bytes =
+        documents.saturating_mul(query.get().len() + RERANK_TEMPLATE_TOKENS).saturating_add(body.len());
+    Ok(scanned)
+}
+
+fn images(body: &Bytes) -> Result<ScannedRequest, BadRequestError> {
+    let [model, stream, prompt, n, images, mask] =
+        scan::object(body, &["model", "stream", "prompt", "n", "images", "mask"])?;
+    let mut scanned = scan_common(body, model, stream)?;
+    non_null(prompt).ok_or_else(|| missing_field("prompt", "a text that says what to draw"))?;
+    (scanned.choices, scanned.uses.images) = (choices(n)?, true);
+    scanned.uses.choices = scanned.choices > 1;
+    scanned.facts.images = images.and_then(length).unwrap_or(0) + usize::from(non_null(mask).is_some());
+    scanned.facts.media_bytes = [images, mask].into_iter().flatten().map(|media| media.get().len()).sum();
+    if scanned.stream && scanned.choices > 1 {
+        return Err(BadRequestError::field(
+            "n",
+            "must be 1 in a stream; ask again for each image".to_owned(),
+        ));
+    }
+    Ok(scanned)
+}
+
+fn speech(body: &Bytes) -> Result<ScannedRequest, BadRequestError> {
+    let [model, input, format] = scan::object(body, &["model", "input", "stream_format"])?;
+    let mut scanned = scan_common(body, model, None)?;
+    let text = |name, raw: &RawValue| {
+        serde_json::from_str::<String>(raw.get()).map_err(|_other| wrong_type(name, "a text", raw))
+    };
+    let input = non_null(input).ok_or_else(|| missing_field("input", "the text to be spoken"))?;
+    (scanned.facts.characters, scanned.uses.audio) = (Some(text("input", input)?.chars().count()), true);
+    scanned.stream = non_null(format)
+        .map(|raw| text("stream_format", raw))
+        .transpose()?
+        .is_some_and(|format| format == "sse");
+    Ok(scanned)
+}
+
+fn length(list: &RawValue) -> Option<usize> {
+    serde_json::from_str::<Vec<IgnoredAny>>(list.get()).ok().map(|items| items.len())
+}

@@ -1,0 +1,112 @@
+//! Most events of a stream add text to what is open and say nothing else. A meter counts their bytes and builds nothing; any
+//! event of another shape is left to its reader.
+
+use std::borrow::Cow;
+
+use serde::Deserialize;
+use serde::de::IgnoredAny;
+use serde_json::value::RawValue;
+
+use super::UpstreamStreamReader;
+use crate::canon::{ChatEvent, UsageTracker};
+use crate::gemini;
+
+/// What the events came to since the last that was read.
+#[derive(Debug, Default)]
+pub(super) struct TextFastPath {
+    /// The latest report of usage, unread: Gemini's API has one in each event.
+    report: String,
+    /// Bytes written up to that report, and after it.
+    written: [u64; 2],
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct BlockDelta<'a> {
+    r#type: &'a str,
+    index: u64,
+    #[serde(borrow)]
+    delta: Text<'a>,
+}
+
+#[derive(Deserialize)]
+struct Text<'a> {
+    #[serde(borrow, alias = "thinking", alias = "partial_json")]
+    text: Cow<'a, str>,
+}
+
+#[derive(Deserialize)]
+struct Response<'a> {
+    #[serde(borrow)]
+    candidates: [Candidate<'a>; 1],
+    #[serde(rename = "usageMetadata", alias = "usage_metadata")]
+    usage: Option<&'a RawValue>,
+    error: Option<IgnoredAny>,
+}
+
+#[derive(Deserialize)]
+struct Candidate<'a> {
+    #[serde(default)]
+    index: u32,
+    #[serde(borrow)]
+    content: Content<'a>,
+    #[serde(rename = "finishReason", alias = "finish_reason")]
+    reason: Option<IgnoredAny>,
+    #[serde(rename = "groundingMetadata", alias = "grounding_metadata")]
+    grounding: Option<IgnoredAny>,
+}
+
+#[derive(Deserialize)]
+struct Content<'a> {
+    #[serde(borrow)]
+    parts: [Text<'a>; 1],
+}
+
+impl TextFastPath {
+    /// Whether the event is such a one; it is counted then.
+    pub(super) fn try_count(&mut self, reader: &UpstreamStreamReader, payload: &[u8]) -> bool {
+        let Some((Text { text }, report)) =
+            str::from_utf8(payload).ok().and_then(|payload| parse_text_event(reader, payload))
+        else {
+            return false;
+        };
+        let [before, after] = &mut self.written;
+        *after = after.saturating_add(text.len() as u64);
+        if let Some(report) = report.map(RawValue::get).filter(|report| *report != self.report) {
+            report.clone_into(&mut self.report);
+            *before = before.saturating_add(std::mem::take(after));
+        }
+        true
+    }
+
+    /// `tally` with what was taken.
+    pub(super) fn apply_to(&self, mut tracker: UsageTracker) -> UsageTracker {
+        let [before, after] = self.written;
+        tracker.add_bytes(before);
+        if let Some(usage) = self.report.parse().ok().as_ref().and_then(gemini::usage::read) {
+            tracker.add(&ChatEvent::Usage(usage));
+        }
+        tracker.add_bytes(after);
+        tracker
+    }
+}
+
+fn parse_text_event<'a>(
+    reader: &UpstreamStreamReader,
+    payload: &'a str,
+) -> Option<(Text<'a>, Option<&'a RawValue>)> {
+    match reader {
+        UpstreamStreamReader::Openai(_) => None,
+        UpstreamStreamReader::Anthropic(reader) => {
+            let BlockDelta { r#type, index, delta } = serde_json::from_str(payload).ok()?;
+            (r#type == "content_block_delta" && reader.is_open(index)).then_some((delta, None))
+        }
+        UpstreamStreamReader::Gemini(reader) => {
+            let Response { candidates: [Candidate { index, content, reason, grounding }], usage, error } =
+                serde_json::from_str(payload).ok()?;
+            let [text] = content.parts;
+            (error.is_none() && reason.is_none() && grounding.is_none() && reader.is_open(index))
+                .then_some((text, usage))
+        }
+    }
+}

@@ -1,0 +1,93 @@
+//! What is known of where an address is, and how far apart two points are, in kilometres.
+
+use crate::countries;
+
+/// The Earth's mean radius in kilometres.
+const EARTH_RADIUS_KM: f64 = 6_371.0;
+
+/// Where an address is, as far as it is known.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub struct GeoLocation {
+    /// Its country.
+    pub country: Option<Country>,
+    /// The number of its autonomous system.
+    pub asn: Option<u32>,
+    /// Its point on the globe.
+    pub point: Option<GeoPoint>,
+}
+
+impl GeoLocation {
+    /// Its point, or else that of its country.
+    #[must_use]
+    pub fn likely_point(&self) -> Option<GeoPoint> {
+        self.point.or_else(|| countries::centre(self.country?))
+    }
+
+    /// With what it lacks taken from `other`; a point in another country is not taken.
+    pub(crate) fn or(self, other: Self) -> Self {
+        let agree = self.country.zip(other.country).is_none_or(|(ours, theirs)| ours == theirs);
+        let point = other.point.filter(|_| agree);
+        Self {
+            country: self.country.or(other.country),
+            asn: self.asn.or(other.asn),
+            point: self.point.or(point),
+        }
+    }
+}
+
+/// Two capital letters, as in ISO 3166-1.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Country([u8; 2]);
+
+impl Country {
+    /// `None` unless `code` is two letters.
+    #[must_use]
+    pub fn new(code: &str) -> Option<Self> {
+        let letters: [u8; 2] = code.as_bytes().try_into().ok()?;
+        letters.iter().all(u8::is_ascii_alphabetic).then(|| Self(letters.map(|one| one.to_ascii_uppercase())))
+    }
+
+    /// Its letters.
+    #[must_use]
+    pub fn as_str(&self) -> &str {
+        str::from_utf8(&self.0).unwrap_or_default()
+    }
+}
+
+/// A point on the globe in whole degrees: within 80 km, about a millisecond of round trip.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct GeoPoint {
+    latitude: i16,
+    longitude: i16,
+}
+
+impl GeoPoint {
+    /// From degrees north and east; `None` when that is not on the globe.
+    #[must_use]
+    #[expect(clippy::cast_possible_truncation, reason = "rounded, and at most 180")]
+    pub fn new(latitude: f64, longitude: f64) -> Option<Self> {
+        (latitude.abs() <= 90.0 && longitude.abs() <= 180.0)
+            .then(|| Self { latitude: latitude.round() as i16, longitude: longitude.round() as i16 })
+    }
+
+    /// Kilometres along the great circle.
+    #[must_use]
+    pub fn km_to(self, other: Self) -> f64 {
+        let cos = |degrees: i16| f64::from(degrees).to_radians().cos();
+        let across = cos(self.latitude) * cos(other.latitude) * (1.0 - cos(self.longitude - other.longitude));
+        EARTH_RADIUS_KM * (cos(self.latitude - other.latitude) - across).clamp(-1.0, 1.0).acos()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn distances_follow_the_great_circle_also_across_the_date_line() {
+        let km =
+            |a, b, c, d| format!("{:.0}", GeoPoint::new(a, b).unwrap().km_to(GeoPoint::new(c, d).unwrap()));
+        assert_eq!([km(0.0, 179.0, 0.0, -179.0), km(45.0, 0.0, 45.0, 180.0)], ["222", "10008"]);
+        assert_eq!((GeoPoint::new(f64::NAN, 0.0), GeoPoint::new(91.0, 0.0)), (None, None));
+    }
+}

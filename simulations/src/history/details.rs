@@ -1,0 +1,52 @@
+//! What is known of calls and of providers' keys beyond the calls themselves.
+
+use base::Mono;
+
+/// What a call asked for beside an answer, and what came of it.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct CallDetails {
+    /// The tenant that made it, if that is of a population.
+    pub tenant: Option<String>,
+    /// Its `max_tokens`.
+    pub max_tokens: Option<u64>,
+    /// The size of its request body.
+    pub body_bytes: u64,
+    /// Whether its caller hung up after reading the finish reason.
+    pub left_at_finish: bool,
+    /// Whether it offered tools.
+    pub tools: bool,
+    /// What the edge told of its budgets.
+    pub told: Vec<String>,
+    /// Of each request that a model server got for it, whether tools were offered.
+    pub reached: Vec<bool>,
+    /// Its idempotency key.
+    pub idempotency_key: Option<u64>,
+    /// Of a call with such a key: the call whose answer its caller read, whole or in part.
+    pub answer_of: Option<u64>,
+}
+
+/// A request that a provider was asked with a key of several.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct KeyedRequest {
+    /// The provider.
+    pub server: String,
+    /// The machine that asked; `None`: an unknown one.
+    pub by: Option<String>,
+    /// The key's credential.
+    pub credential: String,
+    /// When; one that is refused is answered at once.
+    pub asked: Mono,
+    /// Whether the key was let pass, and else why not.
+    pub pass: KeyDecision,
+}
+
+/// What a provider makes of a key.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum KeyDecision {
+    /// It serves.
+    Served,
+    /// The key is revoked: 401.
+    Revoked,
+    /// 429, to come again after so many seconds.
+    Wait(u64),
+}
